@@ -136,6 +136,7 @@ impl Engine {
             key,
             owner,
             ttl_millis,
+            slot: asking.spec.register,
             proposal,
             wanted,
         }

@@ -192,7 +192,7 @@ impl Connection {
     /// they say may be from a node that has lost its data.
     fn hand_over(&mut self, doubt: Option<&Fault>) {
         use Reply::{Failed, Held, Released};
-        for mut event in mem::take(&mut self.session.unchecked) {
+        for mut event in self.session.unchecked.drain(..) {
             if let (Some(why), Event::Answer { reply, .. }) = (doubt, &mut event)
                 && !matches!(reply, Held { .. } | Released { .. } | Failed(_))
             {

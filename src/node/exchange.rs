@@ -164,7 +164,9 @@ impl Connection {
     fn send_release(&mut self, mut release: Release, now: Instant) {
         let lately = |ran| now.since(ran) < REMEMBERED;
         release.digest = !self.session.no_digests && self.session.ran.is_some_and(lately);
-        requests::write_release(&release, &mut self.pipeline);
+        if !self.pipeline.is_store {
+            requests::write_release(&release, &mut self.pipeline);
+        }
         self.pipeline.awaits(1, Purpose::Release(release), now);
     }
 

@@ -21,7 +21,7 @@
 //! | `batches` | requests and answers where the node is another store |
 //! | `questions`, `key_state` | what operators ask, and how Redis is asked that |
 //! | `requests`, `errors`, `script`, `register`, `shared` | the written format (P13) |
-//! | `pipeline`, `replies` | bytes |
+//! | `pipeline`, `words`, `replies` | bytes |
 //!
 //! **Order (P2).** Requests about one lock reach the server in the order in which they were made,
 //! over one connection, or not at all. **Every request gets exactly one [`Event::Answer`].**
@@ -52,6 +52,7 @@ pub(crate) mod shared;
 mod silence;
 mod subscriptions;
 mod token;
+mod words;
 
 pub(crate) use batches::Answers;
 pub(crate) use connection::{Connection, Settings, Transport};
@@ -82,6 +83,8 @@ pub(crate) enum Ask {
         key: Arc<[u8]>,
         owner: OwnerToken,
         ttl_millis: u64,
+        /// The key's slot, which names its register. It is worked out once for all nodes.
+        slot: u16,
         /// The fencing token to store (P9): a multiple of [`BLOCK`](super::quorum::BLOCK), or zero
         /// for the next one that the node itself finds. `None` without fencing.
         proposal: Option<u64>,

@@ -5,11 +5,11 @@ use std::mem;
 use std::sync::Arc;
 
 use redis::Value;
-use smallvec::SmallVec;
 
 use super::debts::Release;
 use super::login::Step;
 use super::replies::Replies;
+use super::words::Words;
 use super::{Ask, Fault, FaultKind, RequestId, Script};
 use crate::clock::Instant;
 
@@ -108,55 +108,30 @@ const READ_AT_ONCE: usize = 8;
 /// What a request counts as that waits for its batch.
 const REQUEST: usize = 512;
 
-/// Writes what kind of thing follows, and how long it is. By hand, since nothing is done so often.
-fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
-    let digit = |number: usize| b'0' + number as u8;
-    match length {
-        0..10 => out.extend_from_slice(&[kind, digit(length), b'\r', b'\n']),
-        10..100 => {
-            let (tens, ones) = (digit(length / 10), digit(length % 10));
-            out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']);
-        }
-        _ => {
-            out.push(kind);
-            out.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
-            out.extend_from_slice(b"\r\n");
-        }
-    }
-}
-
-/// A number as a word of a command.
-pub(super) fn digits(number: u64) -> SmallVec<[u8; 20]> {
-    SmallVec::from_slice(itoa::Buffer::new().format(number).as_bytes())
-}
-
 impl Pipeline {
-    /// Writes a command. [`Pipeline::awaits`] must follow.
+    /// Begins a command of so many words. They must follow, and then [`Pipeline::awaits`].
+    #[inline(always)]
+    pub(super) fn command(&mut self, words: usize) -> Words<'_> {
+        debug_assert!(!self.is_store, "a store gets no bytes");
+        Words::begin(&mut self.out, words)
+    }
+
+    /// Writes a whole command. [`Pipeline::awaits`] must follow.
     pub(super) fn write(&mut self, words: &[&[u8]]) {
-        if self.is_store {
-            return;
-        }
-        header(&mut self.out, b'*', words.len());
-        for word in words {
-            header(&mut self.out, b'$', word.len());
-            self.out.extend_from_slice(word);
-            self.out.extend_from_slice(b"\r\n");
+        if !self.is_store {
+            self.command(words.len()).all(words.iter().copied());
         }
     }
 
     /// Writes a call of a script. Keys that are `None` are left out.
     pub(super) fn call(&mut self, script: Script, keys: &[Option<&[u8]>], arguments: &[&[u8]]) {
-        self.eval([b"EVAL", script.text().as_bytes()], keys, arguments);
-    }
-
-    pub(super) fn eval(&mut self, script: [&[u8]; 2], keys: &[Option<&[u8]>], arguments: &[&[u8]]) {
         let keys = keys.iter().copied().flatten();
-        let count = digits(keys.clone().count() as u64);
-        let mut words = SmallVec::<[&[u8]; 16]>::from_slice(&script);
-        words.push(&count);
-        words.extend(keys);
-        words.extend_from_slice(arguments);
-        self.write(&words);
+        let count = keys.clone().count();
+        self.command(3 + count + arguments.len())
+            .word(b"EVAL")
+            .word(script.text().as_bytes())
+            .number(count as u64)
+            .all(keys.chain(arguments.iter().copied()));
     }
 
     /// So many replies will come for the last commands.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
 use super::errors::fault;
-use super::pipeline::{Pipeline, digits};
+use super::pipeline::Pipeline;
 use super::requests::read_time;
 use super::shared::{label_key, label_of, readers_key};
+use super::words::digits;
 use super::{Fault, FaultKind, KeyState, OwnerToken, Script};
 
 /// What an operator asks of a node.

@@ -6,15 +6,26 @@
 
 use std::sync::LazyLock;
 
-use super::pipeline::digits;
+use smallvec::SmallVec;
+
+use super::words::digits;
 
 const SLOTS: usize = 16_384;
 
 /// The key of the register for the lock with this key.
 pub(crate) fn register_key(prefix: &[u8], lock_key: &[u8]) -> Vec<u8> {
+    register_of(prefix, slot_of(lock_key)).into_vec()
+}
+
+/// The key of the register for the locks in this slot.
+#[inline]
+pub(super) fn register_of(prefix: &[u8], slot: u16) -> SmallVec<[u8; 32]> {
     static TAGS: LazyLock<Vec<u32>> = LazyLock::new(tags);
-    let tag = digits(TAGS[usize::from(slot_of(lock_key))].into());
-    [prefix, b"{", &tag, b"}:t"].concat()
+    let mut key = SmallVec::from_slice(prefix);
+    key.push(b'{');
+    key.extend(itoa::Buffer::new().format(TAGS[usize::from(slot)]).bytes());
+    key.extend(*b"}:t");
+    key
 }
 
 /// The cluster slot of a key.
@@ -39,7 +50,7 @@ fn tags() -> Vec<u32> {
     let mut tags = vec![None; SLOTS];
     let mut missing = SLOTS;
     for number in 0u32.. {
-        let slot = usize::from(slot_of(number.to_string().as_bytes()));
+        let slot = usize::from(slot_of(&digits(number.into())));
         if tags[slot].is_none() {
             tags[slot] = Some(number);
             missing -= 1;

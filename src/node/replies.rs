@@ -1,8 +1,8 @@
 //! Replies off a stream of bytes.
 //!
-//! First the end of a reply is looked for, going on where the last look ended: one that comes in a
-//! thousand pieces is read once. Then its value is made. What locks are answered with is read here,
-//! at a fifth of the price; redis-rs reads whatever else a server may say.
+//! Most replies are short, simple and arrive whole: they are read in one pass, at a fifth of the price of redis-rs.
+//! For any other reply the end is looked for first, going on where the last look ended, so a list that comes in a
+//! thousand pieces is not read a thousand times. redis-rs reads the kinds that are not simple.
 
 use redis::Value;
 
@@ -57,7 +57,21 @@ impl Replies {
     ///
     /// # Errors
     /// This is no RESP, or a reply of more than `limit` bytes. There is no going on.
+    #[inline]
     pub(super) fn next(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
+        let end = self.end.min(self.start + limit);
+        let mut rest = &self.bytes[self.start..end];
+        if self.seen == self.start
+            && let Some(value) = simple(&mut rest, DEPTH)
+        {
+            self.seen = end - rest.len();
+            self.start = self.seen;
+            return Ok(Some(value));
+        }
+        self.next_of_any_kind(limit)
+    }
+
+    fn next_of_any_kind(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
         if !self.is_whole(limit)? {
             return match self.end - self.start > limit {
                 true => Err(nonsense("a reply without end")),
@@ -122,7 +136,13 @@ fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 fn number(digits: &[u8]) -> Option<i64> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
+    match *digits {
+        [ones @ b'0'..=b'9'] => Some((ones - b'0').into()),
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => {
+            Some(((tens - b'0') * 10 + (ones - b'0')).into())
+        }
+        _ => std::str::from_utf8(digits).ok()?.parse().ok(),
+    }
 }
 
 /// Takes a value of a simple kind off `bytes`.
@@ -133,14 +153,13 @@ fn simple(bytes: &mut &[u8], depth: u32) -> Option<Value> {
         b'+' if line == b"OK" => Value::Okay,
         b':' => Value::Int(number(line)?),
         b'_' => Value::Nil,
-        b'$' => match usize::try_from(number(line)?) {
-            Ok(length) => {
-                let text = rest.get(..length)?;
-                rest = rest.get(length..)?.strip_prefix(b"\r\n")?;
-                Value::BulkString(text.to_vec())
-            }
-            Err(_) => Value::Nil,
-        },
+        b'$' if line == b"-1" => Value::Nil,
+        b'$' => {
+            let length = usize::try_from(number(line)?).ok()?;
+            let (text, after) = rest.split_at_checked(length)?;
+            rest = after.strip_prefix(b"\r\n")?;
+            Value::BulkString(text.to_vec())
+        }
         b'*' => {
             let depth = depth.checked_sub(1)?;
             let count = usize::try_from(number(line)?).ok()?;

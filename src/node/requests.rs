@@ -6,8 +6,10 @@ use redis::Value;
 
 use super::debts::Release;
 use super::errors::{code, fault};
-use super::pipeline::{Pipeline, digits};
+use super::pipeline::Pipeline;
+use super::register::register_of;
 use super::shared::{readers_key, wish_key};
+use super::words::digits;
 use super::{Ask, Fault, FaultKind, OwnerToken, Reply, Script, questions, register_key};
 
 /// Writes the commands of a request, and says how many replies they have. `zadd_gt` says whether plain commands can
@@ -18,24 +20,39 @@ pub(super) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
             key,
             owner,
             ttl_millis,
+            slot,
             proposal,
             wanted,
         } => {
-            let register = proposal.map(|_| register_key(prefix, key));
-            let (ttl, token) = (digits(*ttl_millis), digits(proposal.unwrap_or(0)));
+            debug_assert_eq!(*slot, super::slot_of(key));
+            let register = proposal.map(|_| register_of(prefix, *slot));
+            let (register, hex) = (register.as_deref(), owner.hex());
+            let (ttl, token) = (*ttl_millis, proposal.unwrap_or(0));
             if owner.is_shared() {
-                share(key, register, owner, &[&ttl, b"join", &token], to);
+                share(
+                    key,
+                    register,
+                    owner,
+                    &[&digits(ttl), b"join", &digits(token)],
+                    to,
+                );
             } else if *wanted || proposal.is_some_and(|it| it == 0 || !zadd_gt) {
-                let keys = [Some(&**key), register.as_deref()];
-                let arguments = [&owner.hex()[..], &ttl, &digits((*wanted).into()), &token];
-                to.call(Script::Grant, &keys, &arguments);
+                let [ttl, tell, token] = [ttl, (*wanted).into(), token].map(digits);
+                to.call(
+                    Script::Grant,
+                    &[Some(key), register],
+                    &[&hex, &ttl, &tell, &token],
+                );
             } else {
-                to.write(&[b"SET", key, &owner.hex(), b"NX", b"PX", &ttl]);
+                let set = to.command(6).word(b"SET").word(key).word(&hex);
+                set.word(b"NX").word(b"PX").number(ttl);
                 let Some(register) = register else { return 1 };
-                to.write(&[b"ZADD", &register, b"GT", b"CH", &token, b"t"]);
-                // Last, so that it says whose key it was when the register was raised.
-                let end = digits(OwnerToken::DIGITS as u64);
-                to.write(&[b"GETRANGE", key, b"0", &end]);
+                let raise = to.command(6).word(b"ZADD").word(register);
+                raise.word(b"GT").word(b"CH").number(token).word(b"t");
+                // Last, so that it says whose key it was when the register was raised. The range is one byte
+                // longer than an owner token, which tells it from a longer value.
+                let look = to.command(4).word(b"GETRANGE").word(key);
+                look.word(b"0").word(b"40");
                 return 3;
             }
         }
@@ -62,7 +79,7 @@ pub(super) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
             match owner.is_shared() {
                 true => {
                     let what: &[u8] = if *restore { b"back" } else { b"stay" };
-                    share(key, register, owner, &[&ttl, what, &token], to);
+                    share(key, register.as_deref(), owner, &[&ttl, what, &token], to);
                 }
                 false => {
                     let keys = [Some(&**key), register.as_deref()];
@@ -102,14 +119,18 @@ pub(super) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
 /// Writes a release.
 pub(super) fn write_release(release: &Release, to: &mut Pipeline) {
     let readers = shared(&release.key, &release.owner);
-    let keys = [Some(&*release.key), readers.as_deref()];
-    let owner = [&release.owner.hex()[..]];
-    let script: [&[u8]; 2] = match release.digest {
+    let script = Script::Release;
+    let command = to.command(5 + usize::from(readers.is_some()));
+    let call = match release.digest {
         // It costs the server a fifth less.
-        true => [b"EVALSHA", Script::Release.digest().as_bytes()],
-        false => [b"EVAL", Script::Release.text().as_bytes()],
+        true => command.word(b"EVALSHA").word(script.digest().as_bytes()),
+        false => command.word(b"EVAL").word(script.text().as_bytes()),
     };
-    to.eval(script, &keys, &owner);
+    let keys = match readers {
+        None => call.word(b"1").word(&release.key),
+        Some(readers) => call.word(b"2").word(&release.key).word(&readers),
+    };
+    keys.word(&release.owner.hex());
 }
 
 /// The key of those who share the lock, if `owner` is one of them.
@@ -120,13 +141,13 @@ fn shared(key: &[u8], owner: &OwnerToken) -> Option<Vec<u8>> {
 /// Writes what an owner who shares the lock asks for instead of a grant or an extension.
 fn share(
     key: &[u8],
-    register: Option<Vec<u8>>,
+    register: Option<&[u8]>,
     owner: &OwnerToken,
     rest: &[&[u8]; 3],
     to: &mut Pipeline,
 ) {
     let (readers, wish) = (readers_key(key), wish_key(key));
-    let keys = [Some(key), Some(&readers), Some(&wish), register.as_deref()];
+    let keys = [Some(key), Some(&readers), Some(&wish), register];
     let [ttl, what, token] = *rest;
     to.call(Script::Share, &keys, &[&owner.hex()[..], ttl, what, token]);
 }

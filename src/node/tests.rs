@@ -184,6 +184,7 @@ fn grant() -> Ask {
 
 fn grant_with(proposal: Option<u64>, wanted: bool) -> Ask {
     Ask::Grant {
+        slot: slot_of(&key("job")),
         key: key("job"),
         owner: owner(1),
         ttl_millis: 1500,

@@ -90,11 +90,13 @@ impl OwnerToken {
 
     /// Its digits, as they stand in the key, or among those who share it.
     pub(crate) fn hex(&self) -> [u8; Self::DIGITS] {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut text = [0; Self::DIGITS];
         for (pair, byte) in text.chunks_exact_mut(2).zip(self.bytes) {
-            pair[0] = DIGITS[usize::from(byte >> 4)];
-            pair[1] = DIGITS[usize::from(byte & 15)];
+            pair.copy_from_slice(&[byte >> 4, byte & 15]);
+        }
+        // Without a table, so that the processor converts many digits at once.
+        for digit in &mut text {
+            *digit += if *digit < 10 { b'0' } else { b'a' - 10 };
         }
         text
     }

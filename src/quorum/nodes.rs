@@ -54,8 +54,12 @@ impl NodeSet {
     }
 
     /// The nodes in it, lowest first.
-    pub(crate) fn iter(self) -> impl Iterator<Item = usize> {
-        (0..MOST_NODES).filter(move |&node| self.contains(node))
+    pub(crate) fn iter(mut self) -> impl Iterator<Item = usize> {
+        std::iter::from_fn(move || {
+            let lowest = (!self.is_empty()).then_some(self.0.trailing_zeros() as usize)?;
+            self.remove(lowest);
+            Some(lowest)
+        })
     }
 }
 

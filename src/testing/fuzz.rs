@@ -63,6 +63,7 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
 fn asks() -> [Ask; 7] {
     let (key, owner) = (Arc::from(&b"p:{k}"[..]), OwnerToken::new([0x11; 20]));
     let grant = |proposal, wanted| Ask::Grant {
+        slot: crate::node::slot_of(&key),
         key: Arc::clone(&key),
         owner,
         ttl_millis: 1_500,
@@ -86,6 +87,7 @@ fn asks() -> [Ask; 7] {
             until: Instant::FAR,
         },
         Ask::Grant {
+            slot: crate::node::slot_of(&key),
             key: Arc::clone(&key),
             owner: owner.sharing(),
             ttl_millis: 1_500,

@@ -59,6 +59,7 @@ fn some(number: u8, now: Instant) -> Ask {
     let ttl_millis = 1000;
     match number / 16 {
         0..4 => Ask::Grant {
+            slot: slot_of(&key),
             key,
             owner,
             ttl_millis,

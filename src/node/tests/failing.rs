@@ -416,6 +416,7 @@ fn as_many_shared_locks_as_are_asked_for_at_once_fit() {
     let mut bench = Bench::ready();
     for id in 0..1024 {
         let ask = Ask::Grant {
+            slot: slot_of(&key(&format!("{id:0100}"))),
             key: key(&format!("{id:0100}")),
             owner: owner(1).sharing(),
             ttl_millis: 1500,
@@ -438,6 +439,7 @@ fn no_more_than_a_few_mebibytes_wait_to_be_sent() {
         let ask = match id % 2 {
             0 => release_of(&name, until),
             _ => Ask::Grant {
+                slot: slot_of(&key),
                 key,
                 owner: owner(2),
                 ttl_millis: 1,

@@ -166,6 +166,7 @@ fn grant_of(byte: u8, proposal: Option<u64>, wanted: bool) -> Ask {
     let (key, owner) = (key("job"), owner(byte));
     let ttl_millis = 60_000;
     Ask::Grant {
+        slot: slot_of(&key),
         key,
         owner,
         ttl_millis,
@@ -475,7 +476,9 @@ fn a_node_out_of_memory_still_extends() {
     for shared in [false, true] {
         let (mut grant, mut extend) = (grant_of(1, Some(1280), true), extend());
         let (
-            Ask::Grant { owner, key, .. },
+            Ask::Grant {
+                owner, key, slot, ..
+            },
             Ask::Extend {
                 owner: same,
                 key: there,
@@ -488,6 +491,7 @@ fn a_node_out_of_memory_still_extends() {
         if shared {
             *owner = owner.sharing();
             *key = Arc::from(&b"q:{shared}"[..]);
+            *slot = slot_of(key);
         }
         (*same, *there) = (*owner, Arc::clone(key));
         assert!(matches!(live.ask(grant), Reply::Granted { .. }));

@@ -63,6 +63,7 @@ impl Session {
                 ttl_millis,
                 proposal,
                 wanted,
+                ..
             } => {
                 if *wanted && let Some(held) = self.want(key).await? {
                     return Ok(held);

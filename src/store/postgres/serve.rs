@@ -123,6 +123,7 @@ impl Session {
                     ttl_millis,
                     proposal,
                     wanted: by_others,
+                    ..
                 } => {
                     let numbers = [*ttl_millis, proposal.unwrap_or(0), 0];
                     grants.push(Asked::new(place, key, owner, numbers));

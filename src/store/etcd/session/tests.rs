@@ -84,6 +84,7 @@ impl Live {
 
 fn grant(lock: u8, owner: u8) -> Ask {
     Ask::Grant {
+        slot: crate::node::slot_of(&key(lock)),
         key: key(lock),
         owner: token(lock, owner),
         ttl_millis: 60_000,
