@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -62,13 +62,14 @@ pub(crate) struct Core {
     terms: Result<Arc<Terms>, ConfigError>,
 }
 
-/// The engine of one process. A forked child has no threads, and may find the parent's mutex locked
+/// The engine of one process. A forked child has no threads, and may find the parent's place locked
 /// for good: so it takes a place of its own.
 #[derive(Default)]
 struct Place {
     /// Zero while it is free.
     process: AtomicU32,
-    engine: Mutex<Option<Handle>>,
+    /// Only callers who find no engine take the write lock. The others do not wait for each other.
+    engine: RwLock<Option<Handle>>,
 }
 
 /// A process, its child, and so on: each needs a place if it uses the same client.
@@ -115,8 +116,14 @@ impl Core {
     /// The engine, started if this process has none yet: at the first lock, after a fork, and if
     /// its thread has died.
     pub(crate) fn engine(&self) -> Result<Handle, AcquireError> {
-        let mut slot = self.slot();
-        // Looked at behind the mutex: whoever closes the client sees the engine that is started
+        if self.is_closed() {
+            return Err(AcquireError::Closed);
+        }
+        if let Some(handle) = self.running() {
+            return Ok(handle);
+        }
+        let mut slot = self.slot().write().unwrap_or_else(PoisonError::into_inner);
+        // Once more under the write lock: whoever closes the client sees the engine that is started
         // here, or we see that it is closed.
         if self.is_closed() {
             return Err(AcquireError::Closed);
@@ -131,7 +138,8 @@ impl Core {
 
     /// The engine of this process, if it has one.
     pub(crate) fn running(&self) -> Option<Handle> {
-        self.slot().clone().filter(|handle| !handle.is_closed())
+        let slot = self.slot().read().unwrap_or_else(PoisonError::into_inner);
+        slot.clone().filter(|handle| !handle.is_closed())
     }
 
     /// Ends the client, and waits for its engine. How many releases no quorum has confirmed.
@@ -150,17 +158,15 @@ impl Core {
         self.closed.load(SeqCst)
     }
 
-    fn slot(&self) -> MutexGuard<'_, Option<Handle>> {
+    fn slot(&self) -> &RwLock<Option<Handle>> {
         let process = std::process::id();
         let is_ours = |place: &&Place| {
             let taken = place.process.compare_exchange(0, process, SeqCst, SeqCst);
             taken.is_ok() || taken == Err(process)
         };
-        // In a ninth generation the last place serves, which is as safe as a mutex without a fork.
+        // In a ninth generation the last place serves, which is as safe as a lock without a fork.
         let place = self.engines.iter().find(is_ours);
-        let place = place.unwrap_or(&self.engines[GENERATIONS - 1]);
-        let slot = place.engine.lock();
-        slot.unwrap_or_else(PoisonError::into_inner)
+        &place.unwrap_or(&self.engines[GENERATIONS - 1]).engine
     }
 
     fn setup(&self) -> Setup {
@@ -243,6 +249,20 @@ mod tests {
     use super::*;
     use crate::Config;
 
+    #[test]
+    fn a_caller_that_stands_still_while_it_looks_for_the_engine_stops_no_other() {
+        let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
+        let source = Source::servers(&settings);
+        let core = Core::new(settings, source);
+        core.engine().unwrap();
+        let (found, has_found) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _looking = core.slot().read();
+            scope.spawn(|| found.send(core.engine().is_ok()));
+            assert_eq!(has_found.recv_timeout(Duration::from_secs(10)), Ok(true));
+        });
+    }
+
     /// What a child finds if another thread was at the engine when its parent forked.
     #[test]
     fn a_mutex_that_a_fork_has_left_locked_stops_nobody() {
@@ -250,7 +270,7 @@ mod tests {
         let source = Source::servers(&settings);
         let core = Core::new(settings, source);
         core.engines[0].process.store(u32::MAX, SeqCst);
-        let _for_good = core.engines[0].engine.lock().unwrap();
+        let _for_good = core.engines[0].engine.write().unwrap();
         assert!(core.running().is_none());
         assert!(core.engine().is_ok());
         assert!(core.running().is_some());

@@ -1,7 +1,7 @@
 //! What a guard and the engine share of a hold: its deadline, and whether it is over.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst, fence};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError, TryLockError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -131,13 +131,17 @@ impl Hold {
         ended
     }
 
+    /// Never waits for the mutex: a caller of low priority may have it for long, and the engine has other locks to
+    /// extend. That caller sees the end in [`Hold::change_wakers`], and wakes all in our place.
     fn wake_all(&self) {
-        // Either this sees who waits, or `poll_loss` sees the end.
+        // Pairs with the fence there: we get the mutex and the caller's waker, or the caller sees the end.
         fence(SeqCst);
-        if let Some(rare) = self.rare.get() {
-            let wakers = std::mem::take(&mut *rare.waiting());
-            wakers.into_iter().for_each(|(_, waker)| wake(waker));
-        }
+        let wakers = match self.rare.get().map(|rare| rare.waiting.try_lock()) {
+            Some(Ok(mut wakers)) => std::mem::take(&mut *wakers),
+            Some(Err(TryLockError::Poisoned(wakers))) => std::mem::take(&mut *wakers.into_inner()),
+            Some(Err(TryLockError::WouldBlock)) | None => return,
+        };
+        wakers.into_iter().for_each(|(_, waker)| wake(waker));
     }
 
     /// Why the hold is over, if it is.
@@ -154,30 +158,42 @@ impl Hold {
     /// Ready with the reason once the hold is over; else the task is woken then. `slot` is the
     /// future's own, and empty at first.
     pub(crate) fn poll_loss(&self, slot: &mut Option<usize>, context: &Context<'_>) -> Poll<Loss> {
-        let waker = context.waker().clone();
-        let mut waiting = self.rare.get_or_init(Box::default).waiting();
-        let before = match slot.and_then(|slot| waiting.get_mut(slot)) {
-            Some(known) => Some(std::mem::replace(known, waker)),
-            None => {
-                *slot = Some(waiting.insert(waker));
-                None
-            }
-        };
-        // A task may live no longer than its last waker, and have the guard: out here it can end.
-        drop(waiting);
-        drop(before);
-        // Whoever ends the hold from now on sees this waker; if it has ended, so do we.
-        fence(SeqCst);
+        if !self.has_ended() {
+            let waker = context.waker().clone();
+            self.change_wakers(|wakers| match slot.and_then(|slot| wakers.get_mut(slot)) {
+                Some(known) => Some(std::mem::replace(known, waker)),
+                None => {
+                    *slot = Some(wakers.insert(waker));
+                    None
+                }
+            });
+        }
         self.loss().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// The future with this slot is dropped.
     pub(crate) fn forget(&self, slot: Option<usize>) {
-        let waker = slot
-            .zip(self.rare.get())
-            .and_then(|(slot, rare)| rare.waiting().try_remove(slot));
-        // Not before the mutex is free again, as above.
-        drop(waker);
+        if let Some(slot) = slot {
+            self.change_wakers(|wakers| wakers.try_remove(slot));
+        }
+    }
+
+    /// Changes who waits, and wakes all if the hold has ended meanwhile. `change` returns the waker that it took out.
+    fn change_wakers(&self, change: impl FnOnce(&mut Slab<Waker>) -> Option<Waker>) {
+        let waiting = &self.rare.get_or_init(Box::default).waiting;
+        let removed = change(&mut waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        // Pairs with the fence in `wake_all`.
+        fence(SeqCst);
+        if self.has_ended() {
+            self.wake_all();
+        }
+        // Not under the mutex: a task may live no longer than its last waker, and have the guard.
+        drop(removed);
+    }
+
+    /// Whether somebody has ended the hold. Does not look at the clock.
+    fn has_ended(&self) -> bool {
+        self.deadline.load(SeqCst) < OVER
     }
 
     /// The holder lets others share the lock from now on: its fencing token is one of theirs.
@@ -192,13 +208,59 @@ impl Hold {
     }
 }
 
-impl Rare {
-    fn waiting(&self) -> MutexGuard<'_, Slab<Waker>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Wakes a task. A waker is somebody else's code: if it panics, the engine goes on.
 fn wake(waker: Waker) {
     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| waker.wake()));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::task::Wake;
+
+    use super::*;
+    use crate::Config;
+
+    impl Hold {
+        /// A hold without an engine, which lasts until a test ends it.
+        pub(crate) fn endless() -> Arc<Hold> {
+            let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
+            let terms = crate::client::terms(&settings, None, None, None).unwrap();
+            let schedule = Schedule::granted(Clock::Boot.now(), Instant::FAR, None, None);
+            let spec = Spec::new("", b"job", false, terms);
+            Arc::new(Hold::new(spec, Clock::Boot, &schedule))
+        }
+    }
+
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, SeqCst);
+        }
+    }
+
+    #[test]
+    fn a_caller_that_stands_still_among_the_wakers_does_not_stop_the_engine() {
+        let hold = Hold::endless();
+        let woken = Arc::new(Woken(AtomicBool::new(false)));
+        let waker = Waker::from(Arc::clone(&woken));
+        assert!(
+            hold.poll_loss(&mut None, &Context::from_waker(&waker))
+                .is_pending()
+        );
+
+        let (ended, has_ended) = mpsc::channel();
+        std::thread::scope(|scope| {
+            hold.change_wakers(|_| {
+                scope.spawn(|| {
+                    hold.end(Loss::Deleted);
+                    ended.send(())
+                });
+                has_ended.recv_timeout(Duration::from_secs(10)).unwrap();
+                None
+            });
+        });
+        assert!(woken.0.load(SeqCst), "the caller wakes them instead");
+    }
 }

@@ -51,10 +51,11 @@ impl Future for Lost {
             others,
             waiter,
         } = &mut *self;
-        for other in others {
-            let _ = other.valid_until();
+        let of_others = others.iter().find_map(|other| other.loss());
+        match hold.poll_loss(waiter, context) {
+            Poll::Pending => of_others.map_or(Poll::Pending, Poll::Ready),
+            lost => lost,
         }
-        hold.poll_loss(waiter, context)
     }
 }
 
@@ -73,5 +74,22 @@ impl Drop for Lost {
 impl fmt::Debug for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lost").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// Whoever has ended one part may stand still before it ends the others.
+    #[test]
+    fn a_set_is_lost_as_soon_as_one_part_has_ended() {
+        let (first, second) = (Hold::endless(), Hold::endless());
+        let lost = Lost::new(&first, vec![Arc::clone(&second)]);
+        assert_eq!(lost.clone().now_or_never(), None);
+        second.end(Loss::Expired);
+        assert_eq!(lost.now_or_never(), Some(Loss::Expired));
     }
 }

@@ -224,7 +224,9 @@ fn a_caller_of_the_lowest_scheduling_class_holds_up_nobody() {
             // SAFETY: the call reads `idle`, and concerns this thread alone.
             let set = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &idle) };
             assert_eq!(set, 0);
-            while !over.load(Ordering::SeqCst) {
+            // It ends also where the test fails.
+            let end = Instant::now() + 20 * TTL;
+            while !over.load(Ordering::SeqCst) && Instant::now() < end {
                 drop(block_on(client.lock("slow").try_acquire()));
             }
         });
@@ -235,9 +237,17 @@ fn a_caller_of_the_lowest_scheduling_class_holds_up_nobody() {
             slow.extend(Some(one.elapsed()).filter(|took| *took > TTL / 2 + 300 * MS));
             drop(taken.expect("a free lock"));
         }
+        let left = guard.remaining();
+        cluster.iter().take(3).for_each(Server::pause);
+        let told = block_on(async {
+            let began = Instant::now();
+            let _ = tokio::time::timeout(4 * TTL + SLACK, guard.lost()).await;
+            began.elapsed()
+        });
         over.store(true, Ordering::SeqCst);
+        assert!(!left.is_zero(), "lost while all nodes answered");
+        assert!(told < 2 * TTL + SLACK, "told of the loss after {told:?}");
     });
     // A machine that stands still for a moment costs one call.
     assert!(slow.len() < 2, "{slow:?}");
-    assert_eq!(guard.loss(), None);
 }
