@@ -8,7 +8,7 @@
 //! when it starts; one that has started without a recorder counts nothing to its end. Values reach
 //! the recorder some milliseconds late, on a thread of the client's that nothing waits for. So a
 //! slow recorder slows no lock, and one of a single thread (`metrics::with_local_recorder`) hears
-//! nothing.
+//! nothing. If a recorder falls 100,000 events behind, counters and histograms miss these; gauges stay right.
 //!
 //! Call [`describe`] once after the recorder is there, so that it knows units and help.
 //!

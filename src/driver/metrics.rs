@@ -19,7 +19,7 @@ pub(super) struct Counting {
     thread: Option<Thread>,
 }
 
-/// So much may wait for the thread. What does not fit stays with the engine.
+/// So much may wait for the thread. Then it is [condensed](condense).
 const MOST: usize = 100_000;
 
 /// A buffer is kept for so many.
@@ -40,7 +40,7 @@ impl Counting {
         Counting { counted, thread }
     }
 
-    /// Passes on what was counted. What does not fit, while the recorder is slow, stays for a later call.
+    /// Passes on what was counted.
     pub(super) fn take(&self, meters: &mut Meters) {
         let kept = meters.kept();
         if kept.is_empty() {
@@ -52,9 +52,10 @@ impl Counting {
         }
         let mut counted = lock(&self.counted);
         let sleeps = counted.is_empty();
-        if counted.len() < MOST {
-            counted.append(kept);
+        if counted.len() >= MOST {
+            condense(&mut counted);
         }
+        counted.append(kept);
         drop(counted);
         if sleeps {
             self.wake();
@@ -73,7 +74,28 @@ impl Drop for Counting {
     }
 }
 
-/// Nobody has it for longer than it takes to move a buffer.
+/// Drops what a slow recorder has not taken, except what gauges need: otherwise they would stay wrong for good.
+fn condense(counted: &mut Vec<Meter>) {
+    let (mut waiters, mut held, mut states) = (0, 0, FastMap::default());
+    for meter in counted.drain(..) {
+        match meter {
+            Meter::Asked => waiters += 1,
+            Meter::Answered { .. } | Meter::GaveUp(_) => waiters -= 1,
+            Meter::Held => held += 1,
+            Meter::LetGo { .. } => held -= 1,
+            Meter::Dropped {
+                waiters: waited,
+                held: had,
+            } => (waiters, held) = (waiters + waited, held + had),
+            Meter::NodeState { node, .. } => _ = states.insert(node, meter),
+            _ => {}
+        }
+    }
+    counted.push(Meter::Dropped { waiters, held });
+    counted.extend(states.into_values());
+}
+
+/// The recorder's thread has it only to swap a buffer.
 fn lock(counted: &Mutex<Vec<Meter>>) -> MutexGuard<'_, Vec<Meter>> {
     counted.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -264,6 +286,10 @@ impl AllSeries {
             }
             Meter::Unconfirmed => self.one(&table::EXTENSIONS, Value::Word("unconfirmed")),
             Meter::ExtensionLost => self.one(&table::EXTENSIONS, Value::Word("lost")),
+            Meter::Dropped { waiters, held } => {
+                self.add(&table::WAITERS, None, Value::None, waiters.into());
+                self.add(&table::HELD_LOCKS, None, Value::None, held.into());
+            }
             Meter::Sent { requests, bytes } => {
                 self.add(&table::FLUSH_REQUESTS, None, Value::None, requests as f64);
                 self.add(&table::FLUSH_BYTES, None, Value::None, bytes as f64);
@@ -309,6 +335,17 @@ impl Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_condensed_twice_moves_the_gauges_as_far() {
+        let state = |state| Meter::NodeState { node: 1, state };
+        let mut counted = vec![Meter::Asked, Meter::Asked, Meter::Held, state("ready")];
+        condense(&mut counted);
+        counted.extend([Meter::GaveUp(Ended::Cancelled), Meter::Held, state("down")]);
+        condense(&mut counted);
+        let (waiters, held) = (1, 2);
+        assert_eq!(counted, [Meter::Dropped { waiters, held }, state("down")]);
+    }
 
     #[test]
     fn labels_are_in_small_letters() {

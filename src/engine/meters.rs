@@ -54,6 +54,9 @@ pub(crate) enum Meter {
     /// So much went to a node in one piece.
     #[cfg(feature = "metrics")]
     Sent { requests: usize, bytes: usize },
+    /// Stands for what was dropped while the recorder was slow: it would have moved the gauges by so much.
+    #[cfg(feature = "metrics")]
+    Dropped { waiters: i32, held: i32 },
 }
 
 /// How a round or an acquisition has ended.
@@ -87,22 +90,18 @@ pub(crate) struct Meters {
     kept: Option<Vec<Meter>>,
 }
 
-/// Nobody takes it: more is not kept.
-const MOST: usize = 100_000;
-
 impl Meters {
     /// It has happened once more.
     #[inline]
     pub(crate) fn count(&mut self, what: Meter) {
         if cfg!(feature = "metrics")
             && let Some(kept) = &mut self.kept
-            && kept.len() < MOST
         {
             kept.push(what);
         }
     }
 
-    /// What has happened, for whoever passes it on. From the first call on it is kept.
+    /// What has happened, for whoever passes it on. From the first call on it is kept, and must be taken at each turn.
     #[cfg(feature = "metrics")]
     pub(crate) fn kept(&mut self) -> &mut Vec<Meter> {
         self.kept.get_or_insert_default()

@@ -19,8 +19,12 @@ struct Series(Mutex<Vec<f64>>);
 /// Whether the recorder is broken: every value is a panic.
 pub static BROKEN: AtomicBool = AtomicBool::new(false);
 
+/// The recorder stands still while a test has this.
+pub static STALL: Mutex<()> = Mutex::new(());
+
 impl Series {
     fn push(&self, value: f64) {
+        drop(lock(&STALL));
         assert!(!BROKEN.load(Ordering::SeqCst), "this recorder is broken");
         lock(&self.0).push(value);
     }

@@ -6,10 +6,11 @@ mod support;
 use std::sync::atomic::Ordering;
 
 use futures::executor::block_on;
+use futures::future::join_all;
 use quorumlock::testing::Cluster;
 use quorumlock::{AcquireError, Client, Config, FaultKind, RestartGuard};
 
-use super::ear::{BROKEN, Meters};
+use super::ear::{BROKEN, Meters, STALL};
 use super::{MS, client, still};
 
 fn state(node: usize, state: &str) -> String {
@@ -178,4 +179,36 @@ fn a_recorder_that_panics_costs_no_lock() {
     std::thread::sleep(200 * MS);
     BROKEN.store(false, Ordering::SeqCst);
     assert!(guard.is_held());
+}
+
+#[test]
+fn gauges_are_right_after_a_recorder_has_stood_still() {
+    let meters = Meters::start();
+    let (_clock, cluster) = still();
+    let one = client(&cluster, |config| config);
+    let take = |name: &str| block_on(one.lock(name).acquire()).unwrap();
+    let _kept = take("kept");
+    let guards = [take("first"), take("second")];
+    meters.comes_to("quorumlock_held_locks", 3.0);
+    meters.comes_to(&state(1, "ready"), 1.0);
+
+    // More than may wait for the recorder, before the changes and after them.
+    let flood = |thousands| {
+        let busy = one.lock("kept");
+        for _ in 0..thousands {
+            block_on(join_all((0..1_000).map(|_| busy.try_acquire())));
+        }
+    };
+    let stall = STALL.lock().unwrap();
+    flood(110);
+    cluster.node(0).kill();
+    for guard in guards {
+        block_on(guard.release()).unwrap();
+    }
+    flood(55);
+    drop(stall);
+
+    meters.comes_to("quorumlock_held_locks", 1.0);
+    meters.comes_to("quorumlock_waiters", 0.0);
+    meters.comes_to(&state(1, "ready"), 0.0);
 }
