@@ -161,6 +161,8 @@ impl Config {
     /// node. Use it for passwords that expire, such as the tokens of a cloud provider. It gets the
     /// node's name: `host:port`, the path of a socket, or all members of a cluster.
     ///
+    /// If it gives no user name, that of the node is used, as in `redis://user:@host` or `postgres://user@host`.
+    ///
     /// It runs as the function of [`Config::connect_with`] does. For passwords in files and
     /// variables, which are read for every new connection, too, see [`Node::password_file`].
     ///

@@ -227,16 +227,13 @@ pub(crate) struct NodeAddress {
 impl NodeAddress {
     /// What a connection needs to know.
     pub(crate) fn target(&self, hooks: &Hooks) -> Target {
-        let (username, password) = (self.username.clone(), self.password.clone());
-        let credentials = move || {
-            let password = password.as_ref().map(Password::read).transpose()?;
-            Ok((username.clone(), password))
-        };
+        let password = self.password.clone();
         Target {
             name: self.name.clone(),
             endpoint: self.endpoint.clone(),
             database: self.database,
-            credentials: Arc::new(credentials),
+            username: self.username.clone(),
+            password: Arc::new(move || password.as_ref().map(Password::read).transpose()),
             hooks: hooks.clone(),
         }
     }
@@ -327,7 +324,10 @@ impl Password {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use super::*;
+    use futures::executor::block_on;
     use proptest::prelude::*;
 
     const USER: &str = "a@b";
@@ -342,7 +342,26 @@ mod tests {
 
     fn credentials(node: &Node) -> Result<(Option<String>, Option<String>), String> {
         let target = node.address().unwrap().target(&Hooks::default());
-        (target.credentials)()
+        let who = block_on(target.credentials()).map_err(|fault| fault.to_string())?;
+        Ok((who.username, who.password))
+    }
+
+    #[test]
+    fn a_hook_that_names_no_user_logs_in_as_the_user_of_the_node() {
+        let token = crate::Credentials::new("token");
+        for (given, user) in [(token.clone(), "ada"), (token.username("bob"), "bob")] {
+            let hooks = Hooks {
+                credentials: Some(Arc::new(move |_| Box::pin(ready(Ok(given.clone()))))),
+                connect: None,
+            };
+            let target = Node::url("redis://ada:@h")
+                .address()
+                .unwrap()
+                .target(&hooks);
+            let who = block_on(target.credentials()).unwrap();
+            assert_eq!(who.username.as_deref(), Some(user));
+            assert_eq!(who.password.as_deref(), Some("token"));
+        }
     }
 
     #[test]

@@ -23,9 +23,8 @@ use super::tls;
 use crate::node::{Credentials, Fault, FaultKind};
 use crate::store;
 
-/// Reads user name and password, or says why they cannot be read.
-pub(crate) type ReadCredentials =
-    dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync;
+/// Reads the password, or says why it cannot be read.
+pub(crate) type ReadPassword = dyn Fn() -> Result<Option<String>, String> + Send + Sync;
 
 /// Where a node is, and who we are there.
 #[derive(Clone)]
@@ -34,8 +33,9 @@ pub(crate) struct Target {
     pub(crate) name: String,
     pub(crate) endpoint: Endpoint,
     pub(crate) database: i64,
-    /// Read anew for every connection: credentials may change.
-    pub(crate) credentials: Arc<ReadCredentials>,
+    pub(crate) username: Option<String>,
+    /// Read anew for every connection: passwords may change.
+    pub(crate) password: Arc<ReadPassword>,
     /// What is made by code of the user's instead.
     pub(crate) hooks: Hooks,
 }
@@ -56,8 +56,9 @@ impl Target {
                 let given = given.map_err(|error| denied(error.to_string()).passing())?;
                 (given.username, Some(given.password))
             }
-            None => (self.credentials)().map_err(denied)?,
+            None => (None, (self.password)().map_err(denied)?),
         };
+        let username = username.or_else(|| self.username.clone());
         Ok(Credentials { username, password })
     }
 }

@@ -101,7 +101,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// The default user, with this password.
+    /// This password, for the user that the node names, or else for the default user.
     ///
     /// ```
     /// let who = quorumlock::Credentials::new("of the hour");
@@ -115,7 +115,7 @@ impl Credentials {
         }
     }
 
-    /// This user instead of the default one.
+    /// Logs in as this user, whichever one the node names.
     ///
     /// ```
     /// let who = quorumlock::Credentials::new("of the hour").username("locker");

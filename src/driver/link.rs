@@ -240,7 +240,8 @@ mod tests {
             name: "pipe".to_owned(),
             endpoint,
             database: 0,
-            credentials: Arc::new(blocks),
+            username: None,
+            password: Arc::new(blocks),
             hooks: Default::default(),
         }));
         let connect = || link.connect(Duration::from_secs(2), Instant::from_nanos(0));
