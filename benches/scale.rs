@@ -24,6 +24,8 @@ fn main() {
     let runtime = support::runtime();
     runtime.block_on(async {
         let five = &urls[..NODES];
+        // First, or the tasks would use memory that others have freed.
+        waiting(five, if is_measured() { 10_000 } else { 100 }).await;
         let contenders = [
             raw_pair(five, TTL).await,
             pair("without tokens", plain(five)),
@@ -37,7 +39,6 @@ fn main() {
         }
         let of = |nodes: usize| pair(&format!("{nodes} nodes"), client(&urls[..nodes]));
         run(64, &[5, 1, 3, 7, 9].map(of)).await;
-        waiting(five, if is_measured() { 10_000 } else { 100 }).await;
     });
 }
 

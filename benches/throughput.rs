@@ -33,7 +33,7 @@ fn main() {
         for tasks in [1, 64, 1_000] {
             let plan = Plan {
                 tasks,
-                rounds: setting("QUORUMLOCK_BENCH_ROUNDS", 11, 1),
+                rounds: setting("QUORUMLOCK_BENCH_ROUNDS", 31, 1),
                 slice: Duration::from_millis(if is_measured() { 300 } else { 20 }),
             };
             // On a worker of the runtime, as a service would be.

@@ -4,7 +4,7 @@ use std::{
     io::{BufRead, BufReader, Write},
     net::TcpStream,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use super::Contender;
@@ -26,8 +26,6 @@ const REGISTERS: usize = 16_384;
 struct Bare {
     servers: Vec<BufReader<TcpStream>>,
     fenced: bool,
-    /// Proposals count up from here, in microseconds.
-    since: Instant,
     release: String,
 }
 
@@ -55,7 +53,6 @@ impl Bare {
         let mut bare = Bare {
             servers: urls.iter().map(connect).collect(),
             fenced,
-            since: Instant::now(),
             release: String::new(),
         };
         bare.release = bare.load(RELEASE);
@@ -81,7 +78,10 @@ impl Bare {
             let begin = Instant::now();
             let (mut grants, mut releases) = (Vec::new(), Vec::new());
             for task in 0..tasks {
-                let (key, number) = (format!("{prefix}:{task}:{pass}"), pass * tasks + task);
+                let (key, number) = (
+                    format!("quorumlock:{{{prefix}:{task}:{pass}}}"),
+                    pass * tasks + task,
+                );
                 self.ask(&mut grants, &mut releases, &key, number);
             }
             let answers = if self.fenced { 3 } else { 1 };
@@ -102,10 +102,12 @@ impl Bare {
         let owner = format!("{number:040x}");
         pack(grants, &["SET", key, &owner, "NX", "PX", TTL]);
         if self.fenced {
-            let register = format!("bare:{}:t", number % REGISTERS);
-            let proposal = self.since.elapsed().as_micros().to_string();
+            // Scattered, as the slots of names are. The step is odd, so no two tasks meet at a register.
+            let register = format!("quorumlock:{{{}}}:b", number * 7_919 % REGISTERS);
+            let time = UNIX_EPOCH.elapsed().expect("a time after 1970");
+            let proposal = time.as_micros().to_string();
             pack(grants, &["ZADD", &register, "GT", "CH", &proposal, "t"]);
-            pack(grants, &["GET", key]);
+            pack(grants, &["GETRANGE", key, "0", "40"]);
         }
         pack(releases, &["EVALSHA", &self.release, "1", key, &owner]);
     }

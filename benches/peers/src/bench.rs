@@ -106,14 +106,17 @@ pub fn run(options: &Options) -> Result<(), String> {
         // What is counted and not timed needs no second round.
         let turns = SCENARIOS.iter().filter(|of| round == 0 || of.is_timed());
         for &scenario in turns {
-            one_round(
-                &field,
-                scenario,
-                &contenders,
-                round,
-                &mut order,
-                &mut report,
-            );
+            let repeats = if options.quick { 1 } else { scenario.repeats() };
+            for repeat in 0..repeats {
+                one_round(
+                    &field,
+                    scenario,
+                    &contenders,
+                    round * repeats + repeat,
+                    &mut order,
+                    &mut report,
+                );
+            }
         }
     }
     about.load_after = load_average();

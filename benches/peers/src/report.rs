@@ -149,7 +149,7 @@ const NOTES: &str = "
 
 Figures are medians over the rounds. A ratio is to quorumlock: the median of the ratios within each
 round, which holds better than a figure on a machine that does other things too. The load is that
-of the machine, this run included.
+of the machine, this run included. Pairs on fresh keys get seven times as many rounds as the rest.
 
 - Each contender is at its defaults: quorumlock gives out fencing tokens and extends what it holds,
   distributed-lock-redis extends, the others do neither. The TTL is 10 s where there is no default.

@@ -130,6 +130,15 @@ impl Scenario {
         self != Self::Monitored
     }
 
+    /// How often it is done in each round. On fresh keys the libraries differ by less than one turn does from the
+    /// next, so it takes many turns to tell them apart.
+    pub fn repeats(self) -> usize {
+        match self {
+            Self::Distinct(_) => 7,
+            _ => 1,
+        }
+    }
+
     /// A thousand tasks are asked of the Rust libraries only. Tokens make no difference to waiting.
     pub fn admits(self, contender: &Contender) -> bool {
         match self {
