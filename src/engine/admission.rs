@@ -137,6 +137,43 @@ impl Admission {
 mod tests {
     use super::*;
 
+    const ABLE: Able = Able {
+        grant: true,
+        extend: true,
+    };
+
+    #[test]
+    fn extensions_go_before_releases_and_releases_before_grants() {
+        let mut admission = Admission::default();
+        let [asked, released, extended] = [0, 1, 2].map(LockId);
+        admission.ask(asked);
+        admission.release(released);
+        admission.extend(extended, Instant::FAR);
+        let jobs: Vec<_> = std::iter::from_fn(|| admission.next(ABLE)).collect();
+        assert_eq!(
+            jobs,
+            [
+                Job::Extend(extended),
+                Job::Release(released),
+                Job::Ask(asked)
+            ]
+        );
+    }
+
+    #[test]
+    fn the_window_follows_the_answers() {
+        let mut admission = Admission::default();
+        (0..20_000).for_each(|lock| admission.ask(LockId(lock)));
+        let budget = Duration::from_millis(100);
+        for (took, window) in [(budget / 10, MOST), (budget, LEAST)] {
+            for _ in 0..5_000 {
+                admission.ended(took, budget);
+                while admission.next(ABLE).is_some() {}
+            }
+            assert_eq!(admission.open(), window as usize);
+        }
+    }
+
     #[test]
     fn a_short_lease_is_extended_before_thousands_of_long_ones() {
         let mut admission = Admission::default();
@@ -144,10 +181,6 @@ mod tests {
             admission.extend(LockId(lock), Instant::from_nanos(10_000_000_000));
         }
         admission.extend(LockId(10_000), Instant::from_nanos(1_000_000_000));
-        let able = Able {
-            grant: true,
-            extend: true,
-        };
-        assert_eq!(admission.next(able), Some(Job::Extend(LockId(10_000))));
+        assert_eq!(admission.next(ABLE), Some(Job::Extend(LockId(10_000))));
     }
 }

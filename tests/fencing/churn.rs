@@ -79,7 +79,12 @@ fn disturb(cluster: &Cluster, over: &AtomicBool) -> usize {
             }
             1 => [one, two].into_iter().for_each(delete_registers),
             2 => [one, two].into_iter().for_each(Server::restart_empty),
-            _ => [one, two].into_iter().for_each(Server::restart_with_data),
+            _ => {
+                // They miss some grants, and come back with old registers.
+                [one, two].into_iter().for_each(Server::kill);
+                std::thread::sleep(500 * MS);
+                [one, two].into_iter().for_each(Server::restart_with_data);
+            }
         }
         troubles += 1;
         // After that both have their votes again.

@@ -52,6 +52,41 @@ async fn a_ticket_takes_the_token_along() {
     assert!(next.fencing_token() > token);
 }
 
+#[tokio::test]
+async fn a_spoilt_register_costs_a_vote_or_an_error_that_names_it_and_never_the_order() {
+    const REGISTER: &str = "quorumlock:{43681}:t";
+    let of_another_type = ["SET", REGISTER, "text"];
+    let years_ahead = ["ZADD", REGISTER, "4503599627370496", "t"];
+    let infinite = ["ZADD", REGISTER, "inf", "t"];
+    for (spoil, usable) in [
+        (&of_another_type[..], false),
+        (&years_ahead, true),
+        (&infinite, false),
+    ] {
+        let cluster = Cluster::start(3);
+        let lock = client(&cluster).lock("foo");
+        let mut last = FencingToken::NONE;
+        let mut tokens_grow = async || {
+            for _ in 0..5 {
+                let guard = lock.acquire().await.unwrap();
+                assert!(guard.fencing_token() > last, "{spoil:?}");
+                last = guard.fencing_token();
+                guard.release().await.unwrap();
+            }
+        };
+        tokens_grow().await;
+        cluster[0].probe().command(spoil);
+        tokens_grow().await;
+        cluster[1].probe().command(spoil);
+        if usable {
+            tokens_grow().await;
+        } else {
+            let error = lock.try_acquire().await.unwrap_err().to_string();
+            assert!(error.contains(REGISTER), "{spoil:?}: {error}");
+        }
+    }
+}
+
 /// All data is gone at once: what is left is the nodes' clocks.
 #[tokio::test]
 async fn after_all_nodes_have_lost_everything_the_next_token_is_larger() {

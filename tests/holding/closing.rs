@@ -59,6 +59,7 @@ async fn closing_releases_everything_and_says_so() {
 fn a_client_that_is_closed_while_it_starts_holds_nothing() {
     let cluster = Cluster::start(1);
     let begin = Instant::now();
+    let mut probe = cluster[0].probe();
     let mut round = 0;
     while begin.elapsed() < pick(2, 40) * 1000 * MS {
         round += 1;
@@ -78,6 +79,9 @@ fn a_client_that_is_closed_while_it_starts_holds_nothing() {
                 std::hint::spin_loop();
             }
             let closed = block_on(client.close());
+            let left =
+                (0..4).find_map(|number| probe.get(format!("quorumlock:{{{round}-{number}}}")));
+            assert!(closed.is_err() || left.is_none(), "round {round}");
             for call in asking {
                 let guard = call.join().expect("no panic");
                 let held = guard.is_ok_and(|guard| guard.is_held());

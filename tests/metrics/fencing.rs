@@ -2,8 +2,8 @@
 
 use futures::executor::block_on;
 use futures::future::join_all;
-use quorumlock::Client;
 use quorumlock::testing::Cluster;
+use quorumlock::{Client, RestartGuard};
 
 use super::ear::Meters;
 
@@ -11,6 +11,8 @@ const SECOND_TRIPS: &str = "quorumlock_fencing_second_trips_total";
 
 /// How many of so many grants took a second trip.
 fn share(meters: &Meters, grants: usize) -> f64 {
+    // Values reach the recorder late, and in their order.
+    meters.comes_to("quorumlock_acquires_total{outcome=granted}", grants as f64);
     // A sum of nothing is -0.
     let share = (meters.value(SECOND_TRIPS) + 0.0) / grants as f64;
     println!(
@@ -70,14 +72,16 @@ fn a_lock_that_five_clients_want_takes_one_trip_as_a_rule() {
 fn a_node_that_came_back_with_old_registers_or_none_costs_no_trip() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
-    let client = cluster.client();
+    let config = cluster.config().restart_guard(RestartGuard::Off);
+    let client = cluster.client_with(config).expect("usable settings");
     block_on(use_names(client.clone(), 0, 100));
-    for (node, empty) in [(0, true), (1, false)] {
-        match empty {
-            true => cluster.node(node).restart_empty(),
-            false => cluster.node(node).restart_with_data(),
-        }
-        block_on(use_names(client.clone(), 0, 100));
-    }
-    assert_eq!(meters.value(SECOND_TRIPS), 0.0);
+    // These two miss a grant of each name.
+    (0..2).for_each(|node| cluster.node(node).kill());
+    block_on(use_names(client.clone(), 0, 100));
+    cluster.node(0).restart_empty();
+    cluster.node(1).restart_with_data();
+    // From now on there is no quorum without them.
+    (2..4).for_each(|node| cluster.node(node).kill());
+    block_on(use_names(client.clone(), 0, 100));
+    assert_eq!(share(&meters, 300), 0.0);
 }

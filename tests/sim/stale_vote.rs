@@ -14,7 +14,7 @@ use crate::support::{JOB, acquire, finish, ms, run, settings, world};
 
 const TTL: Duration = ms(2_000);
 
-/// A round may last for nearly half of what it is good for. Without tokens: to raise the counter
+/// A round may last for nearly half of what it is good for. Without tokens: to raise the register
 /// on node 2 would show the rival that its vote is gone.
 fn patient(world: &World) -> Config {
     settings(world, TTL).node_timeout(ms(900)).fencing(false)

@@ -139,7 +139,7 @@ fn start(
         .restart_guard(guard)
         .cohort_max_time([ms(0), ms(200), ttl * 4][world.chance(3) as usize])
         .cohort_max_handoffs([1, 3, 64][world.chance(3) as usize])
-        // Counters that clocks have set far apart find no token, and nobody is served.
+        // Registers that clocks have set far apart find no token, and nobody is served.
         .fencing(!seen.plan.stepped_clocks);
     let (process, client) = world.client(config).map_err(|error| error.to_string())?;
     for _ in 0..1 + world.chance(2) {

@@ -1,6 +1,7 @@
 //! Thousands of tasks that ask or end at once: each hears the truth, and no other lock is lost.
-//! 2,000 tasks; 50,000 under full, which wants a release build (20,000 on busy cores).
+//! 2,000 tasks, or 20,000 in a release build; 50,000 under full, which wants a release build (20,000 on busy cores).
 
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use quorumlock::{AcquireError, Client, Guard};
@@ -12,7 +13,12 @@ use crate::support::*;
 const TTL: Duration = Duration::from_secs(10);
 
 fn tasks() -> usize {
-    pick(2_000, 50_000)
+    let everyday = if cfg!(debug_assertions) {
+        2_000
+    } else {
+        20_000
+    };
+    pick(everyday, 50_000)
 }
 
 /// Five nodes, and an unrelated lock that must be extended every third of a second.
@@ -62,10 +68,13 @@ async fn a_crowd_whose_time_is_up_hears_that_the_lock_is_held() {
         let lock = client.lock("busy").wait(pick(1000, 3000) * MS);
         waiting.spawn(async move { lock.acquire().await.map(drop) });
     }
-    while let Some(outcome) = waiting.join_next().await {
-        let error = outcome.expect("no panic").expect_err("it is held");
-        assert!(matches!(error, AcquireError::Contended(_)), "{error}");
-    }
+    let all_hear = async {
+        while let Some(outcome) = waiting.join_next().await {
+            let error = outcome.expect("no panic").expect_err("it is held");
+            assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+        }
+    };
+    beside_other_calls(client, all_hear).await;
     assert_eq!((busy.loss(), other.loss()), (None, None));
 }
 
@@ -79,28 +88,35 @@ async fn a_crowd_that_goes_away_together_disturbs_nobody() {
         waiting.spawn(async move { lock.acquire().await.map(drop) });
     }
     tokio::time::sleep(500 * MS).await;
-    waiting.abort_all();
+    beside_other_calls(client, waiting.shutdown()).await;
+    assert_eq!(other.loss(), None);
+}
+
+/// Takes another lock again and again while the crowd ends, and for a second more: the client may have work left.
+async fn beside_other_calls(client: Client, crowd_ends: impl Future<Output = ()>) {
+    let (going_on, is_over) = mpsc::channel::<()>();
     // On a thread of its own: the runtime has thousands of tasks to end.
     let calls = std::thread::spawn(move || {
-        let begin = Instant::now();
         let mut took = Vec::new();
-        while begin.elapsed() < 2000 * MS {
+        while is_over.recv_timeout(2 * MS) == Err(RecvTimeoutError::Timeout) {
             let one = Instant::now();
             let third = block_on(client.lock("third").try_acquire());
             drop(third.unwrap_or_else(|error| panic!("{error}")));
             took.push(one.elapsed());
-            std::thread::sleep(5 * MS);
         }
         took.sort_unstable();
         took
     });
-    let took = tokio::task::spawn_blocking(|| calls.join()).await;
-    let took = took.expect("no panic").expect("no panic");
+    crowd_ends.await;
+    tokio::time::sleep(1000 * MS).await;
+    drop(going_on);
+    let took = calls.join().expect("no panic");
     let (p99, longest) = (took[took.len() * 99 / 100], took[took.len() - 1]);
     println!(
         "{} other calls: p99 {p99:?}, longest {longest:?}",
         took.len()
     );
     assert!(longest < 500 * MS + SLACK, "{longest:?}");
-    assert_eq!(other.loss(), None);
+    // Only the long form has the machine to itself.
+    assert!(!full() || p99 < 50 * MS, "{p99:?}");
 }

@@ -43,6 +43,25 @@ fn a_grant_by_commands_looks_at_its_key_last() {
 }
 
 #[test]
+fn a_server_before_redis_6_2_gets_its_proposal_by_the_script() {
+    let mut bench = Bench::new(0);
+    bench.transport();
+    bench.node.connected(Credentials::default(), bench.now);
+    bench.commands();
+    let without_zadd_gt = introduction(MARKER).replace(":1\r\n", ":0\r\n");
+    bench.says(&format!("%1\r\n+proto\r\n:3\r\n{without_zadd_gt}{TIME}"));
+    bench.ask(1, grant_with(PROPOSAL, false));
+    let words = bench.words();
+    assert_eq!(words[0][..2], ["EVAL", Script::Grant.text()]);
+    let (register, owner) = (register("job"), text(owner(1)));
+    assert_eq!(
+        words[0][2..],
+        ["2", "q:{job}", &register, &owner, "1500", "0", "1280"]
+    );
+    assert_eq!(words[1..], [["GETRANGE", "q:since", "0", "200"]]);
+}
+
+#[test]
 fn what_a_grant_by_commands_comes_to() {
     let fenced = |replies: &str| answer(grant_with(PROPOSAL, false), replies);
     let (ours, theirs) = (bulk(&text(owner(1))), bulk(&text(owner(0xab))));

@@ -1,4 +1,4 @@
-//! Fencing counters that differ from node to node, since the nodes' clocks do.
+//! Fencing registers that differ from node to node, since the nodes' clocks do.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn once(world: &World, me: &(ProcessId, quorumlock::Client)) -> (Guard, Duration
 
 /// No two replies are one, so the lowest are raised, in a second trip of the same round.
 #[test]
-fn counters_that_differ_everywhere_cost_one_more_trip_and_no_more() {
+fn registers_that_differ_everywhere_cost_one_more_trip_and_no_more() {
     let world = world(3);
     let me = warm(&world);
     for node in 0..3 {
@@ -49,7 +49,7 @@ fn counters_that_differ_everywhere_cost_one_more_trip_and_no_more() {
 /// Two clocks are an hour ahead, and their nodes are the nearest: what they say is out of reach
 /// for the others, which agree without them.
 #[test]
-fn counters_an_hour_ahead_do_not_decide() {
+fn registers_an_hour_ahead_do_not_decide() {
     let world = world(5);
     let me = warm(&world);
     for node in 0..2 {
