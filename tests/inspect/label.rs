@@ -68,7 +68,11 @@ async fn a_lock_that_is_left_stays_for_so_long_and_no_longer() {
         let status = client.status(name).await.expect("a name");
         assert_eq!(status.label.as_deref(), Some("done"));
         let told = status.state.left().expect("it is held");
-        assert!(told <= left && told > left - 1000 * MS, "{name}: {told:?}");
+        // It is rounded up to whole milliseconds, and a fast machine looks within the same one.
+        assert!(
+            told < left + MS && told > left - 1000 * MS,
+            "{name}: {told:?}"
+        );
     }
 }
 
