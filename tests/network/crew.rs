@@ -92,12 +92,12 @@ impl Crew {
             if let Some(found) = check() {
                 return found;
             }
-            let news = &self.told().news;
-            let last = &news[news.len().saturating_sub(20)..];
-            assert!(
-                Instant::now() < end,
-                "{what}: it did not come; the last news: {last:#?}"
-            );
+            if Instant::now() >= end {
+                let news = &self.told().news;
+                let last = &news[news.len().saturating_sub(20)..];
+                panic!("{what}: it did not come; the last news: {last:#?}");
+            }
+            // Without the mutex: the threads that read the workers' lines need it.
             sleep(Duration::from_millis(20));
         }
     }
