@@ -65,6 +65,8 @@ async fn waiting(urls: &[String], tasks: usize) {
             let lock = holder.lock(format!("waiting:{name}:{lock}"));
             guards.push(lock.acquire().await.expect("a free lock"));
         }
+        // So that its thread, connections and buffers are there before memory is counted.
+        drop(me.lock("first").acquire().await.expect("a free lock"));
         let before = resident();
         let mut handles = Vec::new();
         for task in 0..tasks {

@@ -6,6 +6,7 @@
 //!                                          └─────── `waiting.rs` ──► give_up
 //! ```
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::command::Acquire;
@@ -41,7 +42,7 @@ impl LastRound {
 
 impl Engine {
     pub(super) fn acquire(&mut self, acquire: Acquire, now: Instant) {
-        let (id, spec, wait) = (acquire.id, acquire.spec, acquire.wait);
+        let (id, mut spec, wait) = (acquire.id, acquire.spec, acquire.wait);
         if self.closing.is_some() {
             return answer(acquire.reply, Err(AcquireError::Closed));
         }
@@ -61,6 +62,10 @@ impl Engine {
             if let Some(record) = self.locks.get_mut(lock) {
                 record.last = None;
             }
+        }
+        if let Some(record) = self.locks.get(lock) {
+            // One copy of the key does for the whole line.
+            spec.key = Arc::clone(&record.key);
         }
         let deadline = match wait {
             Wait::For(limit) => now.after(limit),
