@@ -15,7 +15,7 @@ use super::meters::{Ended, Meter};
 use super::{Due, Engine, WaiterId, answer};
 use crate::clock::Instant;
 use crate::error::{AcquireError, Attempt, Headline, NodeVote, Vote as SeenVote};
-use crate::quorum::{Shortfall, Wait};
+use crate::quorum::{Acquisition, Shortfall, Wait};
 
 /// What is known of a lock that is not to be had: why, each node's part, and whether this very client
 /// holds it.
@@ -79,7 +79,7 @@ impl Engine {
             spec,
             entered: now,
             deadline,
-            rounds: None,
+            acquisition: Acquisition::default(),
             aim: acquire.aim,
             handle: acquire.handle,
             reply: acquire.reply,
@@ -288,7 +288,7 @@ impl Engine {
             Shortfall::Rejected => (Headline::Rejected, AcquireError::Rejected),
             Shortfall::TooSlow => (Headline::TooSlow, AcquireError::TooSlow),
         };
-        let rounds = waiter.rounds.as_ref().map_or(0, |rounds| rounds.rounds());
+        let rounds = waiter.acquisition.rounds();
         let waited = now.since(waiter.entered);
         if waiter.aim.is_served() {
             // Another of its calls has brought what it wants.

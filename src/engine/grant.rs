@@ -233,7 +233,7 @@ impl Engine {
         waiter.aim.serve();
         // None where the lock was handed on.
         let last = u32::from(votes > 0);
-        let rounds = waiter.rounds.map_or(0, |rounds| rounds.rounds()) + last;
+        let rounds = waiter.acquisition.rounds() + last;
         let waited = now.since(waiter.entered);
         if waiter.aim.adopts().is_none() {
             self.count_answer(Ended::Granted, rounds, waited);

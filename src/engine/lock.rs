@@ -211,8 +211,7 @@ pub(super) struct Waiter {
     pub(super) entered: Instant,
     /// When its time is up. It still hears how a round ends that is on by then.
     pub(super) deadline: Instant,
-    /// Its rounds, once one has failed.
-    pub(super) rounds: Option<Box<Acquisition>>,
+    pub(super) acquisition: Acquisition,
     pub(super) aim: Aim,
     pub(super) handle: WeakHandle,
     pub(super) reply: AcquireReply,

@@ -22,7 +22,7 @@ use super::{Engine, WaiterId};
 use crate::clock::Instant;
 use crate::error::{NodeVote, Vote as SeenVote};
 use crate::node::{Ask, Fault, FaultKind, Note};
-use crate::quorum::{Acquisition, Contested, Failed, Fence, Hint, Next, NodeSet, Notes, Shortfall};
+use crate::quorum::{Contested, Failed, Fence, Hint, Next, NodeSet, Notes, Shortfall, next_look};
 
 impl Engine {
     /// A round cannot succeed any more: what it has set is taken back, and the callers hear of it or
@@ -166,10 +166,8 @@ impl Engine {
         let Some(waiter) = self.waiters.get_mut(&caller) else {
             return Next::GiveUp;
         };
-        let terms = &waiter.spec.terms;
-        let begin = || Acquisition::begin(&terms.retry, terms.timing.ttl());
-        let rounds = waiter.rounds.get_or_insert_with(|| Box::new(begin()));
-        let next = rounds.failed(now, failed, chance);
+        let (retry, ttl) = (&waiter.spec.terms.retry, waiter.spec.terms.timing.ttl());
+        let next = waiter.acquisition.failed(now, failed, retry, ttl, chance);
         match now < waiter.deadline {
             true => next,
             false => Next::GiveUp,
@@ -298,12 +296,12 @@ impl Engine {
                     rivals.gap = Duration::ZERO;
                 }
                 let first = self.first(lock).and_then(|first| self.waiters.get(&first));
-                let rounds = first
-                    .filter(|it| it.is_patient(now))
-                    .and_then(|it| it.rounds.as_ref());
-                let until = rounds.map(|rounds| rounds.look(now, Some(left), trip, chance));
-                if let Some(until) = until {
-                    self.wait_for_note(lock, until);
+                if let Some(first) = first
+                    && first.is_patient(now)
+                    && first.acquisition.rounds() > 0
+                {
+                    let ttl = first.spec.terms.timing.ttl();
+                    self.wait_for_note(lock, next_look(now, Some(left), ttl, trip, chance));
                 }
             }
             _ => {}

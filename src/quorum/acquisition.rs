@@ -9,10 +9,9 @@
 //!
 //! How long the caller wants to wait has no part in this: others of its client may wait on.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
-use super::backoff::{Backoff, Jitter, part};
+use super::backoff::{Retry, part};
 use super::contest::Standing as Contested;
 use super::round::Shortfall;
 use crate::clock::Instant;
@@ -26,19 +25,6 @@ pub(crate) enum Wait {
     Forever,
     /// One try, and none where others want the lock: whoever can wait in line leaves it to them.
     InTurn,
-}
-
-/// The settings `retry.*`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Retry {
-    /// The first delay, before jitter.
-    pub(crate) delay: Duration,
-    /// The longest delay.
-    pub(crate) max_delay: Duration,
-    /// What chance does to a delay.
-    pub(crate) jitter: Jitter,
-    /// The number of rounds, the first included; `None` for as many as `wait` allows.
-    pub(crate) attempts: Option<NonZeroU32>,
 }
 
 /// A failed round, and what delays are measured in.
@@ -71,13 +57,11 @@ pub(crate) enum Next {
 }
 
 /// The state of one acquisition between its rounds.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Acquisition {
-    attempts: Option<NonZeroU32>,
     rounds: u32,
-    backoff: Backoff,
-    /// Nothing is waited for longer than this without a look.
-    poll: Duration,
+    /// How many of them were followed by a delay of `retry.*`.
+    delays: u32,
     /// Rounds in a row in which nobody had a quorum.
     splits: u32,
 }
@@ -89,17 +73,6 @@ const POLL: Duration = Duration::from_secs(2);
 const LONGEST_DELAY: u32 = 64;
 
 impl Acquisition {
-    /// An acquisition of a lock with this TTL.
-    pub(crate) fn begin(retry: &Retry, ttl: Duration) -> Self {
-        Acquisition {
-            attempts: retry.attempts,
-            rounds: 0,
-            backoff: Backoff::new(retry.delay, retry.max_delay, retry.jitter),
-            poll: POLL.max(ttl / 3),
-            splits: 0,
-        }
-    }
-
     /// How many rounds have ended.
     pub(crate) fn rounds(&self) -> u32 {
         self.rounds
@@ -109,15 +82,22 @@ impl Acquisition {
     ///
     /// Where the number of rounds is limited, they are spread over time by `retry.delay`, whoever
     /// holds the lock.
-    pub(crate) fn failed(&mut self, now: Instant, failed: &Failed, chance: u64) -> Next {
+    pub(crate) fn failed(
+        &mut self,
+        now: Instant,
+        failed: &Failed,
+        retry: &Retry,
+        ttl: Duration,
+        chance: u64,
+    ) -> Next {
         self.rounds = self.rounds.saturating_add(1);
-        let spent = self.attempts.is_some_and(|most| self.rounds >= most.get());
+        let spent = retry.attempts.is_some_and(|most| self.rounds >= most.get());
         if spent || failed.why == Shortfall::Rejected {
             return Next::GiveUp;
         }
         let contest = failed
             .contest
-            .filter(|_| self.attempts.is_none() && failed.why == Shortfall::Contended);
+            .filter(|_| retry.attempts.is_none() && failed.why == Shortfall::Contended);
         match contest {
             Some(Contested::Split { rivals, .. }) => {
                 let delay = self.after_split(rivals, failed.trip, chance);
@@ -129,29 +109,15 @@ impl Acquisition {
                     let delay = part(failed.trip * 2, chance);
                     return Next::RetryAt(now.after(delay));
                 }
-                Next::Await(self.look(now, free, failed.trip, chance))
+                Next::Await(next_look(now, free, ttl, failed.trip, chance))
             }
             Some(Contested::Held { .. }) if !failed.subscribed => Next::Listen,
             _ => {
-                let delay = self.backoff.next(chance);
+                let delay = retry.backoff(self.delays, chance);
+                self.delays = self.delays.saturating_add(1);
                 Next::RetryAt(now.after(delay))
             }
         }
-    }
-
-    /// When to look at a lock that is held, unless it is heard of before: when the holder's keys
-    /// have run out at a quorum, since that publishes nothing.
-    pub(crate) fn look(
-        &self,
-        now: Instant,
-        free: Option<Duration>,
-        trip: Duration,
-        chance: u64,
-    ) -> Instant {
-        let free = free.map_or(self.poll, |free| {
-            free + MILLISECOND + part(trip * 2, chance)
-        });
-        now.after(free.min(self.poll))
     }
 
     /// The loser of a split vote waits for one of `rivals + 1` turns of two rounds each, and for
@@ -164,12 +130,29 @@ impl Acquisition {
     }
 }
 
+/// When to look at a lock that is held, unless it is heard of before: when the holder's keys
+/// have run out at a quorum, since that publishes nothing.
+pub(crate) fn next_look(
+    now: Instant,
+    free: Option<Duration>,
+    ttl: Duration,
+    trip: Duration,
+    chance: u64,
+) -> Instant {
+    let poll = POLL.max(ttl / 3);
+    let free = free.map_or(poll, |free| free + MILLISECOND + part(trip * 2, chance));
+    now.after(free.min(poll))
+}
+
 /// Keys run out in whole milliseconds.
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZeroU32;
+
     use super::*;
+    use crate::quorum::Jitter;
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -223,72 +206,75 @@ mod tests {
         }
     }
 
+    /// Says what follows each failed round of one acquisition.
+    fn acquisition(retry: Retry) -> impl FnMut(Instant, &Failed) -> Next {
+        let mut acquisition = Acquisition::default();
+        move |now, failed| acquisition.failed(now, failed, &retry, TTL, CHANCE)
+    }
+
     #[test]
     fn attempts_count_all_rounds() {
-        let mut acquisition = Acquisition::begin(&retry(4), TTL);
+        let mut after = acquisition(retry(4));
         for expected in [20, 40, 80] {
-            let next = acquisition.failed(at(0), &failed(Shortfall::Contended), CHANCE);
+            let next = after(at(0), &failed(Shortfall::Contended));
             assert_eq!(next, Next::RetryAt(at(expected)));
         }
-        let next = acquisition.failed(at(0), &failed(Shortfall::Contended), CHANCE);
+        let next = after(at(0), &failed(Shortfall::Contended));
         assert_eq!(next, Next::GiveUp);
     }
 
     #[test]
     fn rounds_are_counted() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
+        let (mut acquisition, failed) = (Acquisition::default(), failed(Shortfall::Unavailable));
         for rounds in 0..3 {
             assert_eq!(acquisition.rounds(), rounds);
-            acquisition.failed(at(0), &failed(Shortfall::Unavailable), CHANCE);
+            acquisition.failed(at(0), &failed, &retry(0), TTL, CHANCE);
         }
     }
 
     #[test]
     fn a_holder_that_no_note_confirms_is_polled() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
+        let mut after = acquisition(retry(0));
         let held = contended(Contested::Held { free: None }, false);
-        assert_eq!(acquisition.failed(at(0), &held, CHANCE), Next::Listen);
+        assert_eq!(after(at(0), &held), Next::Listen);
         let deaf = Failed {
             subscribed: true,
             ..held
         };
-        let polled = acquisition.failed(at(0), &deaf, CHANCE);
+        let polled = after(at(0), &deaf);
         assert!(matches!(polled, Next::RetryAt(_)), "{polled:?}");
     }
 
     #[test]
     fn a_rejection_does_not_burn_the_wait() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
-        let next = acquisition.failed(at(1), &failed(Shortfall::Rejected), CHANCE);
+        let mut after = acquisition(retry(0));
+        let next = after(at(1), &failed(Shortfall::Rejected));
         assert_eq!(next, Next::GiveUp);
     }
 
     #[test]
     fn an_outage_is_waited_out() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
+        let mut after = acquisition(retry(0));
         for why in [
             Shortfall::Unavailable,
             Shortfall::TooSlow,
             Shortfall::Contended,
         ] {
-            assert_ne!(
-                acquisition.failed(at(1), &failed(why), CHANCE),
-                Next::GiveUp
-            );
+            assert_ne!(after(at(1), &failed(why)), Next::GiveUp);
         }
     }
 
     #[test]
     fn a_held_lock_is_listened_for_and_looked_at_when_its_keys_have_run_out() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
+        let mut after = acquisition(retry(0));
         let held = |free| Contested::Held { free };
-        let next = acquisition.failed(at(0), &contended(held(Some(ms(500))), false), CHANCE);
+        let next = after(at(0), &contended(held(Some(ms(500))), false));
         assert_eq!(next, Next::Listen);
         // A millisecond since keys run out in whole ones, and two rounds for chance.
-        let next = acquisition.failed(at(0), &contended(held(Some(ms(500))), true), CHANCE);
+        let next = after(at(0), &contended(held(Some(ms(500))), true));
         assert_eq!(next_at(next), 503);
         for (free, expected) in [(None, 2_000), (Some(ms(9_000)), 2_000)] {
-            let next = acquisition.failed(at(0), &contended(held(free), true), CHANCE);
+            let next = after(at(0), &contended(held(free), true));
             assert_eq!(next_at(next), expected);
         }
         // Let go while the round ran.
@@ -296,52 +282,49 @@ mod tests {
             freed: true,
             ..contended(held(Some(ms(500))), true)
         };
-        let next = acquisition.failed(at(10), &freed, CHANCE);
+        let next = after(at(10), &freed);
         assert!(matches!(next, Next::RetryAt(_)), "{next:?}");
         assert_eq!(next_at(next), 12);
     }
 
     #[test]
     fn where_nobody_tells_a_held_lock_is_polled() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
+        let mut after = acquisition(retry(0));
         let silent = contended(Contested::Held { free: None }, false);
-        assert_eq!(acquisition.failed(at(0), &silent, CHANCE), Next::Listen);
+        assert_eq!(after(at(0), &silent), Next::Listen);
         let deaf = Failed {
             subscribed: true,
             ..silent
         };
         for expected in [20, 40] {
-            let next = acquisition.failed(at(0), &deaf, CHANCE);
+            let next = after(at(0), &deaf);
             assert_eq!(next, Next::RetryAt(at(expected)));
         }
     }
 
     #[test]
     fn after_a_split_the_losers_take_turns() {
-        let mut acquisition = Acquisition::begin(&retry(0), TTL);
+        let mut after = acquisition(retry(0));
         let split = Contested::Split {
             rivals: 2,
             first: false,
         };
         for expected in [6, 12, 24, 48, 64, 64] {
-            let next = acquisition.failed(at(0), &contended(split, false), CHANCE);
+            let next = after(at(0), &contended(split, false));
             assert_eq!(next_at(next), expected);
         }
     }
 
     #[test]
     fn where_rounds_are_counted_they_are_spread_by_the_delay() {
-        let mut acquisition = Acquisition::begin(&retry(9), TTL);
+        let mut after = acquisition(retry(9));
         let held = contended(Contested::Held { free: None }, true);
         let split = Contested::Split {
             rivals: 1,
             first: false,
         };
-        assert_eq!(
-            acquisition.failed(at(0), &held, CHANCE),
-            Next::RetryAt(at(20))
-        );
-        let next = acquisition.failed(at(0), &contended(split, true), CHANCE);
+        assert_eq!(after(at(0), &held), Next::RetryAt(at(20)));
+        let next = after(at(0), &contended(split, true));
         assert_eq!(next, Next::RetryAt(at(40)));
     }
 }

@@ -1,5 +1,6 @@
 //! The delay between two rounds (P12).
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// How much of the delay between two rounds is random: the setting `retry.jitter`.
@@ -15,30 +16,25 @@ pub enum Jitter {
     None,
 }
 
-/// Delays that double up to a limit. One value serves one acquisition.
-#[derive(Clone, Debug)]
-pub(crate) struct Backoff {
-    base: Duration,
-    limit: Duration,
-    jitter: Jitter,
-    failures: u32,
+/// The settings `retry.*`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Retry {
+    /// The first delay, before jitter.
+    pub(crate) delay: Duration,
+    /// The longest delay.
+    pub(crate) max_delay: Duration,
+    /// What chance does to a delay.
+    pub(crate) jitter: Jitter,
+    /// The number of rounds, the first included; `None` for as many as `wait` allows.
+    pub(crate) attempts: Option<NonZeroU32>,
 }
 
-impl Backoff {
-    pub(crate) fn new(base: Duration, limit: Duration, jitter: Jitter) -> Self {
-        Backoff {
-            base,
-            limit,
-            jitter,
-            failures: 0,
-        }
-    }
-
-    /// The next delay. `chance` is one uniform draw over all of `u64`.
-    pub(crate) fn next(&mut self, chance: u64) -> Duration {
-        let factor = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
-        let whole = self.base.saturating_mul(factor).min(self.limit);
-        self.failures = self.failures.saturating_add(1);
+impl Retry {
+    /// The delay that follows `earlier` ones: each is twice as long as the last, up to the limit. `chance` is
+    /// one uniform draw over all of `u64`.
+    pub(super) fn backoff(&self, earlier: u32, chance: u64) -> Duration {
+        let factor = 1u32.checked_shl(earlier).unwrap_or(u32::MAX);
+        let whole = self.delay.saturating_mul(factor).min(self.max_delay);
         match self.jitter {
             Jitter::None => whole,
             Jitter::Full => part(whole, chance),
@@ -59,11 +55,20 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    fn retry(delay: Duration, max_delay: Duration, jitter: Jitter) -> Retry {
+        Retry {
+            delay,
+            max_delay,
+            jitter,
+            attempts: None,
+        }
+    }
+
     #[test]
     fn delays_double_up_to_the_limit() {
         let ms = Duration::from_millis;
-        let mut backoff = Backoff::new(ms(20), ms(100), Jitter::None);
-        let delays: Vec<_> = (0..5).map(|_| backoff.next(0)).collect();
+        let retry = retry(ms(20), ms(100), Jitter::None);
+        let delays: Vec<_> = (0..5).map(|earlier| retry.backoff(earlier, 0)).collect();
         assert_eq!(delays, [ms(20), ms(40), ms(80), ms(100), ms(100)]);
     }
 
@@ -74,9 +79,9 @@ mod tests {
         ) {
             let (base, limit) = (Duration::from_nanos(base), Duration::from_nanos(limit));
             for jitter in [Jitter::Full, Jitter::Equal, Jitter::None] {
-                let mut backoff = Backoff::new(base, limit, jitter);
-                for &chance in &chances {
-                    let delay = backoff.next(chance);
+                let retry = retry(base, limit, jitter);
+                for (earlier, &chance) in (0..).zip(&chances) {
+                    let delay = retry.backoff(earlier, chance);
                     prop_assert!(delay <= limit);
                 }
             }
@@ -85,7 +90,7 @@ mod tests {
         #[test]
         fn jitter_keeps_its_lower_bound(whole in 0..u64::MAX, chance in any::<u64>()) {
             let whole = Duration::from_nanos(whole);
-            let equal = Backoff::new(whole, whole, Jitter::Equal).next(chance);
+            let equal = retry(whole, whole, Jitter::Equal).backoff(0, chance);
             prop_assert!(equal >= whole / 2);
             prop_assert!(part(whole, chance) <= whole);
             prop_assert_eq!(part(whole, 0), Duration::ZERO);

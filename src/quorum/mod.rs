@@ -4,7 +4,7 @@
 //!  now, votes, readings, random numbers
 //!               │
 //!               ▼
-//!   ┌───────────────────────────┐   Acquisition   rounds, backoff, the wait limit
+//!   ┌───────────────────────────┐   Acquisition   what follows a round that has failed
 //!   │          quorum           │   Round         votes → verdict, early both ways
 //!   │ no clock, socket, chance  │   Contest       refusals → held by one, or split
 //!   │                           │   Notes         what is heard of a lock without asking
@@ -45,8 +45,9 @@ pub(crate) mod search;
 pub(crate) mod timing;
 pub(crate) mod trip;
 
-pub(crate) use acquisition::{Acquisition, Failed, Next, Retry, Wait};
+pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, next_look};
 pub use backoff::Jitter;
+pub(crate) use backoff::Retry;
 pub(crate) use contest::{Contest, Standing as Contested};
 pub(crate) use extension::{Extension, Outcome, Renewal};
 pub use fence::FencingToken;
