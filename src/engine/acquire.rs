@@ -14,28 +14,26 @@ use super::lock::{LockId, Neighbours, State, Waiter};
 use super::meters::{Ended, Meter};
 use super::{Due, Engine, WaiterId, answer};
 use crate::clock::Instant;
-use crate::error::{AcquireError, Attempt, Headline, NodeVote, Vote as SeenVote};
+use crate::error::{AcquireError, Attempt, Headline, Vote as SeenVote};
 use crate::quorum::{Acquisition, Shortfall, Wait};
 
-/// What is known of a lock that is not to be had: why, each node's part, and whether this very client
-/// holds it.
-type Known = (Shortfall, Vec<NodeVote>, bool);
-
-/// How a round has failed.
-pub(super) struct LastRound {
-    why: Shortfall,
-    votes: Vec<NodeVote>,
+/// Why a lock was not to be had at some moment.
+#[derive(Clone)]
+pub(super) struct Refusal {
+    pub(super) why: Shortfall,
+    /// Each node's part, in their order.
+    votes: Box<[SeenVote]>,
     at: Instant,
 }
 
-impl LastRound {
-    pub(super) fn new(why: Shortfall, votes: Vec<NodeVote>, at: Instant) -> Self {
-        LastRound { why, votes, at }
+impl Refusal {
+    pub(super) fn new(why: Shortfall, votes: Box<[SeenVote]>, at: Instant) -> Self {
+        Refusal { why, votes, at }
     }
 
     /// Whether those who share the lock were in the way.
     pub(super) fn is_shared(&self) -> bool {
-        let shared = |vote: &NodeVote| matches!(vote.vote, SeenVote::Shared { .. });
+        let shared = |vote: &SeenVote| matches!(vote, SeenVote::Shared { .. });
         self.votes.iter().any(shared)
     }
 }
@@ -116,7 +114,7 @@ impl Engine {
     /// Others want the lock, and this caller leaves it to them.
     fn leave_turn(&mut self, id: WaiterId, now: Instant) {
         let votes = self.nodes.votes(|_| SeenVote::NotWaitedFor);
-        self.refuse(id, (Shortfall::Contended, votes, false), now);
+        self.refuse(id, Refusal::new(Shortfall::Contended, votes, now), now);
     }
 
     /// The lock may be free, and the first caller asks for it: at once, or where others wait for it,
@@ -278,7 +276,8 @@ impl Engine {
         self.refuse(id, known, now);
     }
 
-    fn refuse(&mut self, id: WaiterId, (why, votes, held_here): Known, now: Instant) {
+    fn refuse(&mut self, id: WaiterId, refusal: Refusal, now: Instant) {
+        let Refusal { why, votes, .. } = refusal;
         let Some(waiter) = self.leave(id, now) else {
             return;
         };
@@ -299,17 +298,17 @@ impl Engine {
         let attempt = Attempt {
             headline,
             resource: waiter.spec.resource().into(),
-            votes,
+            votes: self.nodes.named(votes),
             needed: self.quorum.needed(),
             rounds,
             waited,
-            held_here,
+            held_here: self.lease(waiter.lock).is_some(),
         };
         answer(waiter.reply, Err(error(Box::new(attempt))));
     }
 
     /// What is known of the lock. What another caller has heard says nothing of a ticket.
-    fn known(&mut self, lock: LockId, adopts: bool, now: Instant) -> Known {
+    fn known(&mut self, lock: LockId, adopts: bool, now: Instant) -> Refusal {
         let record = self.locks.get(lock);
         if let Some(State::Held(lease)) = record.map(|record| &record.state) {
             let left = Some(lease.hold.remaining());
@@ -319,16 +318,13 @@ impl Engine {
                     true => SeenVote::Held { left },
                     false => SeenVote::NotWaitedFor,
                 });
-            return (Shortfall::Contended, votes, true);
+            return Refusal::new(Shortfall::Contended, votes, now);
         }
         // What a round has found is of no use any more once the nodes are away.
         let open = !adopts && self.nodes.able(now).grant;
-        match record.and_then(|record| record.last.as_ref()) {
-            Some(last) if open || last.at == now => (last.why, last.votes.clone(), false),
-            _ => {
-                let (why, votes) = self.nodes.shortfall(now);
-                (why, votes, false)
-            }
+        match record.and_then(|record| record.last.as_deref()) {
+            Some(last) if open || last.at == now => last.clone(),
+            _ => self.nodes.shortfall(now),
         }
     }
 }

@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 use slab::Slab;
 use thin_vec::ThinVec;
 
-use super::acquire::LastRound;
+use super::acquire::Refusal;
 use super::command::WeakHandle;
 use super::lease::Lease;
 use super::release::Releasing;
@@ -48,7 +48,7 @@ pub(super) struct Lock {
     /// What is known of others who want the lock; nothing, as a rule.
     pub(super) rivals: Option<Box<Rivals>>,
     /// How the last round failed.
-    pub(super) last: Option<Arc<LastRound>>,
+    pub(super) last: Option<Box<Refusal>>,
     /// The earliest moment in the heap of timers that is this lock's.
     pub(super) timer: Instant,
 }

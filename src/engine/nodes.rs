@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::acquire::Refusal;
 use super::meters::Meter;
 use super::{Engine, Notice, Rules};
 use crate::clock::Instant;
@@ -260,16 +261,18 @@ impl Nodes {
     }
 
     /// Each node's part, for an error.
-    pub(super) fn votes(&self, part: impl Fn(usize) -> SeenVote) -> Vec<NodeVote> {
-        let vote = |(index, name): (usize, &Arc<str>)| NodeVote {
-            node: Arc::clone(name),
-            vote: part(index),
-        };
-        self.names.iter().enumerate().map(vote).collect()
+    pub(super) fn votes(&self, part: impl Fn(usize) -> SeenVote) -> Box<[SeenVote]> {
+        (0..self.names.len()).map(part).collect()
+    }
+
+    /// The same with the nodes' names, as a caller gets it.
+    pub(super) fn named(&self, votes: Box<[SeenVote]>) -> Vec<NodeVote> {
+        let votes = self.names.iter().cloned().zip(votes);
+        votes.map(|(node, vote)| NodeVote { node, vote }).collect()
     }
 
     /// Why no lock is to be had now, without asking anybody.
-    pub(super) fn shortfall(&mut self, now: Instant) -> (Shortfall, Vec<NodeVote>) {
+    pub(super) fn shortfall(&mut self, now: Instant) -> Refusal {
         let counted = self.counted(now);
         let votes = self.votes(|node| match self.refusal(node, now) {
             Some(fault) => SeenVote::Failed(fault),
@@ -277,8 +280,8 @@ impl Nodes {
             None => SeenVote::NotWaitedFor,
         });
         match self.is_hopeless() {
-            true => (Shortfall::Rejected, votes),
-            false => (Shortfall::Unavailable, votes),
+            true => Refusal::new(Shortfall::Rejected, votes, now),
+            false => Refusal::new(Shortfall::Unavailable, votes, now),
         }
     }
 

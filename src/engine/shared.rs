@@ -15,16 +15,15 @@ use std::time::Duration;
 
 use thin_vec::ThinVec;
 
-use super::acquire::LastRound;
+use super::acquire::Refusal;
 use super::command::HoldId;
 use super::extend::ExtendReply;
 use super::lock::{LockId, State};
 use super::rivals::Rivals;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
-use crate::error::NodeVote;
 use crate::node::{Ask, OwnerToken};
-use crate::quorum::{Contested, Failed, Next, Shortfall};
+use crate::quorum::{Contested, Failed, Next};
 
 impl Engine {
     /// Where the first caller's round begins: in the lock's record, or aside.
@@ -132,8 +131,7 @@ impl Engine {
     pub(super) fn back_in_line(
         &mut self,
         aside: LockId,
-        why: Shortfall,
-        votes: Vec<NodeVote>,
+        refusal: Refusal,
         contest: Option<Contested>,
         now: Instant,
     ) {
@@ -153,11 +151,12 @@ impl Engine {
         };
         if let State::Free | State::Waiting { listens: false, .. } = record.state {
             record.line.lead(first, &mut self.waiters);
-            self.failed(lock, why, votes, contest, now);
+            self.failed(lock, refusal, contest, now);
         } else {
             // It is another caller's turn.
             record.line.follow(first, &mut self.waiters);
-            record.last = Some(Arc::new(LastRound::new(why, votes, now)));
+            let why = refusal.why;
+            record.last = Some(Box::new(refusal));
             let failed = Failed {
                 why,
                 contest,

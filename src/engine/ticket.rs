@@ -6,11 +6,9 @@
 //!                             └──────────── leave_lease ◄──────────┘
 //! ```
 
-use std::sync::Arc;
-
 use tokio::sync::oneshot;
 
-use super::acquire::LastRound;
+use super::acquire::Refusal;
 use super::command::{HoldId, Secret};
 use super::lease::Lease;
 use super::lock::{LockId, State};
@@ -82,13 +80,13 @@ impl Engine {
         &mut self,
         lock: LockId,
         owner: OwnerToken,
-        last: LastRound,
+        refusal: Refusal,
         now: Instant,
     ) {
         let Some(record) = self.locks.get_mut(lock) else {
             return;
         };
-        record.last = Some(Arc::new(last));
+        record.last = Some(Box::new(refusal));
         let callers: Vec<_> = record.line.iter(&self.waiters).collect();
         for caller in callers {
             let secret = self.waiters[&caller].aim.adopts();

@@ -13,14 +13,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acquire::LastRound;
+use super::acquire::Refusal;
 use super::lock::{LockId, State};
 use super::meters::Meter;
 use super::rivals::Rivals;
 use super::round::Asking;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
-use crate::error::{NodeVote, Vote as SeenVote};
+use crate::error::Vote as SeenVote;
 use crate::node::{Ask, Fault, FaultKind, Note};
 use crate::quorum::{Contested, Failed, Fence, Hint, Next, NodeSet, Notes, Shortfall, next_look};
 
@@ -33,7 +33,7 @@ impl Engine {
         };
         let why = asking.shortfall(why, self.quorum);
         self.meters.count(Meter::Round(why.into()));
-        let votes = self.votes(&asking, now);
+        let refusal = Refusal::new(why, self.votes(&asking, now), now);
         let contended = why == Shortfall::Contended;
         if contended && asking.is_plain() {
             self.trip.took(asking.took(now));
@@ -41,7 +41,7 @@ impl Engine {
         let standing = asking.contest.standing(asking.round.granted());
         self.roll_back(lock, &asking, now);
         if asking.adopts {
-            return self.not_taken_over(lock, asking.owner, LastRound::new(why, votes, now), now);
+            return self.not_taken_over(lock, asking.owner, refusal, now);
         }
         let open = contended && self.is_open(lock, asking.round.started());
         let first = self.first(lock).and_then(|first| self.waiters.get(&first));
@@ -50,11 +50,11 @@ impl Engine {
             // nothing of that lease. Or others share the lock since this round began.
             return self.queue_round(lock, now);
         }
-        self.failed(lock, why, votes, contended.then_some(standing), now);
+        self.failed(lock, refusal, contended.then_some(standing), now);
     }
 
     /// Every node's part in a round that has failed.
-    fn votes(&mut self, asking: &Asking, now: Instant) -> Vec<NodeVote> {
+    fn votes(&mut self, asking: &Asking, now: Instant) -> Box<[SeenVote]> {
         let counted = self.nodes.counted_for(asking.round.started(), now);
         let raising = asking.fence.as_ref().map_or(NodeSet::EMPTY, Fence::raising);
         let timeout = |what: &str| SeenVote::Failed(Fault::new(FaultKind::Timeout, what));
@@ -84,21 +84,21 @@ impl Engine {
         if first.is_none_or(|it| it.is_patient(now)) {
             return self.answer_overdue(lock, now);
         }
-        let (why, votes) = self.nodes.shortfall(now);
-        self.failed(lock, why, votes, None, now);
+        let refusal = self.nodes.shortfall(now);
+        self.failed(lock, refusal, None, now);
     }
 
     /// The nodes cannot be asked for this lock at all, for this reason.
     pub(super) fn fail_unasked(&mut self, lock: LockId, kind: FaultKind, now: Instant) {
         let votes = self.nodes.votes(|_| SeenVote::Failed(kind.into()));
-        self.failed(lock, Shortfall::Rejected, votes, None, now);
+        let refusal = Refusal::new(Shortfall::Rejected, votes, now);
+        self.failed(lock, refusal, None, now);
     }
 
     pub(super) fn failed(
         &mut self,
         lock: LockId,
-        why: Shortfall,
-        votes: Vec<NodeVote>,
+        refusal: Refusal,
         contest: Option<Contested>,
         now: Instant,
     ) {
@@ -106,12 +106,11 @@ impl Engine {
             return;
         };
         if record.aside {
-            return self.back_in_line(lock, why, votes, contest, now);
+            return self.back_in_line(lock, refusal, contest, now);
         }
         record.state = State::Free;
-        let last = LastRound::new(why, votes, now);
-        let shared = last.is_shared();
-        record.last = Some(Arc::new(last));
+        let (why, shared) = (refusal.why, refusal.is_shared());
+        record.last = Some(Box::new(refusal));
         let rivals = record.rivals.as_ref();
         let notes = rivals.map(|rivals| &rivals.notes);
         let failed = Failed {
