@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
 
-use super::{Lock, Names, Part, What, all};
+use super::{Lock, Names, Own, Part, What, all};
 use crate::clock::{Clock, Instant};
 use crate::engine::{Acquire, Aim, Claim, Command, Handle, Secret, Spec, WaiterId, Won};
 use crate::error::{AcquireError, Attempt, Headline, Loss, RunError};
@@ -34,7 +34,24 @@ impl Lock {
             validity = Empty,
         );
         let mut unanswered = Unanswered(Some(&span));
-        let outcome = self.ask(wait, adopts, &span).instrument(span.clone()).await;
+        let outcome = match &self.what {
+            What::One(part) => 'one: {
+                let call = match span.in_scope(|| part.ask(&self.own, wait, adopts)) {
+                    Ok(call) => call,
+                    Err(error) => break 'one Err(error),
+                };
+                call.await.map(|won| part.guard(won, &span))
+            }
+            // Boxed, so that the future of a plain lock stays small.
+            What::All(parts) => {
+                Box::pin(all::acquire(parts, &self.own, wait).instrument(span.clone())).await
+            }
+            What::Any(pool) => {
+                Box::pin(pool.acquire(&self.own, wait).instrument(span.clone())).await
+            }
+            What::Invalid(error) => Err(error.clone().into()),
+        };
+        let outcome = outcome.and_then(still_held);
         unanswered.0 = None;
         match &outcome {
             Ok(guard) if !span.is_disabled() => {
@@ -46,34 +63,14 @@ impl Lock {
         }
         outcome
     }
+}
 
-    async fn ask(
-        &self,
-        wait: Wait,
-        adopts: Option<&Secret>,
-        span: &Span,
-    ) -> Result<Guard, AcquireError> {
-        let guard = match &self.what {
-            What::One(part) => {
-                let spec = part.spec(&self.own)?;
-                let won = part.ask(spec, wait, adopts)?.await?;
-                if !span.is_disabled() {
-                    span.record("rounds", won.rounds);
-                    span.record("votes", won.votes);
-                    span.record("wait", field::debug(won.waited));
-                }
-                Guard::new(part.held(won.claim), ThinVec::new())
-            }
-            // Boxed, so that the future of a plain lock stays small.
-            What::All(parts) => Box::pin(all::acquire(parts, &self.own, wait)).await?,
-            What::Any(pool) => Box::pin(pool.acquire(&self.own, wait)).await?,
-            What::Invalid(error) => return Err(error.clone().into()),
-        };
-        match guard.loss() {
-            None => Ok(guard),
-            Some(Loss::Closed) => Err(AcquireError::Closed),
-            Some(_) => Err(unfinished(&guard.resource().into(), Headline::TooSlow)),
-        }
+/// A lock may be lost on its way to the caller.
+fn still_held(guard: Guard) -> Result<Guard, AcquireError> {
+    match guard.loss() {
+        None => Ok(guard),
+        Some(Loss::Closed) => Err(AcquireError::Closed),
+        Some(_) => Err(unfinished(&guard.resource().into(), Headline::TooSlow)),
     }
 }
 
@@ -83,9 +80,18 @@ impl Part {
         guard::Part { claim, settings }
     }
 
-    fn ask(&self, spec: Spec, wait: Wait, adopts: Option<&Secret>) -> Result<Call, AcquireError> {
+    fn guard(&self, won: Won, span: &Span) -> Guard {
+        if !span.is_disabled() {
+            span.record("rounds", won.rounds);
+            span.record("votes", won.votes);
+            span.record("wait", field::debug(won.waited));
+        }
+        Guard::new(self.held(won.claim), ThinVec::new())
+    }
+
+    fn ask(&self, own: &Own, wait: Wait, adopts: Option<&Secret>) -> Result<Call, AcquireError> {
         let aim = adopts.map_or(Aim::One, |secret| Aim::Adopt(Arc::new(*secret)));
-        let (acquire, call) = self.call(spec, wait, aim)?;
+        let (acquire, call) = self.call(self.spec(own)?, wait, aim)?;
         call.handle.send(Command::Acquire(acquire));
         Ok(call)
     }

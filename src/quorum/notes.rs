@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use smallvec::SmallVec;
+use thin_vec::ThinVec;
 
 use super::contest::Rival;
 use super::nodes::{NodeSet, Quorum};
@@ -31,8 +32,8 @@ pub(crate) struct Notes {
     /// The nodes that tell us.
     live: NodeSet,
     freed: NodeSet,
-    /// By whom, and for how many milliseconds: small, since there is one for each waiter.
-    taken: SmallVec<[Option<(Rival, u32)>; 5]>,
+    /// Which nodes have told of a key, whose it is, and for how long. Empty while one holder keeps the lock.
+    taken: ThinVec<(usize, Rival, Duration)>,
     /// It was let go since the last attempt began.
     due: bool,
 }
@@ -43,7 +44,7 @@ impl Notes {
             quorum,
             live: NodeSet::EMPTY,
             freed: NodeSet::EMPTY,
-            taken: SmallVec::from_elem(None, quorum.nodes()),
+            taken: ThinVec::new(),
             due: false,
         }
     }
@@ -78,7 +79,7 @@ impl Notes {
     /// An attempt begins: what was heard before it is used up.
     pub(crate) fn begin(&mut self) {
         self.freed = NodeSet::EMPTY;
-        self.taken.fill(None);
+        self.taken.clear();
         self.due = false;
     }
 
@@ -90,9 +91,7 @@ impl Notes {
     /// A key was let go on `node`.
     pub(crate) fn freed(&mut self, node: usize) -> Option<Hint> {
         self.freed.insert(node);
-        if let Some(taken) = self.taken.get_mut(node) {
-            *taken = None;
-        }
+        self.taken.retain(|&(on, ..)| on != node);
         if !self.quorum.reached_by(self.freed) {
             return None;
         }
@@ -104,16 +103,13 @@ impl Notes {
     /// A key was set on `node` by `rival`, for `left`.
     pub(crate) fn taken(&mut self, node: usize, rival: Rival, left: Duration) -> Option<Hint> {
         self.freed.remove(node);
-        let left = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        *self.taken.get_mut(node)? = Some((rival, left));
-        let mut lefts: SmallVec<[u32; 5]> = (self.taken.iter().flatten())
-            .filter(|(of, _)| *of == rival)
-            .map(|(_, left)| *left)
-            .collect();
+        self.taken.retain(|&(on, ..)| on != node);
+        self.taken.push((node, rival, left));
+        let theirs = self.taken.iter().filter(|&&(_, of, _)| of == rival);
+        let mut lefts: SmallVec<[Duration; 5]> = theirs.map(|&(.., left)| left).collect();
         lefts.sort_unstable();
         // With each key that runs out it comes closer to having no quorum.
         let left = *lefts.get(self.quorum.needed().checked_sub(1)?)?;
-        let left = Duration::from_millis(left.into());
         self.due = false;
         Some(Hint::Taken { left })
     }
