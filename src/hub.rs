@@ -7,6 +7,8 @@
 //!
 //! Whoever runs it puts in what has arrived, calls [`Hub::turn`], and takes out what is to be sent.
 
+use tokio::sync::oneshot;
+
 use crate::clock::{Clock, Instant};
 use crate::engine::{Command, Engine, Notice, Random, Rules};
 use crate::node::{Connection, Settings};
@@ -17,7 +19,6 @@ pub(crate) struct Hub {
     nodes: Vec<Connection>,
     /// What callers have asked for since the last turn.
     commands: Vec<Command>,
-    abandoned: bool,
     /// Requests for each node that were not counted yet.
     #[cfg(feature = "metrics")]
     asked: Vec<usize>,
@@ -33,7 +34,6 @@ impl Hub {
             asked: vec![0; nodes.len()],
             nodes: nodes.into_iter().map(connection).collect(),
             commands: Vec::new(),
-            abandoned: false,
             engine: Engine::new(rules, clock, random),
         }
     }
@@ -45,12 +45,13 @@ impl Hub {
 
     /// No caller is left: whatever they left behind is released, then the client ends.
     pub(crate) fn abandoned(&mut self) {
-        self.abandoned = true;
+        let (nobody, _) = oneshot::channel();
+        self.command(Command::Close(nobody));
     }
 
     /// Whether callers have asked for something since the last turn.
     pub(crate) fn is_called(&self) -> bool {
-        self.abandoned || !self.commands.is_empty()
+        !self.commands.is_empty()
     }
 
     /// Whether no release waits to be sent, nor a command that may bring one.
@@ -76,9 +77,6 @@ impl Hub {
         self.exchange(now);
         for command in self.commands.drain(..) {
             self.engine.command(command, now);
-        }
-        if std::mem::take(&mut self.abandoned) {
-            self.engine.close(None, now);
         }
         self.exchange(now);
         for index in 0..self.nodes.len() {

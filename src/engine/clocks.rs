@@ -47,7 +47,7 @@ impl Engine {
     /// What expired early on a node whose clock was set forward may have been granted again.
     pub(super) fn judge_clocks(&mut self, now: Instant) {
         for node in self.nodes.pace.set_forward(now).iter() {
-            self.nodes.roster.clock_set(node, now);
+            self.nodes.roster.suspend(node, now);
             self.notice(Notice::ClockSet { node });
         }
     }

@@ -10,11 +10,9 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
-
-use super::command::{Claim, Join, WeakHandle};
+use super::command::Join;
 use super::lock::LockId;
-use super::{Engine, Spec, answer, forget};
+use super::{Engine, answer, forget};
 use crate::clock::Instant;
 use crate::error::Loss;
 use crate::node::{Ask, Reply, RequestId};
@@ -29,9 +27,7 @@ pub(super) struct Joining {
     /// Nodes that store it while the key there is ours, and those that have not answered.
     stored: NodeSet,
     silent: NodeSet,
-    spec: Spec,
-    handle: WeakHandle,
-    reply: oneshot::Sender<Claim>,
+    join: Join,
 }
 
 impl Engine {
@@ -50,15 +46,13 @@ impl Engine {
             to,
             stored: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
-            spec: join.spec,
-            handle: join.handle,
-            reply: join.reply,
+            join,
         };
         if known.is_none_or(|known| known == to) {
-            return self.finish_joining(lock, joining, now);
+            return self.finish_joining(lock, joining.join, now);
         }
         let raise = Ask::Raise {
-            key: Arc::clone(&joining.spec.key),
+            key: Arc::clone(&joining.join.spec.key),
             owner: lease.owner,
             to,
             past: false,
@@ -85,7 +79,7 @@ impl Engine {
             return;
         };
         joining.silent.remove(node);
-        let register = joining.spec.register;
+        let register = joining.join.spec.register;
         if let Reply::Raised(Some(number)) = reply {
             if *number >= joining.to {
                 joining.stored.insert(node);
@@ -108,19 +102,19 @@ impl Engine {
             return;
         };
         match quorum.reached_by(joining.stored.and(counted)) {
-            true => self.finish_joining(lock, *joining, now),
+            true => self.finish_joining(lock, joining.join, now),
             false => self.let_go(lock, Loss::Released, None, now),
         }
     }
 
     /// The set has it, on its own terms.
-    fn finish_joining(&mut self, lock: LockId, joining: Joining, now: Instant) {
+    fn finish_joining(&mut self, lock: LockId, join: Join, now: Instant) {
         let clock = self.clock.clone();
         if let Some(lease) = self.lease(lock) {
-            lease.pass_on(joining.spec, clock, now);
+            lease.pass_on(join.spec, clock, now);
             // If nobody waits for it, it comes back as a release.
-            if let Some(handle) = joining.handle.upgrade() {
-                answer(joining.reply, lease.claim(handle));
+            if let Some(handle) = join.handle.upgrade() {
+                answer(join.reply, lease.claim(handle));
             }
         }
         self.settle(lock);

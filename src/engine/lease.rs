@@ -11,7 +11,6 @@ use super::extend::{ByHand, Extending};
 use super::join::Joining;
 use super::lock::{LockId, State};
 use super::meters::Meter;
-use super::release::ReleaseReply;
 use super::{Engine, Hold, Notice, Spec, answer};
 use crate::clock::{Clock, Instant};
 use crate::error::{ExtendError, Loss};
@@ -178,7 +177,7 @@ impl Engine {
         }
     }
 
-    /// Tells the holder once less than `before` is left. A lease that ends drops the reply.
+    /// Tells the holder once less than `before` is left, or the lease has ended.
     pub(super) fn warn(
         &mut self,
         hold: HoldId,
@@ -248,12 +247,7 @@ impl Engine {
     ///
     /// The next holder must have asked on the same terms, and the lease must extend itself: else the
     /// caller would get the rest of a TTL instead of a whole one.
-    pub(super) fn hand_over(
-        &mut self,
-        lock: LockId,
-        reply: &mut Option<ReleaseReply>,
-        now: Instant,
-    ) -> bool {
+    pub(super) fn hand_over(&mut self, lock: LockId, now: Instant) -> bool {
         let clock = self.clock.clone();
         // The turn may have begun long ago.
         let now = now.max(clock.now());
@@ -287,10 +281,6 @@ impl Engine {
         self.meters.count(Meter::HandedOn);
         self.meters.count(Meter::Held);
         self.deliver(lock, first, 0, now);
-        // The next holder is woken first.
-        if let Some(reply) = reply.take() {
-            answer(reply, Ok(()));
-        }
         self.settle(lock);
         true
     }

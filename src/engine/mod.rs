@@ -187,7 +187,7 @@ impl Engine {
                 self.queries.insert(id, reply);
                 self.request(node, id, Ask::Question(question));
             }
-            Command::Close(reply) => self.close(Some(reply), now),
+            Command::Close(reply) => self.close(reply, now),
         }
     }
 

@@ -399,7 +399,7 @@ impl Engine {
                 Contact::Ready
             }
             Event::Wiped => {
-                self.nodes.roster.wiped(index, now.max(self.clock.now()));
+                self.nodes.roster.suspend(index, now.max(self.clock.now()));
                 self.forget_keys(index);
                 return self.notice(Notice::NodeLostData { node: index });
             }

@@ -51,13 +51,18 @@ pub(super) struct Closing {
 
 impl Engine {
     /// The holder lets go: the lock is handed to the next caller, or released.
-    pub(super) fn release(&mut self, hold: HoldId, mut reply: Option<ReleaseReply>, now: Instant) {
+    pub(super) fn release(&mut self, hold: HoldId, reply: Option<ReleaseReply>, now: Instant) {
         // One that was lost has been released already, and its guard knows why it was lost.
         let lock = LockId::of(hold.grant);
-        if self.lease_of(hold).is_none() || self.hand_over(lock, &mut reply, now) {
+        if self.lease_of(hold).is_none() {
             return;
         }
-        self.let_go(lock, Loss::Released, reply, now);
+        if !self.hand_over(lock, now) {
+            self.let_go(lock, Loss::Released, reply, now);
+        } else if let Some(reply) = reply {
+            // The next holder was woken first.
+            answer(reply, Ok(()));
+        }
     }
 
     /// Ends a lease and releases its keys, behind whatever was sent for them.
@@ -222,9 +227,9 @@ impl Engine {
     }
 
     /// Releases what is held, refuses what comes, and ends once the nodes have answered.
-    pub(crate) fn close(&mut self, reply: Option<oneshot::Sender<usize>>, now: Instant) {
+    pub(super) fn close(&mut self, reply: oneshot::Sender<usize>, now: Instant) {
         let closing = self.closing.get_or_insert_default();
-        closing.replies.extend(reply);
+        closing.replies.push(reply);
         for (_, waiter) in self.waiters.drain() {
             if waiter.aim.adopts().is_none() {
                 self.meters.count(Meter::GaveUp(Ended::Closed));

@@ -192,11 +192,7 @@ impl Fault {
 
 impl From<FaultKind> for Fault {
     fn from(kind: FaultKind) -> Self {
-        Fault {
-            kind,
-            detail: None,
-            passes: false,
-        }
+        Fault::new(kind, "")
     }
 }
 

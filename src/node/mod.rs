@@ -234,7 +234,7 @@ impl Note {
 pub(crate) enum Event {
     /// The answer to one request.
     Answer { id: RequestId, reply: Reply },
-    /// The connection is ready, to a server that says this of itself. Its time comes before, as
+    /// The connection is ready, to a server that says this of itself. Its time follows, as
     /// [`Event::Time`]. Comes again, over the same connection, after [`Event::Wiped`].
     Ready(Introduction),
     /// The node's clock showed `time` (since 1970) at some moment between `sent` and now. Comes before

@@ -81,11 +81,6 @@ impl Entry {
         self.new_from
             .map_or(self.safe_from, |new| new.min(self.safe_from))
     }
-
-    /// From now on it has to wait.
-    fn wait(&mut self, until: Instant) {
-        (self.safe_from, self.new_from, self.changed) = (until, None, true);
-    }
 }
 
 /// A node has its vote after `restart_delay`, which is so much longer than the longest lease.
@@ -165,18 +160,11 @@ impl Roster {
         changed
     }
 
-    /// `node` has lost its data under a live connection.
-    pub(crate) fn wiped(&mut self, node: usize, now: Instant) {
+    /// `node` has lost its data under a live connection, or its clock was set forward: it may grant what is still held.
+    pub(crate) fn suspend(&mut self, node: usize, now: Instant) {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
-            entry.wait(now.after(self.delay));
-        }
-        self.recount(now);
-    }
-
-    /// The clock of `node` was set forward: what expired early there may have been granted again.
-    pub(crate) fn clock_set(&mut self, node: usize, now: Instant) {
-        if let Some(Some(entry)) = self.entries.get_mut(node) {
-            entry.wait(entry.safe_from.max(now.after(self.delay)));
+            entry.safe_from = entry.safe_from.max(now.after(self.delay));
+            (entry.new_from, entry.changed) = (None, true);
         }
         self.recount(now);
     }

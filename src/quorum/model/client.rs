@@ -174,7 +174,7 @@ impl Client {
         let wiped = marker != self.links[node].marker && scenario.rule != Rule::MarkerUnread;
         if wiped {
             // Under the same connection: it has lost its data since.
-            self.roster.wiped(node, at(now));
+            self.roster.suspend(node, at(now));
             if let Phase::Holding(hold) = &mut self.phase {
                 hold.forget(node);
             }
