@@ -12,6 +12,7 @@
 //! anything but the operating system. What others wrote and what may block runs elsewhere: name
 //! lookups, files, the user's hooks, log subscribers and metric recorders.
 
+use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::pin;
@@ -67,6 +68,7 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
         let Ok(runtime) = given.recv() else {
             return;
         };
+        IS_DRIVER.set(true);
         runtime.block_on(async {
             let mut driver = Driver::new(setup, commands, parting);
             // tokio would interrupt a task that reads much: the turns are short by themselves.
@@ -74,18 +76,14 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
         });
     };
     let thread = std::thread::Builder::new();
-    let thread = match thread.name("quorumlock".into()).spawn(run) {
-        Ok(thread) => thread,
-        Err(error) => {
-            // In the caller's runtime, to drop another one would be a panic.
-            runtime.shutdown_background();
-            return Err(error);
-        }
-    };
+    if let Err(error) = thread.name("quorumlock".into()).spawn(run) {
+        // In the caller's runtime, to drop another one would be a panic.
+        runtime.shutdown_background();
+        return Err(error);
+    }
     let _ = give.send(runtime);
     let parting = Parting {
         sent: Mutex::new(sent),
-        thread: thread.thread().id(),
         process: std::process::id(),
     };
     Ok(Handle::new(sender, Some(Box::new(parting))))
@@ -96,17 +94,21 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
 struct Parting {
     /// Ends when all releases are sent.
     sent: Mutex<blocking::Receiver<()>>,
-    thread: std::thread::ThreadId,
     process: u32,
 }
 
 /// It takes microseconds, or a round trip after many releases, unless a node hangs or the machine is busy.
 const LIMIT: Duration = Duration::from_millis(500);
 
+thread_local! {
+    /// Whether this is the thread of a client.
+    static IS_DRIVER: Cell<bool> = const { Cell::new(false) };
+}
+
 impl Drop for Parting {
     fn drop(&mut self) {
-        // A forked child has no such thread. The thread itself drops what nobody came for.
-        let ours = self.process == std::process::id() && self.thread != std::thread::current().id();
+        // A forked child has no such thread. A client's thread waits neither for itself nor for another client.
+        let ours = self.process == std::process::id() && !IS_DRIVER.get();
         if let Ok(sent) = self.sent.get_mut()
             && ours
         {
@@ -310,4 +312,43 @@ fn unheard() -> Context<'static> {
 fn soon(context: &mut Context<'_>) -> Poll<()> {
     let _ = pin!(yield_now()).poll(context);
     Poll::Pending
+}
+
+#[cfg(all(test, feature = "test-util"))]
+mod tests {
+    use std::sync::Arc;
+    use std::task::Wake;
+
+    use futures::executor::block_on;
+
+    use super::*;
+
+    /// Drops the end of a client when it is woken, and tells how long that took.
+    struct Last(Mutex<Option<Parting>>, blocking::Sender<Duration>);
+
+    impl Wake for Last {
+        fn wake(self: Arc<Self>) {
+            let begin = std::time::Instant::now();
+            *self.0.lock().unwrap() = None;
+            self.1.send(begin.elapsed()).unwrap();
+        }
+    }
+
+    /// As where a set of two clients is lost: the thread of one releases the other's part, and may be its last caller.
+    #[test]
+    fn the_thread_of_one_client_does_not_wait_for_the_end_of_another() {
+        let (_never, sent) = blocking::channel();
+        let other = Parting {
+            sent: Mutex::new(sent),
+            process: std::process::id(),
+        };
+        let (tell, took) = blocking::channel();
+        let waker = Waker::from(Arc::new(Last(Mutex::new(Some(other)), tell)));
+        let lock = crate::Client::in_memory(1).lock("job");
+        let guard = block_on(lock.acquire()).unwrap();
+        let lost = pin!(guard.lost());
+        assert!(lost.poll(&mut Context::from_waker(&waker)).is_pending());
+        block_on(guard.release()).unwrap();
+        assert!(took.try_recv().unwrap() < LIMIT);
+    }
 }

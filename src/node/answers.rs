@@ -1,6 +1,7 @@
 //! What the server says, and what follows from it.
 
 use std::mem;
+use std::time::Duration;
 
 use redis::{PushKind, Value};
 
@@ -22,6 +23,7 @@ impl Connection {
             match heard {
                 Heard::Push(kind, data) => self.pushed(&kind, &data),
                 Heard::Replies(purpose, sent, replies) => {
+                    self.session.chatter = Duration::ZERO;
                     self.replied(purpose, sent, &replies, now)?;
                     self.pipeline.reuse(replies);
                 }
@@ -228,8 +230,9 @@ impl Connection {
             [Value::BulkString(channel), payload, ..] => (channel, payload),
             _ => return,
         };
-        if matches!(kind, PushKind::Subscribe | PushKind::Unsubscribe) {
-            self.pipeline.confirmed();
+        if matches!(kind, PushKind::Subscribe | PushKind::Unsubscribe) && self.pipeline.confirmed()
+        {
+            self.session.chatter = Duration::ZERO;
         }
         // What is not wanted any more may still come.
         let Some(key) = self.subscriptions.get(channel) else {

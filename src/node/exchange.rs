@@ -32,6 +32,8 @@ pub(super) struct Session {
     pub(super) timed: Option<Instant>,
     /// Whether [`Event::Silent`] was told last.
     pub(super) silent: bool,
+    /// For how long the server has talked without giving an answer that it owes.
+    pub(super) chatter: Duration,
     /// When the server last ran the script of releases. Soon after that its digest will do.
     pub(super) ran: Option<Instant>,
     /// It did not know the digest, or did not allow it.
@@ -224,9 +226,11 @@ impl Connection {
 
     /// So many bytes were put into [`Connection::room`].
     pub(crate) fn received(&mut self, count: usize, now: Instant) {
+        self.count_chatter(now);
         self.hear(now, |node| {
             node.pipeline.received(count);
-            node.read(now)
+            node.read(now)?;
+            node.check_chatter()
         });
     }
 

@@ -273,12 +273,10 @@ impl Pipeline {
         self.in_flight.is_empty()
     }
 
-    /// A push has confirmed a subscription, or its end.
-    pub(super) fn confirmed(&mut self) {
-        let oldest = self.in_flight.front();
-        if oldest.is_some_and(|oldest| matches!(oldest.purpose, Purpose::Subscription(..))) {
-            self.in_flight.pop_front();
-        }
+    /// A push has confirmed a subscription, or its end. `false` if none was awaited.
+    pub(super) fn confirmed(&mut self) -> bool {
+        let oldest = self.in_flight.front().map(|oldest| &oldest.purpose);
+        matches!(oldest, Some(Purpose::Subscription(..))) && self.in_flight.pop_front().is_some()
     }
 
     /// The releases of this key that are on their way. `None` where nobody looks through thousands.

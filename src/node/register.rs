@@ -4,8 +4,7 @@
 //! uses that of its own slot: so both are on one server, and a million names need no more of them.
 //! The tag of a slot is the smallest number whose decimal digits lie in it.
 
-use std::sync::LazyLock;
-
+use once_cell::race::OnceBox;
 use smallvec::SmallVec;
 
 use super::words::digits;
@@ -20,10 +19,11 @@ pub(crate) fn register_key(prefix: &[u8], lock_key: &[u8]) -> Vec<u8> {
 /// The key of the register for the locks in this slot.
 #[inline]
 pub(super) fn register_of(prefix: &[u8], slot: u16) -> SmallVec<[u8; 32]> {
-    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(tags);
+    static TAGS: OnceBox<Vec<u32>> = OnceBox::new();
+    let tag = TAGS.get_or_init(|| Box::new(tags()))[usize::from(slot)];
     let mut key = SmallVec::from_slice(prefix);
     key.push(b'{');
-    key.extend(itoa::Buffer::new().format(TAGS[usize::from(slot)]).bytes());
+    key.extend(itoa::Buffer::new().format(tag).bytes());
     key.extend(*b"}:t");
     key
 }

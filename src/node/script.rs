@@ -1,6 +1,6 @@
 //! The Lua scripts of this folder, as they are sent.
 
-use std::sync::LazyLock;
+use once_cell::race::OnceBox;
 
 /// What a server does in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,27 +29,25 @@ impl Script {
 
     /// The text to send: without comments and indentation.
     pub(crate) fn text(self) -> &'static str {
-        static TEXTS: LazyLock<[String; 8]> = LazyLock::new(|| {
-            [
-                include_str!("introduce.lua"),
-                include_str!("grant.lua"),
-                include_str!("raise.lua"),
-                include_str!("extend.lua"),
-                include_str!("release.lua"),
-                include_str!("share.lua"),
-                include_str!("force.lua"),
-                include_str!("label.lua"),
-            ]
-            .map(bare)
-        });
-        &TEXTS[self as usize]
+        static TEXTS: OnceBox<[String; 8]> = OnceBox::new();
+        let files = [
+            include_str!("introduce.lua"),
+            include_str!("grant.lua"),
+            include_str!("raise.lua"),
+            include_str!("extend.lua"),
+            include_str!("release.lua"),
+            include_str!("share.lua"),
+            include_str!("force.lua"),
+            include_str!("label.lua"),
+        ];
+        &TEXTS.get_or_init(|| Box::new(files.map(bare)))[self as usize]
     }
 
     /// What a server that has run the script knows it by.
     pub(crate) fn digest(self) -> &'static str {
-        static DIGESTS: LazyLock<[redis::Script; 8]> =
-            LazyLock::new(|| Script::ALL.map(|script| redis::Script::new(script.text())));
-        DIGESTS[self as usize].get_hash()
+        static DIGESTS: OnceBox<[redis::Script; 8]> = OnceBox::new();
+        let digests = || Box::new(Script::ALL.map(|script| redis::Script::new(script.text())));
+        DIGESTS.get_or_init(digests)[self as usize].get_hash()
     }
 
     /// The script with this text, or with this digest.

@@ -36,6 +36,25 @@ impl Connection {
         }
     }
 
+    /// Bytes have come. They end a silence, and need not be an answer.
+    pub(super) fn count_chatter(&mut self, now: Instant) {
+        if let Some((since, _)) = self.quiet() {
+            // If it was longer, this process may have stood still.
+            self.session.chatter += now.since(since).min(self.patience());
+        }
+    }
+
+    /// Fails for a server that talks and does not answer. The limit leaves time for a long reply on a slow network.
+    pub(super) fn check_chatter(&self) -> Result<(), Fault> {
+        match self.session.chatter / 10 < self.longest_silence() {
+            true => Ok(()),
+            false => Err(Fault::new(
+                FaultKind::Timeout,
+                "it sends data, and no answer",
+            )),
+        }
+    }
+
     /// The silence from which on a server counts as one that does not answer.
     fn patience(&self) -> Duration {
         self.settings.node_timeout.max(self.trip.saturating_mul(2))

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use quorumlock::{Client, Guard, ReleaseError};
 
 use crate::helpers::*;
@@ -141,6 +142,35 @@ fn parent_of_an_orphan() {
         leave(held, Some(guard));
     }
     std::thread::sleep(LONG);
+}
+
+/// The first lock of a process computes tables. A child must not wait for a thread that was at that work.
+#[test]
+fn children_that_are_forked_during_the_first_lock_get_theirs() {
+    let cluster = Cluster::start(1);
+    let parent = family("acquiring::forked::parent_in_a_hurry", &cluster);
+    let (status, said) = parent.finish(LONG);
+    assert!(status.success(), "{said:#?}");
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn parent_in_a_hurry() {
+    let client = open(patient(told_urls(), 3 * TTL));
+    let lock = client.lock("parents");
+    let mut first = std::pin::pin!(lock.acquire());
+    let mut children = Vec::new();
+    while children.len() < 30 && first.as_mut().now_or_never().is_none() {
+        let name = format!("child-{}", children.len());
+        match fork() {
+            0 => leave(|| take_many(&client, &name, 1), None),
+            pid => children.push(pid),
+        }
+        std::thread::sleep(MS);
+    }
+    for pid in children {
+        assert_eq!(wait_for(pid), 0, "a child failed");
+    }
 }
 
 /// As a daemon does it. What would wake the parent's thread may be a file of the child's then.

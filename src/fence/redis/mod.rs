@@ -27,10 +27,9 @@
 //! # Ok(()) }
 //! ```
 
-use std::sync::LazyLock;
-
 use ::redis::aio::ConnectionLike;
 use ::redis::{ErrorKind, FromRedisValue, RedisError, ServerErrorKind};
+use once_cell::race::OnceBox;
 
 use super::Stale;
 use crate::quorum::FencingToken;
@@ -193,15 +192,15 @@ fn foreign(found: &[u8]) -> Error {
 /// A script and its digest.
 struct Script {
     text: &'static str,
-    sha: String,
+    sha: OnceBox<::redis::Script>,
 }
 
-static WRITE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("write.lua")));
-static READ: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("read.lua")));
+static WRITE: Script = Script::new(include_str!("write.lua"));
+static READ: Script = Script::new(include_str!("read.lua"));
 
 impl Script {
-    fn new(text: &'static str) -> Self {
-        let sha = ::redis::Script::new(text).get_hash().to_owned();
+    const fn new(text: &'static str) -> Self {
+        let sha = OnceBox::new();
         Script { text, sha }
     }
 
@@ -221,7 +220,9 @@ impl Script {
             }
             command
         };
-        let answer = command("EVALSHA", &self.sha).query_async(connection).await;
+        let script = || Box::new(::redis::Script::new(self.text));
+        let sha = self.sha.get_or_init(script).get_hash();
+        let answer = command("EVALSHA", sha).query_async(connection).await;
         match answer {
             Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
                 command("EVAL", self.text).query_async(connection).await

@@ -528,3 +528,32 @@ fn a_standstill_is_not_taken_for_a_slow_server() {
     bench.wait(TIMEOUT);
     assert_eq!(bench.events(), [Event::Silent]);
 }
+
+/// Notes come, and answers do not. Its releases would pile up, and `close` would wait for them for ever.
+#[test]
+fn a_server_that_talks_and_never_answers_is_given_up() {
+    let talks = |bench: &mut Bench, seconds| {
+        for _ in 0..4 * seconds {
+            bench.wait(250 * MS);
+            bench.says(">0\r\n");
+        }
+        bench.transport()
+    };
+    let mut bench = Bench::ready();
+    bench.ask(1, release_of("a", bench.now));
+    bench.ask(2, release_of("b", bench.now));
+    bench.commands();
+    // Our own standstill is not held against it, and each answer gives it new time.
+    bench.now = bench.now.after(Duration::from_secs(3600));
+    bench.says(">0\r\n");
+    assert_eq!(talks(&mut bench, 9), []);
+    bench.says(":1\r\n");
+    assert_eq!(talks(&mut bench, 9), []);
+    assert_eq!(talks(&mut bench, 2), [Transport::Close, connect()]);
+    assert_eq!(
+        kinds(&bench.answers()),
+        [(1, None), (2, Some(FaultKind::Timeout))]
+    );
+    // One that owes nothing may talk for any time.
+    assert_eq!(talks(&mut Bench::ready(), 60), []);
+}
