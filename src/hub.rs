@@ -95,6 +95,16 @@ impl Hub {
         !self.engine.is_over()
     }
 
+    /// Hands one node's events to the engine, and says how many there were. [`Hub::turn`] begins with this for all nodes.
+    pub(crate) fn hear(&mut self, node: usize, now: Instant) -> usize {
+        let mut events = 0;
+        while let Some(event) = self.nodes[node].poll_event() {
+            events += 1;
+            self.engine.event(node, event, now);
+        }
+        events
+    }
+
     /// Hands requests to the nodes and events to the engine until neither has any.
     fn exchange(&mut self, now: Instant) {
         loop {
@@ -105,13 +115,7 @@ impl Hub {
                 }
                 self.nodes[node].request(request, now);
             }
-            let mut events = 0;
-            for (index, node) in self.nodes.iter_mut().enumerate() {
-                while let Some(event) = node.poll_event() {
-                    events += 1;
-                    self.engine.event(index, event, now);
-                }
-            }
+            let events: usize = (0..self.nodes.len()).map(|node| self.hear(node, now)).sum();
             if events == 0 && !self.engine.begin(now) {
                 return;
             }

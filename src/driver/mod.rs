@@ -200,6 +200,8 @@ impl Driver {
         let mut more = false;
         for (index, link) in self.links.iter_mut().enumerate() {
             more |= link.receive(self.hub.node(index), now, context);
+            // A caller whose quorum is complete wakes up while the other nodes are read.
+            self.hub.hear(index, now);
         }
         self.ended = !self.hub.turn(now);
         let now = self.turn_again(now);
