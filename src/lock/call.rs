@@ -51,6 +51,8 @@ impl Lock {
             }
             What::Invalid(error) => Err(error.clone().into()),
         };
+        // For some subscribers a span ends when it is last left.
+        let _entered = span.enter();
         let outcome = outcome.and_then(still_held);
         unanswered.0 = None;
         match &outcome {
@@ -227,7 +229,7 @@ struct Unanswered<'a>(Option<&'a Span>);
 impl Drop for Unanswered<'_> {
     fn drop(&mut self) {
         if let Some(span) = self.0 {
-            span.record("outcome", "cancelled");
+            span.in_scope(|| span.record("outcome", "cancelled"));
         }
     }
 }

@@ -119,7 +119,10 @@ impl Subscriber for Ear {
 
     fn enter(&self, _span: &Id) {}
 
-    fn exit(&self, _span: &Id) {}
+    fn exit(&self, span: &Id) {
+        let line = format!("span {} left", span.into_u64());
+        self.hear(Level::TRACE, |text| text.0 = line);
+    }
 }
 
 struct Text(String);

@@ -72,6 +72,8 @@ async fn what_came_to_nothing_is_in_its_span_and_no_warning() {
     waiting.expect_err("it is held");
     let spans = log.spans("acquire", "span-of-a-refusal");
     has(&spans[2], &["outcome=\"cancelled\""]);
+    // For some subscribers a span ends when it is last left.
+    assert!(spans.iter().all(|span| span.ends_with("left")), "{spans:?}");
     assert!(log.count(&["not acquired", "span-of-a-refusal"]) >= 1);
     assert_eq!(log.warnings(&["span-of-a-refusal"]), 0);
     drop(guard);
