@@ -32,6 +32,8 @@ pub(crate) use self::core::{Core, Source, terms};
 ///
 /// After a `fork` the child's first lock starts an engine of its own; what the parent holds stays
 /// the parent's. The child's copies of guards hear of no release, and are of no use there.
+/// As in any Rust program, a child that is forked at the very moment when a thread starts or ends may be unable
+/// to start threads. The client starts some when it connects, so fork before the first lock if you can.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {

@@ -127,10 +127,11 @@ fn boot_nanos() -> u64 {
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 fn boot_nanos() -> u64 {
-    use std::sync::OnceLock;
-    static ORIGIN: OnceLock<std::time::Instant> = OnceLock::new();
+    use once_cell::race::OnceBox;
+    static ORIGIN: OnceBox<std::time::Instant> = OnceBox::new();
+    let origin = ORIGIN.get_or_init(|| Box::new(std::time::Instant::now()));
     // One second in, so that "before" has room below the first reading.
-    nanos(ORIGIN.get_or_init(std::time::Instant::now).elapsed() + Duration::from_secs(1))
+    nanos(origin.elapsed() + Duration::from_secs(1))
 }
 
 #[cfg(test)]

@@ -7,6 +7,9 @@ use super::connection::Connection;
 use super::{Event, Fault, FaultKind};
 use crate::clock::Instant;
 
+/// A server may talk without an answer for so many times the longest silence: a long reply on a slow network takes time.
+const CHATTER: u32 = 10;
+
 impl Connection {
     /// When [`Connection::watch`] has something to do.
     pub(super) fn silence_due(&self) -> Option<Instant> {
@@ -36,17 +39,17 @@ impl Connection {
         }
     }
 
-    /// Bytes have come. They end a silence, and need not be an answer.
+    /// Bytes have come: adds the silence before them to `chatter`, which only an answer resets.
     pub(super) fn count_chatter(&mut self, now: Instant) {
         if let Some((since, _)) = self.quiet() {
-            // If it was longer, this process may have stood still.
-            self.session.chatter += now.since(since).min(self.patience());
+            // A long gap counts only in part: this process may have stood still.
+            self.session.chatter += now.since(since).min(self.longest_silence());
         }
     }
 
-    /// Fails for a server that talks and does not answer. The limit leaves time for a long reply on a slow network.
+    /// Fails for a server that talks and does not answer.
     pub(super) fn check_chatter(&self) -> Result<(), Fault> {
-        match self.session.chatter / 10 < self.longest_silence() {
+        match self.session.chatter / CHATTER < self.longest_silence() {
             true => Ok(()),
             false => Err(Fault::new(
                 FaultKind::Timeout,

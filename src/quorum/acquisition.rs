@@ -60,7 +60,7 @@ pub(crate) enum Next {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acquisition {
     rounds: u32,
-    /// How many of them were followed by a delay of `retry.*`.
+    /// How many rounds were followed by a delay of `retry.*`.
     delays: u32,
     /// Rounds in a row in which nobody had a quorum.
     splits: u32,

@@ -30,7 +30,7 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    /// The delay that follows `earlier` ones: each is twice as long as the last, up to the limit. `chance` is
+    /// The next delay, after `earlier` delays: each is twice as long as the last, up to the limit. `chance` is
     /// one uniform draw over all of `u64`.
     pub(super) fn backoff(&self, earlier: u32, chance: u64) -> Duration {
         let factor = 1u32.checked_shl(earlier).unwrap_or(u32::MAX);

@@ -32,7 +32,7 @@ pub(crate) struct Notes {
     /// The nodes that tell us.
     live: NodeSet,
     freed: NodeSet,
-    /// Which nodes have told of a key, whose it is, and for how long. Empty while one holder keeps the lock.
+    /// Which nodes have told of a key, whose it is, and for how long. Allocates only when such a note comes.
     taken: ThinVec<(usize, Rival, Duration)>,
     /// It was let go since the last attempt began.
     due: bool,

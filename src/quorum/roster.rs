@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  read(node, Reading) ─┐                       ┌─► counted(now): the set with a vote
-//!  wiped, clock_set    ─┴─► one entry a node ───┴─► standing(node, now): why not
+//!  suspend(node) ───────┴─► one entry a node ───┴─► standing(node, now): why not
 //! ```
 
 use std::sync::Arc;
@@ -160,7 +160,8 @@ impl Roster {
         changed
     }
 
-    /// `node` has lost its data under a live connection, or its clock was set forward: it may grant what is still held.
+    /// Takes the vote from `node` for `restart_delay`. It has lost its data under a live connection, or its clock was set
+    /// forward, so it might grant a lock that is held.
     pub(crate) fn suspend(&mut self, node: usize, now: Instant) {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
             entry.safe_from = entry.safe_from.max(now.after(self.delay));

@@ -144,7 +144,7 @@ fn parent_of_an_orphan() {
     std::thread::sleep(LONG);
 }
 
-/// The first lock of a process computes tables. A child must not wait for a thread that was at that work.
+/// The first lock of a process computes tables. A child must not wait for a thread that was computing them at the fork.
 #[test]
 fn children_that_are_forked_during_the_first_lock_get_theirs() {
     let cluster = Cluster::start(1);
@@ -239,7 +239,7 @@ fn take_many(client: &Client, who: &str, count: u32) {
 
 fn fork() -> libc::pid_t {
     // SAFETY: the child goes on with this thread alone. It uses the allocator, which glibc keeps
-    // usable over a fork, and nothing that another thread may have locked.
+    // usable over a fork, and no lock of this library that another thread may have held.
     let pid = unsafe { libc::fork() };
     assert!(pid >= 0, "no fork: {}", std::io::Error::last_os_error());
     pid

@@ -546,7 +546,7 @@ fn a_server_that_talks_and_never_answers_is_given_up() {
     // Our own standstill is not held against it, and each answer gives it new time.
     bench.now = bench.now.after(Duration::from_secs(3600));
     bench.says(">0\r\n");
-    assert_eq!(talks(&mut bench, 9), []);
+    assert_eq!(talks(&mut bench, 8), []);
     bench.says(":1\r\n");
     assert_eq!(talks(&mut bench, 9), []);
     assert_eq!(talks(&mut bench, 2), [Transport::Close, connect()]);
