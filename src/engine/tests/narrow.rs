@@ -478,6 +478,20 @@ fn a_lease_outlives_a_quorum_of_restarts_while_its_keys_stand() {
     assert_eq!(won.claim.hold.remaining(), ms(999));
 }
 
+/// P5, P7. The nodes' return is heard before the timers are looked at.
+#[test]
+fn an_extension_that_waited_beyond_the_lease_is_not_sent() {
+    let mut scene = Scene::new();
+    let won = scene.held();
+    (0..2).for_each(|node| scene.event(node, Event::Silent));
+    scene.after(ms(300));
+    assert_eq!(kinds(&scene.requests()), "", "it waits for a quorum");
+    scene.clock.set(scene.now().after(ms(1000)));
+    scene.event(0, Event::Responsive);
+    assert_eq!(kinds(&scene.requests()), "LLL");
+    assert_eq!(won.claim.hold.loss(), Some(Loss::Expired));
+}
+
 /// The thread stood still between its look at the clock and the nodes' answers.
 #[test]
 fn a_lease_that_is_extended_after_its_end_is_not_handed_on() {
