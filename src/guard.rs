@@ -51,20 +51,20 @@ pub use lost::Lost;
 /// ```
 #[must_use = "the lock is released when the guard is dropped"]
 pub struct Guard {
-    first: Part,
+    first: HeldPart,
     /// What is held together with it.
-    others: ThinVec<Part>,
+    others: ThinVec<HeldPart>,
 }
 
 /// One lock that a guard holds.
-pub(crate) struct Part {
+pub(crate) struct HeldPart {
     pub(crate) claim: Claim,
     /// Those of its client.
     pub(crate) settings: Arc<Settings>,
 }
 
 impl Guard {
-    pub(crate) fn new(first: Part, others: ThinVec<Part>) -> Self {
+    pub(crate) fn new(first: HeldPart, others: ThinVec<HeldPart>) -> Self {
         let guard = Guard { first, others };
         if !guard.others.is_empty() {
             Bond::tie(guard.parts().map(|part| part.claim.look()).collect());
@@ -72,7 +72,7 @@ impl Guard {
         guard
     }
 
-    fn parts(&self) -> impl Iterator<Item = &Part> {
+    fn parts(&self) -> impl Iterator<Item = &HeldPart> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
@@ -262,7 +262,7 @@ impl Guard {
     /// The reason, where the lock is lost already.
     pub(crate) async fn secrets(&self) -> Result<Vec<(Arc<[u8]>, Secret)>, Loss> {
         let mut secrets = Vec::new();
-        for Part { claim, .. } in self.parts() {
+        for HeldPart { claim, .. } in self.parts() {
             let (reply, secret) = oneshot::channel();
             claim.send(Command::Secret {
                 hold: claim.id,
@@ -277,7 +277,7 @@ impl Guard {
     }
 }
 
-impl Part {
+impl HeldPart {
     async fn detach(self) -> Result<LeaseTicket, Loss> {
         let hold = Arc::clone(&self.claim.hold);
         if let Some(loss) = hold.loss() {

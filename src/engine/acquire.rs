@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::command::Acquire;
-use super::lock::{LockId, Neighbours, State, Waiter};
 use super::meters::{Ended, Meter};
+use super::record::{LockId, Neighbours, State, Waiter};
 use super::{Due, Engine, WaiterId, answer};
 use crate::clock::Instant;
 use crate::error::{AcquireError, Attempt, Headline, Vote as SeenVote};
@@ -48,7 +48,7 @@ impl Engine {
         // A lease that ended while this process stood still is in nobody's way.
         self.look_at_lease(lock, now);
         if let Some(hold) = self.lease(lock).and_then(|lease| lease.left_behind()) {
-            self.leave_lease(hold, now);
+            self.detach_lease(hold, now);
             lock = self.locks.entry(&spec.key);
         }
         if self
@@ -102,7 +102,7 @@ impl Engine {
         let at_once = adopts || shared && self.may_follow(lock, id);
         let wanted = wait == Wait::InTurn && !shared && self.is_wanted(lock);
         match self.locks.get(lock).map(|record| &record.state) {
-            Some(State::Free | State::Waiting { .. }) if wanted => self.leave_turn(id, now),
+            Some(State::Free | State::Waiting { .. }) if wanted => self.yield_turn(id, now),
             Some(State::Free) => self.take_turn(lock, now),
             Some(State::Waiting { .. }) if at_once => self.queue_round(lock, now),
             _ if now >= deadline => self.time_is_up(id, now),
@@ -112,7 +112,7 @@ impl Engine {
     }
 
     /// Others want the lock, and this caller leaves it to them.
-    fn leave_turn(&mut self, id: WaiterId, now: Instant) {
+    fn yield_turn(&mut self, id: WaiterId, now: Instant) {
         let votes = self.nodes.votes(|_| SeenVote::NotWaitedFor);
         self.refuse(id, Refusal::new(Shortfall::Contended, votes, now), now);
     }
@@ -135,8 +135,8 @@ impl Engine {
         match self.rivals(lock) {
             Some(rivals) if patient && rivals.others > 0 => {
                 let delay = trip + rivals.delay(trip, chance);
-                let delay = rivals.leave_gap(delay, longest, now);
-                rivals.idle = Instant::FAR;
+                let delay = rivals.pause(delay, longest, now);
+                rivals.unneeded_since = Instant::FAR;
                 // At the end of its time a caller asks once.
                 self.wait(lock, now.after(delay).min(deadline), false);
             }
@@ -166,7 +166,7 @@ impl Engine {
 
     /// The caller is gone.
     pub(super) fn cancel(&mut self, id: WaiterId, now: Instant) {
-        let Some(waiter) = self.leave(id, now) else {
+        let Some(waiter) = self.remove_waiter(id, now) else {
             return;
         };
         let lock = waiter.lock;
@@ -199,7 +199,7 @@ impl Engine {
     }
 
     /// Takes a caller out of the line. After the last one, nothing is asked for any more.
-    pub(super) fn leave(&mut self, id: WaiterId, now: Instant) -> Option<Box<Waiter>> {
+    pub(super) fn remove_waiter(&mut self, id: WaiterId, now: Instant) -> Option<Box<Waiter>> {
         let mut waiter = self.waiters.remove(&id)?;
         let record = self.locks.get_mut(waiter.lock)?;
         let between = std::mem::take(&mut waiter.neighbours);
@@ -278,7 +278,7 @@ impl Engine {
 
     fn refuse(&mut self, id: WaiterId, refusal: Refusal, now: Instant) {
         let Refusal { why, votes, .. } = refusal;
-        let Some(waiter) = self.leave(id, now) else {
+        let Some(waiter) = self.remove_waiter(id, now) else {
             return;
         };
         let (headline, error): (_, fn(Box<Attempt>) -> AcquireError) = match why {

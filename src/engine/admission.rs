@@ -10,8 +10,8 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use super::lock::LockId;
 use super::nodes::Able;
+use super::record::LockId;
 use crate::clock::Instant;
 use crate::hash::FastSet;
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::lock::{LockId, State};
 use super::{Engine, Notice};
 use crate::clock::Instant;
 use crate::error::Loss;
@@ -31,11 +30,7 @@ impl Engine {
     /// Time may have passed that our clock did not count: a round cannot tell how long its first keys
     /// stand, and is begun anew.
     pub(super) fn ask_anew(&mut self, now: Instant) {
-        let open = |(id, lock): (LockId, &mut super::Lock)| {
-            matches!(lock.state, State::Asking(_)).then_some(id)
-        };
-        let rounds: Vec<LockId> = self.locks.iter_mut().filter_map(open).collect();
-        for lock in rounds {
+        for lock in self.locks.asking() {
             if let Some(asking) = self.end_round(lock, now) {
                 self.roll_back(lock, &asking, now);
                 self.queue_round(lock, now);

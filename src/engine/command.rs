@@ -24,7 +24,7 @@ pub(crate) struct HoldId {
     /// The request that granted the lease.
     pub(crate) grant: u64,
     /// How many holders it has had before.
-    pub(crate) turn: u32,
+    pub(crate) holder: u32,
 }
 
 /// What proves that a lease is ours, to whoever takes it over.
@@ -49,7 +49,7 @@ pub(crate) enum Command {
         reply: Option<oneshot::Sender<Result<(), ReleaseError>>>,
     },
     /// Whoever has the ticket of this lease keeps it: the caller who took it over has gone.
-    Leave(HoldId),
+    Detach(HoldId),
     /// The holder asks for an extension, by `timing` where it names another TTL.
     Extend {
         hold: HoldId,
@@ -157,12 +157,12 @@ pub(crate) struct Won {
 
 /// The callers' end of an engine. Every guard has a clone, so it is one word.
 #[derive(Clone)]
-pub(crate) struct Handle(Arc<Line>);
+pub(crate) struct Handle(Arc<Channel>);
 
 /// What the engine's driver wants to be dropped when the callers have gone.
 pub(crate) type Last = Option<Box<dyn std::any::Any + Send + Sync>>;
 
-struct Line {
+struct Channel {
     commands: mpsc::UnboundedSender<Command>,
     waiters: AtomicU64,
     process: u32,
@@ -171,7 +171,7 @@ struct Line {
     _last: Last,
 }
 
-impl Drop for Line {
+impl Drop for Channel {
     /// In a forked child there is no engine to wake: the descriptor for that may be another file's by now.
     fn drop(&mut self) {
         if self.process != std::process::id() {
@@ -183,7 +183,7 @@ impl Drop for Line {
 
 impl Handle {
     pub(crate) fn new(commands: mpsc::UnboundedSender<Command>, last: Last) -> Self {
-        Handle(Arc::new(Line {
+        Handle(Arc::new(Channel {
             commands,
             waiters: AtomicU64::new(1),
             process: std::process::id(),
@@ -227,9 +227,9 @@ impl Handle {
     }
 }
 
-/// A handle that keeps no engine alive. The engine has no other: whoever drops the last one is a caller.
+/// A handle that keeps no engine alive. The engine stores only these, and upgrades one to deliver a claim.
 #[derive(Clone)]
-pub(crate) struct WeakHandle(Weak<Line>);
+pub(crate) struct WeakHandle(Weak<Channel>);
 
 impl WeakHandle {
     /// As [`Handle::send`].
@@ -315,7 +315,7 @@ impl Drop for Claim {
         }
         let (hold, reply) = (self.id, None);
         let (loss, command) = match self.leaves {
-            true => (Loss::Detached, Command::Leave(hold)),
+            true => (Loss::Detached, Command::Detach(hold)),
             false => (Loss::Released, Command::Release { hold, reply }),
         };
         self.hold.end(loss);

@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::command::HoldId;
-use super::lock::LockId;
 use super::meters::Meter;
+use super::record::LockId;
 use super::{Engine, Notice, answer, forget};
 use crate::clock::Instant;
 use crate::error::{ExtendError, Loss};
@@ -73,7 +73,7 @@ impl Engine {
             return;
         };
         if !able {
-            lease.leave_unconfirmed();
+            lease.fail_queued_extensions();
         } else if lease.by_hand.as_ref().is_some_and(|it| !it.is_empty())
             && !lease.schedule.extending()
         {
@@ -84,10 +84,10 @@ impl Engine {
     }
 
     /// No quorum answers any more: holders whose extensions have not begun hear so now.
-    pub(super) fn leave_unconfirmed(&mut self) {
+    pub(super) fn fail_queued_extensions(&mut self) {
         for (_, lease) in self.locks.leases() {
             if lease.extension.as_ref().is_none_or(|it| it.decided) {
-                lease.leave_unconfirmed();
+                lease.fail_queued_extensions();
             }
         }
     }

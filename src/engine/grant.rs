@@ -12,8 +12,8 @@ use thin_vec::ThinVec;
 
 use super::command::Won;
 use super::lease::Lease;
-use super::lock::{LockId, State};
 use super::meters::{Ended, Meter};
+use super::record::{LockId, State};
 use super::round::Asking;
 use super::{Engine, Hold, Spec, WaiterId, answer};
 use crate::clock::Instant;
@@ -75,7 +75,7 @@ impl Engine {
         let Some(asking) = self.asking(lock) else {
             return;
         };
-        let register = asking.spec.register;
+        let (register, open) = (asking.spec.register, now < asking.round.expires());
         if let Some(fence) = &mut asking.fence {
             match reply {
                 Reply::Raised(number) => fence.raised(node, *number),
@@ -94,8 +94,7 @@ impl Engine {
             }
             _ => {}
         }
-        let open = |asking: &mut Asking| now < asking.round.expires();
-        if self.asking(lock).is_some_and(open) {
+        if open {
             self.judge(lock, now);
         }
     }
@@ -174,7 +173,7 @@ impl Engine {
             owner: asking.owner,
             token: first,
             hold: Arc::new(Hold::new(spec, self.clock.clone(), &schedule)),
-            turn: 0,
+            holder: 0,
             schedule,
             presence,
             gone,
@@ -194,11 +193,11 @@ impl Engine {
         }
         self.meters.count(Meter::Held);
         self.count_margin(lock, now);
-        self.won(lock, now);
+        self.note_win(lock, now);
     }
 
     /// The lock is this client's now.
-    fn won(&mut self, lock: LockId, now: Instant) {
+    fn note_win(&mut self, lock: LockId, now: Instant) {
         let shared = self.locks.get(lock).is_some_and(|record| record.aside);
         if let Some(rivals) = self.rivals(lock) {
             rivals.missed = 0;
@@ -206,7 +205,7 @@ impl Engine {
                 rivals.joined = now;
             } else {
                 // Callers wait for the hold to end, and need no notes for that.
-                rivals.idle = now;
+                rivals.unneeded_since = now;
                 self.end_wish(lock, false);
             }
         }
@@ -214,7 +213,7 @@ impl Engine {
 
     /// Gives the lock to a caller. If that is gone, the claim comes back as a release.
     pub(super) fn deliver(&mut self, lock: LockId, to: WaiterId, votes: usize, now: Instant) {
-        let Some(waiter) = self.leave(to, now) else {
+        let Some(waiter) = self.remove_waiter(to, now) else {
             return;
         };
         let Some(lease) = self.lease(lock) else {
@@ -224,7 +223,7 @@ impl Engine {
             // No caller is left: this client ends, and releases what it holds.
             let hold = lease.id();
             if waiter.aim.adopts().is_some() {
-                self.leave_lease(hold, now);
+                self.detach_lease(hold, now);
             }
             return;
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use super::spec::Spec;
+use super::{Spec, waking};
 use crate::clock::{Clock, Instant};
 use crate::error::Loss;
 use crate::quorum::Schedule;
@@ -141,7 +141,9 @@ impl Hold {
             Some(Err(TryLockError::Poisoned(wakers))) => std::mem::take(&mut *wakers.into_inner()),
             Some(Err(TryLockError::WouldBlock)) | None => return,
         };
-        wakers.into_iter().for_each(|(_, waker)| wake(waker));
+        for (_, waker) in wakers {
+            waking(|| waker.wake());
+        }
     }
 
     /// Why the hold is over, if it is.
@@ -206,11 +208,6 @@ impl Hold {
         let rare = self.rare.get();
         rare.is_some_and(|rare| rare.shares.load(SeqCst))
     }
-}
-
-/// Wakes a task. A waker is somebody else's code: if it panics, the engine goes on.
-fn wake(waker: Waker) {
-    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| waker.wake()));
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::command::Join;
-use super::lock::LockId;
+use super::record::LockId;
 use super::{Engine, answer, forget};
 use crate::clock::Instant;
 use crate::error::Loss;

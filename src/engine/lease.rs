@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use super::command::{Claim, Handle, HoldId};
 use super::extend::{ByHand, Extending};
 use super::join::Joining;
-use super::lock::{LockId, State};
 use super::meters::Meter;
+use super::record::{LockId, State};
 use super::{Engine, Hold, Notice, Spec, answer};
 use crate::clock::{Clock, Instant};
 use crate::error::{ExtendError, Loss};
@@ -28,7 +28,7 @@ pub(super) struct Lease {
     /// The present holder's.
     pub(super) hold: Arc<Hold>,
     /// How many holders it has had before.
-    pub(super) turn: u32,
+    pub(super) holder: u32,
     pub(super) schedule: Schedule,
     /// Where the key is known to be.
     pub(super) presence: Presence,
@@ -62,7 +62,7 @@ impl Lease {
     pub(super) fn id(&self) -> HoldId {
         HoldId {
             grant: self.grant,
-            turn: self.turn,
+            holder: self.holder,
         }
     }
 
@@ -88,7 +88,7 @@ impl Lease {
 
     /// The next holder has it, on its own terms.
     pub(super) fn pass_on(&mut self, spec: Spec, clock: Clock, now: Instant) {
-        self.turn += 1;
+        self.holder += 1;
         let (extends, max_hold) = (spec.terms.extend_every.is_some(), spec.terms.max_hold);
         self.schedule.handed_over(now, extends, max_hold);
         self.hold = Arc::new(Hold::new(spec, clock, &self.schedule));
@@ -106,8 +106,8 @@ impl Lease {
         }
     }
 
-    /// The extensions that the holder asked for do not begin.
-    pub(super) fn leave_unconfirmed(&mut self) {
+    /// Tells the holder that the extensions it has queued are unconfirmed.
+    pub(super) fn fail_queued_extensions(&mut self) {
         let waiting = self.by_hand.take().into_iter().flat_map(|it| *it);
         waiting.for_each(|(_, reply)| answer(reply, Err(ExtendError::Unconfirmed)));
     }
@@ -141,7 +141,7 @@ impl Engine {
     /// The lease of `hold`, if that is the present holder's.
     pub(super) fn lease_of(&mut self, hold: HoldId) -> Option<&mut Lease> {
         let lease = self.lease(LockId::of(hold.grant))?;
-        (lease.grant == hold.grant && lease.turn == hold.turn).then_some(lease)
+        (lease.id() == hold).then_some(lease)
     }
 
     pub(super) fn lease(&mut self, lock: LockId) -> Option<&mut Lease> {
@@ -261,7 +261,7 @@ impl Engine {
         };
         let (mine, theirs) = (&lease.hold.spec().terms, &spec.terms);
         let same = mine.timing == theirs.timing && mine.extend_every == theirs.extend_every;
-        let within = lease.turn < mine.cohort.max_handoffs
+        let within = lease.holder < mine.cohort.max_handoffs
             && now < lease.started.after(mine.cohort.max_time)
             && !lease.adopted
             // Extended by hand for longer: whoever is next did not ask for so much.

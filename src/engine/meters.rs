@@ -25,7 +25,7 @@ pub(crate) enum Meter {
     GaveUp(Ended),
     /// A round is decided.
     Round(Ended),
-    /// Each node has had its say on a round that was granted: so many more than the quorum agreed.
+    /// Each node has had its say on a round that was granted: so many healthy nodes beyond the quorum have a vote.
     Margin(usize),
     /// A round had to raise registers in a second trip.
     SecondTrip,

@@ -15,7 +15,7 @@
 //! clients are known to want the lock, it is `Waiting` for a moment before it is `Ready`.
 //!
 //! There is one record for each lock that somebody of this client wants or has, and one more for each caller
-//! who shares it: [`Lock`]. This folder tells its life: `acquire.rs` has the callers, `round.rs` the question
+//! who shares it: [`Record`]. This folder tells its life: `acquire.rs` has the callers, `round.rs` the question
 //! to all nodes, `grant.rs` what follows from the grants of a quorum, `waiting.rs` the time while somebody else
 //! has it, `lease.rs` and `extend.rs` the time while it is ours, and `release.rs` the end. `ticket.rs` has how a
 //! lease goes to another guard, `join.rs` how a lock becomes a part of a set, and `shared.rs` those who share a
@@ -45,11 +45,11 @@ mod grant;
 mod hold;
 mod join;
 mod lease;
-mod lock;
 mod meters;
 mod nodes;
 mod notice;
 mod places;
+mod record;
 mod release;
 mod rivals;
 mod round;
@@ -64,13 +64,13 @@ pub(crate) use command::{
     Acquire, AcquireReply, Aim, Claim, Command, Handle, Look, Secret, WaiterId, Won,
 };
 pub(crate) use hold::Hold;
-use lock::{Lock, LockId, Locks, State, Waiters};
 #[cfg(feature = "metrics")]
 pub(crate) use meters::Ended;
 pub(crate) use meters::{Meter, Meters};
 use nodes::Nodes;
 pub(crate) use notice::Notice;
 pub(crate) use places::STANDING;
+use record::{LockId, Locks, Record, State, Waiters};
 use release::Closing;
 pub(crate) use spec::{Rules, Spec, Terms};
 use timers::Timers;
@@ -154,7 +154,7 @@ impl Engine {
             Command::Join(join) => self.join(join, now),
             Command::Cancel(waiter) => self.cancel(waiter, now),
             Command::Release { hold, reply } => self.release(hold, reply, now),
-            Command::Leave(hold) => self.leave_lease(hold, now),
+            Command::Detach(hold) => self.detach_lease(hold, now),
             Command::Extend {
                 hold,
                 timing,
@@ -297,7 +297,7 @@ impl Engine {
     /// Something of this lock is due: looks at all that may be.
     fn wake(&mut self, lock: LockId, now: Instant) {
         match self.locks.get(lock).map(|record| &record.state) {
-            Some(State::Waiting { until, .. }) if *until <= now => self.go_on(lock, now),
+            Some(State::Waiting { until, .. }) if *until <= now => self.end_wait(lock, now),
             Some(State::Asking(_)) => self.judge(lock, now),
             Some(State::Held(_)) => self.look_at_lease(lock, now),
             _ => {}
@@ -367,16 +367,19 @@ impl Engine {
     }
 }
 
-/// Gives a caller its answer. That wakes a task, which is somebody else's code: if it panics, the
-/// engine goes on. A caller who is gone needs no answer; what is in it takes care of itself.
+/// Gives a caller its answer. A caller who is gone needs none; what is in it takes care of itself.
 fn answer<T>(reply: oneshot::Sender<T>, value: T) {
-    let send = std::panic::AssertUnwindSafe(|| drop(reply.send(value)));
-    let _ = std::panic::catch_unwind(send);
+    waking(|| drop(reply.send(value)));
 }
 
-/// Leaves a caller without an answer, which wakes a task, too.
+/// Leaves a caller without an answer.
 fn forget<T>(reply: oneshot::Sender<T>) {
-    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(reply)));
+    waking(|| drop(reply));
+}
+
+/// Does something that wakes a task. A waker is somebody else's code: if it panics, the engine goes on.
+fn waking(action: impl FnOnce()) {
+    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(action));
 }
 
 #[cfg(test)]

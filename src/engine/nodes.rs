@@ -439,7 +439,7 @@ impl Engine {
         node.contact = contact;
         self.count_states(now);
         if answered && !self.nodes.quorum_answers() {
-            self.leave_unconfirmed();
+            self.fail_queued_extensions();
         }
         if before != Outlook::Closed && self.nodes.is_closed(now) {
             // Callers who do not wait for a quorum to come back hear so now.

@@ -6,8 +6,8 @@ use thin_vec::ThinVec;
 use tokio::sync::oneshot;
 
 use super::command::HoldId;
-use super::lock::{Line, LockId, State};
 use super::meters::{Ended, Meter};
+use super::record::{Line, LockId, State};
 use super::round::Asking;
 use super::{Engine, answer};
 use crate::clock::Instant;
@@ -104,9 +104,13 @@ impl Engine {
         if let Some(record) = self.locks.get_mut(lock) {
             record.releases.push(releasing);
             self.releasing += 1;
-            if let Some(rivals) = record.rivals.as_mut().filter(|it| it.idle < Instant::FAR) {
+            if let Some(rivals) = record
+                .rivals
+                .as_mut()
+                .filter(|it| it.unneeded_since < Instant::FAR)
+            {
                 // Others may have the lock from now on.
-                rivals.idle = now;
+                rivals.unneeded_since = now;
             }
         }
         self.admission.release(lock);
@@ -236,7 +240,7 @@ impl Engine {
             }
             answer(waiter.reply, Err(AcquireError::Closed));
         }
-        let empty_line = |(lock, record): (LockId, &mut super::Lock)| {
+        let empty_line = |(lock, record): (LockId, &mut super::Record)| {
             record.line = Line::default();
             lock
         };
@@ -247,7 +251,7 @@ impl Engine {
             }
             // A lease whose caller had gone before it came is for whoever else has the ticket.
             if let Some(hold) = self.lease(lock).and_then(|lease| lease.left_behind()) {
-                self.leave_lease(hold, now);
+                self.detach_lease(hold, now);
             }
             self.let_go(lock, Loss::Closed, None, now);
             self.end_wish(lock, true);

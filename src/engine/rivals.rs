@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Engine;
-use super::lock::LockId;
+use super::record::LockId;
 use crate::clock::Instant;
 use crate::node::{RequestId, Rival};
 use crate::quorum::backoff::part;
@@ -31,14 +31,14 @@ pub(super) struct Rivals {
     pub(super) wished: bool,
     /// When a caller of ours last joined those who share the lock.
     pub(super) joined: Instant,
-    /// Since when nobody here waits; never, while somebody does.
-    pub(super) idle: Instant,
+    /// Since when no caller needs this. [`Instant::FAR`] keeps it.
+    pub(super) unneeded_since: Instant,
 }
 
 impl Rivals {
-    /// When this may be forgotten, unless somebody waits.
+    /// When this may be forgotten.
     pub(super) fn forget_at(&self) -> Instant {
-        self.idle.after(LINGER)
+        self.unneeded_since.after(LINGER)
     }
 }
 
@@ -86,8 +86,8 @@ impl Engine {
             true => rivals.others.max(others),
             false => others,
         };
-        if rivals.idle < Instant::FAR {
-            rivals.idle = now;
+        if rivals.unneeded_since < Instant::FAR {
+            rivals.unneeded_since = now;
         }
     }
 
@@ -114,7 +114,7 @@ impl Rivals {
             missed: 0,
             wished: false,
             joined: Instant::from_nanos(0),
-            idle: Instant::from_nanos(0),
+            unneeded_since: Instant::from_nanos(0),
         })
     }
 
@@ -126,13 +126,11 @@ impl Rivals {
     /// For how long the lock is left to others, who need `usual` as a rule. Who is further away from the nodes than
     /// we are would never be in time: so while nobody else gets the lock, the gap doubles now and then, and
     /// takes a fifth of the time at most. The lock may have been free for some time.
-    pub(super) fn leave_gap(
-        &mut self,
-        usual: Duration,
-        longest: Duration,
-        now: Instant,
-    ) -> Duration {
-        let (gap, free) = ((self.gap * 2).min(longest).max(usual), now.since(self.idle));
+    pub(super) fn pause(&mut self, usual: Duration, longest: Duration, now: Instant) -> Duration {
+        let (gap, free) = (
+            (self.gap * 2).min(longest).max(usual),
+            now.since(self.unneeded_since),
+        );
         if free >= gap || now.since(self.gap_end) < gap * 4 {
             return usual;
         }

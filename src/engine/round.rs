@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::lock::{LockId, State};
 use super::meters::Meter;
+use super::record::{LockId, State};
 use super::{Aim, Engine, Spec};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
@@ -103,7 +103,7 @@ impl Engine {
                 }
                 None => {
                     asking.round.hand(node);
-                    let ask = self.grant(&asking, node, wanted, now);
+                    let ask = self.grant_request(&asking, node, wanted, now);
                     self.request(node, id, ask);
                 }
             }
@@ -115,7 +115,7 @@ impl Engine {
     }
 
     /// What one node is asked in a round.
-    fn grant(&self, asking: &Asking, node: usize, wanted: bool, now: Instant) -> Ask {
+    fn grant_request(&self, asking: &Asking, node: usize, wanted: bool, now: Instant) -> Ask {
         let (key, owner) = (Arc::clone(&asking.spec.key), asking.owner);
         let ttl_millis = asking.spec.terms.timing.ttl_millis();
         if asking.adopts {
@@ -154,7 +154,7 @@ impl Engine {
         if let Reply::Held { .. } = reply
             && let Some(rivals) = self.rivals(lock)
         {
-            // It did so after all that it had told.
+            // This refusal is newer than the node's notes so far.
             rivals.notes.refused(node);
         }
         let for_good = match &reply {
@@ -177,7 +177,7 @@ impl Engine {
             _ => None,
         };
         asking.hear(node, reply, for_good);
-        // Past its end the round is left to its timer, which is due in this very turn: by then every
+        // Past its end the round is left to its timer, which is due in this very holder: by then every
         // answer that is here has been counted. Else the first of the answers that a stalled process
         // finds would condemn those behind it.
         let open = now < asking.round.expires();
@@ -209,14 +209,11 @@ impl Engine {
 
     /// Whose vote counts has changed: every open round is looked at again.
     pub(super) fn judge_all(&mut self, now: Instant) {
-        let open = |(id, lock): (LockId, &mut super::Lock)| match &lock.state {
-            State::Asking(asking) if now < asking.round.expires() => Some(id),
-            _ => None,
-        };
-        let rounds: Vec<LockId> = self.locks.iter_mut().filter_map(open).collect();
-        for lock in rounds {
-            self.judge(lock, now);
-            self.settle(lock);
+        for lock in self.locks.asking() {
+            if self.asking(lock).is_some_and(|it| now < it.round.expires()) {
+                self.judge(lock, now);
+                self.settle(lock);
+            }
         }
     }
 
@@ -259,7 +256,7 @@ impl Engine {
         if now >= asking.round.expires() {
             return false;
         }
-        let (id, ask) = (asking.id, self.grant(asking, node, true, now));
+        let (id, ask) = (asking.id, self.grant_request(asking, node, true, now));
         self.request(node, id, ask);
         true
     }

@@ -18,7 +18,7 @@ use thin_vec::ThinVec;
 use super::acquire::Refusal;
 use super::command::HoldId;
 use super::extend::ExtendReply;
-use super::lock::{LockId, State};
+use super::record::{LockId, State};
 use super::rivals::Rivals;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
@@ -71,19 +71,8 @@ impl Engine {
     /// Whether a shared caller that has just come may ask beside others: it is the first in line, and none
     /// was refused lately.
     pub(super) fn may_follow(&mut self, lock: LockId, caller: WaiterId) -> bool {
-        let contended = |record: &super::Lock| record.last.is_some();
+        let contended = |record: &super::Record| record.last.is_some();
         self.first(lock) == Some(caller) && !self.locks.get(lock).is_some_and(contended)
-    }
-
-    /// What the line has waited for has come, or the time for it is over.
-    pub(super) fn go_on(&mut self, lock: LockId, now: Instant) {
-        if self.first(lock).is_some() {
-            return self.queue_round(lock, now);
-        }
-        if let Some(record) = self.locks.get_mut(lock) {
-            record.state = State::Free;
-        }
-        self.nobody_waits(lock, now);
     }
 
     pub(super) fn is_shared(&self, caller: WaiterId) -> bool {
@@ -122,7 +111,7 @@ impl Engine {
             && matches!(record.state, State::Waiting { listens: false, .. })
         {
             record.last = None;
-            self.go_on(lock, now);
+            self.end_wait(lock, now);
             self.settle(lock);
         }
     }
@@ -183,7 +172,7 @@ impl Engine {
             return;
         };
         let rivals = record.rivals.get_or_insert_with(|| Rivals::new(quorum));
-        (rivals.wished, rivals.idle) = (true, Instant::FAR);
+        (rivals.wished, rivals.unneeded_since) = (true, Instant::FAR);
         let (key, ttl_millis) = (Arc::clone(&record.key), lasts.as_millis() as u64);
         let wish = Ask::Wish {
             key,

@@ -3,7 +3,7 @@
 //! ```text
 //!   Held ─► tell_secret ─► a ticket ─► acquire, to `Adopt` ─► Held, here or by another client
 //!                             ▲                                    │ the caller has gone
-//!                             └──────────── leave_lease ◄──────────┘
+//!                             └──────────── detach_lease ◄──────────┘
 //! ```
 
 use tokio::sync::oneshot;
@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 use super::acquire::Refusal;
 use super::command::{HoldId, Secret};
 use super::lease::Lease;
-use super::lock::{LockId, State};
 use super::meters::Meter;
+use super::record::{LockId, State};
 use super::round::Asking;
 use super::{Engine, WaiterId, answer, forget};
 use crate::clock::Instant;
@@ -45,13 +45,13 @@ impl Engine {
             return self.let_go(lock, Loss::Released, None, now);
         }
         if detach {
-            self.leave_lease(hold, now);
+            self.detach_lease(hold, now);
         }
         answer(reply, secret);
     }
 
     /// Ends a lease and leaves its keys to whoever has the secret.
-    pub(super) fn leave_lease(&mut self, hold: HoldId, now: Instant) {
+    pub(super) fn detach_lease(&mut self, hold: HoldId, now: Instant) {
         let lock = LockId::of(hold.grant);
         if self.lease_of(hold).is_some()
             && let Some(lease) = self.end_lease(lock, now)
@@ -107,7 +107,7 @@ impl Engine {
 
     /// Whether a lease with this token is held here, or is being taken over.
     pub(super) fn holds(&mut self, owner: OwnerToken) -> bool {
-        let has = |lock: &super::Lock| match &lock.state {
+        let has = |lock: &super::Record| match &lock.state {
             // The lock's own record asks now, so only one without a name can have what is not shared.
             _ if !owner.is_shared() && !lock.aside => false,
             // After a downgrade it is shared, and the ticket does not know.
@@ -120,8 +120,8 @@ impl Engine {
 }
 
 impl Lease {
-    /// The hold, if its caller was gone before it came. The word of that may still be behind another
-    /// caller's, who has the same ticket.
+    /// The hold, if its caller was gone before it arrived. That caller's `Detach` may still be queued behind
+    /// another `Acquire` with the same ticket.
     pub(super) fn left_behind(&self) -> Option<HoldId> {
         (self.hold.loss() == Some(Loss::Detached)).then(|| self.id())
     }

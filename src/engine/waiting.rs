@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::acquire::Refusal;
-use super::lock::{LockId, State};
 use super::meters::Meter;
+use super::record::{LockId, State};
 use super::rivals::Rivals;
 use super::round::Asking;
 use super::{Engine, WaiterId};
@@ -76,7 +76,7 @@ impl Engine {
 
     /// No quorum can be had now: callers who do not wait for one hear so.
     pub(super) fn fail_impatient(&mut self, lock: LockId, now: Instant) {
-        let ready = |record: &super::Lock| matches!(record.state, State::Ready);
+        let ready = |record: &super::Record| matches!(record.state, State::Ready);
         let first = self.first(lock).and_then(|first| self.waiters.get(&first));
         if !self.locks.get(lock).is_some_and(ready) {
             return;
@@ -179,6 +179,17 @@ impl Engine {
         }
     }
 
+    /// What the line has waited for has come, or the time for it is over.
+    pub(super) fn end_wait(&mut self, lock: LockId, now: Instant) {
+        if self.first(lock).is_some() {
+            return self.queue_round(lock, now);
+        }
+        if let Some(record) = self.locks.get_mut(lock) {
+            record.state = State::Free;
+        }
+        self.nobody_waits(lock, now);
+    }
+
     /// Somebody else was faster.
     fn wait_for_note(&mut self, lock: LockId, until: Instant) {
         self.listen(lock);
@@ -195,7 +206,7 @@ impl Engine {
             return;
         };
         let rivals = record.rivals.get_or_insert_with(|| Rivals::new(quorum));
-        rivals.idle = Instant::FAR;
+        rivals.unneeded_since = Instant::FAR;
         // Somebody else has it.
         rivals.gap = Duration::ZERO;
         if !std::mem::replace(&mut rivals.subscribed, true) {
@@ -216,9 +227,9 @@ impl Engine {
             return;
         }
         if let Some(rivals) = self.rivals(lock)
-            && rivals.idle == Instant::FAR
+            && rivals.unneeded_since == Instant::FAR
         {
-            rivals.idle = now;
+            rivals.unneeded_since = now;
         }
         self.end_wish(lock, true);
     }
@@ -234,7 +245,7 @@ impl Engine {
         };
         let subscribed = std::mem::take(&mut rivals.subscribed);
         if matches!(record.state, State::Held(_)) && rivals.others > 0 {
-            rivals.idle = Instant::FAR;
+            rivals.unneeded_since = Instant::FAR;
             rivals.notes = Notes::new(self.quorum);
         } else {
             record.rivals = None;

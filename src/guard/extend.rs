@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::{Guard, Part};
+use super::{Guard, HeldPart};
 use crate::config::{ConfigError, Origin, check_shared};
 use crate::engine::Command;
 use crate::error::{ExtendError, Loss};
@@ -99,13 +99,13 @@ impl Guard {
 
     async fn ask(
         &self,
-        timing: impl Fn(&Part) -> Result<Option<Timing>, ConfigError>,
+        timing: impl Fn(&HeldPart) -> Result<Option<Timing>, ConfigError>,
     ) -> Result<(), ExtendError> {
         let timings: Vec<_> = self.parts().map(timing).collect::<Result<_, _>>()?;
         if let Some(loss) = self.loss() {
             return Err(ExtendError::Lost(loss));
         }
-        let ask = |(part, timing): (&Part, _)| {
+        let ask = |(part, timing): (&HeldPart, _)| {
             let (reply, outcome) = oneshot::channel();
             part.claim.send(Command::Extend {
                 hold: part.claim.id,

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tracing::field::Empty;
 use tracing::{Instrument, debug_span};
 
-use super::{Guard, Part};
+use super::{Guard, HeldPart};
 use crate::engine::Command;
 use crate::error::{Loss, Printable, ReleaseError};
 
@@ -19,6 +19,9 @@ impl Guard {
     /// `Ok` means that the lock was held from [`Lock::acquire`](crate::Lock::acquire) until now.
     /// If it does not matter how it went, drop the guard instead.
     ///
+    /// If another task of this client waits for the lock, it may be handed over without asking the
+    /// nodes. The result is then `Ok` even if somebody has deleted the keys since the last extension.
+    ///
     /// # Errors
     /// [`ReleaseError::Lost`] the lock was lost before, and since then another holder may have been at
     /// work. [`ReleaseError::Unconfirmed`] the lock was held to the end, but no quorum
@@ -28,7 +31,7 @@ impl Guard {
     /// The release happens, whether or not anybody waits for it.
     ///
     /// # Round trips
-    /// One. None if the lock is lost already.
+    /// One. None if the lock is lost already, or is handed over.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -62,7 +65,7 @@ impl Guard {
         if let Some(loss) = self.loss() {
             return Err(ReleaseError::Lost(loss));
         }
-        let release = |Part { claim, .. }: Part| {
+        let release = |HeldPart { claim, .. }: HeldPart| {
             let hold = Arc::clone(&claim.hold);
             let (reply, outcome) = oneshot::channel();
             let (id, reply) = (claim.id, Some(reply));

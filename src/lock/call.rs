@@ -15,7 +15,7 @@ use super::{Lock, Names, Own, Part, What, all};
 use crate::clock::{Clock, Instant};
 use crate::engine::{Acquire, Aim, Claim, Command, Handle, Secret, Spec, WaiterId, Won};
 use crate::error::{AcquireError, Attempt, Headline, Loss, RunError};
-use crate::guard::{self, Guard};
+use crate::guard::{Guard, HeldPart};
 use crate::quorum::Wait;
 
 impl Lock {
@@ -77,9 +77,9 @@ fn still_held(guard: Guard) -> Result<Guard, AcquireError> {
 }
 
 impl Part {
-    pub(super) fn held(&self, claim: Claim) -> guard::Part {
+    pub(super) fn held(&self, claim: Claim) -> HeldPart {
         let settings = Arc::clone(self.core.settings());
-        guard::Part { claim, settings }
+        HeldPart { claim, settings }
     }
 
     fn guard(&self, won: Won, span: &Span) -> Guard {

@@ -173,7 +173,7 @@ impl Connection {
     fn check_marker(&mut self, reply: &Value, now: Instant) -> Result<(), Fault> {
         let Value::BulkString(text) = reply else {
             let why = fault(reply);
-            self.hand_over(Some(&why));
+            self.tell_unchecked(Some(&why));
             return match why.kind() {
                 FaultKind::WrongSlot => Err(why),
                 _ => Ok(()),
@@ -186,13 +186,13 @@ impl Connection {
             self.events.push_back(Event::Wiped);
             self.introduce(now);
         }
-        self.hand_over(None);
+        self.tell_unchecked(None);
         Ok(())
     }
 
-    /// Hands over what has waited for the marker. With a `doubt` it was not seen: what
+    /// Tells what has waited for the marker. With a `doubt` it was not seen: what
     /// they say may be from a node that has lost its data.
-    fn hand_over(&mut self, doubt: Option<&Fault>) {
+    fn tell_unchecked(&mut self, doubt: Option<&Fault>) {
         use Reply::{Failed, Held, Released};
         for mut event in self.session.unchecked.drain(..) {
             if let (Some(why), Event::Answer { reply, .. }) = (doubt, &mut event)
@@ -206,7 +206,7 @@ impl Connection {
 
     /// The connection has ended: what was in flight has no answer, and releases are owed.
     pub(super) fn abandon(&mut self, why: &Fault, now: Instant) {
-        self.hand_over(Some(why));
+        self.tell_unchecked(Some(why));
         self.session = Session::default();
         self.subscriptions.stop();
         for purpose in mem::take(&mut self.pipeline).into_unanswered() {

@@ -42,6 +42,7 @@ mod fault;
 pub(crate) mod json;
 mod key_state;
 mod login;
+mod owner;
 mod pipeline;
 pub(crate) mod questions;
 mod register;
@@ -51,7 +52,6 @@ mod script;
 pub(crate) mod shared;
 mod silence;
 mod subscriptions;
-mod token;
 mod words;
 
 pub(crate) use batches::Answers;
@@ -59,10 +59,10 @@ pub(crate) use connection::{Connection, Settings, Transport};
 pub use fault::{Fault, FaultKind};
 pub use key_state::{KeyState, OwnerId};
 pub(crate) use login::Credentials;
+pub(crate) use owner::{Head, OwnerToken};
 pub(crate) use questions::{Answer, Question, Server};
 pub(crate) use register::{register_key, slot_of, tag};
 pub(crate) use script::Script;
-pub(crate) use token::{Head, OwnerToken};
 
 /// Names a request in its answer. The requests of one round to several nodes share one.
 pub(crate) type RequestId = u64;

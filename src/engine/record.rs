@@ -34,7 +34,7 @@ impl LockId {
 }
 
 /// All that a client knows of one lock; or of one caller who shares it.
-pub(super) struct Lock {
+pub(super) struct Record {
     pub(super) key: Arc<[u8]>,
     /// A shared caller asks and holds here. It waits in the record that has the lock's name (P18).
     pub(super) aside: bool,
@@ -67,9 +67,9 @@ pub(super) enum State {
     Held(Box<Lease>),
 }
 
-impl Lock {
+impl Record {
     fn new(key: Arc<[u8]>) -> Self {
-        Lock {
+        Record {
             key,
             aside: false,
             line: Line::default(),
@@ -104,7 +104,7 @@ impl Lock {
 /// The locks of a client, by place and by key.
 #[derive(Default)]
 pub(super) struct Locks {
-    records: Slab<Lock>,
+    records: Slab<Record>,
     /// The place of each record that has a name. Names are what others may choose, so their hash is a
     /// keyed one.
     by_key: HashTable<LockId>,
@@ -117,7 +117,7 @@ impl Locks {
         if let Some(lock) = self.find(key) {
             return lock;
         }
-        let place = self.records.insert(Lock::new(Arc::clone(key)));
+        let place = self.records.insert(Record::new(Arc::clone(key)));
         // A client has fewer locks than 2^32: each takes hundreds of bytes.
         let lock = LockId(place as u32);
         let (records, hasher) = (&self.records, &self.hasher);
@@ -128,9 +128,9 @@ impl Locks {
 
     /// A record for one caller who shares the lock with this key.
     pub(super) fn aside(&mut self, key: &Arc<[u8]>) -> LockId {
-        let lock = Lock {
+        let lock = Record {
             aside: true,
-            ..Lock::new(Arc::clone(key))
+            ..Record::new(Arc::clone(key))
         };
         LockId(self.records.insert(lock) as u32)
     }
@@ -140,11 +140,11 @@ impl Locks {
     pub(super) fn step_aside(&mut self, lock: LockId) -> Option<LockId> {
         let record = self.get_mut(lock).filter(|record| !record.aside)?;
         record.aside = true;
-        let line = Lock {
+        let line = Record {
             line: std::mem::take(&mut record.line),
             overdue: std::mem::take(&mut record.overdue),
             rivals: record.rivals.take(),
-            ..Lock::new(Arc::clone(&record.key))
+            ..Record::new(Arc::clone(&record.key))
         };
         let hash = self.hasher.hash_one(&line.key);
         let place = LockId(self.records.insert(line) as u32);
@@ -166,21 +166,22 @@ impl Locks {
         found.copied()
     }
 
-    pub(super) fn get(&self, lock: LockId) -> Option<&Lock> {
+    pub(super) fn get(&self, lock: LockId) -> Option<&Record> {
         self.records.get(lock.0 as usize)
     }
 
-    pub(super) fn get_mut(&mut self, lock: LockId) -> Option<&mut Lock> {
+    pub(super) fn get_mut(&mut self, lock: LockId) -> Option<&mut Record> {
         self.records.get_mut(lock.0 as usize)
     }
 
-    pub(super) fn remove(&mut self, lock: LockId) -> Option<Lock> {
-        let record = self.records.try_remove(lock.0 as usize)?;
+    pub(super) fn remove(&mut self, lock: LockId) {
+        let Some(record) = self.records.try_remove(lock.0 as usize) else {
+            return;
+        };
         let hash = self.hasher.hash_one(&record.key);
         if let Ok(place) = self.by_key.find_entry(hash, |&it| it == lock) {
             place.remove();
         }
-        Some(record)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -188,9 +189,16 @@ impl Locks {
     }
 
     /// Every lock, in order of its place.
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (LockId, &mut Lock)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (LockId, &mut Record)> {
         let records = self.records.iter_mut();
         records.map(|(place, lock)| (LockId(place as u32), lock))
+    }
+
+    /// The locks with a round that is on.
+    pub(super) fn asking(&self) -> Vec<LockId> {
+        let asks = |(_, record): &(_, &Record)| matches!(record.state, State::Asking(_));
+        let records = self.records.iter().filter(asks);
+        records.map(|(place, _)| LockId(place as u32)).collect()
     }
 
     /// What this client holds.
