@@ -123,9 +123,7 @@ struct Driver {
     commands: mpsc::UnboundedReceiver<Command>,
     /// There are callers left.
     called: bool,
-    /// Somebody has called since the thread last looked out for the next.
-    has_called: bool,
-    /// For how long it does so before it sleeps.
+    /// For how long the thread spins for the next call, after one that needed no node.
     lookout: Duration,
     /// The client is closed, or nobody is left.
     ended: bool,
@@ -143,6 +141,9 @@ struct Driver {
 
 /// The most commands at one look.
 const COMMANDS: usize = 1024;
+
+/// After so long the sockets are read again, however many calls come that need no node.
+const LONGEST_TURN: Duration = Duration::from_micros(250);
 
 impl Driver {
     fn new(
@@ -169,7 +170,6 @@ impl Driver {
             hub,
             commands,
             called: true,
-            has_called: false,
             lookout: match std::thread::available_parallelism() {
                 Ok(cores) if cores.get() > 1 => Duration::from_micros(20),
                 // The caller could not run meanwhile.
@@ -203,8 +203,7 @@ impl Driver {
             // A caller whose quorum is complete wakes up while the other nodes are read.
             self.hub.hear(index, now);
         }
-        self.ended = !self.hub.turn(now);
-        let now = self.turn_again(now);
+        let now = self.work(now);
         for (index, link) in self.links.iter_mut().enumerate() {
             #[cfg(feature = "metrics")]
             self.hub.count_sent(index);
@@ -223,41 +222,46 @@ impl Driver {
         }
         let links = self.links.iter().filter_map(Link::next_timeout);
         self.due = links.chain(self.hub.next_timeout()).min();
-        match self.alarm.poll(self.due, context) {
-            Poll::Pending if !more && self.may_sleep(context) => Poll::Pending,
-            _ => soon(context),
+        if self.alarm.poll(self.due, context).is_ready() || more {
+            return soon(context);
+        }
+        // Whoever calls after this look wakes the thread.
+        self.take_commands(context);
+        match self.hub.is_called() {
+            true => soon(context),
+            false => Poll::Pending,
         }
     }
 
-    /// Whoever was answered in this turn may have called again, and what is about to be written carries that, too.
-    fn turn_again(&mut self, now: Instant) -> Instant {
-        self.take_commands(&mut unheard());
-        if self.ended || !self.hub.is_called() {
-            return now;
-        }
-        let later = self.clock.now();
-        // Where something has fallen due, the operating system is asked first what has arrived.
-        if self.hub.next_timeout().is_some_and(|due| due <= later) {
-            return now;
-        }
-        self.ended = !self.hub.turn(later);
-        later
-    }
-
-    /// Whoever was answered without the nodes often calls again at once, or the next in line does: a look out
-    /// for them takes less time than to sleep and be woken. Whoever calls after that wakes the thread.
-    fn may_sleep(&mut self, context: &mut Context<'_>) -> bool {
-        if std::mem::take(&mut self.has_called) && self.hub.is_idle() {
-            let begin = std::time::Instant::now();
-            while !self.hub.is_called() && begin.elapsed() < self.lookout {
-                std::hint::spin_loop();
-                self.take_commands(&mut unheard());
+    /// Lets the hub work, and again for callers who have called meanwhile: one write then carries all of it.
+    /// Returns the time of the last turn.
+    ///
+    /// After a call that needed no node, such as a hand-over, the next one often follows within microseconds.
+    /// Spinning for it takes less time than going to sleep and being woken.
+    fn work(&mut self, mut now: Instant) -> Instant {
+        let begin = std::time::Instant::now();
+        let mut until = match self.hub.is_called() {
+            true => self.lookout,
+            false => Duration::ZERO,
+        };
+        self.ended = !self.hub.turn(now);
+        while !self.ended {
+            self.take_commands(&mut unheard());
+            if self.hub.is_called() {
+                let later = self.clock.now();
+                // Where something has fallen due, the operating system is asked first what has arrived.
+                if self.hub.next_timeout().is_some_and(|due| due <= later) {
+                    break;
+                }
+                (self.ended, now) = (!self.hub.turn(later), later);
+                until = LONGEST_TURN.min(begin.elapsed() + self.lookout);
             }
+            if !self.hub.is_idle() || begin.elapsed() >= until {
+                break;
+            }
+            std::hint::spin_loop();
         }
-        if !self.hub.is_called() {
-            self.take_commands(context);
-        }
-        !self.hub.is_called()
+        now
     }
 
     /// Takes in the callers' commands, and then reads the clock. The turn is judged by that time, which is
@@ -300,7 +304,6 @@ impl Driver {
                 }
                 Poll::Pending => return,
             }
-            self.has_called = true;
         }
     }
 }
