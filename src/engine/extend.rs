@@ -95,6 +95,7 @@ impl Engine {
     /// Asks all nodes for an extension.
     pub(super) fn begin_extension(&mut self, lock: LockId, now: Instant) {
         // The lease may have ended while its extension waited for room, or for a quorum (P5).
+        let now = now.max(self.clock.now());
         self.look_at_lease(lock, now);
         let (id, quorum) = (self.new_id(lock), self.quorum);
         let refusals = self.nodes.refusing(now);

@@ -478,7 +478,7 @@ fn a_lease_outlives_a_quorum_of_restarts_while_its_keys_stand() {
     assert_eq!(won.claim.hold.remaining(), ms(999));
 }
 
-/// P5, P7. The nodes' return is heard before the timers are looked at.
+/// P5, P7. The thread stood still after its look at the clock, and then hears that a node is back.
 #[test]
 fn an_extension_that_waited_beyond_the_lease_is_not_sent() {
     let mut scene = Scene::new();
@@ -486,8 +486,10 @@ fn an_extension_that_waited_beyond_the_lease_is_not_sent() {
     (0..2).for_each(|node| scene.event(node, Event::Silent));
     scene.after(ms(300));
     assert_eq!(kinds(&scene.requests()), "", "it waits for a quorum");
-    scene.clock.set(scene.now().after(ms(1000)));
-    scene.event(0, Event::Responsive);
+    let turn = scene.now();
+    scene.clock.set(turn.after(ms(1000)));
+    scene.engine.event(0, Event::Responsive, turn);
+    scene.engine.begin(turn);
     assert_eq!(kinds(&scene.requests()), "LLL");
     assert_eq!(won.claim.hold.loss(), Some(Loss::Expired));
 }
