@@ -255,13 +255,13 @@ impl Guard {
     }
 
     /// Releases the lock on all nodes, and blocks until a quorum has confirmed it, or until so many
-    /// nodes have failed that none can. `Ok` means that the lock was held until now.
+    /// nodes have failed that none can. [`Guard::release`](crate::Guard::release) says what `Ok` means.
     ///
     /// # Errors
     /// As for [`Guard::release`](crate::Guard::release): lost before, or not confirmed in time.
     ///
     /// # Round trips
-    /// One. None if the lock is lost already.
+    /// One. None if the lock is lost already, or is handed over.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

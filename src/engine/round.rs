@@ -177,7 +177,7 @@ impl Engine {
             _ => None,
         };
         asking.hear(node, reply, for_good);
-        // Past its end the round is left to its timer, which is due in this very holder: by then every
+        // Past its end the round is left to its timer, which is due in this very turn: by then every
         // answer that is here has been counted. Else the first of the answers that a stalled process
         // finds would condemn those behind it.
         let open = now < asking.round.expires();
