@@ -61,8 +61,17 @@ async fn serve(tasks: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_whose_time_is_up_hears_that_the_lock_is_held() {
-    let (_cluster, client, other) = scene().await;
-    let busy = take(&client, "busy").await;
+    time_out_together(|_, client| client.clone()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowd_hears_the_same_if_another_client_holds_the_lock() {
+    time_out_together(|cluster, _| client(cluster, TTL)).await;
+}
+
+async fn time_out_together(holder: impl FnOnce(&Cluster, &Client) -> Client) {
+    let (cluster, client, other) = scene().await;
+    let busy = take(&holder(&cluster, &client), "busy").await;
     let mut waiting = JoinSet::new();
     for _ in 0..tasks() {
         let lock = client.lock("busy").wait(pick(1000, 3000) * MS);
