@@ -27,6 +27,7 @@ use tokio::task::{unconstrained, yield_now};
 use self::alarm::Alarm;
 use self::link::Link;
 use self::logs::Logs;
+use self::lookout::Lookout;
 use crate::clock::{Clock, Instant};
 use crate::engine::{Command, Handle, Random, Rules};
 use crate::hub::Hub;
@@ -37,6 +38,7 @@ pub(crate) mod connect;
 pub(crate) mod hook;
 mod link;
 mod logs;
+mod lookout;
 #[cfg(feature = "metrics")]
 mod metrics;
 pub(crate) mod socket;
@@ -123,8 +125,7 @@ struct Driver {
     commands: mpsc::UnboundedReceiver<Command>,
     /// There are callers left.
     called: bool,
-    /// For how long the thread spins for the next call, after one that needed no node.
-    lookout: Duration,
+    lookout: Lookout,
     /// The client is closed, or nobody is left.
     ended: bool,
     /// Dropped when they have gone and all releases are sent.
@@ -170,11 +171,7 @@ impl Driver {
             hub,
             commands,
             called: true,
-            lookout: match std::thread::available_parallelism() {
-                Ok(cores) if cores.get() > 1 => Duration::from_micros(20),
-                // The caller could not run meanwhile.
-                _ => Duration::ZERO,
-            },
+            lookout: Lookout::new(std::thread::available_parallelism().map_or(1, usize::from)),
             ended: false,
             parting: Some(parting),
             links: peers.into_iter().map(Link::new).collect(),
@@ -234,17 +231,16 @@ impl Driver {
     }
 
     /// Lets the hub work, and again for callers who have called meanwhile: one write then carries all of it.
-    /// Returns the time of the last turn.
-    ///
-    /// After a call that needed no node, such as a hand-over, the next one often follows within microseconds.
-    /// Spinning for it takes less time than going to sleep and being woken.
+    /// While no node has anything to answer, it may spin for the next call. Returns the time of the last turn.
     fn work(&mut self, mut now: Instant) -> Instant {
-        let begin = std::time::Instant::now();
-        let mut until = match self.hub.is_called() {
-            true => self.lookout,
-            false => Duration::ZERO,
-        };
+        // A test's clock may stand still.
+        let real = || Clock::Boot.now();
+        let begin = real();
+        if self.hub.is_called() {
+            self.lookout.called(begin);
+        }
         self.ended = !self.hub.turn(now);
+        self.lookout.worked(real());
         while !self.ended {
             self.take_commands(&mut unheard());
             if self.hub.is_called() {
@@ -253,10 +249,13 @@ impl Driver {
                 if self.hub.next_timeout().is_some_and(|due| due <= later) {
                     break;
                 }
+                self.lookout.called(real());
                 (self.ended, now) = (!self.hub.turn(later), later);
-                until = LONGEST_TURN.min(begin.elapsed() + self.lookout);
+                self.lookout.worked(real());
             }
-            if !self.hub.is_idle() || begin.elapsed() >= until {
+            let time = real();
+            if !self.hub.is_idle() || time.since(begin) >= LONGEST_TURN || !self.lookout.spins(time)
+            {
                 break;
             }
             std::hint::spin_loop();
