@@ -2,7 +2,7 @@
 //!
 //! To sleep and be woken takes some 20 µs. That matters where calls follow each other closely: in a loop over
 //! short tasks, or while a lock is handed from task to task. Elsewhere spinning only wastes processor time. So
-//! the thread spins if the last call came soon after the work before it, and stops once it has spun in vain.
+//! the thread spins only if the last call came soon after the work before it, and at most once for each call.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::clock::Instant;
 /// Long enough for a task to wake up and call again.
 const SPIN: Duration = Duration::from_micros(40);
 
-/// A call that had to wake the thread is noticed later than one that the thread spins for.
+/// A call within this time counts as quick. It is longer than [`SPIN`], because a sleeping thread notices a call
+/// late. The price: a caller whose pauses lie between the two costs one useless spin for each call.
 const SOON: Duration = Duration::from_micros(120);
 
 pub(super) struct Lookout {
