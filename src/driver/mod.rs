@@ -144,7 +144,7 @@ struct Driver {
 const COMMANDS: usize = 1024;
 
 /// After so long the sockets are read again, however many calls come that need no node.
-const LONGEST_TURN: Duration = Duration::from_micros(250);
+const LONGEST_WORK: Duration = Duration::from_micros(250);
 
 impl Driver {
     fn new(
@@ -254,7 +254,7 @@ impl Driver {
                 self.lookout.worked(real());
             }
             let time = real();
-            if !self.hub.is_idle() || time.since(begin) >= LONGEST_TURN || !self.lookout.spins(time)
+            if !self.hub.is_idle() || time.since(begin) >= LONGEST_WORK || !self.lookout.spins(time)
             {
                 break;
             }

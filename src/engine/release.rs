@@ -104,10 +104,8 @@ impl Engine {
         if let Some(record) = self.locks.get_mut(lock) {
             record.releases.push(releasing);
             self.releasing += 1;
-            if let Some(rivals) = record
-                .rivals
-                .as_mut()
-                .filter(|it| it.unneeded_since < Instant::FAR)
+            if let Some(rivals) = &mut record.rivals
+                && rivals.unneeded_since < Instant::FAR
             {
                 // Others may have the lock from now on.
                 rivals.unneeded_since = now;

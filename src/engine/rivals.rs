@@ -127,10 +127,8 @@ impl Rivals {
     /// we are would never be in time: so while nobody else gets the lock, the gap doubles now and then, and
     /// takes a fifth of the time at most. The lock may have been free for some time.
     pub(super) fn pause(&mut self, usual: Duration, longest: Duration, now: Instant) -> Duration {
-        let (gap, free) = (
-            (self.gap * 2).min(longest).max(usual),
-            now.since(self.unneeded_since),
-        );
+        let gap = (self.gap * 2).min(longest).max(usual);
+        let free = now.since(self.unneeded_since);
         if free >= gap || now.since(self.gap_end) < gap * 4 {
             return usual;
         }

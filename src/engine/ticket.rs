@@ -3,7 +3,7 @@
 //! ```text
 //!   Held ─► tell_secret ─► a ticket ─► acquire, to `Adopt` ─► Held, here or by another client
 //!                             ▲                                    │ the caller has gone
-//!                             └──────────── detach_lease ◄──────────┘
+//!                             └─────────── detach_lease ◄──────────┘
 //! ```
 
 use tokio::sync::oneshot;
