@@ -4,18 +4,16 @@
 //!
 //! The healthy nodes are the same servers each time. Aim: with two bad nodes the median is at most
 //! 1.5 times the healthy one and the p99 at most twice, and with three every error comes within the
-//! budget plus 20 %. What each fault comes to is in `tests/matrix`.
+//! budget plus 20 %. What each fault comes to is in `tests/servers/redis/matrix`.
 //!
 //! ```text
 //! cargo bench --bench faults
 //! ```
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use quorumlock::{AcquireError, Client, Config, RestartGuard};
-use support::{
+use support::bench::{
     Contender, Plan, Proxy, Servers, acquire, interleave, is_measured, load_average, quantile,
     setting,
 };
@@ -100,7 +98,7 @@ impl Bad {
 
 fn main() {
     let servers = Servers::start(NODES + WORST);
-    let runtime = support::runtime();
+    let runtime = support::bench::runtime();
     runtime.block_on(async {
         // Connected first, stopped afterwards: that is how a server comes to hang.
         let of_own: Vec<_> = FAULTS_OF_OWN

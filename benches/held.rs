@@ -5,8 +5,6 @@
 //! QUORUMLOCK_BENCH_HELD=100000 QUORUMLOCK_BENCH_SECONDS=180 cargo bench --bench held
 //! ```
 
-mod support;
-
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -14,7 +12,7 @@ use std::{
 
 use futures::{StreamExt, stream};
 use quorumlock::{Client, Config, Guard};
-use support::{Servers, cpu_time, load_average, resident, setting};
+use support::bench::{Servers, cpu_time, load_average, resident, setting};
 
 const NODES: usize = 5;
 const TTL: Duration = Duration::from_secs(60);
@@ -23,7 +21,7 @@ const AT_ONCE: usize = 500;
 
 fn main() {
     let servers = Servers::start(NODES);
-    let runtime = support::runtime();
+    let runtime = support::bench::runtime();
     let count: usize = setting("QUORUMLOCK_BENCH_HELD", 2_000, 50);
     let seconds: u64 = setting("QUORUMLOCK_BENCH_SECONDS", 30, 1);
     runtime.block_on(async {

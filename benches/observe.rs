@@ -15,11 +15,9 @@
 //! and `release`. While one of them exists, to ask whether anybody listens costs all contenders a
 //! little more; so the first table is made before there is any.
 
-mod support;
-
 use std::time::Duration;
 
-use support::{Contender, Plan, Servers, client, interleave, is_measured, pair, setting};
+use support::bench::{Contender, Plan, Servers, client, interleave, is_measured, pair, setting};
 use tracing::instrument::WithSubscriber;
 use tracing::{Dispatch, level_filters::LevelFilter};
 use tracing_subscriber::layer::SubscriberExt;
@@ -29,7 +27,7 @@ const TASKS: usize = 64;
 
 fn main() {
     let servers = Servers::start(NODES);
-    let runtime = support::runtime();
+    let runtime = support::bench::runtime();
     runtime.block_on(async {
         let urls = servers.urls();
         let bare = pair("nobody listens", client(&urls));

@@ -10,8 +10,6 @@
 //! QUORUMLOCK_SERVER=/path/to/valkey-server QUORUMLOCK_BENCH_SEED=7 cargo bench --bench round_trip
 //! ```
 
-mod support;
-
 use std::{
     sync::{
         Arc,
@@ -21,7 +19,9 @@ use std::{
 };
 
 use criterion::Criterion;
-use support::{Contender, Plan, Servers, client, interleave, is_measured, pair, plain, raw_pair};
+use support::bench::{
+    Contender, Plan, Servers, client, interleave, is_measured, pair, plain, raw_pair,
+};
 use tokio::runtime::Runtime;
 
 const NODES: usize = 5;
@@ -29,7 +29,7 @@ const TTL: Duration = Duration::from_secs(10);
 
 fn main() {
     let servers = Servers::start(NODES);
-    let runtime = support::runtime();
+    let runtime = support::bench::runtime();
     let contenders = runtime.block_on(contenders(&servers.urls()));
 
     let rounds = runtime.spawn({

@@ -5,12 +5,10 @@
 //! cargo bench --bench scale
 //! ```
 
-mod support;
-
 use std::time::Duration;
 
 use quorumlock::Client;
-use support::{
+use support::bench::{
     Plan, Servers, client, interleave, is_measured, pair, plain, raw_pair, resident, setting,
 };
 
@@ -21,7 +19,7 @@ const TTL: Duration = Duration::from_secs(10);
 fn main() {
     let servers = Servers::start(MOST_NODES);
     let urls = servers.urls();
-    let runtime = support::runtime();
+    let runtime = support::bench::runtime();
     runtime.block_on(async {
         let five = &urls[..NODES];
         // First, or the tasks would use memory that others have freed.
@@ -42,7 +40,7 @@ fn main() {
     });
 }
 
-async fn run(tasks: usize, contenders: &[support::Contender]) {
+async fn run(tasks: usize, contenders: &[support::bench::Contender]) {
     let plan = Plan {
         tasks,
         rounds: setting("QUORUMLOCK_BENCH_ROUNDS", 7, 1),

@@ -15,22 +15,17 @@
 //! QUORUMLOCK_BENCH_ROUNDS=500 cargo bench --bench split
 //! ```
 
-#[path = "../tests/helpers/mod.rs"]
-mod helpers;
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use helpers::{open, patient};
 use quorumlock::Client;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use redis::aio::MultiplexedConnection;
+use support::helpers::{open, patient};
 use support::{Cluster, Proxy};
 use tokio::sync::Barrier;
 

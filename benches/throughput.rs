@@ -7,11 +7,9 @@
 //! QUORUMLOCK_BENCH_ROUNDS=25 cargo bench --bench throughput
 //! ```
 
-mod support;
-
 use std::time::Duration;
 
-use support::{
+use support::bench::{
     Plan, Servers, bare_pair, client, interleave, is_measured, pair, plain, raw_pair, setting,
 };
 
@@ -20,7 +18,7 @@ const TTL: Duration = Duration::from_secs(10);
 
 fn main() {
     let servers = Servers::start(NODES);
-    let runtime = support::runtime();
+    let runtime = support::bench::runtime();
     runtime.block_on(async {
         let urls = servers.urls();
         let contenders = [

@@ -140,7 +140,7 @@ postgres_here() {
     return 1
 }
 
-# Prints the directory of PostgreSQL's initdb, installing it where there is none. tests/support/postgres.rs
+# Prints the directory of PostgreSQL's initdb, installing it where there is none. tests/support/src/postgres.rs
 # looks in the same places. Fails where none can be had.
 find_postgres() {
     postgres_here || { install postgresql@17 postgresql postgresql-server postgresql && postgres_here; } ||
@@ -151,7 +151,7 @@ zookeeper_here() {
     command -v java >/dev/null && [ -e "${QUORUMLOCK_ZOOKEEPER:-/usr/share/java}/zookeeper.jar" ]
 }
 
-# Whether there are Java and the jars of ZooKeeper where tests/support/zookeeper.rs looks for them, installing
+# Whether there are Java and the jars of ZooKeeper where tests/support/src/zookeeper.rs looks for them, installing
 # them where they are missing.
 find_zookeeper() {
     zookeeper_here || { install zookeeper zookeeper zookeeper zookeeper && zookeeper_here; }

@@ -3,7 +3,6 @@
 # common mistakes sooner, and look at what one Linux machine with one toolchain cannot show.
 #
 # Actions are pinned to a major version; toolchains come from rustup, which the runners have.
-# tests/workflow.rs holds this file to the manifest.
 name: CI
 
 on:

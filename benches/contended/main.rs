@@ -12,13 +12,11 @@
 
 mod holds;
 mod processes;
-#[path = "../support/mod.rs"]
-mod support;
 mod tasks;
 
 use std::time::Duration;
 
-use support::{Servers, load_average, setting};
+use support::bench::{Servers, load_average, setting};
 
 const NODES: usize = 5;
 

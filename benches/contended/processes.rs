@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::CRITICAL_SECTION;
 use crate::holds::{Hold, sum};
-use crate::support::{client, quantile};
+use support::bench::{client, quantile};
 
 /// The variables of a contender: the servers, the key, and for how long, in milliseconds.
 const URLS: &str = "QUORUMLOCK_BENCH_CHILD_URLS";

@@ -6,7 +6,7 @@ use quorumlock::{Client, Config};
 use tokio::runtime::Builder;
 
 use crate::CRITICAL_SECTION;
-use crate::support::{client, cpu_time, quantile};
+use support::bench::{client, cpu_time, quantile};
 
 const WORKERS: usize = 2;
 

@@ -1,8 +1,6 @@
 //! URLs of nodes.
 #![no_main]
 
-#[path = "../../tests/fuzz_corpus/settings.rs"]
-#[allow(dead_code)]
-mod settings;
+use support::fuzz::settings;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| settings::address(data));

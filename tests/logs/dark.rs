@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorumlock::RestartGuard;
 
 use super::capture::Log;
-use super::common::{MS, SLACK, client};
-use super::support::{Cluster, eventually_async, pick};
+use support::nodes::{MS, SLACK, client};
+use support::{Cluster, eventually_async, pick};
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 static HOOK: Once = Once::new();

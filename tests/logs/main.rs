@@ -4,13 +4,6 @@
 //! log; its 20 outages under `QUORUMLOCK_FULL=1`), the warnings of F35 and F44, and the one about a server that is listed twice; quick. A program of its own, since one
 //! subscriber hears the whole process, the client's own thread included.
 
-#[path = "../support/mod.rs"]
-mod support;
-
-#[path = "../nodes/common.rs"]
-#[allow(dead_code)]
-mod common;
-
 mod capture;
 mod dark;
 #[cfg(feature = "postgres")]
@@ -22,7 +15,7 @@ use std::fmt::Write;
 use quorumlock::{AcquireError, Client, Config, Node, RunError};
 
 use capture::Log;
-use common::{MS, SLACK, TTL, client, key, settings};
+use support::nodes::{MS, SLACK, TTL, client, key, settings};
 use support::{Cluster, Proxy, Reply, eventually_async};
 
 /// Looks like nothing else, and has characters that a URL must encode.

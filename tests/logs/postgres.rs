@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use futures::executor::block_on;
 use log::{LevelFilter, Log, Metadata, Record};
 
-use super::common::{client, settings};
-use super::support::Postgres;
+use support::Postgres;
+use support::nodes::{client, settings};
 
 static SAID: Mutex<String> = Mutex::new(String::new());
 

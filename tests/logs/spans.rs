@@ -3,8 +3,8 @@
 use quorumlock::Client;
 
 use super::capture::Log;
-use super::common::{MS, SLACK, brisk, client, renewed, settings};
-use super::support::{Cluster, eventually};
+use support::nodes::{MS, SLACK, brisk, client, renewed, settings};
+use support::{Cluster, eventually};
 
 fn has(text: &str, parts: &[&str]) {
     for part in parts {

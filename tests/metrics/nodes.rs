@@ -1,8 +1,5 @@
 //! Nodes: their answers, their failures, where they stand; and what goes to them in one piece.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 use std::sync::atomic::Ordering;
 
 use futures::executor::block_on;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorumlock::Client;
 use quorumlock::testing::world::{ProcessId, Reset, Step, Task, World};
 
-use crate::support::{JOB, acquire, assert_clean, heal, ms, process, run, served, world};
+use crate::common::{JOB, acquire, assert_clean, heal, ms, process, run, served, world};
 
 /// So long that no key runs out while it is looked for.
 const TTL: Duration = ms(6_000);

@@ -6,7 +6,7 @@ use quorumlock::{Client, Guard};
 
 use quorumlock::testing::world::{ProcessId, World};
 
-use crate::support::{JOB, acquire, finish, ms, run, settings, world};
+use crate::common::{JOB, acquire, finish, ms, run, settings, world};
 
 const TTL: Duration = ms(3_000);
 

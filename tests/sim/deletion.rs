@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::world::World;
 use quorumlock::{Guard, LockState, Loss};
 
-use crate::support::{JOB, acquire, assert_clean, finish, heal, ms, process, run, world};
+use crate::common::{JOB, acquire, assert_clean, finish, heal, ms, process, run, world};
 
 const TTL: Duration = ms(3_000);
 

@@ -2,8 +2,8 @@
 
 use quorumlock::RestartGuard;
 
+use crate::common::{JOB, finish, ms, process, settings, world};
 use crate::seeds::{Tally, all_pass, count, search};
-use crate::support::{JOB, finish, ms, process, settings, world};
 use crate::swarm::{Plan, run, world_of};
 
 #[test]

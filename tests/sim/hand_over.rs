@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorumlock::testing::world::{ProcessId, Task, World};
 use quorumlock::{Client, Config, FencingToken, Guard, Loss};
 
-use crate::support::{
+use crate::common::{
     JOB, acquire, acquiring, assert_clean, finish, ms, run, served, settings, time_left, world,
 };
 

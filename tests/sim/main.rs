@@ -1,6 +1,6 @@
 //! The real client code in a seeded world: one thread, virtual time, servers and networks that
 //! fail. `invariants/` has what must hold, one file each; `swarm.rs` draws a world and its workers,
-//! and `swarm/storm.rs` the faults. `alone.rs` draws worlds with one client, who must never be refused.
+//! and `swarm/storm.rs` the faults. `single_client.rs` draws worlds with one client, who must never be refused.
 //! The other files are scenes that were found or thought of.
 //!
 //! A failing seed is printed with the command that replays it and with the world's timeline.
@@ -36,32 +36,32 @@
 //!
 //! [`chance`]: quorumlock::testing::world::World::chance
 
-mod alone;
-mod attempts;
+mod acquire;
 mod cancel;
 mod clocks;
-mod closing;
-mod contended;
+mod close;
+mod common;
 mod deletion;
+mod duplicate_nodes;
 mod exclusion;
-mod extension;
+mod extend;
+mod fencing;
 mod hand_over;
 mod invariants;
-mod letting_go;
-mod newcomer;
-mod permits;
+mod new_client;
 mod plots;
 mod programs;
-mod registers;
+mod release;
 mod replay;
 mod rounds;
 mod seeds;
+mod semaphores;
 mod sets;
-mod sharing;
+mod shared;
+mod single_client;
 mod stale_vote;
-mod support;
 mod swarm;
 mod tickets;
-mod twins;
-mod waiters;
-mod waiting;
+mod try_acquire;
+mod wait;
+mod wait_order;

@@ -13,9 +13,9 @@ use futures::future::{Either, select};
 use quorumlock::testing::world::{ProcessId, Task, World};
 use quorumlock::{AcquireError, AttachError, Client, Guard, LeaseTicket, Lock, RestartGuard};
 
+use crate::common::{heal, ms, served, settings};
 use crate::invariants::{Seen, true_errors};
 use crate::seeds::{Tally, all_pass, count};
-use crate::support::{heal, ms, served, settings};
 use crate::swarm::{MISHAPS, NAMES, Plan, mishap};
 
 const TTL: Duration = ms(60_000);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::world::{ProcessId, World};
 use quorumlock::{AcquireError, Client, FaultKind, Guard, Vote};
 
-use crate::support::{JOB, acquire, finish, ms, process, run, world};
+use crate::common::{JOB, acquire, finish, ms, process, run, world};
 
 const TTL: Duration = ms(3_000);
 

@@ -10,7 +10,7 @@ use quorumlock::{
     AcquireError, Client, DetachError, FencingToken, Guard, Held, Lock, Loss, ReleaseError,
 };
 
-use crate::support::{connected, finish, ms, process, run, settings, world};
+use crate::common::{connected, finish, ms, process, run, settings, world};
 
 const TTL: Duration = ms(2_000);
 
@@ -332,7 +332,7 @@ fn a_set_that_cannot_be_is_refused_before_anything_is_sent() {
     let world = world(3);
     let me = connected(&world, settings(&world, TTL));
     let client = &me.1;
-    let before = crate::support::served(&world);
+    let before = crate::common::served(&world);
     let nothing: [&str; 0] = [];
     let wrong = [
         (client.lock_all(nothing), "locks = 0"),
@@ -353,7 +353,7 @@ fn a_set_that_cannot_be_is_refused_before_anything_is_sent() {
             other => panic!("{what}: {other:?}"),
         }
     }
-    assert_eq!(crate::support::served(&world), before);
+    assert_eq!(crate::common::served(&world), before);
     let set = take(&world, &me, client.lock_all(["a", "b"]));
     let ticket = world.spawn(me.0, set.detach());
     let ticket = finish(&world, &ticket, Duration::ZERO);

@@ -10,7 +10,7 @@ use quorumlock::testing::Node;
 use quorumlock::testing::world::{ProcessId, Reset, World, is_held};
 use quorumlock::{Client, Config, Guard};
 
-use crate::support::{JOB, acquire, finish, ms, run, settings, world};
+use crate::common::{JOB, acquire, finish, ms, run, settings, world};
 
 const TTL: Duration = ms(2_000);
 

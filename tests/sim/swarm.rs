@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorumlock::testing::world::{ProcessId, Task, World};
 use quorumlock::{Client, Guard, Lock, RestartGuard};
 
+use crate::common::{JOB, heal, ms, settings};
 use crate::invariants::{Seen, leftovers, liveness, secrets, true_errors};
 use crate::seeds::Tally;
-use crate::support::{JOB, heal, ms, settings};
 
 mod storm;
 
@@ -122,7 +122,7 @@ fn drive(world: &World, plan: Plan) -> Result<Tally, String> {
         granted: seen.granted.get(),
         faults: storm.drawn.get(),
         steps: steps.get(),
-        events: crate::support::events(world),
+        events: crate::common::events(world),
     })
 }
 

@@ -8,7 +8,7 @@ use futures::future::select;
 use quorumlock::testing::world::{Reset, World};
 use quorumlock::{AttachError, FaultKind, LeaseTicket};
 
-use crate::support::{acquire, assert_clean, connected, finish, ms, process, run, settings, world};
+use crate::common::{acquire, assert_clean, connected, finish, ms, process, run, settings, world};
 
 const TTL: Duration = ms(6_000);
 

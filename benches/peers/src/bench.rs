@@ -9,13 +9,14 @@ use std::{
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
+use support::Cluster as Servers;
+
 use crate::{
     chart,
     contenders::{ALL, Contender, home, tools},
     proxy::Proxy,
     report::{About, Report},
     scenario::{SCENARIOS, Scenario},
-    support::Cluster as Servers,
     slices::{Field, Times},
 };
 

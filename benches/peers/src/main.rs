@@ -26,10 +26,6 @@ mod scenario;
 mod slices;
 mod worker;
 
-// The servers of the tests.
-#[path = "../../../tests/support/mod.rs"]
-mod support;
-
 use std::process::ExitCode;
 
 use bench::Options;

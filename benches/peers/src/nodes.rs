@@ -7,7 +7,7 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use crate::support::Cluster as Servers;
+use support::Cluster as Servers;
 
 /// Calls of each command, over all nodes.
 #[derive(Debug, Default)]

@@ -3,6 +3,8 @@
 
 use std::{thread, time::Duration};
 
+use support::Cluster as Servers;
+
 use crate::{
     contenders::Contender,
     figures::{Figures, contended},
@@ -10,7 +12,6 @@ use crate::{
     process::{Answer, Hold, Job, Order, Worker, now},
     proxy::Proxy,
     scenario::Scenario,
-    support::Cluster as Servers,
 };
 
 /// How long connecting and warming up may take.

@@ -7,9 +7,6 @@
 //! cargo bench --bench cold_start
 //! ```
 
-#[path = "../../../benches/support/mod.rs"]
-mod support;
-
 use std::{
     fs,
     io::Read,
@@ -19,7 +16,7 @@ use std::{
 };
 
 use quorumlock::Client;
-use support::{Servers, is_measured, load_average, quantile};
+use support::bench::{Servers, is_measured, load_average, quantile};
 use tokio::runtime::Runtime;
 
 const NODES: usize = 5;

@@ -9,15 +9,6 @@ use clap::Parser;
 use crate::args::{Cli, Verb};
 use crate::settings::{effective, find};
 
-#[cfg(test)]
-#[path = "../../../tests/fuzz_corpus/corpus.rs"]
-#[allow(unreachable_pub)]
-mod corpus;
-#[cfg(test)]
-#[path = "../../../tests/fuzz_corpus/mutate.rs"]
-#[allow(unreachable_pub)]
-mod mutate;
-
 const PASSWORD: &str = "hunter2";
 
 /// Arguments with a byte of zero between them, as in /proc/PID/cmdline.
@@ -66,5 +57,5 @@ fn is_password(url: &str) -> bool {
 
 #[test]
 fn arguments_are_read_or_refused() {
-    corpus::run("arguments", arguments);
+    support::fuzz::run("arguments", arguments);
 }

@@ -2,7 +2,7 @@
 //! for as long as they were extended by hand.
 
 use super::Seen;
-use crate::support::ms;
+use crate::common::ms;
 use crate::swarm::NAMES;
 
 /// Lets a TTL pass, and looks.

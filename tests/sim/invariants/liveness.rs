@@ -4,7 +4,7 @@
 use quorumlock::testing::world::Task;
 
 use super::Seen;
-use crate::support::{ms, restart_delay};
+use crate::common::{ms, restart_delay};
 
 /// Runs the world until all workers have ended.
 ///

@@ -6,7 +6,7 @@ use quorumlock::testing::world::{Task, World};
 use quorumlock::{AcquireError, Config, Guard};
 
 use super::chart::{Chart, Line};
-use crate::support::{JOB, acquire, finish, ms, run, served};
+use crate::common::{JOB, acquire, finish, ms, run, served};
 
 /// Long enough for every queue here.
 const LONG: Duration = Duration::from_secs(600);

@@ -8,7 +8,7 @@ use quorumlock::testing::world::{Link, ProcessId, Reset, Restart, World};
 use quorumlock::{FaultKind, RestartGuard};
 
 use super::Plan;
-use crate::support::{JOB, ms};
+use crate::common::{JOB, ms};
 
 /// What draws the faults of one seed.
 pub struct Storm {

@@ -84,10 +84,7 @@ impl Held {
     /// Whether the library says that it has let go; rslock says nothing.
     pub async fn release(self) -> bool {
         match self {
-            Self::Quorumlock(guard) => guard
-                .release()
-                .await
-                .is_ok(),
+            Self::Quorumlock(guard) => guard.release().await.is_ok(),
             Self::Rslock(guard) => {
                 guard.release().await;
                 true

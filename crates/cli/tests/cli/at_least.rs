@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::common::*;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 #[test]
 fn the_key_stays_for_so_long_from_the_start_and_no_longer() {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 /// No run of any test takes so long.
 pub const LIMIT: Duration = Duration::from_secs(30);

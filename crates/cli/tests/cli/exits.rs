@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use crate::common::*;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 const HELD: i32 = 75;
 const UNAVAILABLE: i32 = 69;

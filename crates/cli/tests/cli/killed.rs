@@ -4,8 +4,8 @@ use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
 use crate::common::*;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 /// The child and a grandchild, which ignore whatever can be ignored and write down who they are.
 const FAMILY: &str = "trap '' TERM HUP INT; echo $$ >> pids; \

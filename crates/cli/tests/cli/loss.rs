@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::common::*;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 /// A grandchild that ignores TERM and leaves a heartbeat, on the boot clock, every few
 /// milliseconds.

@@ -3,11 +3,6 @@
 //! Field cases: F06 (signals), F20 (exit statuses), F39 (what reaches the child). Tier: every row
 //! once each day; the repetitions, and the runs with 200 periods, under QUORUMLOCK_FULL=1.
 
-#[path = "../../../../tests/helpers/mod.rs"]
-mod helpers;
-#[path = "../../../../tests/support/mod.rs"]
-mod support;
-
 mod at_least;
 mod common;
 mod exits;

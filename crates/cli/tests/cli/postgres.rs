@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use crate::common::*;
-use crate::support::*;
+use support::*;
 
 #[test]
 fn every_subcommand_works_on_postgresql() {

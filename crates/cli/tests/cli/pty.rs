@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::common::LIMIT;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 /// A session of its own on a new terminal.
 pub struct Session {

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::common::*;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 /// Every signal that is passed on, with what its handler leaves behind.
 const PASSED: [(i32, &str); 6] = [

@@ -4,8 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::common::*;
-use crate::helpers::*;
 use crate::pty::Session;
+use support::helpers::*;
 
 const LONG: Duration = Duration::from_secs(5);
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::common::*;
 use crate::pty::Session;
-use crate::support::*;
 use crate::terminal::shell;
+use support::*;
 
 const SHORT: Duration = Duration::from_secs(1);
 

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::common::*;
-use crate::helpers::*;
-use crate::support::*;
+use support::helpers::*;
+use support::*;
 
 #[test]
 fn a_signal_ends_the_wait_at_once_and_leaves_nothing() {

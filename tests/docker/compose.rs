@@ -1,0 +1,194 @@
+//! docker-compose.yml describes what a lock stands on: five nodes that know nothing of each other, keep
+//! their data, never evict a key, and listen where `scripts/cluster` says. The tests that bring them up
+//! run by `scripts/network`.
+
+use std::fs;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use quorumlock::{Client, Config};
+use saphyr::{LoadableYamlNode, Yaml};
+use support::{Probe, Reply, eventually};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// `scripts/cluster` on these ports; what it printed, if it succeeded.
+fn cluster(base_port: u16, kind: &str, arguments: &str) -> Result<String, String> {
+    let prefix = std::env::var("TEST_PREFIX").unwrap_or_default();
+    let output = Command::new(format!("{ROOT}/scripts/cluster"))
+        .args(arguments.split(' '))
+        .env("QUORUMLOCK_CLUSTER_BASE_PORT", base_port.to_string())
+        .env("QUORUMLOCK_CLUSTER", kind)
+        .env("COMPOSE_PROJECT_NAME", format!("{prefix}-{base_port}"))
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap().trim().to_owned();
+    if output.status.success() {
+        Ok(text(output.stdout))
+    } else {
+        Err(text(output.stdout) + &text(output.stderr))
+    }
+}
+
+#[test]
+fn the_compose_file_describes_five_independent_nodes() {
+    let text = fs::read_to_string(format!("{ROOT}/docker-compose.yml")).unwrap();
+    let file = &Yaml::load_from_str(&text).unwrap()[0];
+    let common = &file["x-node"];
+    let command = common["command"].as_str().unwrap();
+    for option in [
+        "--appendonly yes",
+        "--appendfsync everysec",
+        "--maxmemory-policy noeviction",
+    ] {
+        assert!(command.contains(option), "{option}");
+    }
+    for option in ["replicaof", "cluster-enabled"] {
+        assert!(!command.contains(option), "{option}");
+    }
+    let image = common["image"].as_str().unwrap();
+    assert_eq!(image.matches('.').count(), 2, "{image} moves");
+    let urls = cluster(7101, "", "urls").unwrap();
+    for (n, url) in (1..=5).zip(urls.split(',')) {
+        let node = &file["services"][format!("node{n}").as_str()];
+        let port = url.strip_prefix("redis://127.0.0.1:").unwrap();
+        let published = format!("127.0.0.1:${{NODE{n}_PORT:-{port}}}:6379");
+        assert_eq!(node["ports"][0].as_str(), Some(published.as_str()));
+        assert_eq!(
+            node["volumes"][0].as_str(),
+            Some(format!("node{n}:/data").as_str())
+        );
+    }
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn the_settings_of_the_demonstration_are_accepted() {
+    let text = fs::read_to_string(format!("{ROOT}/examples/compose/quorumlock.toml")).unwrap();
+    let config = Config::from_toml(&text).unwrap();
+    config.validate().unwrap();
+}
+
+/// What `scripts/cluster --help` says of each command.
+fn is_driven(base_port: u16, kind: &str) {
+    let cluster = |arguments: &str| cluster(base_port, kind, arguments);
+    let second = || Probe::connect(base_port + 1).unwrap();
+    cluster("up").unwrap();
+    cluster("status").unwrap();
+    second().command(&["SET", "key", "value"]);
+    cluster("kill 2").unwrap();
+    let status = cluster("status").unwrap_err();
+    assert!(
+        status.contains(&format!("2  127.0.0.1:{}  down", base_port + 1)),
+        "{status}"
+    );
+    cluster("pause 2").unwrap_err();
+    cluster("restart 2").unwrap();
+    assert_eq!(
+        second().command(&["GET", "key"]),
+        Reply::Bulk("value".into())
+    );
+    cluster("pause 3").unwrap();
+    let status = cluster("status").unwrap_err();
+    assert!(
+        status.contains(&format!("3  127.0.0.1:{}  silent", base_port + 2)),
+        "{status}"
+    );
+    cluster("resume 3").unwrap();
+    cluster("restart 2 --empty").unwrap();
+    assert_eq!(second().command(&["GET", "key"]), Reply::Nil);
+    cluster("status").unwrap();
+    cluster("down").unwrap();
+    let status = cluster("status").unwrap_err();
+    assert_eq!(status.matches("down").count(), 5, "{status}");
+}
+
+/// Five neighbouring ports for each of the tests here that start nodes, beside those of other runs.
+fn base_port(test: u16) -> u16 {
+    15_000 + (std::process::id() % 500) as u16 * 20 + 5 * test
+}
+
+#[test]
+fn nodes_in_processes_are_driven() {
+    is_driven(base_port(0), "processes");
+}
+
+#[test]
+#[ignore = "needs a Docker engine: scripts/network"]
+fn nodes_in_containers_are_driven() {
+    let port = base_port(1);
+    cluster(port, "compose", "up").unwrap();
+    // What `docker compose up --wait` waits for.
+    let healthy = || {
+        let status = cluster(port, "compose", "compose ps").unwrap();
+        status.matches("(healthy)").count() == 5
+    };
+    assert!(eventually(Duration::from_secs(30), healthy));
+    is_driven(port, "compose");
+}
+
+/// The longest lease: nodes that came back have no vote for about as long.
+const TTL: Duration = Duration::from_secs(30);
+
+struct Compose {
+    base_port: u16,
+    urls: String,
+}
+
+impl Compose {
+    fn up(base_port: u16) -> Compose {
+        cluster(base_port, "compose", "up").unwrap();
+        let urls = cluster(base_port, "compose", "urls").unwrap();
+        Compose { base_port, urls }
+    }
+
+    /// `docker compose down`, with these options, and `docker compose up`.
+    fn down_and_up(&self, options: &str) {
+        for arguments in [&format!("compose down -t 1{options}"), "up"] {
+            cluster(self.base_port, "compose", arguments).unwrap();
+        }
+    }
+
+    /// A client that has met none of the nodes.
+    fn newcomer(&self) -> Client {
+        let config = Config::new(self.urls.split(',')).ttl(TTL).max_ttl(TTL);
+        Client::with_config(config).unwrap()
+    }
+}
+
+impl Drop for Compose {
+    fn drop(&mut self) {
+        let _ = cluster(self.base_port, "compose", "down");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a Docker engine: scripts/network"]
+async fn a_held_lock_stays_held_over_down_and_up() {
+    let nodes = Compose::up(base_port(2));
+    let guard = nodes.newcomer().lock("job").acquire().await.unwrap();
+    let held = Instant::now();
+    nodes.down_and_up("");
+    let refused = nodes.newcomer().lock("job").try_acquire().await;
+    refused.expect_err("it is held");
+    // Longer than the lease that was taken before.
+    tokio::time::sleep(TTL + Duration::from_secs(1) - held.elapsed()).await;
+    assert!(guard.is_held(), "{:?}", guard.loss());
+    guard.release().await.unwrap();
+    let next = nodes.newcomer().lock("job").wait(2 * TTL).acquire().await;
+    drop(next.expect("the nodes vote again by themselves"));
+}
+
+/// As README.md and docs/operations.md warn: nodes that are all empty look like a new set.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a Docker engine: scripts/network"]
+async fn nodes_that_all_come_back_empty_give_a_held_lock_away() {
+    let nodes = Compose::up(base_port(3));
+    // An extension would set the keys again, if it came before the newcomer.
+    let job = nodes.newcomer().lock("job").auto_extend(false);
+    let first = job.acquire().await.unwrap();
+    nodes.down_and_up(" -v");
+    let second = nodes.newcomer().lock("job").try_acquire().await.unwrap();
+    assert!(first.is_held() && second.is_held());
+}

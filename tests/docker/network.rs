@@ -1,0 +1,120 @@
+//! Nodes and workers in containers, each with an address of its own, on a network that is cut, healed
+//! and restarted. `scripts/network` makes the images and runs it.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use quorumlock::{Client, Config};
+
+use crate::containers::{NODES, Network, WORKERS};
+use crate::crew::Crew;
+use crate::news::What;
+
+/// Those of the workers: examples/nightly_job/worker.rs.
+const TTL: Duration = Duration::from_secs(2);
+const MAX_TTL: Duration = Duration::from_secs(3);
+
+#[test]
+#[ignore = "needs a Docker engine: scripts/network"]
+fn no_cut_and_no_restart_brings_a_second_holder_or_a_late_loss_and_all_heal_by_themselves() {
+    let network = Network::start();
+    let mut crew = Crew::start(&network);
+    let holder = crew.winner();
+
+    println!("two nodes are cut off: the holder stays, and the lock changes hands");
+    network.cut(&NODES[..2]);
+    crew.stays_at_work(holder, 2 * TTL);
+    crew.complete(holder);
+    let holder = crew.winner();
+    crew.stays_at_work(holder, TTL);
+    network.heal(&NODES[..2]);
+
+    println!("three nodes are cut off: the holder is told in time, and everybody why");
+    let cut = crew.now();
+    network.cut(&NODES[..3]);
+    lost(&crew, cut, holder);
+    for worker in 0..WORKERS.len() {
+        unavailable(&crew, cut, worker, "3 of 5 nodes fail");
+    }
+    assert_eq!(crew.at_work(), None, "there is no quorum");
+    network.heal(&NODES[..3]);
+    let holder = crew.winner();
+
+    println!("the holder alone is cut off: it is told in time, and another takes over");
+    let cut = crew.now();
+    network.cut(&[WORKERS[holder]]);
+    lost(&crew, cut, holder);
+    let successor = crew.winner();
+    unavailable(&crew, cut, holder, "5 of 5 nodes fail");
+    network.heal(&[WORKERS[holder]]);
+
+    println!("every node is restarted, one after the other, under load");
+    let calm = crew.now();
+    let grants = roll_a_restart_under_load(&network);
+    assert!(!crew.heard(calm, |_, what| matches!(what, What::Lost { .. })));
+    crew.stays_at_work(successor, TTL);
+
+    // The worker that was cut off has its turn again, too.
+    for _ in 0..50 {
+        let worker = crew.winner();
+        if worker == holder {
+            println!(
+                "{grants} locks under load, {} shifts, never two together",
+                crew.verdict()
+            );
+            return;
+        }
+        crew.complete(worker);
+    }
+    panic!("worker {holder} never won again");
+}
+
+fn lost(crew: &Crew, from: usize, worker: usize) {
+    crew.expect(from, "a loss", |who, what| {
+        who == worker && matches!(what, What::Lost { .. })
+    });
+}
+
+fn unavailable(crew: &Crew, from: usize, worker: usize, reason: &str) {
+    crew.expect(from, reason, |who, what| {
+        who == worker && matches!(what, What::Unavailable { why, .. } if why.starts_with(reason))
+    });
+}
+
+/// Restarts each node as docs/operations.md says, while tasks compete for eight locks. Returns how many
+/// locks were taken. None may be refused, lost or held twice.
+#[tokio::main]
+async fn roll_a_restart_under_load(network: &Network) -> usize {
+    let config = Config::new(network.urls()).ttl(TTL).max_ttl(MAX_TTL);
+    let client = Client::with_config(config).expect("good settings");
+    let (over, grants) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let busy: [AtomicBool; 8] = Default::default();
+    let compete = async |task: usize| {
+        let (name, busy) = (format!("load/{}", task % 8), &busy[task % 8]);
+        while !over.load(Ordering::Relaxed) {
+            let guard = client.lock(&name).acquire().await.expect("a quorum");
+            assert!(!busy.swap(true, Ordering::SeqCst), "{name} has two holders");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            busy.store(false, Ordering::SeqCst);
+            assert!(guard.is_held(), "{name} was lost");
+            grants.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    let all_vote = async || {
+        let end = Instant::now() + Duration::from_secs(20);
+        while !client.nodes().await.iter().all(|node| node.votes()) {
+            assert!(Instant::now() < end, "{:?}", client.nodes().await);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let restart = async {
+        for node in NODES {
+            all_vote().await;
+            network.restart(node).await;
+        }
+        all_vote().await;
+        over.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(restart, futures::future::join_all((0..32).map(compete)));
+    grants.into_inner()
+}

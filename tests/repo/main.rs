@@ -1,0 +1,4 @@
+//! The house rules of the repository: the imports between modules, and what the documents refer to.
+
+mod docs;
+mod tidy;

@@ -1,0 +1,143 @@
+//! What a holder can do, and what others can do to it.
+
+use std::time::Instant;
+
+use quorumlock::{AcquireError, AttachError, LockState, Loss};
+
+use super::bed::{Bed, TTL};
+use support::helpers::*;
+
+pub fn a_guard_outlives_its_lease(bed: &Bed) {
+    let lease = 3 * TTL;
+    let here = bed.client_with(|config| config.max_ttl(lease).ttl(lease));
+    let there = bed.client();
+    block_on(async {
+        let guard = take(&here, "job").await;
+        let begun = Instant::now();
+        while begun.elapsed() < lease + TTL / 2 {
+            assert!(there.lock("job").try_acquire().await.is_err());
+            assert!(guard.is_held(), "{:?}", guard.loss());
+            tokio::time::sleep(TTL / 10).await;
+        }
+        guard.extend().await.expect("it is held");
+        assert!(guard.remaining() > lease / 2);
+        guard.release().await.expect("in time");
+    });
+}
+
+pub fn a_lease_goes_to_another_client_with_its_ticket(bed: &Bed) {
+    let (here, there) = (bed.client(), bed.client());
+    block_on(async {
+        let guard = take(&here, "seat").await;
+        let token = guard.fencing_token();
+        let ticket = guard.detach().await.expect("it is held").reveal();
+        assert!(here.lock("seat").try_acquire().await.is_err());
+        let ticket = ticket.parse().expect("a ticket");
+        let guard = there.attach(&ticket).await.expect("the lease stands");
+        assert_eq!(guard.fencing_token(), token);
+        tokio::time::sleep(TTL * 3 / 2).await;
+        assert!(guard.is_held());
+        // The release is on its way.
+        drop(guard);
+        let late = there.attach(&ticket).await.unwrap_err();
+        assert!(matches!(late, AttachError::Lost(_)), "{late}");
+        assert!(take(&here, "seat").await.fencing_token() > token);
+    });
+}
+
+pub fn a_lock_that_is_taken_by_force_is_lost(bed: &Bed) {
+    // It is the extension that notices, and not the end of the lease.
+    let (here, there) = (bed.steady_client(), bed.client());
+    block_on(async {
+        let guard = take(&here, "job").await;
+        let freed = there.force_release("job").await.expect("certain");
+        assert!(freed.was_held, "{freed}");
+        assert_eq!(guard.lost().await, Loss::Deleted);
+        // Who asks only now hears at once.
+        assert_eq!(guard.lost().await, Loss::Deleted);
+        assert!(guard.extend().await.is_err());
+        let next = there.lock("job").acquire().await.expect("it is free");
+        assert!(next.fencing_token() > guard.fencing_token());
+        let again = here.force_release("nobody's").await.expect("certain");
+        assert!(!again.was_held, "{again}");
+    });
+}
+
+pub fn a_closed_client_holds_nothing(bed: &Bed) {
+    let (here, there) = (bed.steady_client(), bed.steady_client());
+    block_on(async {
+        let mut guards = Vec::new();
+        for number in 0..20 {
+            guards.push(take(&here, &format!("job {number}")).await);
+        }
+        here.close().await.expect("all is confirmed");
+        for guard in &guards {
+            assert_eq!(guard.lost().await, Loss::Closed);
+        }
+        let refused = here.lock("job").try_acquire().await.unwrap_err();
+        assert!(matches!(refused, AcquireError::Closed), "{refused}");
+        for number in 0..20 {
+            let lock = there.lock(format!("job {number}"));
+            drop(lock.try_acquire().await.expect("it is free"));
+        }
+        // Without a word of farewell.
+        let guard = take(&there, "job").await;
+        drop((guard, there));
+        let last = bed.client();
+        let begun = Instant::now();
+        drop(take(&last, "job").await);
+        // What is left behind stays for five.
+        assert!(begun.elapsed() < 2 * TTL, "{:?}", begun.elapsed());
+    });
+}
+
+pub fn operators_see_who_has_which_lock(bed: &Bed) {
+    let (here, there) = (bed.client(), bed.client());
+    block_on(async {
+        let guard = take(&here, "seat/1").await;
+        let other = take(&here, "job").await;
+        let label = here.label(&guard).await.expect("it is held");
+        assert!(label.write("web-3").await > 0);
+        let status = there.status("seat/1").await.expect("a name");
+        assert_eq!(status.label.as_deref(), Some("web-3"));
+        let left = status.state.left().expect("a lease");
+        assert!(
+            status.state.is_held() && left <= TTL + bed.lag(),
+            "{status}"
+        );
+        let listing = there.list("seat/").await;
+        assert!(listing.complete && listing.locks.len() == 1, "{listing}");
+        assert_eq!(listing.locks[0].resource, b"seat/1");
+        assert_eq!(there.list("").await.locks.len(), 2);
+        assert!(label.remove().await > 0);
+        assert_eq!(there.status("seat/1").await.expect("a name").label, None);
+        drop(other);
+        guard.release().await.expect("in time");
+        let status = there.status("seat/1").await.expect("a name");
+        assert_eq!(status.state, LockState::Free);
+        let report = there.check().await;
+        assert!(report.votes >= report.quorum, "{report}");
+        assert!(report.nodes[0].version.is_some(), "{report}");
+    });
+}
+
+pub fn a_lock_can_be_left_for_a_while(bed: &Bed) {
+    let (here, there) = (bed.steady_client(), bed.client());
+    block_on(async {
+        let guard = take(&here, "hourly").await;
+        let begun = Instant::now();
+        here.leave(guard, TTL * 3 / 2, "done")
+            .await
+            .expect("it stays");
+        let status = there.status("hourly").await.expect("a name");
+        assert_eq!(status.label.as_deref(), Some("done"));
+        let next = there.lock("hourly").wait(10 * TTL).acquire().await;
+        drop(next.expect("it comes free"));
+        let waited = begun.elapsed();
+        // Its own lease would have lasted for longer.
+        assert!(
+            waited > TTL * 3 / 2 - 10 * MS && waited < 3 * TTL + bed.lag(),
+            "{waited:?}"
+        );
+    });
+}

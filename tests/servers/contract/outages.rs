@@ -1,0 +1,70 @@
+//! The whole store hangs, or dies and comes back.
+
+use std::time::{Duration, Instant};
+
+use quorumlock::AcquireError;
+
+use super::bed::{Bed, TTL, soon};
+use support::helpers::*;
+
+pub fn a_store_that_hangs_is_told_in_time(bed: &Bed) {
+    let client = bed.client();
+    block_on(async {
+        let guard = take(&client, "job").await;
+        let lost = guard.lost();
+        let lost = tokio::spawn(async move { (lost.await, Instant::now()) });
+        tokio::time::sleep(TTL / 2).await;
+        bed.pause();
+        let begun = Instant::now();
+        let refused = client.lock("other").wait(TTL / 2).acquire().await;
+        let refused = refused.unwrap_err();
+        assert!(matches!(refused, AcquireError::Unavailable(_)), "{refused}");
+        let waited = begun.elapsed();
+        // It is told within its wait, a round, or the time for a connection.
+        assert!(waited < TTL / 2 + 2 * TTL + SLACK, "{waited:?}");
+        let remaining = guard.remaining();
+        assert!(remaining <= TTL);
+        let (loss, at) = lost.await.expect("no panic");
+        let told = at.saturating_duration_since(begun);
+        assert!(told < TTL + SLACK, "{loss:?} after {told:?}");
+        assert!(!guard.is_held());
+        bed.resume();
+        let lock = client.lock("job").wait(Duration::from_secs(20));
+        let next = lock.acquire().await.expect("the store is back");
+        assert!(next.fencing_token() > guard.fencing_token());
+    });
+}
+
+pub fn a_store_that_dies_comes_back_and_tokens_grow(bed: &Bed) {
+    let client = bed.client();
+    block_on(async {
+        let mut last = take(&client, "job").await.fencing_token();
+        for _ in 0..3 {
+            bed.kill();
+            let refused = client.lock("job").try_acquire().await.unwrap_err();
+            assert!(matches!(refused, AcquireError::Unavailable(_)), "{refused}");
+            bed.restart();
+            // Redis nodes have no vote before `max_ttl` is over.
+            let lock = client.lock("job").wait(Duration::from_secs(20));
+            let guard = lock.acquire().await.expect("the store is back");
+            assert!(guard.fencing_token() > last);
+            last = guard.fencing_token();
+            guard.release().await.expect("in time");
+        }
+    });
+}
+
+/// After an outage some stores keep each lock for its whole TTL again.
+pub fn what_is_released_during_an_outage_is_free_after_it(bed: &Bed) {
+    let client = bed.steady_client();
+    block_on(async {
+        let guard = take(&client, "job").await;
+        bed.kill();
+        assert!(guard.release().await.is_err());
+        tokio::time::sleep(6 * TTL).await;
+        bed.restart();
+        soon(async || client.lock("another").try_acquire().await.is_ok()).await;
+        let lock = client.lock("job").wait(2 * TTL);
+        drop(lock.acquire().await.expect("nobody has it"));
+    });
+}

@@ -1,0 +1,58 @@
+//! Several locks as one, and any of several.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::bed::{Bed, TTL};
+use support::helpers::*;
+
+/// For waits that end long before.
+const PLENTY: Duration = Duration::from_secs(20);
+
+pub fn a_set_that_had_to_wait_has_one_token_above_all_before(bed: &Bed) {
+    let (here, there) = (bed.client(), bed.steady_client());
+    block_on(async {
+        let before = take(&there, "b").await;
+        let set = here.lock_all(["b", "a"]).wait(PLENTY);
+        let set = tokio::spawn(async move { set.acquire().await });
+        // It has the one by now, and waits for the other.
+        while let Ok(guard) = there.lock("a").try_acquire().await {
+            drop(guard);
+            tokio::time::sleep(TTL / 20).await;
+        }
+        let smaller = before.fencing_token();
+        before.release().await.expect("in time");
+        let set = set.await.expect("no panic").expect("both are free");
+        assert_eq!(set.resources(), [b"a", b"b"]);
+        assert!(set.fencing_token() > smaller);
+        for name in ["a", "b"] {
+            assert!(there.lock(name).try_acquire().await.is_err());
+        }
+        tokio::time::sleep(TTL * 2).await;
+        let token = set.fencing_token();
+        set.release().await.expect("held all the time");
+        for name in ["a", "b"] {
+            assert!(take(&there, name).await.fencing_token() > token);
+        }
+    });
+}
+
+pub fn as_many_hold_as_there_are_permits(bed: &Bed) {
+    let clients = [bed.client(), bed.client()];
+    block_on(async {
+        let lock = |number: usize| clients[number % 2].semaphore("job", 3).wait(PLENTY);
+        let mut guards = Vec::new();
+        for number in 0..3 {
+            guards.push(lock(number).acquire().await.expect("one is free"));
+        }
+        assert!(lock(0).try_acquire().await.is_err());
+        drop(guards);
+        let turns = join_all((0..12).map(async |number| {
+            let guard = lock(number).acquire().await.expect("a turn");
+            tokio::time::sleep(5 * MS).await;
+            guard.release().await.expect("in time");
+        }));
+        turns.await;
+    });
+}

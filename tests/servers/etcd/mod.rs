@@ -1,0 +1,413 @@
+//! What only etcd can do, or do wrong.
+
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use quorumlock::{AcquireError, Client, Config, Credentials, FaultKind, KeyState, Node};
+
+use crate::contract::bed::{Bed, ODD, TTL, certificates, encoded, etcd, kind, soon};
+use support::helpers::*;
+use support::{Etcd, Proxy};
+
+const PLENTY: Duration = Duration::from_secs(30);
+
+/// Locks go on with the two members that are left, and a guard is held over the change.
+#[test]
+fn the_leader_is_killed_under_load_and_nobody_shares_a_lock() {
+    let Bed::Etcd(etcd) = Bed::etcd() else {
+        unreachable!();
+    };
+    let urls = || {
+        etcd.hosts()
+            .into_iter()
+            .map(|host| format!("etcd://{host}"))
+    };
+    let client = || open(patient(urls(), 10 * TTL));
+    let (holder, clients) = (client(), [client(), client(), client()]);
+    block_on(async {
+        let guard = take(&holder, "held").await;
+        let end = Instant::now() + 12 * TTL;
+        let inside = std::sync::atomic::AtomicU64::new(0);
+        let inside = &inside;
+        let work = clients.iter().map(async |client| {
+            let mut tokens = Vec::new();
+            while Instant::now() < end {
+                match client.lock("counter").wait(PLENTY).acquire().await {
+                    Ok(guard) => {
+                        let token: u64 = guard.fencing_token().into();
+                        assert!(inside.swap(token, std::sync::atomic::Ordering::Relaxed) < token);
+                        tokens.push(token);
+                    }
+                    Err(error) => println!("{error}"),
+                }
+            }
+            tokens.len()
+        });
+        let torment = async {
+            for _ in 0..2 {
+                tokio::time::sleep(2 * TTL).await;
+                let leader = etcd.leader().expect("a leader");
+                etcd.kill(leader);
+                tokio::time::sleep(3 * TTL).await;
+                etcd.restart(leader);
+            }
+        };
+        let (turns, ()) = tokio::join!(join_all(work), torment);
+        println!("turns: {turns:?}");
+        assert!(turns.iter().sum::<usize>() > 50, "{turns:?}");
+        assert!(guard.is_held(), "{:?}", guard.loss());
+        guard.release().await.expect("in time");
+    });
+}
+
+/// It stands still meanwhile, and then goes on as if it were the leader, for a moment.
+#[test]
+fn a_leader_that_was_replaced_extends_nothing() {
+    let etcd = etcd(5, &[]);
+    let old = etcd.leader().expect("a leader");
+    let near = (old + 1) % etcd.len();
+    let near_url = urls(&etcd).nth(near);
+    let holder = open(patient(near_url, 8 * TTL).node_timeout(2 * TTL));
+    let far = urls(&etcd).enumerate();
+    let far = far.filter(|(index, _)| ![old, near].contains(index));
+    let rival = open(patient(far.map(|(_, url)| url), 8 * TTL));
+    block_on(async {
+        let lock = holder.lock("job").auto_extend(false);
+        let guard = lock.acquire().await.expect("it is free");
+        let members = [near, old];
+        for member in members {
+            etcd.signal(member, libc::SIGSTOP);
+        }
+        tokio::time::sleep(6 * TTL).await;
+        let go_on = async {
+            for member in members {
+                tokio::time::sleep(20 * MS).await;
+                etcd.signal(member, libc::SIGCONT);
+            }
+        };
+        let (extended, ()) = tokio::join!(guard.extend(), go_on);
+        let next = rival.lock("job").wait(PLENTY).acquire().await;
+        let left = guard.remaining();
+        assert!(next.is_ok() && !guard.is_held(), "{extended:?}, {left:?}");
+    });
+}
+
+/// Each subscription is confirmed a trip later.
+#[test]
+fn whoever_waits_for_many_locks_from_afar_keeps_its_own() {
+    const TAKEN: usize = 150;
+    let etcd = etcd(1, &[]);
+    let port = etcd.hosts()[0].rsplit_once(':').expect("a port").1.parse();
+    let door = Proxy::in_front_of(port.expect("a number"));
+    let url = format!("etcd://127.0.0.1:{}", door.port());
+    let (here, there) = (
+        open(patient([url], 3 * TTL)),
+        open(patient(urls(&etcd), PLENTY)),
+    );
+    block_on(async {
+        let names = (0..TAKEN).map(|number| format!("taken {number}"));
+        let taken = names.clone().map(async |name| take(&there, &name).await);
+        let taken = join_all(taken).await;
+        let own = take(&here, "own").await;
+        door.delay(10 * MS);
+        let waiters = names.map(|name| here.lock(name).wait(PLENTY));
+        let waiters =
+            waiters.map(|lock| tokio::spawn(async move { lock.acquire().await.map(drop) }));
+        let waiters: Vec<_> = waiters.collect();
+        tokio::time::sleep(6 * TTL).await;
+        assert!(own.is_held(), "{:?}", own.loss());
+        drop(taken);
+        for waiter in waiters {
+            waiter.await.expect("no panic").expect("its turn");
+        }
+    });
+}
+
+/// Each would grant the same lock.
+#[test]
+fn members_that_are_no_cluster_grant_nothing() {
+    let (one, other) = (etcd(1, &[]), etcd(1, &[]));
+    let hosts = one.hosts().into_iter().chain(other.hosts());
+    let client = open(patient(hosts.map(|host| format!("etcd://{host}")), 2 * TTL));
+    let error = block_on(client.lock("job").wait(5 * TTL).acquire());
+    let error = error.expect_err("two stores");
+    assert_eq!(kind(&error), Some(FaultKind::NotSetUp), "{error}");
+}
+
+/// Calls a method of etcd's by its HTTP gateway, and returns the answer.
+fn call(etcd: &Etcd, what: &str, body: &str) -> String {
+    let answer = etcd.ask(&etcd.hosts()[0], &format!("POST /v3/{what}"), body);
+    answer.unwrap_or_else(|| panic!("{what}: {}", etcd.log()))
+}
+
+/// A number of an answer's header.
+fn number(answer: &str, name: &str) -> String {
+    let value = answer.split(&format!(r#""{name}":""#)).nth(1);
+    let value = value.and_then(|value| value.split('"').next());
+    value.expect("a header").to_owned()
+}
+
+fn urls(etcd: &Etcd) -> impl Iterator<Item = String> {
+    etcd.hosts()
+        .into_iter()
+        .map(|host| format!("etcd://{host}"))
+}
+
+/// One member with accounts.
+fn guarded(options: &[&str]) -> Etcd {
+    let etcd = etcd(1, options);
+    for [user, password] in [["root", "secret"], ODD] {
+        let account = format!(r#"{{"name": "{user}", "password": "{password}"}}"#);
+        call(&etcd, "auth/user/add", &account);
+        let role = format!(r#"{{"user": "{user}", "role": "root"}}"#);
+        call(&etcd, "auth/user/grant", &role);
+    }
+    call(&etcd, "auth/enable", "{}");
+    etcd
+}
+
+fn client(etcd: &Etcd, [user, password]: [&str; 2]) -> Client {
+    let (user, password) = (encoded(user), encoded(password));
+    let url = format!("etcd://{user}:{password}@{}", etcd.hosts()[0]);
+    open(patient([url], 4 * TTL))
+}
+
+#[test]
+fn what_is_no_lock_is_left_alone_by_a_forced_release() {
+    let etcd = etcd(1, &[]);
+    // `quorumlock:{job}` and `theirs`.
+    let put = r#"{"key": "cXVvcnVtbG9jazp7am9ifQ==", "value": "dGhlaXJz"}"#;
+    call(&etcd, "kv/put", put);
+    let client = open(patient(urls(&etcd), 2 * TTL));
+    block_on(async {
+        let freed = client.force_release("job").await.expect("an answer");
+        assert_eq!(freed.deleted, 0);
+        let status = client.status("job").await.expect("a name");
+        assert_eq!(status.nodes[0].state, KeyState::Foreign, "{status}");
+    });
+}
+
+#[test]
+fn names_and_passwords_are_any_text_and_no_error_repeats_a_password() {
+    let etcd = guarded(&[]);
+    let [user, password] = ODD;
+    block_on(async {
+        drop(take(&client(&etcd, ODD), "job").await);
+        let wrong = client(&etcd, [user, &password.repeat(2)]);
+        let refused = wrong.lock("job").acquire().await.unwrap_err();
+        assert_eq!(kind(&refused), Some(FaultKind::Auth), "{refused}");
+        let said = format!("{refused} {refused:?} {}", wrong.check().await);
+        assert!(
+            !said.contains(password) && !said.contains(&encoded(password)),
+            "{said}"
+        );
+    });
+}
+
+#[test]
+fn a_member_that_says_nothing_hides_no_wrong_password() {
+    let etcd = guarded(&[]);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let silent = listener.local_addr().expect("an address");
+    let urls = [
+        format!("etcd://root:wrong@{}", etcd.hosts()[0]),
+        format!("etcd://root:wrong@{silent}"),
+    ];
+    let client = open(patient(urls, 4 * TTL));
+    let refused = block_on(client.lock("job").acquire()).unwrap_err();
+    assert_eq!(kind(&refused), Some(FaultKind::Auth), "{refused}");
+}
+
+/// The least that locks need.
+#[test]
+fn a_check_says_whether_an_account_may_do_what_locks_need() {
+    let etcd = etcd(1, &[]);
+    for (user, role) in [("root", "root"), ("lock", "lock"), ("none", "none")] {
+        let account = format!(r#"{{"name": "{user}", "password": "secret"}}"#);
+        call(&etcd, "auth/user/add", &account);
+        if role != "root" {
+            call(&etcd, "auth/role/add", &format!(r#"{{"name": "{role}"}}"#));
+        }
+        let role = format!(r#"{{"user": "{user}", "role": "{role}"}}"#);
+        call(&etcd, "auth/user/grant", &role);
+    }
+    // From `quorumlock:` to `quorumlock;`.
+    let keys = r#""key": "cXVvcnVtbG9jazo=", "range_end": "cXVvcnVtbG9jazs=""#;
+    let perm = format!(r#"{{"name": "lock", "perm": {{"permType": "READWRITE", {keys}}}}}"#);
+    call(&etcd, "auth/role/grant", &perm);
+    call(&etcd, "auth/enable", "{}");
+    block_on(async {
+        let good = client(&etcd, ["lock", "secret"]);
+        drop(take(&good, "job").await);
+        let report = good.check().await;
+        assert!(report.votes == 1 && report.good, "{report}");
+        let report = client(&etcd, ["none", "secret"]).check().await;
+        let fault = report.nodes[0].fault.as_ref().map(quorumlock::Fault::kind);
+        assert_eq!(
+            (report.votes, fault),
+            (0, Some(FaultKind::Permission)),
+            "{report}"
+        );
+    });
+}
+
+/// Clients can have their accounts before etcd asks for them.
+#[test]
+fn a_password_does_no_harm_where_there_are_no_accounts() {
+    let etcd = etcd(1, &[]);
+    drop(block_on(take(&client(&etcd, ODD), "job")));
+}
+
+/// The next connection reads it anew, and nobody who waits is turned away meanwhile.
+#[test]
+fn a_password_may_be_changed_while_locks_are_held() {
+    let etcd = guarded(&[]);
+    let [user, password] = ODD;
+    let present = Arc::new(Mutex::new(password.to_owned()));
+    let known = Arc::clone(&present);
+    let config = patient(urls(&etcd), 4 * TTL).credentials_with(async move |_| {
+        let password = known.lock().expect("nobody panics").clone();
+        Ok(Credentials::new(password).username(user))
+    });
+    let client = open(config);
+    let root = call(
+        &etcd,
+        "auth/authenticate",
+        r#"{"name": "root", "password": "secret"}"#,
+    );
+    let token = number(&root, "token");
+    block_on(async {
+        let guard = take(&client, "held").await;
+        *present.lock().expect("nobody panics") = "new".to_owned();
+        let change = format!(r#"{{"name": "{user}", "password": "new"}}"#);
+        let what =
+            format!("POST /v3/auth/user/changepw HTTP/1.1\r\nAuthorization: {token}\r\nX-Was:");
+        let changed = etcd.ask(&etcd.hosts()[0], &what, &change);
+        changed.expect("another password");
+        drop(
+            client
+                .lock("job")
+                .wait(PLENTY)
+                .acquire()
+                .await
+                .expect("its turn"),
+        );
+        guard.release().await.expect("still held");
+    });
+}
+
+/// They last for five minutes after their last use, by default.
+#[test]
+fn a_login_that_has_run_out_costs_no_try() {
+    let etcd = guarded(&["--auth-token-ttl", "1"]);
+    let (here, there) = (client(&etcd, ODD), client(&etcd, ODD));
+    block_on(async {
+        drop(take(&here, "other").await);
+        drop(take(&there, "other").await);
+        tokio::time::sleep(3 * TTL).await;
+        let guard = here.lock("job").try_acquire().await.expect("it is free");
+        let lock = there.lock("job").wait(PLENTY);
+        let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
+        tokio::time::sleep(TTL).await;
+        guard.release().await.expect("in time");
+        let released = Instant::now();
+        waiter.await.expect("no panic").expect("its turn");
+        // It was told.
+        assert!(released.elapsed() < TTL, "{:?}", released.elapsed());
+    });
+}
+
+/// Somebody else has filled it. What follows is what its operators do then.
+#[test]
+fn a_full_store_keeps_what_is_held_and_grants_again_when_there_is_room() {
+    let etcd = etcd(1, &["--quota-backend-bytes", "4000000"]);
+    let client = || open(patient(urls(&etcd), 2 * TTL));
+    let (here, there) = (client(), client());
+    block_on(async {
+        let guard = take(&here, "job").await;
+        let junk = "A".repeat(1 << 20);
+        let junk = format!(r#"{{"key": "anVuaw==", "value": "{junk}"}}"#);
+        while etcd
+            .ask(&etcd.hosts()[0], "POST /v3/kv/put", &junk)
+            .is_some()
+        {}
+        let refused = here.lock("other").try_acquire().await.unwrap_err();
+        assert_eq!(kind(&refused), Some(FaultKind::OutOfMemory), "{refused}");
+        let report = client().check().await;
+        let fault = report.nodes[0].fault.as_ref().map(quorumlock::Fault::kind);
+        assert_eq!(
+            (report.votes, fault),
+            (0, Some(FaultKind::OutOfMemory)),
+            "{report}"
+        );
+        let lock = there.lock("job").wait(PLENTY);
+        let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
+        tokio::time::sleep(3 * TTL).await;
+        guard.extend().await.expect("a lease needs no room");
+        let answer = call(&etcd, "kv/range", r#"{"key": "anVuaw=="}"#);
+        let revision = number(&answer, "revision");
+        let compact = format!(r#"{{"revision": {revision}, "physical": true}}"#);
+        call(&etcd, "kv/compaction", &compact);
+        call(&etcd, "maintenance/defragment", "{}");
+        let member = number(&answer, "member_id");
+        let disarm = format!(r#""memberID": "{member}", "alarm": "NOSPACE""#);
+        let disarm = format!(r#"{{"action": "DEACTIVATE", {disarm}}}"#);
+        call(&etcd, "maintenance/alarm", &disarm);
+        guard.release().await.expect("in time");
+        waiter.await.expect("no panic").expect("its turn");
+    });
+}
+
+#[test]
+fn a_member_that_is_removed_costs_nobody_a_lock() {
+    // Else a member can be removed only after some seconds.
+    let etcd = etcd(3, &["--strict-reconfig-check=false"]);
+    let clients = [(); 3].map(|()| open(patient(urls(&etcd), 3 * TTL)));
+    block_on(async {
+        let mut guards = Vec::new();
+        for (number, client) in clients.iter().enumerate() {
+            guards.push(take(client, &format!("job {number}")).await);
+        }
+        let status = etcd.ask(&etcd.hosts()[2], "POST /v3/maintenance/status", "{}");
+        let id = number(&status.expect("it runs"), "member_id");
+        call(
+            &etcd,
+            "cluster/member/remove",
+            &format!(r#"{{"ID": "{id}"}}"#),
+        );
+        tokio::time::sleep(4 * TTL).await;
+        for (guard, client) in guards.iter().zip(&clients) {
+            assert!(guard.is_held(), "{:?}", guard.loss());
+            let other = client.lock("job 0").try_acquire().await.unwrap_err();
+            assert!(matches!(other, AcquireError::Contended(_)), "{other}");
+            drop(take(client, "another").await);
+        }
+    });
+}
+
+#[test]
+#[cfg(feature = "tls")]
+fn tls_is_spoken_where_it_is_asked_for() {
+    let file = |name: &str| certificates().join(name).display().to_string();
+    let (cert, key) = (file("server.pem"), file("server.key"));
+    let etcd = etcd(1, &["--cert-file", &cert, "--key-file", &key]);
+    let node = Node::url(format!("etcds://{}", etcd.hosts()[0])).ca_file(file("ca.pem"));
+    let client = open(patient([""; 0].map(str::to_owned), 2 * TTL).node(node));
+    block_on(async {
+        soon(async || client.lock("job").try_acquire().await.is_ok()).await;
+    });
+}
+
+#[test]
+fn members_are_one_store_and_others_are_refused() {
+    let config = Config::new(["etcd://a", "etcd://b:1", "etcd://c"]);
+    let nodes = open(config.clone());
+    assert!(
+        format!("{nodes:?}").contains("a:2379,b:1,c:2379"),
+        "{nodes:?}"
+    );
+    let error = config.node("redis://d").validate().unwrap_err().to_string();
+    assert!(error.contains("name one store only"), "{error}");
+}

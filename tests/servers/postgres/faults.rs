@@ -1,0 +1,313 @@
+//! What can happen to a PostgreSQL server, and to the way there.
+
+use std::time::{Duration, Instant};
+
+use quorumlock::{AcquireError, ExtendError, FaultKind, Loss};
+use tokio_postgres::NoTls;
+
+use crate::contract::bed::{Bed, ODD, TTL, encoded, kind, soon};
+use support::helpers::*;
+use support::*;
+
+/// A lease that does not end during a test.
+const LONG: Duration = Duration::from_secs(30);
+
+/// One with the table.
+pub fn server() -> Postgres {
+    match Bed::postgres() {
+        Bed::Postgres(server) => server,
+        _ => unreachable!(),
+    }
+}
+
+/// From now on commits wait for a standby that does not exist, or go on.
+fn stall_commits(server: &Postgres, stalled: bool) {
+    let standby = if stalled { "nobody" } else { "" };
+    server.psql(&format!(
+        "ALTER SYSTEM SET synchronous_standby_names = '{standby}'"
+    ));
+    server.psql("SELECT pg_reload_conf()");
+    let shown = || server.psql("SHOW synchronous_standby_names") == standby;
+    assert!(eventually(LONG, shown));
+}
+
+/// A grant waits for its commit until its caller has given up, and is committed after all.
+fn a_grant_that_is_given_up_in_its_commit_leaves_nothing(before: impl Fn(&Postgres)) {
+    let server = server();
+    before(&server);
+    let client = || open(patient([server.url("postgres")], LONG).node_timeout(300 * MS));
+    block_on(async {
+        let (here, there) = (client(), client());
+        drop(take(&there, "other").await);
+        drop(take(&here, "other").await);
+        stall_commits(&server, true);
+        let refused = here.lock("job").try_acquire().await.unwrap_err();
+        assert!(matches!(refused, AcquireError::Unavailable(_)), "{refused}");
+        // It is released meanwhile, more than once.
+        tokio::time::sleep(2 * TTL).await;
+        stall_commits(&server, false);
+        let begun = Instant::now();
+        if let Err(error) = there.lock("job").wait(LONG / 3).acquire().await {
+            panic!("after {:?}: {error}", begun.elapsed());
+        }
+    });
+}
+
+#[test]
+fn a_first_grant_that_is_given_up_in_its_commit_leaves_nothing() {
+    a_grant_that_is_given_up_in_its_commit_leaves_nothing(|_| {});
+}
+
+#[test]
+fn a_later_grant_that_is_given_up_in_its_commit_leaves_nothing() {
+    a_grant_that_is_given_up_in_its_commit_leaves_nothing(|server| {
+        let client = open(patient([server.url("postgres")], LONG));
+        block_on(async { take(&client, "job").await.release().await }).expect("in time");
+    });
+}
+
+/// The first host is a standby, hangs, or is gone.
+#[test]
+fn a_failover_goes_to_the_next_host_of_the_url() {
+    let (first, second) = (server(), server());
+    let hosts = [&first, &second].map(|server| server.dir().display().to_string());
+    let hosts = hosts.join(",").replace('/', "%2F");
+    let url = format!("postgres://postgres@{hosts}/postgres");
+    let on_second = async |why: &str| {
+        let client = open(patient([url.clone()], 4 * TTL));
+        let guard = client.lock(why).wait(LONG).acquire().await;
+        let guard = guard.unwrap_or_else(|error| panic!("{why}: {error}"));
+        let name = format!(
+            "SELECT count(*) FROM quorumlock_lease WHERE name = '{}'",
+            key(why)
+        );
+        assert_eq!(second.psql(&name), "1", "{why}");
+        drop(guard);
+    };
+    block_on(async {
+        first.psql("ALTER SYSTEM SET default_transaction_read_only = on");
+        first.psql("SELECT pg_reload_conf()");
+        assert!(eventually(LONG, || first
+            .psql("SHOW transaction_read_only")
+            == "on"));
+        on_second("a standby").await;
+        first.pause();
+        on_second("hangs").await;
+        first.kill();
+        on_second("gone").await;
+    });
+}
+
+/// The standby that takes over lacks the last grants. The rival does not have the lock yet.
+#[test]
+fn a_lock_that_a_failover_has_lost_is_told_at_the_next_extension() {
+    let server = server();
+    let client = open(patient([server.url("postgres")], LONG));
+    block_on(async {
+        let guard = take(&client, "job").await;
+        server.restart();
+        server.psql("UPDATE quorumlock_lease SET until = 'epoch'");
+        soon(async || client.lock("other").try_acquire().await.is_ok()).await;
+        let refused = guard.extend().await.unwrap_err();
+        let deleted = matches!(refused, ExtendError::Lost(Loss::Deleted));
+        assert!(deleted, "{refused}");
+        assert!(!guard.is_held());
+    });
+}
+
+/// Sessions end all the time, as by an operator or a timeout of the server's.
+#[test]
+fn a_lock_outlives_the_sessions_of_its_holder() {
+    let server = server();
+    let client = open(patient([server.url("postgres")], 3 * TTL));
+    block_on(async {
+        let guard = take(&client, "job").await;
+        let end = Instant::now() + 4 * TTL;
+        while Instant::now() < end {
+            server.psql(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+                 WHERE application_name = 'quorumlock'",
+            );
+            tokio::time::sleep(TTL / 2).await;
+        }
+        assert!(guard.is_held(), "{:?}", guard.loss());
+        guard.release().await.expect("in time");
+    });
+}
+
+/// Waiters get their turn when others have gone.
+#[test]
+fn a_server_without_connections_left_is_waited_for() {
+    let server = server();
+    server.psql("CREATE USER locker CONNECTION LIMIT 0; GRANT ALL ON quorumlock_lease TO locker");
+    let url = server
+        .url("postgres")
+        .replace("user=postgres", "user=locker");
+    block_on(async {
+        let client = open(patient([url], TTL));
+        let refused = client.lock("job").try_acquire().await.unwrap_err();
+        assert_eq!(kind(&refused), Some(FaultKind::ServerError), "{refused}");
+        let lock = client.lock("job").wait(LONG);
+        let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
+        tokio::time::sleep(TTL).await;
+        server.psql("ALTER USER locker CONNECTION LIMIT 10");
+        waiter.await.expect("no panic").expect("its turn");
+    });
+}
+
+/// The primary becomes read-only under a live connection, as a managed service does before a failover.
+#[test]
+fn a_server_that_refuses_writes_for_a_while_is_waited_for() {
+    let server = server();
+    let read_only = |on: &str| {
+        server.psql(&format!(
+            "ALTER SYSTEM SET default_transaction_read_only = {on}"
+        ));
+        server.psql("SELECT pg_reload_conf()");
+        assert!(eventually(LONG, || server
+            .psql("SHOW transaction_read_only")
+            == on));
+    };
+    block_on(async {
+        let client = open(patient([server.url("postgres")], 4 * TTL));
+        let guard = take(&client, "held").await;
+        read_only("on");
+        let refused = client.lock("job").try_acquire().await.unwrap_err();
+        assert_eq!(kind(&refused), Some(FaultKind::NotServing), "{refused}");
+        let report = open(patient([server.url("postgres")], TTL)).check().await;
+        assert!(report.votes == 0 && !report.good, "{report}");
+        let lock = client.lock("patient").wait(LONG);
+        let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
+        tokio::time::sleep(TTL).await;
+        read_only("off");
+        waiter.await.expect("no panic").expect("its turn");
+        soon(async || client.lock("job").try_acquire().await.is_ok()).await;
+        assert!(guard.is_held(), "{:?}", guard.loss());
+        guard.release().await.expect("in time");
+    });
+}
+
+/// An hour earlier, all ends in the table are an hour later.
+#[test]
+fn a_free_lock_stays_free_although_the_clock_of_the_server_is_set_back() {
+    let server = server();
+    let [client, other] = [(); 2].map(|()| open(patient([server.url("postgres")], LONG)));
+    block_on(async {
+        let _lost = take(&other, "forced").await;
+        assert!(client.force_release("forced").await.is_ok());
+        let held = take(&client, "held").await;
+        take(&client, "free")
+            .await
+            .release()
+            .await
+            .expect("in time");
+        server.psql("UPDATE quorumlock_lease SET until = until + interval '1 hour'");
+        let free = async |name: &str| client.lock(name).try_acquire().await.is_ok();
+        soon(async || free("free").await).await;
+        soon(async || free("forced").await).await;
+        held.extend().await.expect("still held");
+        held.release().await.expect("in time");
+        soon(async || free("held").await).await;
+    });
+}
+
+#[test]
+fn names_and_passwords_are_any_text_and_no_error_repeats_a_password() {
+    let server = server();
+    let [user, password] = ODD;
+    server.psql(&format!(
+        "SET synchronous_commit = on; CREATE USER \"{user}\" PASSWORD '{password}';
+         GRANT ALL ON quorumlock_lease TO \"{user}\""
+    ));
+    let rules = "local all postgres trust\nlocal all all scram-sha-256\n";
+    std::fs::write(server.dir().join("data/pg_hba.conf"), rules).expect("a file");
+    server.restart();
+    let place = encoded(&server.dir().display().to_string());
+    let client = |password: &str| {
+        let (user, password) = (encoded(user), encoded(password));
+        let url = format!("postgres://{user}:{password}@{place}/postgres");
+        open(patient([url], 4 * TTL))
+    };
+    block_on(async {
+        drop(take(&client(password), "job").await);
+        let wrong = client(&password.repeat(2));
+        let refused = wrong.lock("job").acquire().await.unwrap_err();
+        assert_eq!(kind(&refused), Some(FaultKind::Auth), "{refused}");
+        let said = format!("{refused} {refused:?} {}", wrong.check().await);
+        assert!(
+            !said.contains(password) && !said.contains(&encoded(password)),
+            "{said}"
+        );
+    });
+}
+
+/// The server commits notes one after another, and a stranger's commit hangs.
+#[test]
+fn a_release_takes_effect_although_no_note_can_be_told() {
+    let server = server();
+    // Only the stranger waits for the standby.
+    server.psql("CREATE TABLE theirs (number int)");
+    server.psql("ALTER DATABASE postgres SET synchronous_commit = local");
+    let client = |ttl| open(patient([server.url("postgres")], ttl));
+    block_on(async {
+        let (here, there) = (client(LONG), client(LONG / 5));
+        let guard = take(&here, "job").await;
+        let lock = there.lock("job").wait(LONG);
+        let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
+        let wanted = "SELECT count(*) FROM quorumlock_lease WHERE wanted";
+        soon(async || server.psql(wanted) == "1").await;
+        stall_commits(&server, true);
+        let connected = tokio_postgres::connect(&server.config("postgres"), NoTls).await;
+        let (stranger, connection) = connected.expect("a connection");
+        tokio::spawn(connection);
+        // Again until one hangs: the server takes a moment to miss its standby.
+        tokio::spawn(async move {
+            let note = "SET synchronous_commit = on; INSERT INTO theirs VALUES (1); NOTIFY theirs";
+            while stranger.batch_execute(note).await.is_ok() {}
+        });
+        let hangs = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        soon(async || server.psql(hangs) == "1").await;
+        guard.release().await.expect("in time");
+        // It looks again by itself, long before the lease would have ended.
+        waiter.await.expect("no panic").expect("its turn");
+    });
+}
+
+/// Its mark would tell it of itself, and it would leave turns to nobody.
+#[test]
+fn whoever_is_alone_again_is_not_waited_for() {
+    let server = server();
+    let client = || open(patient([server.url("postgres")], LONG));
+    block_on(async {
+        let (here, there) = (client(), client());
+        let guard = take(&here, "job").await;
+        let waits = there.lock("job").wait(TTL / 2).acquire().await;
+        waits.expect_err("somebody has it");
+        there.close().await.expect("nothing is held");
+        guard.release().await.expect("in time");
+        for round in 0..5 {
+            let guard = take(&here, "job").await;
+            let marked = server.psql("SELECT count(*) FROM quorumlock_lease WHERE wanted");
+            assert_eq!(marked, "0", "round {round}");
+            guard.release().await.expect("in time");
+        }
+    });
+}
+
+/// As by `VACUUM FULL` behind a dump. The server does not notice that a client is gone while it waits for a lock.
+#[test]
+fn a_table_that_is_locked_for_long_costs_few_connections() {
+    let server = server();
+    std::thread::scope(|scope| {
+        let lock = "BEGIN; LOCK TABLE quorumlock_lease; SELECT pg_sleep(8); COMMIT";
+        scope.spawn(|| server.psql(lock));
+        let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+        let locked = "SELECT count(*) FROM pg_locks WHERE mode = 'AccessExclusiveLock' AND granted";
+        assert!(eventually(LONG, || server.psql(locked) != "0"));
+        let client = open(patient([server.url("postgres")], LONG));
+        let taken = block_on(client.lock("job").wait(6 * TTL).acquire());
+        taken.expect_err("no connection is ready");
+        let count = server.psql(waits);
+        assert!(count.parse::<u32>().expect("a number") <= 2, "{count} wait");
+    });
+}

@@ -1,0 +1,6 @@
+//! Locks and fenced rows in a real PostgreSQL.
+
+mod faults;
+mod fence;
+mod locks;
+mod poolers;

@@ -1,0 +1,259 @@
+//! No owner token is ever seen twice, whoever forks, and a child has no part in what its parent
+//! holds. 8 children and 8 threads take 50 locks each, 1,000 under full.
+
+use std::collections::{HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use quorumlock::{Client, Guard, ReleaseError};
+
+use support::helpers::*;
+use support::*;
+
+const TTL: Duration = Duration::from_secs(2);
+const LONG: Duration = Duration::from_secs(120);
+
+fn family(entry: &str, cluster: &Cluster) -> Worker {
+    let count = pick("50", "1000");
+    let urls = cluster.urls().join(" ");
+    Worker::start(entry, &[("WORKER_URLS", &urls), ("WORKER_COUNT", count)])
+}
+
+#[test]
+fn eight_children_and_eight_threads_never_use_a_token_twice() {
+    let cluster = Cluster::start(5);
+    // Every quorum of the five has one of these three in it.
+    let monitors = [0, 1, 2].map(|node| Monitor::on(cluster[node].port()));
+    let probe = cluster.probe();
+    let mut parent = family("process::forked::parent_of_eight", &cluster);
+    parent.hear("held", Duration::from_secs(10));
+    let token = probe.holder_by_quorum(key("parents")).expect("a holder");
+    let deadline = Instant::now() + LONG;
+    let released = std::thread::spawn(move || {
+        parent.hear("still held", LONG);
+        parent.hear("released", LONG);
+        parent.finish(LONG)
+    });
+    let mut looks = 0;
+    while !released.is_finished() {
+        assert!(Instant::now() < deadline, "the family takes too long");
+        let holder = probe.holder_by_quorum(key("parents"));
+        // The release comes at the very end.
+        if holder.as_ref() != Some(&token) {
+            break;
+        }
+        looks += 1;
+        std::thread::sleep(10 * MS);
+    }
+    let (status, said) = released.join().expect("the family lives in order");
+    assert!(status.success(), "{said:#?}");
+    assert!(looks > 10, "{looks} looks");
+
+    let mut names: HashMap<Vec<u8>, Vec<u8>> = HashMap::new();
+    for monitor in &monitors {
+        let grants: Vec<Seen> = monitor.of("set").into_iter().filter(is_grant).collect();
+        let here: HashSet<&Vec<u8>> = grants.iter().map(|set| &set.args[2]).collect();
+        assert_eq!(here.len(), grants.len(), "a token was used twice");
+        for set in &grants {
+            let (name, token) = (&set.args[1], &set.args[2]);
+            let known = names.entry(token.clone()).or_insert_with(|| name.clone());
+            assert_eq!(known, name, "two locks with one token");
+        }
+    }
+    assert!(names.len() > 16 * pick(50, 1000), "{}", names.len());
+    // Forty hexadecimal digits are 160 bits.
+    let printable = |token: &Vec<u8>| token.len() == 40 && token.iter().all(u8::is_ascii_hexdigit);
+    assert!(names.keys().all(printable));
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn parent_of_eight() {
+    // Seventeen engines and five servers take turns: the lease is a long one.
+    let client = open(patient(told_urls(), 3 * TTL));
+    let count: u32 = told("WORKER_COUNT").parse().expect("a number");
+    let guard = block_on(client.lock("parents").acquire()).expect("the lock");
+    eprintln!("held");
+    let mut children = Vec::new();
+    for child in 0..8 {
+        match fork() {
+            0 => {
+                // Half of the children let go of what they never held; the others keep it.
+                let kept = (child % 2 == 1).then_some(guard);
+                leave(
+                    || take_many(&client, &format!("child-{child}"), count),
+                    kept,
+                )
+            }
+            pid => children.push(pid),
+        }
+    }
+    std::thread::scope(|scope| {
+        for thread in 0..8 {
+            let client = &client;
+            scope.spawn(move || take_many(client, &format!("thread-{thread}"), count));
+        }
+    });
+    for pid in children {
+        assert_eq!(wait_for(pid), 0, "a child failed");
+    }
+    // It is extended after 2 s.
+    std::thread::sleep(TTL + TTL / 4);
+    assert_eq!(guard.loss(), None);
+    eprintln!("still held");
+    block_on(guard.release()).expect("released");
+    eprintln!("released");
+}
+
+#[test]
+fn a_child_does_not_renew_what_its_dead_parent_held() {
+    let cluster = Cluster::start(5);
+    let probe = cluster.probe();
+    let mut parent = family("process::forked::parent_of_an_orphan", &cluster);
+    parent.hear("child holds", Duration::from_secs(10));
+    // Both have been extended by now.
+    std::thread::sleep(TTL);
+    let holder = |name| probe.holder_by_quorum(key(name));
+    let (parents, childs) = (holder("parents"), holder("childs"));
+    assert!(parents.is_some() && childs.is_some());
+    parent.kill();
+    let gone = eventually(TTL + SLACK, || copies(&probe, &key("parents")) == 0);
+    assert!(gone, "the parent's lock outlives it");
+    assert_eq!(
+        holder("childs"),
+        childs,
+        "the child lives and renews its own"
+    );
+    assert!(eventually(4 * TTL, || lock_keys(&probe).is_empty()));
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn parent_of_an_orphan() {
+    let client = open(settings(told_urls(), TTL));
+    let guard = block_on(client.lock("parents").acquire()).expect("the lock");
+    if fork() == 0 {
+        let held = || {
+            let own = block_on(client.lock("childs").acquire()).expect("the child's lock");
+            eprintln!("child holds");
+            std::thread::sleep(3 * TTL);
+            block_on(own.release()).expect("released");
+        };
+        leave(held, Some(guard));
+    }
+    std::thread::sleep(LONG);
+}
+
+/// The first lock of a process computes tables. A child must not wait for a thread that was computing them at the fork.
+#[test]
+fn children_that_are_forked_during_the_first_lock_get_theirs() {
+    let cluster = Cluster::start(1);
+    let parent = family("process::forked::parent_in_a_hurry", &cluster);
+    let (status, said) = parent.finish(LONG);
+    assert!(status.success(), "{said:#?}");
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn parent_in_a_hurry() {
+    let client = open(patient(told_urls(), 3 * TTL));
+    let lock = client.lock("parents");
+    let mut first = std::pin::pin!(lock.acquire());
+    let mut children = Vec::new();
+    while children.len() < 30 && first.as_mut().now_or_never().is_none() {
+        let name = format!("child-{}", children.len());
+        match fork() {
+            0 => leave(|| take_many(&client, &name, 1), None),
+            pid => children.push(pid),
+        }
+        std::thread::sleep(MS);
+    }
+    for pid in children {
+        assert_eq!(wait_for(pid), 0, "a child failed");
+    }
+}
+
+/// As a daemon does it. What would wake the parent's thread may be a file of the child's then.
+#[test]
+fn a_child_that_has_closed_its_descriptors_can_drop_the_client() {
+    let cluster = Cluster::start(3);
+    let urls = cluster.urls().join(" ");
+    let mut parent = Worker::start(
+        "process::forked::parent_of_a_daemon",
+        &[("WORKER_URLS", &urls)],
+    );
+    parent.hear("the child has lived", LONG);
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn parent_of_a_daemon() {
+    let client = open(settings(told_urls(), TTL));
+    drop(block_on(client.lock("job").acquire()).expect("a lock"));
+    // Its thread sleeps by then.
+    std::thread::sleep(300 * MS);
+    let mut client = Some(client);
+    match fork() {
+        0 => {
+            let client = std::sync::Mutex::new(client.take());
+            let life = || {
+                // SAFETY: all that is left of the child uses no file.
+                let closed = unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
+                assert_eq!(closed, 0);
+                drop(client.lock().map(|mut client| client.take()));
+            };
+            leave(life, None)
+        }
+        pid => assert_eq!(wait_for(pid), 0, "the child failed"),
+    }
+    eprintln!("the child has lived");
+}
+
+/// What a child does with its life. `kept` is the parent's guard, as the child sees it.
+fn leave(life: impl Fn(), kept: Option<Guard>) -> ! {
+    // A child that hangs must not stay for ever.
+    // SAFETY: alarm(2) and _exit(2) touch nothing of ours.
+    unsafe { libc::alarm(100) };
+    let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        life();
+        if let Some(guard) = kept {
+            let refused = block_on(guard.release());
+            let lost = matches!(refused, Err(ReleaseError::Lost(_)));
+            assert!(lost, "released what the parent holds: {refused:?}");
+        }
+    }));
+    // SAFETY: as above.
+    unsafe { libc::_exit(i32::from(lived.is_err())) }
+}
+
+/// Takes `count` locks one after the other.
+fn take_many(client: &Client, who: &str, count: u32) {
+    block_on(async {
+        for one in 0..count {
+            let lock = client.lock(format!("{who}-{one}"));
+            let guard = lock.acquire().await.expect("a lock of one's own");
+            guard.release().await.expect("released");
+        }
+    });
+}
+
+fn fork() -> libc::pid_t {
+    // SAFETY: the child goes on with this thread alone. It uses the allocator, which glibc keeps
+    // usable over a fork, and no lock of this library that another thread may have held.
+    let pid = unsafe { libc::fork() };
+    assert!(pid >= 0, "no fork: {}", std::io::Error::last_os_error());
+    pid
+}
+
+/// The exit code of a child; 128 for one that died of a signal.
+fn wait_for(pid: libc::pid_t) -> i32 {
+    let mut status = 0;
+    // SAFETY: `status` outlives the call.
+    let waited = unsafe { libc::waitpid(pid, &mut status, 0) };
+    assert_eq!(waited, pid);
+    if libc::WIFEXITED(status) {
+        libc::WEXITSTATUS(status)
+    } else {
+        128
+    }
+}

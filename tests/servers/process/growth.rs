@@ -1,0 +1,113 @@
+//! Memory, threads, connections and keys after many cycles: 10,000 on 500 names, 200,000 on 10,000
+//! under full.
+
+use std::time::Duration;
+
+use quorumlock::Client;
+
+use support::helpers::*;
+use support::*;
+
+const TTL: Duration = Duration::from_secs(3);
+
+#[test]
+fn many_cycles_leave_memory_threads_and_connections_as_they_were() {
+    let cluster = Cluster::with(5, |_, server| server.args(["--maxclients", "64"]));
+    let proxies = Proxy::in_front_of_all(cluster.ports());
+    let urls = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ");
+    let mut worker = Worker::start("process::growth::cycler", &[("WORKER_URLS", &urls)]);
+    let limit = Duration::from_secs(pick(300, 1800));
+    for tenth in 0..10 {
+        worker.hear("tenth", limit);
+        // A reconnect now and then.
+        proxies[tenth % 5].reset();
+    }
+    let grown = worker.hear("grown ", limit);
+    // Before it ends: two connections to a node at the most.
+    for proxy in &proxies {
+        assert!(proxy.connections() <= 2, "{}", proxy.connections());
+    }
+    let probe = cluster.probe();
+    let gone = eventually(TTL + SLACK, || lock_keys(&probe).is_empty());
+    assert!(gone, "{:?}", lock_keys(&probe));
+    worker.kill();
+
+    let numbers: Vec<u64> = grown
+        .split(' ')
+        .map(|n| n.parse().expect("a number"))
+        .collect();
+    let [before, after, threads_before, threads_after] = numbers[..] else {
+        panic!("{grown}");
+    };
+    // Pages that the allocator keeps are not counted for every page.
+    let limit = before + before / 20 + (2 << 10);
+    assert!(after <= limit, "{before} kB grew to {after} kB");
+    assert!(threads_after <= threads_before, "{grown}");
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn cycler() {
+    let (cycles, names) = pick((10_000, 500), (200_000, 10_000));
+    let client = open(patient(told_urls(), TTL));
+    let tenth = cycles / 10;
+    block_on(async {
+        // Two tenths are the warm-up: every name and every kind of cycle was there by then.
+        let mut before = (0, 0);
+        for part in 0..10 {
+            for cycle in part * tenth..(part + 1) * tenth {
+                turn(&client, cycle, &format!("cycled-{}", cycle % names)).await;
+            }
+            eprintln!("tenth");
+            if part == 1 {
+                before = (resident_kib(), threads());
+            }
+        }
+        // Threads that connect anew end by themselves.
+        tokio::time::sleep(500 * MS).await;
+        let after = (resident_kib(), threads());
+        eprintln!("grown {} {} {} {}", before.0, after.0, before.1, after.1);
+        // Until the parent has seen enough.
+        std::future::pending::<()>().await;
+    });
+}
+
+async fn turn(client: &Client, cycle: u32, name: &str) {
+    let lock = client.lock(name);
+    match cycle % 20 {
+        // Given up somewhere on its way.
+        7 => {
+            let brief = Duration::from_micros(u64::from(cycle % 700));
+            drop(tokio::time::timeout(brief, lock.acquire()).await);
+        }
+        // Contended. A connection may just have been reset; that is no leak.
+        13 => {
+            let first = lock.acquire().await;
+            drop(lock.try_acquire().await);
+            drop(first);
+        }
+        other => {
+            let guard = lock.acquire().await;
+            if other % 2 == 0
+                && let Ok(guard) = guard
+            {
+                let _ = guard.release().await;
+            }
+        }
+    }
+}
+
+fn status(field: &str) -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").expect("the status");
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let number = line.and_then(|rest| rest.split_whitespace().next());
+    number.and_then(|n| n.parse().ok()).expect("a number")
+}
+
+fn resident_kib() -> u64 {
+    status("VmRSS:")
+}
+
+fn threads() -> u64 {
+    status("Threads:")
+}

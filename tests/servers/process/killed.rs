@@ -1,0 +1,63 @@
+//! A holder that is killed keeps nobody waiting for longer than its TTL: 2 kills, 66 under full.
+
+use std::time::{Duration, Instant};
+
+use support::helpers::*;
+use support::*;
+
+const TTL: Duration = Duration::from_secs(2);
+
+#[test]
+fn a_killed_holder_is_followed_when_its_lease_ends_and_not_before() {
+    let cluster = Cluster::start(5);
+    let waiter = client(&cluster, TTL);
+    drop(block_on(take(&waiter, "first")));
+    let probe = cluster.probe();
+    let urls = cluster.urls().join(" ");
+    let mut dice = Dice::new();
+    for run in 0..pick(2, 66) {
+        let name = format!("held-{run}");
+        let vars = [("WORKER_URLS", &*urls), ("WORKER_NAME", &name)];
+        let mut holder = Worker::start("process::killed::holder", &vars);
+        holder.hear("held", Duration::from_secs(10));
+        let lock = waiter.lock(&name).wait(3 * TTL);
+        let waiting = std::thread::spawn(move || (block_on(lock.acquire()), Instant::now()));
+        // Between two extensions, or in the middle of one.
+        std::thread::sleep(30 * MS + dice.span(TTL / 2));
+        assert!(!waiting.is_finished(), "served under the holder's eyes");
+        holder.kill();
+        let killed = Instant::now();
+        let free = free_at(&probe, &name);
+        let (guard, at) = waiting.join().expect("no panic");
+        let guard = guard.unwrap_or_else(|error| panic!("not served: {error}"));
+        let limit = TTL + PAUSE + 2 * node_timeout(TTL) + SLACK;
+        assert!(at - killed < limit, "{:?} after the kill", at - killed);
+        // The servers round to whole milliseconds.
+        let early = free.saturating_duration_since(at + 2 * MS);
+        assert!(early.is_zero(), "served {early:?} before the end");
+        block_on(guard.release()).expect("released");
+    }
+}
+
+/// When three of the five nodes have no key any more.
+fn free_at(probe: &ClusterProbe, name: &str) -> Instant {
+    let now = Instant::now();
+    let end = |owner: Option<Owner>| {
+        let left = owner.map_or(0, |(_, pttl)| u64::try_from(pttl).expect("an expiry"));
+        now + Duration::from_millis(left)
+    };
+    let mut ends: Vec<Instant> = probe.owners(key(name)).into_iter().map(end).collect();
+    ends.sort();
+    ends[2]
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn holder() {
+    let client = open(settings(told_urls(), TTL));
+    block_on(async {
+        let guard = take(&client, &told("WORKER_NAME")).await;
+        eprintln!("held");
+        guard.lost().await;
+    });
+}

@@ -1,0 +1,12 @@
+//! Clients in processes of their own, which are killed, stopped or forked, and the examples.
+
+mod blocked;
+mod close;
+#[cfg(feature = "postgres")]
+mod examples;
+mod forked;
+mod growth;
+mod killed;
+mod no_runtime;
+mod services;
+mod stopped;

@@ -1,0 +1,140 @@
+//! A guard that is dropped where there is no runtime, or no runtime any more: twice each, 100 times
+//! under full.
+
+use std::future::pending;
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use quorumlock::{Client, Guard};
+use tokio::runtime::{Builder, Runtime};
+
+use support::helpers::*;
+use support::*;
+
+const TTL: Duration = Duration::from_secs(20);
+/// After this a silent node is given up.
+const SILENT: Duration = Duration::from_secs(5);
+/// Far above what a drop takes on any machine, and below that.
+const AT_ONCE: Duration = Duration::from_secs(4);
+
+fn runtime() -> Runtime {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(2).enable_all().build().expect("ok")
+}
+
+/// Takes a lock, and lets `drop_it` get rid of guard and runtime while all nodes are silent: who
+/// waits for one of them is found out. When they speak again, the lock must come free.
+fn dropped_by(drop_it: impl Fn(Guard, Runtime)) {
+    let cluster = Cluster::start(5);
+    let client = open(settings(cluster.urls(), TTL).node_timeout(SILENT));
+    let probe = cluster.probe();
+    for run in 0..pick(2, 100) {
+        let runtime = runtime();
+        let guard = runtime.block_on(client.lock("alone").acquire());
+        let guard = guard.unwrap_or_else(|error| panic!("run {run}: {error}"));
+        // The last two may come after the quorum.
+        assert!(eventually(SLACK, || copies(&probe, &key("alone")) == 5));
+        cluster.iter().for_each(Server::pause);
+        drop_it(guard, runtime);
+        cluster.iter().for_each(Server::resume);
+        let limit = 2 * SILENT;
+        let gone = eventually(limit, || copies(&probe, &key("alone")) == 0);
+        assert!(gone, "run {run}: the key is still there");
+    }
+}
+
+fn timed(drop_it: impl FnOnce()) {
+    let began = Instant::now();
+    drop_it();
+    assert!(began.elapsed() < AT_ONCE, "took {:?}", began.elapsed());
+}
+
+#[test]
+fn it_is_dropped_by_a_thread_after_the_runtime_is_gone() {
+    dropped_by(|guard, runtime| {
+        drop(runtime);
+        let thread = std::thread::spawn(|| timed(|| drop(guard)));
+        thread.join().expect("no panic");
+    });
+}
+
+#[test]
+fn it_is_dropped_by_a_task_at_the_shutdown_of_the_runtime() {
+    dropped_by(|guard, runtime| {
+        let task = runtime.spawn(async move {
+            let _guard = guard;
+            pending::<()>().await;
+        });
+        assert!(!task.is_finished());
+        timed(|| drop(runtime));
+    });
+}
+
+#[test]
+fn a_guard_in_a_static_does_not_keep_a_program_from_ending_as_it_would() {
+    let cluster = Cluster::start(5);
+    let probe = cluster.probe();
+    let ttl = Duration::from_secs(2);
+    for code in ["main returns", "7"] {
+        let vars = [
+            ("WORKER_URLS", &*cluster.urls().join(" ")),
+            ("WORKER_CODE", code),
+        ];
+        let mut worker = Worker::start("process::no_runtime::holder_in_a_static", &vars);
+        worker.hear("held", Duration::from_secs(10));
+        let (status, said) = worker.finish(Duration::from_secs(5));
+        let expected = code.parse().unwrap_or(0);
+        assert_eq!(status.code(), Some(expected), "{said:#?}");
+        assert!(
+            !said.iter().any(|line| line.contains("panicked")),
+            "{said:#?}"
+        );
+        assert!(eventually(ttl + SLACK, || lock_keys(&probe).is_empty()));
+    }
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn holder_in_a_static() {
+    static HELD: OnceLock<Mutex<Option<(Client, Guard)>>> = OnceLock::new();
+    let client = open(settings(told_urls(), Duration::from_secs(2)));
+    let guard = block_on(client.lock("static").acquire()).expect("the lock");
+    HELD.get_or_init(|| Mutex::new(Some((client, guard))));
+    eprintln!("held");
+    if let Ok(code) = told("WORKER_CODE").parse() {
+        std::process::exit(code);
+    }
+}
+
+/// Its guard and its client are the last things that `main` drops.
+#[test]
+fn a_program_that_ends_takes_its_locks_along() {
+    let cluster = Cluster::start(5);
+    let probe = cluster.probe();
+    let urls = cluster.urls().join(" ");
+    for run in 0..pick(10, 200) {
+        let entry = "process::no_runtime::holder_until_the_end";
+        let worker = Worker::start(entry, &[("WORKER_URLS", &urls)]);
+        let (status, said) = worker.finish(Duration::from_secs(10));
+        assert!(status.success(), "{said:#?}");
+        let gone = eventually(SLACK, || lock_keys(&probe).is_empty());
+        assert!(gone, "run {run}: the next program would have to wait");
+    }
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn holder_until_the_end() {
+    let client = open(settings(told_urls(), TTL));
+    let lock = client.lock("alone");
+    let guard = block_on(lock.acquire()).expect("the lock");
+    // Another caller waits until the end.
+    let mut other = Box::pin(lock.acquire());
+    assert!((&mut other).now_or_never().is_none());
+    drop(other);
+    let names: Vec<String> = (0..60).map(|number| number.to_string()).collect();
+    let many = block_on(client.lock_all(&names).acquire()).expect("free locks");
+    drop((guard, many, lock, client));
+    std::process::exit(0);
+}

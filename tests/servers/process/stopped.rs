@@ -1,0 +1,150 @@
+//! The holder's process stands still (SIGSTOP): once, 50 times under full. Or most of the nodes do.
+
+use std::time::Duration;
+
+use quorumlock::{Config, Guard};
+
+use support::helpers::*;
+use support::*;
+
+const TTL: Duration = Duration::from_secs(1);
+
+#[test]
+fn a_holder_that_slept_through_its_lease_knows_it_at_its_first_look() {
+    let cluster = Cluster::start(5);
+    let rival = client(&cluster, 4 * TTL);
+    let urls = cluster.urls().join(" ");
+    for _ in 0..pick(1, 50) {
+        let mut holder = Worker::start("process::stopped::sleeper", &[("WORKER_URLS", &urls)]);
+        holder.hear("held", Duration::from_secs(10));
+        let lock = rival.lock("slept");
+        let waiting = std::thread::spawn(move || block_on(lock.wait(4 * TTL).acquire()));
+        holder.signal(libc::SIGSTOP);
+        std::thread::sleep(2 * TTL);
+        let guard = waiting
+            .join()
+            .expect("no panic")
+            .expect("the rival is served");
+        // Nobody answers when the holder wakes: what it says, it says without any I/O.
+        cluster.iter().for_each(Server::pause);
+        let woken = boot_nanos();
+        holder.signal(libc::SIGCONT);
+        assert_eq!(holder.hear("first look: held ", 10 * TTL), "false");
+        let told = holder.hear("lost ", 10 * TTL);
+        let (at, loss) = told.split_once(' ').expect("when and why");
+        let at: u64 = at.parse().expect("nanoseconds");
+        assert_eq!(loss, "Expired");
+        let late = Duration::from_nanos(at.saturating_sub(woken));
+        assert!(late < 50 * MS + SLACK, "{late:?} after it woke");
+        assert_eq!(holder.hear("extended ", 10 * TTL), "Err(Lost(Expired))");
+        cluster.iter().for_each(Server::resume);
+        block_on(guard.release()).expect("an answer");
+    }
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn sleeper() {
+    let client = open(settings(told_urls(), TTL));
+    let guard = block_on(client.lock("slept").acquire()).expect("the lock");
+    let lost = guard.lost();
+    let teller = std::thread::spawn(move || {
+        let loss = block_on(lost);
+        eprintln!("lost {} {loss:?}", boot_nanos());
+    });
+    let guard: Guard = guard;
+    let mut last = boot_nanos();
+    eprintln!("held");
+    for _ in 0..100_000 {
+        std::thread::sleep(MS / 5);
+        let now = boot_nanos();
+        if Duration::from_nanos(now - last) > TTL {
+            eprintln!("first look: held {}", guard.is_held());
+            teller.join().expect("no panic");
+            eprintln!("extended {:?}", block_on(guard.extend()));
+            return;
+        }
+        last = now;
+    }
+}
+
+/// The links are slow, the answers come while the process stands still, and its budget is over
+/// when it goes on. What was answered in time counts all the same.
+#[test]
+fn a_process_that_stood_still_reads_the_answers_before_it_judges() {
+    let cluster = Cluster::start(5);
+    let proxies = Proxy::in_front_of_all(cluster.ports());
+    proxies.iter().for_each(|proxy| proxy.delay(100 * MS));
+    let urls = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ");
+    let mut worker = Worker::start("process::stopped::stroller", &[("WORKER_URLS", &urls)]);
+    for _ in 0..pick(1, 20) {
+        for (asked, answer) in [
+            ("acquiring", "Ok(true)"),
+            ("extending", "Ok(())"),
+            ("releasing", "Ok(())"),
+        ] {
+            worker.hear(asked, Duration::from_secs(20));
+            std::thread::sleep(60 * MS);
+            worker.signal(libc::SIGSTOP);
+            std::thread::sleep(700 * MS);
+            worker.signal(libc::SIGCONT);
+            let heard = worker.hear("outcome ", Duration::from_secs(20));
+            assert_eq!(heard, answer, "{asked}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "a process of the test above"]
+fn stroller() {
+    // A node timeout of half a second.
+    let ttl = Duration::from_secs(10);
+    let client = open(settings(told_urls(), ttl).extend_every(9 * TTL));
+    block_on(async {
+        let ready = client.lock("ready").acquire().await.expect("a lock");
+        ready.release().await.expect("released");
+        for walk in 0..pick(1, 20) {
+            let lock = client.lock(format!("walk-{walk}"));
+            eprintln!("acquiring");
+            let guard = lock.try_acquire().await;
+            eprintln!("outcome {:?}", guard.as_ref().map(Guard::is_held));
+            let guard = guard.expect("acquired");
+            eprintln!("extending");
+            eprintln!("outcome {:?}", guard.extend().await);
+            eprintln!("releasing");
+            eprintln!("outcome {:?}", guard.release().await);
+        }
+    });
+}
+
+#[test]
+fn thousands_of_locks_outlive_four_seconds_without_a_quorum() {
+    Busy::and_idle(hold_without_a_quorum);
+}
+
+/// 1,000 locks, 20,000 under full.
+fn hold_without_a_quorum() {
+    let cluster = Cluster::start(5);
+    let client = open(Config::new(cluster.urls()));
+    block_on(async {
+        let locks = (0..pick(1_000, 20_000)).map(|number| {
+            let lock = client.lock(format!("held {number}"));
+            async move { lock.acquire().await.expect("a free lock") }
+        });
+        let guards = futures::future::join_all(locks).await;
+        cluster.iter().take(3).for_each(Server::pause);
+        let outage = Duration::from_secs(4);
+        tokio::time::sleep(outage).await;
+        cluster.iter().for_each(Server::resume);
+        // Nobody has more left who was not extended since.
+        let left = Duration::from_secs(10) - outage;
+        let mut waiting: Vec<&Guard> = guards.iter().collect();
+        let extended = || {
+            waiting.retain(|guard| guard.remaining() <= left);
+            waiting.is_empty()
+        };
+        let all = eventually_async(left, extended).await;
+        let lost = guards.iter().filter_map(Guard::loss).count();
+        assert!(all && lost == 0, "{lost} of {}", guards.len());
+    });
+}

@@ -1,0 +1,27 @@
+//! A check writes nothing but the marker of a new connection.
+
+use super::common::{as_user, check, settings};
+use support::{Cluster, Reply};
+
+#[tokio::test]
+async fn a_check_leaves_nothing_but_the_marker() {
+    let cluster = Cluster::start(3);
+    let locker = as_user(&cluster, &["~*", "+@all"]);
+    for config in [settings(cluster.urls()), locker] {
+        let report = check(config).await;
+        assert_eq!(report.votes, 3, "{report}");
+        for server in cluster.iter() {
+            assert_eq!(server.probe().keys("*"), [b"quorumlock:since".to_vec()]);
+            let stats = server.probe().info("commandstats");
+            // Each has an argument that no server accepts.
+            for refused in ["set", "zadd", "pexpire"] {
+                let stats = stats.get(&format!("cmdstat_{refused}"));
+                let stats = stats.expect("it was rehearsed");
+                let fails = stats.contains("failed_calls=") && !stats.contains("failed_calls=0");
+                assert!(fails, "{refused}: {stats}");
+            }
+            let reset = server.probe().command(&["CONFIG", "RESETSTAT"]);
+            assert_eq!(reset, Reply::Simple("OK".into()));
+        }
+    }
+}

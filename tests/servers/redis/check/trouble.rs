@@ -1,0 +1,202 @@
+//! Each trouble is named, with the node and with what to do.
+
+use quorumlock::{Client, FaultKind, Node, Report};
+
+use super::common::{MS, PASSWORD, as_user, check, found, is_critical, name, settings};
+use support::{Cluster, Proxy, Server, Stub, eventually_async};
+
+fn faults(report: &Report) -> Vec<Option<FaultKind>> {
+    let faults = report.nodes.iter().map(|node| node.fault.as_ref());
+    faults.map(|fault| Some(fault?.kind())).collect()
+}
+
+#[tokio::test]
+async fn a_hung_a_stopped_and_a_mute_node_hold_up_no_other() {
+    let cluster = Cluster::start(4);
+    cluster[0].pause();
+    cluster[1].kill();
+    let stub = Stub::tcp_garbage();
+    let urls = cluster.urls().into_iter().chain([stub.url()]);
+    let report = check(settings(urls)).await;
+    let (hung, refused) = (FaultKind::Timeout, FaultKind::ConnectionRefused);
+    let mute = FaultKind::Protocol;
+    let expected = [Some(hung), Some(refused), None, None, Some(mute)];
+    assert_eq!(faults(&report), expected, "{report}");
+    assert!(report.nodes[2].round_trips > 0, "{report}");
+    assert!(is_critical(found(&report, "no lock can be had")) && !report.good);
+    let hung = found(&report, "timed out");
+    assert_eq!(hung.node.as_ref(), Some(&name(&cluster[0])));
+}
+
+#[tokio::test]
+async fn wrong_credentials_are_named_and_not_shown() {
+    let cluster = Cluster::with(3, |_, server| server.args(["--requirepass", "right"]));
+    let mut config = settings([""; 0]);
+    for (server, password) in cluster.iter().zip(["right", PASSWORD, "right"]) {
+        config = config.node(Node::url(server.url()).password(password));
+    }
+    let report = check(config).await;
+    let auth = Some(FaultKind::Auth);
+    assert_eq!(faults(&report), [None, auth, None], "{report}");
+    let finding = found(&report, "authentication failed");
+    assert_eq!(finding.node.as_ref(), Some(&name(&cluster[1])));
+
+    let without = check(settings(cluster.urls())).await;
+    assert_eq!(faults(&without), [auth; 3], "{without}");
+}
+
+#[tokio::test]
+async fn a_replica_is_named_and_told_what_becomes_of_it() {
+    let cluster = Cluster::start(2);
+    let port = cluster[0].port().to_string();
+    // One that takes writes would be taken for a node.
+    for writable in ["no", "yes"] {
+        let replica = Server::builder()
+            .args(["--replicaof", "127.0.0.1", &port])
+            .args([
+                "--replica-read-only",
+                if writable == "yes" { "no" } else { "yes" },
+            ])
+            .start();
+        let linked = || {
+            let info = replica.probe().info("replication");
+            info.get("master_link_status") == Some(&"up".into())
+        };
+        assert!(eventually_async(10_000 * MS, linked).await);
+        let urls = cluster.urls().into_iter().chain([replica.url()]);
+        let report = check(settings(urls)).await;
+        assert!(!report.nodes[2].votes, "{report}");
+        let words = match writable {
+            "yes" => format!("a replica of {}", name(&cluster[0])),
+            _ => "read-only replica".to_owned(),
+        };
+        let finding = found(&report, &words);
+        assert!(is_critical(finding), "{report}");
+        assert_eq!(finding.node.as_ref(), Some(&name(&replica)));
+        let warned = finding.remedy.contains("no vote for restart_delay (3s)");
+        assert!(warned, "{report}");
+    }
+}
+
+#[tokio::test]
+async fn one_server_under_two_addresses_is_named() {
+    let cluster = Cluster::start(3);
+    let again = Proxy::in_front_of(cluster[1].port());
+    let urls = cluster.urls().into_iter().chain([again.url()]);
+    let report = check(settings(urls)).await;
+    let words = format!("the same server as {}", name(&cluster[1]));
+    let finding = found(&report, &words);
+    let second = format!("127.0.0.1:{}", again.port());
+    assert!(is_critical(finding), "{report}");
+    assert_eq!(finding.node, Some(second), "{report}");
+    assert_eq!(report.votes, 3, "{report}");
+}
+
+#[tokio::test]
+async fn an_eviction_policy_is_no_trouble_only_where_nothing_is_evicted() {
+    let policy = |index, server: support::ServerBuilder| match index {
+        0 => server.args(["--maxmemory", "10mb", "--maxmemory-policy", "allkeys-lru"]),
+        _ => server.args(["--maxmemory", "10mb"]),
+    };
+    let cluster = Cluster::with(3, policy);
+    let report = check(settings(cluster.urls())).await;
+    let node = &report.nodes[0];
+    assert_eq!(node.eviction_policy.as_deref(), Some("allkeys-lru"));
+    assert_eq!(node.max_memory, Some(10 << 20));
+    let finding = found(&report, "allkeys-lru");
+    assert!(is_critical(finding) && finding.node.as_ref() == Some(&node.name));
+    assert_eq!(report.findings.len(), 1, "{report}");
+}
+
+#[tokio::test]
+async fn what_a_lock_would_meet_is_found_without_one() {
+    let cluster = Cluster::start(3);
+    let client = Client::with_config(settings(cluster.urls())).expect("usable settings");
+    assert!(client.check().await.good);
+    let troubles = [("maxmemory", "1"), ("min-replicas-to-write", "2")];
+    for (server, (name, value)) in cluster.iter().zip(troubles) {
+        let reply = server.probe().command(&["CONFIG", "SET", name, value]);
+        assert!(reply.error().is_none(), "{reply:?}");
+    }
+    let report = client.check().await;
+    let (full, missing) = (FaultKind::OutOfMemory, FaultKind::Misconfigured);
+    assert_eq!(
+        faults(&report),
+        [Some(full), Some(missing), None],
+        "{report}"
+    );
+    assert_eq!(report.votes, 1, "{report}");
+    assert!(is_critical(found(&report, "no lock can be had")));
+}
+
+#[tokio::test]
+async fn what_an_acl_forbids_to_see_is_unknown() {
+    let cluster = Cluster::start(3);
+    let rules = ["~*", "+@all", "-info", "-config"];
+    let report = check(as_user(&cluster, &rules)).await;
+    for node in &report.nodes {
+        let known = (&node.run_id, node.uptime, node.rdb);
+        assert_eq!(known, (&None, None, None), "{report}");
+        assert!(node.round_trips > 0 && node.fault.is_none(), "{report}");
+    }
+    found(&report, "INFO is not allowed");
+    assert_eq!(report.votes, 3, "a new set, by its markers: {report}");
+}
+
+/// The rules of the README are enough, and none of them is too much.
+#[tokio::test]
+async fn a_permission_that_a_lock_needs_is_missed() {
+    let cluster = Cluster::start(3);
+    let needed =
+        "~quorumlock:* -@all +eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore";
+    let readme = include_str!("../../../../README.md");
+    assert!(readme.contains(needed), "the README has other rules");
+    let rules: Vec<_> = needed.split(' ').collect();
+    let report = check(as_user(&cluster, &rules)).await;
+    assert!(report.good, "{report}");
+    for lacking in [
+        "+set",
+        "+getrange",
+        "+del",
+        "+pttl",
+        "+pexpire",
+        "+zadd",
+        "+zscore",
+    ] {
+        let fewer = rules.iter().filter(|rule| **rule != lacking);
+        let fewer: Vec<_> = fewer.copied().collect();
+        let report = check(as_user(&cluster, &fewer)).await;
+        assert!(!report.good && report.votes == 0, "{lacking}: {report}");
+        let node = &report.nodes[0];
+        // Without some of them a node cannot even introduce itself.
+        let denied = node.fault.as_ref().map(|fault| fault.kind());
+        let named = node.missing_permissions == [lacking];
+        assert!(
+            named || denied == Some(FaultKind::Permission),
+            "{lacking}: {report}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn trouble_that_is_over_is_not_told() {
+    let cluster = Cluster::start(3);
+    let client = Client::with_config(settings(cluster.urls())).expect("usable settings");
+    assert!(client.check().await.good);
+    let limit = |bytes| {
+        cluster[0]
+            .probe()
+            .command(&["CONFIG", "SET", "maxmemory", bytes])
+    };
+    limit("1");
+    drop(client.lock("job").acquire().await.expect("two nodes"));
+    // The third answer may come after the grant.
+    let begin = std::time::Instant::now();
+    while client.nodes().await[0].votes() {
+        assert!(begin.elapsed() < 3_000 * MS, "its error was not heard of");
+        tokio::time::sleep(MS).await;
+    }
+    limit("0");
+    let report = client.check().await;
+    assert!(report.good && report.votes == 3, "{report}");
+}

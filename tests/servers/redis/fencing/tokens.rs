@@ -1,0 +1,109 @@
+//! The tokens that guards carry.
+
+use std::time::Duration;
+
+use quorumlock::{Client, Config, FencingToken, LeaseTicket};
+use tokio::time::sleep;
+
+use support::Cluster;
+
+const TTL: Duration = Duration::from_millis(1000);
+
+fn client(cluster: &Cluster) -> Client {
+    let config = Config::new(cluster.urls()).ttl(TTL).max_ttl(TTL);
+    let config = config.node_timeout(Duration::from_millis(400));
+    Client::with_config(config.wait(Duration::from_secs(20))).unwrap()
+}
+
+#[tokio::test]
+async fn a_later_guard_has_the_larger_token_and_an_extension_keeps_it() {
+    let cluster = Cluster::start(5);
+    let lock = client(&cluster).lock("job");
+    let mut last = FencingToken::NONE;
+    for _ in 0..20 {
+        let guard = lock.acquire().await.unwrap();
+        let token = guard.fencing_token();
+        assert!(token > last, "{token} after {last}");
+        guard.extend().await.unwrap();
+        assert_eq!(guard.fencing_token(), token);
+        assert_eq!(guard.held().fencing_token(), token);
+        guard.release().await.unwrap();
+        last = token;
+    }
+    let guard = lock.acquire().await.unwrap();
+    let token = guard.fencing_token();
+    sleep(TTL * 2).await;
+    assert!(guard.is_held());
+    assert_eq!(guard.fencing_token(), token, "through its own extensions");
+}
+
+#[tokio::test]
+async fn a_ticket_takes_the_token_along() {
+    let cluster = Cluster::start(3);
+    let client = client(&cluster);
+    let guard = client.lock("seat").acquire().await.unwrap();
+    let token = guard.fencing_token();
+    let text = guard.detach().await.unwrap().reveal();
+    let ticket: LeaseTicket = text.parse().unwrap();
+    let guard = client.attach(&ticket).await.unwrap();
+    assert_eq!(guard.fencing_token(), token);
+    guard.release().await.unwrap();
+    let next = client.lock("seat").acquire().await.unwrap();
+    assert!(next.fencing_token() > token);
+}
+
+#[tokio::test]
+async fn a_spoilt_register_costs_a_vote_or_an_error_that_names_it_and_never_the_order() {
+    const REGISTER: &str = "quorumlock:{43681}:t";
+    let of_another_type = ["SET", REGISTER, "text"];
+    let years_ahead = ["ZADD", REGISTER, "4503599627370496", "t"];
+    let infinite = ["ZADD", REGISTER, "inf", "t"];
+    for (spoil, usable) in [
+        (&of_another_type[..], false),
+        (&years_ahead, true),
+        (&infinite, false),
+    ] {
+        let cluster = Cluster::start(3);
+        let lock = client(&cluster).lock("foo");
+        let mut last = FencingToken::NONE;
+        let mut tokens_grow = async || {
+            for _ in 0..5 {
+                let guard = lock.acquire().await.unwrap();
+                assert!(guard.fencing_token() > last, "{spoil:?}");
+                last = guard.fencing_token();
+                guard.release().await.unwrap();
+            }
+        };
+        tokens_grow().await;
+        cluster[0].probe().command(spoil);
+        tokens_grow().await;
+        cluster[1].probe().command(spoil);
+        if usable {
+            tokens_grow().await;
+        } else {
+            let error = lock.try_acquire().await.unwrap_err().to_string();
+            assert!(error.contains(REGISTER), "{spoil:?}: {error}");
+        }
+    }
+}
+
+/// All data is gone at once: what is left is the nodes' clocks.
+#[tokio::test]
+async fn after_all_nodes_have_lost_everything_the_next_token_is_larger() {
+    let cluster = Cluster::start(5);
+    let client = client(&cluster);
+    let lock = client.lock("job");
+    let mut last = FencingToken::NONE;
+    for _ in 0..50 {
+        let guard = lock.acquire().await.unwrap();
+        last = guard.fencing_token();
+        guard.release().await.unwrap();
+    }
+    cluster.iter().for_each(|server| server.restart_empty());
+    let guard = lock.acquire().await.unwrap();
+    assert!(
+        guard.fencing_token() > last,
+        "{} after {last}",
+        guard.fencing_token()
+    );
+}

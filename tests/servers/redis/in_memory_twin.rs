@@ -1,0 +1,369 @@
+//! The server in memory beside a real one: the same commands, the same replies.
+
+use std::time::{Duration, Instant};
+
+use support::{Probe, Reply as Real, Server, encode, parse, pick};
+
+use quorumlock::testing::bare::{Bare, Chance};
+
+const KEYS: [&[u8]; 3] = [
+    b"quorumlock:{a}",
+    b"quorumlock:{b}",
+    b"quorumlock:{a}:label",
+];
+const REGISTERS: [&[u8]; 3] = [
+    b"quorumlock:{12}:t",
+    b"quorumlock:{13}:t",
+    b"quorumlock:{b}",
+];
+/// Beside the first key, while it is shared.
+const SHARED: [&[u8]; 2] = [b"quorumlock:{a}:readers", b"quorumlock:{a}:wish"];
+const MARKER: &[u8] = b"quorumlock:since";
+const OWNERS: [&[u8]; 3] = [&[b'a'; 40], &[b'b'; 40], b"somebody"];
+
+/// Both servers.
+struct Pair {
+    real: Probe,
+    memory: Bare,
+    run_id: String,
+    chance: Chance,
+    /// The longest time that a command has taken, in milliseconds: by so much expiries may differ.
+    slack: i64,
+}
+
+impl Pair {
+    fn new(server: &Server, seed: u64) -> Self {
+        let mut real = server.probe();
+        let info = real.command(&["INFO", "server"]).text().unwrap();
+        let field = |name| {
+            info.lines()
+                .find_map(|line| line.strip_prefix(name))
+                .unwrap()
+                .to_owned()
+        };
+        let run_id = field("run_id:");
+        let id = real.command(&["CLIENT", "ID"]).int().unwrap() as u64;
+        let memory = Bare::new(id, &run_id, &field("redis_version:"));
+        let chance = Chance::new(seed);
+        Pair {
+            real,
+            memory,
+            run_id,
+            chance,
+            slack: 1,
+        }
+    }
+
+    /// Since 1970, by the real server.
+    fn time(&mut self) -> Duration {
+        let reply = self.real.command(&["TIME"]);
+        let parts = reply
+            .items()
+            .unwrap()
+            .iter()
+            .map(|part| part.text().unwrap());
+        let parts: Vec<u64> = parts.map(|part| part.parse().unwrap()).collect();
+        Duration::from_secs(parts[0]) + Duration::from_micros(parts[1])
+    }
+
+    /// Sends a command to both. The server in memory carries it out twice, at the moments between
+    /// which the real one did: what that says must lie between the two replies.
+    fn check(&mut self, words: &[&[u8]]) {
+        let before = self.time();
+        let real = self.real.command(words);
+        let after = self.time();
+        // Twice: an end may follow from what another command has found.
+        self.slack = self
+            .slack
+            .max(2 * ((after - before).as_millis() as i64 + 1));
+        let bytes = encode(words);
+        let run = |memory: &mut Bare, at| {
+            let out = memory.answer(&bytes, at);
+            let (reply, length) = parse(&out).unwrap().unwrap();
+            assert_eq!(length, out.len());
+            reply
+        };
+        let mut early = self.memory.clone();
+        let (first, second) = (run(&mut early, before), run(&mut self.memory, after));
+        let shown: Vec<_> = words
+            .iter()
+            .map(|word| String::from_utf8_lossy(word))
+            .collect();
+        // Every product says other things of itself.
+        let parts = |reply: &Real| reply.items().map(<[_]>::len);
+        let alike = match words[0] {
+            b"HELLO" => parts(&real) == parts(&second),
+            _ => between(&first, &real, &second, self.slack),
+        };
+        assert!(
+            alike,
+            "{shown:?}\nreal   {real:?}\nmemory {first:?}\n    or {second:?}"
+        );
+        if real == first {
+            self.memory = early;
+        }
+    }
+
+    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.chance.below(from.len() as u64) as usize]
+    }
+
+    /// One command of those that the library sends, and some that it does not.
+    fn step(&mut self) {
+        let (key, other) = (self.pick(&KEYS), self.pick(&KEYS));
+        let register = self.pick(&REGISTERS);
+        let owner = self.pick(&OWNERS);
+        let ttl: &[u8] = match self.chance.below(40) {
+            0 => b"9",
+            1..20 => b"10000000",
+            _ => b"20000000",
+        };
+        let flag: &[u8] = self.pick(&[b"0", b"1"]);
+        let count = self.chance.below(1 << 42) * 128;
+        let number = self
+            .pick(&[count, 0, 1 << 50, 1_795_000_000 << 20])
+            .to_string();
+        let number = number.as_bytes();
+        let scripts = [GRANT, EXTEND, RELEASE, RAISE, INTRODUCE].map(bare);
+        let [grant, extend, release, raise, introduce] = scripts.each_ref().map(String::as_bytes);
+        match self.chance.below(45) {
+            0..3 => self.check(&[b"SET", key, owner, b"NX", b"PX", ttl]),
+            3 => self.check(&[b"set", key, owner, b"PX", ttl, b"NX"]),
+            4 => self.check(&[b"SET", other, owner]),
+            5 => self.check(&[b"ZADD", register, b"GT", b"CH", number, b"t"]),
+            6 => self.check(&[b"ZADD", register, number, b"t"]),
+            7 => self.check(&[b"ZSCORE", register, b"t"]),
+            8..10 => {
+                let ends: [&[u8]; 6] = [b"0", b"40", b"-1", b"-5", b"3", b"x"];
+                let (from, to) = (self.pick(&ends), self.pick(&ends));
+                self.check(&[b"GETRANGE", key, from, to]);
+            }
+            10 => self.check(&[b"PTTL", key]),
+            11 => self.check(&[b"PEXPIRE", key, ttl]),
+            12 => self.check(&[b"DEL", key, other]),
+            13..16 => self.check(&[
+                b"EVAL", grant, b"2", key, register, owner, ttl, flag, number,
+            ]),
+            16 => self.check(&[b"EVAL", grant, b"1", key, owner, ttl, flag]),
+            17 => self.check(&[b"EVAL", extend, b"1", key, owner, ttl, flag]),
+            18..20 => self.check(&[
+                b"EVAL", extend, b"2", key, register, owner, ttl, flag, number,
+            ]),
+            20 => self.check(&[b"EVAL", release, b"1", key, owner]),
+            21..23 => self.check(&[b"EVAL", raise, b"2", key, register, owner, number, flag]),
+            23 => self.check(&[b"EVAL", introduce, b"1", MARKER]),
+            24 => {
+                let since = self.pick(&["0", "1790000000000", "99999999999999", "x"]);
+                let writer = self.pick(&["", &self.run_id.clone()]).to_owned();
+                let marker = format!("1 {writer} {since} 1700000000000");
+                self.check(&[b"SET", MARKER, marker.as_bytes()]);
+            }
+            25 => self.check(&[b"GETRANGE", MARKER, b"0", b"-1"]),
+            26 => self.odd(),
+            27 => self.operate(),
+            28 => self.check(&[b"PUBLISH", key, b"1 freed"]),
+            _ => self.share(owner, ttl, number),
+        }
+        if ttl == b"9" {
+            // Whatever got so short a life is gone on both afterwards.
+            std::thread::sleep(Duration::from_millis(10 + self.slack as u64));
+        }
+    }
+
+    /// What those do who share a lock, and who waits for them.
+    fn share(&mut self, owner: &[u8], ttl: &[u8], number: &[u8]) {
+        let [share, release, raise] = [SHARE, RELEASE, RAISE].map(bare);
+        let [share, release, raise] = [&share, &release, &raise].map(|text| text.as_bytes());
+        let (key, [readers, wish]) = (KEYS[0], SHARED);
+        let what: &[u8] = self.pick(&[b"join", b"join", b"stay", b"back"]);
+        match self.chance.below(12) {
+            0..5 => self.check(&[
+                b"EVAL",
+                share,
+                b"4",
+                key,
+                readers,
+                wish,
+                REGISTERS[0],
+                owner,
+                ttl,
+                what,
+                number,
+            ]),
+            5 => self.check(&[
+                b"EVAL", share, b"3", key, readers, wish, owner, ttl, what, b"0",
+            ]),
+            6..9 => self.check(&[b"EVAL", release, b"2", key, readers, owner]),
+            9 => self.check(&[
+                b"EVAL",
+                raise,
+                b"3",
+                key,
+                REGISTERS[0],
+                readers,
+                owner,
+                number,
+                b"1",
+            ]),
+            10 if self.chance.below(2) == 0 => {
+                self.check(&[b"SET", wish, &[b'f'; 40], b"PX", ttl]);
+            }
+            10 => self.check(&[b"DEL", wish]),
+            _ => {
+                self.check(&[b"ZCARD", readers]);
+                self.check(&[b"PTTL", readers]);
+            }
+        }
+    }
+
+    /// What operators do to a lock and its label.
+    fn operate(&mut self) {
+        let (force, label, ttl) = (bare(FORCE), bare(LABEL), b"20000000");
+        let (force, label) = (force.as_bytes(), label.as_bytes());
+        let (owner, text) = (self.pick(&OWNERS), self.pick(&[&b""[..], b"by me"]));
+        let leaves: &[u8] = self.pick(&[b"0", b"1"]);
+        match self.chance.below(3) {
+            0 => self.check(&[b"EVAL", force, b"2", KEYS[0], KEYS[2]]),
+            _ => {
+                let start: [&[u8]; 5] = [b"EVAL", label, b"2", KEYS[0], KEYS[2]];
+                self.check(&[&start[..], &[owner, text, ttl, leaves]].concat());
+            }
+        }
+    }
+
+    /// Commands that fail, and some that are rare.
+    fn odd(&mut self) {
+        let odd: [&[&[u8]]; 17] = [
+            &[b"GETRANGE"],
+            &[b"HELLO", b"2"],
+            &[b"HELLO", b"3"],
+            &[b"HELLO", b"4"],
+            &[b"PTTL", b"a", b"b"],
+            &[b"NOSUCH", b"a", b"b"],
+            &[b"SELECT", b"99"],
+            &[b"SELECT", b"x"],
+            &[b"SET", b"a", b"b", b"PX", b"0"],
+            &[b"SET", b"a", b"b", b"PX", b"x"],
+            &[b"SET", b"a", b"b", b"GT"],
+            &[b"ZADD", b"quorumlock:{12}:t", b"inf", b"t"],
+            &[b"ZADD", b"quorumlock:{12}:t", b"abc", b"t"],
+            &[b"ZADD", b"quorumlock:{12}:t", b"XY", b"1", b"t"],
+            &[
+                b"EVALSHA",
+                b"0000000000000000000000000000000000000000",
+                b"0",
+            ],
+            &[b"CONFIG", b"GET", b"appendfsync"],
+            &[b"PUBSUB", b"NUMSUB", b"quorumlock:{a}"],
+        ];
+        let words = self.pick(&odd);
+        self.check(words);
+    }
+}
+
+/// Whether a reply lies between two others: times may, by `slack`, and anything else is one of them.
+fn between(first: &Real, real: &Real, second: &Real, slack: i64) -> bool {
+    match (first, real, second) {
+        (Real::Array(first), Real::Array(real), Real::Array(second))
+        | (Real::Push(first), Real::Push(real), Real::Push(second)) => {
+            let mut parts = first.iter().zip(real).zip(second);
+            let lengths = first.len() == real.len() && real.len() == second.len();
+            lengths && parts.all(|((first, real), second)| between(first, real, second, slack))
+        }
+        (Real::Int(first), Real::Int(real), Real::Int(second)) => {
+            number_between(*first, *real, *second, slack)
+        }
+        (Real::Bulk(first), Real::Bulk(real), Real::Bulk(second)) => {
+            let [first, real, second] =
+                [first, real, second].map(|text| String::from_utf8_lossy(text));
+            let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+            let (first, real, second) = (words(&first), words(&real), words(&second));
+            let alike =
+                |at: usize| match [&first[at], &real[at], &second[at]].map(|word| word.parse()) {
+                    [Ok(first), Ok(real), Ok(second)] => number_between(first, real, second, slack),
+                    _ => real[at] == first[at] || real[at] == second[at],
+                };
+            first.len() == real.len() && first.len() == second.len() && (0..real.len()).all(alike)
+        }
+        // Texts differ from version to version, codes do not.
+        (Real::Error(first), Real::Error(real), _) => {
+            first.split(' ').next() == real.split(' ').next()
+        }
+        _ => real == first || real == second,
+    }
+}
+
+fn number_between(first: i64, real: i64, second: i64, slack: i64) -> bool {
+    // Milliseconds: of a TTL, or since 1970. Larger ones are tokens, smaller ones say something.
+    let time = (5_000..10_000_000_000_000).contains(&real);
+    let range = first.min(second).saturating_sub(slack)..=first.max(second).saturating_add(slack);
+    real == first || real == second || time && range.contains(&real)
+}
+
+const GRANT: &str = include_str!("../../../src/node/grant.lua");
+const EXTEND: &str = include_str!("../../../src/node/extend.lua");
+const RELEASE: &str = include_str!("../../../src/node/release.lua");
+const RAISE: &str = include_str!("../../../src/node/raise.lua");
+const SHARE: &str = include_str!("../../../src/node/share.lua");
+const FORCE: &str = include_str!("../../../src/node/force.lua");
+const LABEL: &str = include_str!("../../../src/node/label.lua");
+const INTRODUCE: &str = include_str!("../../../src/node/introduce.lua");
+
+/// A script as it is sent: without comments and indentation.
+fn bare(text: &str) -> String {
+    let lines = text.lines().map(str::trim);
+    let code: Vec<_> = lines.filter(|line| !line.starts_with("--")).collect();
+    code.join("\n")
+}
+
+#[test]
+fn a_server_in_memory_answers_as_a_real_one() {
+    let server = Server::start();
+    for seed in 0..pick(10, 200) {
+        let mut pair = Pair::new(&server, seed);
+        pair.check(&[b"FLUSHALL"]);
+        for _ in 0..500 {
+            pair.step();
+        }
+    }
+}
+
+/// All that comes over a connection which listens to itself, in order.
+#[test]
+fn notes_come_as_from_a_real_server() {
+    let server = Server::start();
+    let [release, grant] = [RELEASE, GRANT].map(bare);
+    let (release, grant) = (release.as_bytes(), grant.as_bytes());
+    for version in [&b"3"[..], b"2"] {
+        let mut pair = Pair::new(&server, 1);
+        pair.check(&[b"HELLO", version]);
+        let (start, began) = (pair.time(), Instant::now());
+        for _ in 0..pick(300, 10_000) {
+            let (key, other, ttl) = (pair.pick(&KEYS), pair.pick(&KEYS), b"10000000");
+            let commands: [&[&[u8]]; 7] = [
+                &[b"SUBSCRIBE", key],
+                &[b"SUBSCRIBE", key, other],
+                &[b"UNSUBSCRIBE", other],
+                &[b"PUBLISH", key, b"1 freed"],
+                &[b"EVAL", release, b"1", key, OWNERS[0]],
+                &[b"EVAL", grant, b"1", key, OWNERS[0], ttl, b"1"],
+                &[b"PUBSUB", b"NUMSUB", key, other],
+            ];
+            // In RESP2 a connection that listens can do little else.
+            let words = commands[pair.chance.below(if version == b"3" { 7 } else { 3 }) as usize];
+            pair.real.send(&encode(words)).unwrap();
+            let mut memory = pair.memory.answer(&encode(words), start + began.elapsed());
+            while !memory.is_empty() {
+                let limit = Instant::now() + Duration::from_secs(1);
+                let real = pair.real.receive(limit).unwrap();
+                let (ours, length) = parse(&memory).unwrap().unwrap();
+                memory.drain(..length);
+                let words = String::from_utf8_lossy(words[0]);
+                assert!(
+                    between(&ours, &real, &ours, 1_000),
+                    "{words}: {real:?}, and not {ours:?}"
+                );
+            }
+        }
+    }
+}

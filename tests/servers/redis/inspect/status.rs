@@ -1,0 +1,207 @@
+//! Who holds a lock.
+
+use std::time::Instant;
+
+use quorumlock::{Client, Config, FaultKind, KeyState, LockState, NodeKey, OwnerId, RestartGuard};
+
+use support::helpers::*;
+use support::*;
+
+const TTL: std::time::Duration = std::time::Duration::from_secs(10);
+
+fn owner_on(node: &NodeKey) -> Option<OwnerId> {
+    match &node.state {
+        KeyState::Lock { owner, left, .. } => {
+            let left = left.expect("a lock expires");
+            assert!(left <= TTL && left > TTL / 2, "{left:?}");
+            Some(*owner)
+        }
+        _ => None,
+    }
+}
+
+fn fault_on(node: &NodeKey) -> Option<FaultKind> {
+    match &node.state {
+        KeyState::Failed(fault) => Some(fault.kind()),
+        _ => None,
+    }
+}
+
+#[test]
+fn a_look_at_new_nodes_says_free_and_leaves_the_marker_alone_behind() {
+    let cluster = Cluster::start(3);
+    let client = client(&cluster, TTL);
+    let look = async {
+        let status = client.status("job").await.expect("a name");
+        (status, client.list("").await)
+    };
+    // No runtime of tokio's.
+    let (status, listing) = futures::executor::block_on(look);
+    assert_eq!(status.state, LockState::Free);
+    assert_eq!(status.needed, 2);
+    assert!(listing.locks.is_empty() && listing.complete);
+    for server in cluster.iter() {
+        assert_eq!(server.probe().keys("*"), [b"quorumlock:since".to_vec()]);
+    }
+}
+
+#[tokio::test]
+async fn a_held_lock_shows_its_owner_on_each_node_and_a_node_that_is_down() {
+    let cluster = Cluster::start(5);
+    let client = client(&cluster, TTL);
+    // This waits for all connections, and the lock gets a key on each node.
+    assert_eq!(
+        client.status("job").await.expect("a name").state,
+        LockState::Free
+    );
+    let _guard = take(&client, "job").await;
+    let probe = cluster.probe();
+    assert!(eventually_async(SLACK * 5, || copies(&probe, &key("job")) == 5).await);
+    let token = probe.holder_by_quorum(key("job")).expect("a holder");
+    let token = String::from_utf8(token).expect("digits");
+    cluster[1].kill();
+
+    let status = client.status("job").await.expect("a name");
+    let owner = status.state.owner().expect("an owner");
+    assert_eq!(owner.to_string(), token[..8]);
+    let left = status.state.left().expect("it expires");
+    assert!(left <= TTL && left > TTL / 2, "{left:?}");
+    assert!(matches!(status.state, LockState::Held { nodes: 4, .. }));
+    let owners: Vec<_> = status.nodes.iter().map(owner_on).collect();
+    let here = Some(owner);
+    assert_eq!(owners, [here, None, here, here, here], "{status}");
+    let fault = fault_on(&status.nodes[1]);
+    assert_eq!(fault, Some(FaultKind::ConnectionRefused), "{status}");
+    let port = cluster[1].port().to_string();
+    assert!(status.nodes[1].node.ends_with(&port));
+    // The secret is nowhere, whole or nearly so.
+    for text in [
+        format!("{status}"),
+        format!("{status:?}"),
+        format!("{status:#?}"),
+    ] {
+        assert!(text.contains(&token[..8]) && !text.contains(&token[..9]));
+    }
+}
+
+#[tokio::test]
+async fn a_shared_lock_shows_how_many_share_it() {
+    let cluster = Cluster::start(3);
+    let client = client(&cluster, TTL);
+    let share = async || client.lock("job").shared().acquire().await.expect("shared");
+    let (one, two) = (share().await, share().await);
+    let shared = async || {
+        let state = client.status("job").await.expect("a name").state;
+        matches!(
+            state,
+            LockState::Shared {
+                holders: Some(2),
+                nodes: 3,
+                left: Some(_)
+            }
+        )
+    };
+    let begin = Instant::now();
+    while !shared().await {
+        assert!(
+            begin.elapsed() < SLACK * 10,
+            "{:?}",
+            client.status("job").await
+        );
+    }
+    let listing = client.list("").await;
+    assert!(
+        listing.to_string().contains("shared by 2 on 3 nodes"),
+        "{listing}"
+    );
+    let freed = client.force_release("job").await.expect("all answer");
+    assert!(freed.was_held && freed.deleted == 3, "{freed}");
+    assert!(one.extend().await.is_err() && two.extend().await.is_err());
+    drop((one, two));
+    assert!(client.lock("job").acquire().await.is_ok());
+}
+
+#[tokio::test]
+async fn without_a_quorum_of_answers_it_is_unknown_and_not_free() {
+    let cluster = Cluster::start(5);
+    // Two new nodes alone may have forgotten what the others know.
+    let client = open(settings(cluster.urls(), TTL).restart_guard(RestartGuard::Off));
+    for node in 0..3 {
+        cluster[node].pause();
+    }
+    let begin = Instant::now();
+    let status = client.status("job").await.expect("a name");
+    let took = begin.elapsed();
+    assert_eq!(status.state, LockState::Unknown, "{status}");
+    for node in 0..3 {
+        assert_eq!(fault_on(&status.nodes[node]), Some(FaultKind::Timeout));
+    }
+    assert_eq!(status.nodes[3].state, KeyState::Absent);
+    // All at once, within the time for a connection.
+    assert!(took < 2000 * MS + SLACK * 2, "{took:?}");
+    for node in 0..3 {
+        cluster[node].resume();
+    }
+}
+
+#[tokio::test]
+async fn contenders_without_a_quorum_and_foreign_data_are_a_split() {
+    let cluster = Cluster::start(5);
+    let client = client(&cluster, TTL);
+    for (node, owner) in ["ab", "ab", "cd"].into_iter().enumerate() {
+        let mut probe = cluster[node].probe();
+        probe.set_raw(key("job"), owner.repeat(20), Some(TTL));
+    }
+    cluster[3].probe().command(&["RPUSH", &key("job"), "list"]);
+    cluster[4].probe().set_raw(key("job"), "text", None);
+    let status = client.status("job").await.expect("a name");
+    assert_eq!(status.state, LockState::Split, "{status}");
+    let owners: Vec<_> = status.nodes.iter().filter_map(owner_on).collect();
+    assert_eq!(owners[0], owners[1]);
+    assert_ne!(owners[0], owners[2]);
+    for node in 3..5 {
+        assert_eq!(status.nodes[node].state, KeyState::Foreign, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn the_fingerprint_tells_lists_apart_and_not_their_order() {
+    let of = async |urls: &[&str]| {
+        let config = Config::new(urls.iter().copied()).node_timeout(60 * MS);
+        let status = open(config).status("job").await.expect("a name");
+        status.fingerprint.to_owned()
+    };
+    let one = of(&["redis://127.0.0.1:1", "redis://u:secret@127.0.0.1:2"]).await;
+    let turned = of(&["redis://127.0.0.1:2", "redis://127.0.0.1:1"]).await;
+    let other = of(&["redis://127.0.0.1:1", "redis://127.0.0.1:3"]).await;
+    assert_eq!((one.len(), &one), (8, &turned));
+    assert_ne!(one, other);
+    // printf '127.0.0.1:1\n127.0.0.1:2\n' | sha1sum
+    assert_eq!(one, FINGERPRINT);
+}
+
+const FINGERPRINT: &str = "196c367d";
+
+#[tokio::test]
+async fn a_name_that_no_lock_can_have_is_an_error() {
+    let client = Client::open(["redis://127.0.0.1:1"]).expect("a client");
+    assert!(client.status("").await.is_err());
+    assert!(client.status([b'x'; 70_000]).await.is_err());
+    assert!(client.force_release("").await.is_err());
+}
+
+#[cfg(feature = "etcd")]
+#[tokio::test]
+async fn nor_does_the_order_of_a_clusters_members_matter() {
+    let of = async |urls: [&str; 2]| {
+        let config = Config::new(urls).node_timeout(60 * MS);
+        open(config)
+            .status("job")
+            .await
+            .expect("a name")
+            .fingerprint
+    };
+    let one = of(["etcd://127.0.0.1:1", "etcd://127.0.0.1:2"]).await;
+    let turned = of(["etcd://127.0.0.1:2", "etcd://127.0.0.1:1"]).await;
+    assert_eq!((&*one, one == turned), (FINGERPRINT, true));
+}

@@ -1,0 +1,15 @@
+//! Locks on real Redis or Valkey servers.
+
+mod blocking;
+mod cancel;
+mod check;
+mod disconnect;
+mod fence;
+mod fencing;
+mod in_memory_twin;
+mod inspect;
+mod loss;
+pub mod matrix;
+mod nodes;
+mod release;
+mod wait;

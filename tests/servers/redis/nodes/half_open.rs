@@ -1,0 +1,39 @@
+//! Sockets whose other end has gone without a word.
+
+use std::time::{Duration, Instant};
+
+use support::nodes::{MS, SLACK, brisk, client, stored};
+use support::{Cluster, Proxy, eventually_async};
+
+const NODE_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// A connection whose oldest request has waited for five node timeouts is given up, at the latest.
+const NOTICED: Duration = Duration::from_millis(5 * 300);
+
+/// Live connections to two of three nodes turn mute. The network is well again before anybody has
+/// noticed; the old sockets are not.
+#[tokio::test]
+async fn a_connection_that_turned_mute_is_given_up_and_made_anew() {
+    let cluster = Cluster::start(3);
+    let proxies = Proxy::in_front_of_all(cluster.ports().into_iter().take(2));
+    let mut urls = cluster.urls();
+    for (url, proxy) in urls.iter_mut().zip(&proxies) {
+        *url = proxy.url();
+    }
+    let client = client(brisk(urls).node_timeout(NODE_TIMEOUT));
+    let probe = cluster.probe();
+    // A connection that was late has the key after the next extension.
+    let warm = client.lock("warm").acquire().await.expect("a free lock");
+    assert!(eventually_async(SLACK, || stored(&probe, "warm") == 3).await);
+    warm.release().await.expect("a quorum");
+
+    proxies.iter().for_each(Proxy::blackhole);
+    let lost = client.lock("job").try_acquire().await;
+    lost.expect_err("one node of three");
+    let well = Instant::now();
+    proxies.iter().for_each(Proxy::heal);
+    let limit = NOTICED + 1000 * MS + SLACK;
+    let guard = client.lock("job").wait(limit).acquire().await;
+    assert!(guard.expect("the nodes are back").is_held());
+    assert!(well.elapsed() < limit, "{:?}", well.elapsed());
+}

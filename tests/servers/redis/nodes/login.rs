@@ -1,0 +1,139 @@
+//! How the client presents itself: credentials byte for byte, databases, sockets, IPv6.
+
+use std::io::Write;
+
+use quorumlock::{Config, Node};
+
+use support::nodes::{NODE_TIMEOUT, TTL, client, key, settings};
+use support::{Reply, Server};
+
+const USER: &str = "a@b";
+const PASSWORD: &str = "p@s/s#1%25:+=?&[é ";
+/// The same, percent-encoded.
+const IN_URL: &str = "a%40b:p%40s%2Fs%231%2525%3A%2B%3D%3F%26%5B%C3%A9%20@";
+/// The variable by which a test hands the password to itself in another process.
+const VARIABLE: &str = "TEST_NODE_PASSWORD";
+
+/// A server that lets nobody in but one user with an odd password.
+fn closed() -> Server {
+    let server = Server::start();
+    let mut probe = server.probe();
+    let password = format!(">{PASSWORD}");
+    for words in [
+        &["ACL", "SETUSER", USER, "on", &password, "~*", "&*", "+@all"][..],
+        &["ACL", "SETUSER", "default", "off"],
+    ] {
+        assert_eq!(probe.command(words), Reply::Simple("OK".into()));
+    }
+    server
+}
+
+async fn acquire_with(node: impl Into<Node>) {
+    let config = Config::default().node(node);
+    let config = config.ttl(TTL).node_timeout(NODE_TIMEOUT);
+    let guard = client(config).lock("job").acquire().await;
+    assert!(guard.expect("a free lock").is_held());
+}
+
+#[tokio::test]
+async fn a_password_arrives_byte_for_byte_from_wherever_it_is_read() {
+    let server = closed();
+    acquire_with(
+        server
+            .url()
+            .replace("redis://", &format!("redis://{IN_URL}")),
+    )
+    .await;
+    let user = || Node::url(server.url()).username(USER);
+    acquire_with(user().password(PASSWORD)).await;
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    writeln!(file, "{PASSWORD}").expect("written");
+    acquire_with(user().password_file(file.path())).await;
+}
+
+/// Runs itself once more with the password in the environment, since a process with threads must
+/// not change its own.
+#[tokio::test]
+async fn a_password_in_a_variable_arrives_byte_for_byte() {
+    if std::env::var_os(VARIABLE).is_none() {
+        let program = std::env::current_exe().expect("this program");
+        let name = "redis::nodes::login::a_password_in_a_variable_arrives_byte_for_byte";
+        let output = std::process::Command::new(program)
+            .args(["--exact", name])
+            .env(VARIABLE, PASSWORD)
+            .output()
+            .expect("this program runs");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(text.contains("1 passed"), "{text}");
+        return;
+    }
+    let server = closed();
+    acquire_with(
+        Node::url(server.url())
+            .username(USER)
+            .password_env(VARIABLE),
+    )
+    .await;
+}
+
+#[cfg(feature = "tls")]
+#[tokio::test]
+async fn a_password_arrives_byte_for_byte_under_tls() {
+    use super::tls_front::{TlsFront, authority};
+
+    let server = closed();
+    let front = TlsFront::of(server.port()).await;
+    for host in ["127.0.0.1", "localhost"] {
+        let url = format!("rediss://{IN_URL}{host}:{}/3", front.port());
+        acquire_with(Node::url(url).ca_file(authority())).await;
+    }
+}
+
+#[tokio::test]
+async fn a_database_in_the_url_is_the_one_that_is_used() {
+    let server = Server::start();
+    let config = settings([format!("{}/3", server.url())]);
+    let guard = client(config).lock("job").acquire().await;
+    let guard = guard.expect("a free lock");
+    let mut probe = server.probe();
+    assert_eq!(probe.get(key("job")), None);
+    probe.command(&["SELECT", "3"]);
+    assert!(probe.get(key("job")).is_some());
+    guard.release().await.expect("a release");
+}
+
+#[tokio::test]
+async fn a_unix_socket_and_an_ipv6_address_are_reached() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let socket = dir.path().join("redis.sock");
+    let path = socket.to_str().expect("a plain path").to_owned();
+    let args = ["--unixsocket", &path, "--bind", "127.0.0.1", "::1"];
+    let server = Server::builder().args(args).start();
+    let user = ["ACL", "SETUSER", "u", "on", ">p w", "~*", "&*", "+@all"];
+    assert_eq!(server.probe().command(&user), Reply::Simple("OK".into()));
+    let plain: [Node; 3] = [
+        format!("unix://{path}?db=3").into(),
+        format!("unix://{path}?user=u&pass=p%20w").into(),
+        Node::url(format!("redis://[::1]:{}", server.port()))
+            .username("u")
+            .password("p w"),
+    ];
+    for node in plain {
+        acquire_with(node).await;
+    }
+}
+
+/// It says so before it has read anything, and hangs up.
+#[tokio::test]
+async fn a_server_that_is_full_is_reported_as_one() {
+    let server = Server::builder().args(["--maxclients", "2"]).start();
+    let mut probes = [server.probe(), server.probe()];
+    for probe in &mut probes {
+        assert_eq!(probe.command(&["PING"]), Reply::Simple("PONG".into()));
+    }
+    let lock = client(settings([server.url()])).lock("job");
+    let error = lock.try_acquire().await.expect_err("no place");
+    let text = error.to_string();
+    assert!(text.contains("max number of clients"), "{text}");
+    drop(probes);
+}

@@ -1,0 +1,23 @@
+//! How a client fares with its nodes: what each error says, what outages cost, how it presents
+//! itself, and whose vote counts.
+
+#[cfg(feature = "tls")]
+mod certificates;
+mod credentials;
+mod data_loss;
+mod errors;
+mod faults;
+mod half_open;
+mod hooks;
+mod life;
+mod login;
+mod membership;
+mod moved_name;
+mod names;
+mod outages;
+mod permissions;
+mod restarts;
+mod silent_dns;
+mod timeouts;
+#[cfg(feature = "tls")]
+mod tls_front;

@@ -1,0 +1,54 @@
+//! What an ACL may withhold. The permissions that are enough stand in the README, and
+//! `waiting/notes.rs` locks with them.
+
+use std::time::Instant;
+
+use quorumlock::{AcquireError, Client, Config, FaultKind, Node};
+
+use support::nodes::{MS, Said, client, said, settings};
+use support::{Cluster, Reply};
+
+/// Locks as a user who may do everything but `forbidden` on the first `count` nodes, and as the
+/// default user on the others.
+fn restricted(cluster: &Cluster, count: usize, forbidden: &str) -> Client {
+    let user = ["ACL", "SETUSER", "locker", "on", ">pw", "~*", "+@all"];
+    let mut config: Config = settings([""; 0]);
+    for (index, server) in cluster.iter().enumerate() {
+        let mut node = Node::url(server.url());
+        if index < count {
+            let reply = server.probe().command(&[&user[..], &[forbidden]].concat());
+            assert_eq!(reply, Reply::Simple("OK".into()));
+            node = node.username("locker").password("pw");
+        }
+        config = config.node(node);
+    }
+    client(config.wait(60_000 * MS))
+}
+
+#[tokio::test]
+async fn nodes_that_forbid_a_command_cost_their_votes_and_three_reject_the_lock() {
+    for forbidden in ["-eval", "-set"] {
+        let cluster = Cluster::start(5);
+        let two = restricted(&cluster, 2, forbidden);
+        for _ in 0..3 {
+            let guard = two.lock("job").acquire().await.expect("a quorum");
+            guard.extend().await.expect("a quorum extends");
+            guard.release().await.expect("a release");
+        }
+
+        let three = restricted(&cluster, 3, forbidden);
+        let begin = Instant::now();
+        let error = three.lock("job").acquire().await;
+        let error = error.expect_err("three nodes will not serve us");
+        assert!(begin.elapsed() < 10_000 * MS, "the wait was burnt: {error}");
+        assert!(matches!(error, AcquireError::Rejected(_)), "{error}");
+        let denied = Said::Failed(FaultKind::Permission);
+        assert_eq!(said(&error)[..3], [denied; 3], "{error}");
+        let text = error.to_string();
+        for server in cluster.iter().take(3) {
+            let named = format!("127.0.0.1:{}: permission denied", server.port());
+            assert!(text.contains(&named), "{text}");
+        }
+        assert!(text.contains("+eval +evalsha +set +getrange"), "{text}");
+    }
+}

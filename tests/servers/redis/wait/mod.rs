@@ -1,0 +1,6 @@
+//! Waiting: release notes over the connection, users who may not hear them, and many who want one
+//! lock, as processes and as tasks.
+
+mod bursts;
+mod crowd;
+mod notifications;

@@ -1,0 +1,165 @@
+//! One waiter and one holder: what is sent, and how soon the waiter hears.
+
+use std::time::{Duration, Instant};
+
+use quorumlock::{Client, Node};
+
+use support::helpers::*;
+use support::*;
+
+const TTL: Duration = Duration::from_secs(20);
+
+/// What the server has run of a client since `monitor` began, but for looks at its time and marker,
+/// and for what this test asks itself.
+fn requests(monitor: &Monitor) -> Vec<String> {
+    let seen = monitor.seen().into_iter().filter(|seen| seen.from != "lua");
+    let names = seen.map(|seen| seen.name());
+    let looks = ["TIME", "GETRANGE", "PUBSUB"];
+    names.filter(|name| !looks.contains(&&**name)).collect()
+}
+
+/// How many connections listen for the lock on each server.
+fn listeners(cluster: &Cluster, name: &str) -> Vec<i64> {
+    let count = |server: &Server| match server.probe().command(&["PUBSUB", "NUMSUB", &key(name)]) {
+        Reply::Array(parts) => match parts.get(1) {
+            Some(Reply::Int(count)) => *count,
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    };
+    cluster.iter().map(count).collect()
+}
+
+/// A task that waits for the lock, and says when it had it.
+fn waiter(client: &Client, name: &str) -> tokio::task::JoinHandle<(quorumlock::Guard, Instant)> {
+    let lock = client.lock(name).wait_forever();
+    tokio::spawn(async move {
+        let guard = lock.acquire().await.expect("the holder lets go");
+        (guard, Instant::now())
+    })
+}
+
+#[tokio::test]
+async fn a_waiter_sends_nothing_while_it_waits_and_hears_of_the_release() {
+    let cluster = Cluster::start(5);
+    for fencing in [true, false] {
+        let config = patient(cluster.urls(), TTL).fencing(fencing);
+        let (holder, me) = (open(config.clone()), open(config));
+        let name = format!("notes-{fencing}");
+        let guard = take(&holder, &name).await;
+        let waiting = waiter(&me, &name);
+        let subscribed = || listeners(&cluster, &name) == [1; 5];
+        assert!(eventually_async(Duration::from_secs(5), subscribed).await);
+        tokio::time::sleep(PAUSE).await;
+        let monitors: Vec<_> = cluster.ports().into_iter().map(Monitor::on).collect();
+        // By polls, a hundred milliseconds apart, this would be ten rounds.
+        tokio::time::sleep(10 * PAUSE).await;
+        for monitor in &monitors {
+            assert_eq!(requests(monitor), [""; 0], "while it waits");
+        }
+        let freed = Instant::now();
+        guard.release().await.expect("a release");
+        let (guard, had) = waiting.await.expect("no panic");
+        let took = had.duration_since(freed);
+        assert!(took < SLACK, "{took:?}");
+        guard.release().await.expect("a release");
+        let quiet = || listeners(&cluster, &name) == [0; 5];
+        assert!(eventually_async(Duration::from_secs(5), quiet).await);
+        for monitor in monitors {
+            let sent = requests(&monitor);
+            // Two releases and a grant, and the end of the subscription.
+            assert!(sent.len() <= 6, "{sent:?}");
+        }
+    }
+}
+
+/// Hands the lock over once, and says how long that took.
+async fn hand_over(holder: &Client, me: &Client, name: &str) -> Duration {
+    let guard = take(holder, name).await;
+    let waiting = waiter(me, name);
+    tokio::time::sleep(5 * PAUSE).await;
+    assert!(!waiting.is_finished());
+    let freed = Instant::now();
+    guard.release().await.expect("a release");
+    let (guard, had) = waiting.await.expect("no panic");
+    guard.release().await.expect("a release");
+    had.duration_since(freed)
+}
+
+#[tokio::test]
+async fn a_lock_that_an_operator_frees_is_heard_of() {
+    let cluster = Cluster::start(3);
+    let config = patient(cluster.urls(), TTL);
+    let (holder, me, operator) = (open(config.clone()), open(config.clone()), open(config));
+    let guard = take(&holder, "forced").await;
+    let waiting = waiter(&me, "forced");
+    let subscribed = || listeners(&cluster, "forced") == [1; 3];
+    assert!(eventually_async(Duration::from_secs(5), subscribed).await);
+    let freed = Instant::now();
+    let forced = operator.force_release("forced").await.expect("a name");
+    assert!(forced.was_held, "{forced}");
+    let (_next, had) = waiting.await.expect("no panic");
+    let took = had.duration_since(freed);
+    assert!(took < SLACK + node_timeout(TTL), "{took:?}");
+    drop(guard);
+}
+
+/// The users that the README makes: the first line lets them lock, the second hear of releases, and the
+/// last share locks.
+fn users(cluster: &Cluster, lines: usize) -> quorumlock::Config {
+    const README: &str = include_str!("../../../../README.md");
+    let all = README.lines();
+    let all: Vec<&str> = all
+        .filter(|it| it.starts_with("ACL SETUSER locker"))
+        .collect();
+    assert_eq!(all.len(), 4);
+    let mut config = patient(Vec::new(), TTL);
+    for server in cluster.iter() {
+        for line in &all[..lines] {
+            let words: Vec<&str> = line.split(' ').collect();
+            let reply = server.probe().command(&words);
+            assert_eq!(reply, Reply::Simple("OK".into()), "{line}");
+        }
+        let node = Node::url(server.url()).username("locker");
+        config = config.node(node.password("PASSWORD"));
+    }
+    config
+}
+
+#[tokio::test]
+async fn the_permissions_that_the_readme_lists_are_enough() {
+    let cluster = Cluster::start(3);
+    // It may neither hear nor tell: either side looks now and then.
+    let (deaf, other) = (open(users(&cluster, 1)), client(&cluster, TTL));
+    let took = hand_over(&other, &deaf, "deaf-waits").await;
+    assert!(took < PAUSE + node_timeout(TTL) + SLACK, "{took:?}");
+    let took = hand_over(&deaf, &other, "deaf-holds").await;
+    assert!(took < TTL / 3 + SLACK, "{took:?}");
+
+    let cluster = Cluster::start(3);
+    let config = users(&cluster, 2);
+    let (holder, me) = (open(config.clone()), open(config));
+    let took = hand_over(&holder, &me, "permitted").await;
+    assert!(took < SLACK, "{took:?}");
+}
+
+/// A key that an operator deletes by hand.
+#[tokio::test]
+async fn a_lock_that_is_freed_without_a_note_is_found_by_a_look() {
+    let cluster = Cluster::start(5);
+    let ttl = Duration::from_secs(6);
+    for server in cluster.iter() {
+        let owner = "00112233445566778899aabbccddeeff00112233";
+        let mut probe = server.probe();
+        probe.set_raw(key("rivals"), owner, Some(600_000 * MS));
+    }
+    let waiting = waiter(&client(&cluster, ttl), "rivals");
+    tokio::time::sleep(5 * PAUSE).await;
+    assert!(!waiting.is_finished());
+    for server in cluster.iter() {
+        server.probe().command(&["DEL", &key("rivals")]);
+    }
+    let limit = ttl / 3 + node_timeout(ttl) + SLACK;
+    let served = tokio::time::timeout(limit, waiting).await;
+    drop(served.expect("a look in time").expect("no panic"));
+}

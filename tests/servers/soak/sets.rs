@@ -1,0 +1,154 @@
+//! Sets and permits among plain locks, on real servers: for each name there is an order in which a
+//! lock did it. So nobody has half a set, and no more hold permits than there are.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorumlock::{Client, Lock, RestartGuard};
+
+use super::history::{History, Notes};
+use super::linear::{Promise, check};
+use super::runs::{Book, heals, span};
+use super::torment::Scene;
+use super::worker::{TTL, hold, token};
+use support::helpers::*;
+use support::*;
+
+const PROCESSES: usize = 8;
+const PERMITS: usize = 3;
+
+/// In each process, so that locks are also handed on inside it.
+const TASKS: usize = 3;
+
+/// What is locked, the permits among them.
+const NAMES: [&str; 6] = ["a", "b", "c", "p/0", "p/1", "p/2"];
+
+/// In opposite orders, and overlapping.
+const SETS: [&[&str]; 6] = [
+    &["a", "b"],
+    &["b", "a"],
+    &["c", "a"],
+    &["b", "c"],
+    &["c", "b", "a"],
+    &["p/1", "a"],
+];
+
+/// What is asked for in turn. Each has notes of its own, too, which count how often it was held.
+const KINDS: [&str; 3] = ["plain", "set", "permit"];
+
+fn notes_of(book: &Path, name: &str) -> PathBuf {
+    let name = name.replace('/', "-");
+    book.with_extension(name)
+}
+
+fn wish(client: &Client, kind: &str, dice: &mut Dice) -> Lock {
+    let choice = dice.below(1_000) as usize;
+    match kind {
+        "plain" => client.lock(NAMES[choice % NAMES.len()]),
+        "set" => client.lock_all(SETS[choice % SETS.len()]),
+        _ => client.semaphore("p", PERMITS),
+    }
+}
+
+#[test]
+#[ignore = "a process of the tests in this file"]
+fn worker() {
+    let config = settings(told_urls(), TTL).max_ttl(Duration::from_millis(1_000));
+    let client = open(config.restart_guard(RestartGuard::Auto));
+    let book = PathBuf::from(told("WORKER_NOTES"));
+    let turns = std::env::var("WORKER_TURNS").ok();
+    let turns = turns.map_or(usize::MAX, |turns| turns.parse().expect("a number"));
+    block_on(async {
+        let tasks = (0..TASKS).map(|_| work(&client, &book, turns / TASKS));
+        futures::future::join_all(tasks).await;
+        let _ = client.close().await;
+    });
+}
+
+async fn work(client: &Client, book: &Path, turns: usize) {
+    let mut dice = Dice::new();
+    let mut turn = 0;
+    while turn < turns {
+        let kind = KINDS[turn % KINDS.len()];
+        let lock = wish(client, kind, &mut dice).wait(Duration::from_secs(30));
+        let asked = boot_nanos();
+        let Ok(guard) = lock.acquire().await else {
+            continue;
+        };
+        let names = guard.resources().into_iter().map(String::from_utf8_lossy);
+        let names = names.chain([kind.into()]);
+        let notes = Notes::of(names.map(|name| notes_of(book, &name))).expect("the notes");
+        notes.grant(token(&guard), asked, boot_nanos());
+        hold(guard, &notes, &mut dice).await;
+        turn += 1;
+    }
+}
+
+/// Each name has been a lock. How often each process had one.
+fn judge(book: &Path) -> HashMap<u32, usize> {
+    let mut holds = HashMap::new();
+    for name in NAMES {
+        let history = History::read(&notes_of(book, name)).expect("notes");
+        if let Err(violation) = check(&history.ops, Promise::Lock) {
+            panic!("{name}: {violation}");
+        }
+        for (process, count) in history.by_process {
+            *holds.entry(process).or_default() += count;
+        }
+    }
+    holds
+}
+
+/// How often each kind was held.
+fn holds_by_kind(book: &Path) -> [usize; 3] {
+    KINDS.map(|kind| {
+        let history = History::read(&notes_of(book, kind)).unwrap_or_default();
+        history.by_process.values().sum()
+    })
+}
+
+/// Goes on until each kind was held often enough: under full 10,000 times.
+#[test]
+fn sets_and_permits_are_locks_whatever_happens_to_nodes_and_holders() {
+    let book = Book::new();
+    let mut scene = Scene::new("soak::sets::worker", PROCESSES, book.path(), None);
+    let enough = |holds: [usize; 3]| holds.iter().all(|&holds| holds >= pick(10, 10_000));
+    for _ in 0..6 {
+        scene.run(span());
+        if enough(holds_by_kind(&book.path())) {
+            break;
+        }
+    }
+    scene.over();
+    heals(&scene);
+    let probe = scene.cluster.probe();
+    let gone = eventually(TTL + 10 * SLACK, || lock_keys(&probe).is_empty());
+    assert!(gone, "left behind: {:?}", lock_keys(&probe));
+    judge(&book.path());
+    let holds = holds_by_kind(&book.path());
+    eprintln!("{KINDS:?}: {holds:?} holds, {:?}", scene.done);
+    assert!(enough(holds), "too little to say anything: {holds:?}");
+}
+
+/// Nobody waits for ever, and each process gets its turns: under full 10,000 holds of each kind.
+#[test]
+fn eight_processes_that_want_overlapping_sets_in_opposite_orders_all_get_their_turns() {
+    let (book, cluster) = (Book::new(), Cluster::start(3));
+    let turns = pick(30, 3 * 10_000 / PROCESSES);
+    let (urls, path) = (cluster.urls().join(" "), book.path());
+    let vars = [
+        ("WORKER_URLS", &*urls),
+        ("WORKER_NOTES", path.to_str().expect("a plain path")),
+        ("WORKER_TURNS", &turns.to_string()),
+    ];
+    let start = |_| Worker::start("soak::sets::worker", &vars);
+    let workers: Vec<Worker> = (0..PROCESSES).map(start).collect();
+    for worker in workers {
+        let (status, said) = worker.finish(pick(60, 1_200) * Duration::from_secs(1));
+        assert!(status.success(), "{said:#?}");
+    }
+    let holds = judge(&path);
+    assert_eq!(holds.len(), PROCESSES, "{holds:?}");
+    assert!(holds.values().all(|&count| count >= turns), "{holds:?}");
+}

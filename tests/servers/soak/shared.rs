@@ -1,0 +1,142 @@
+//! The same for a lock that is shared: whoever is alone is alone.
+
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::time::Duration;
+
+use quorumlock::{Guard, RestartGuard};
+
+use super::runs::{Book, heals, span};
+use super::torment::Scene;
+use super::worker::{MAX_TTL, NAME, TTL};
+use support::boot_nanos;
+use support::helpers::*;
+
+/// Each process has some tasks, which share the lock with each other, too.
+const TASKS: usize = 3;
+
+#[test]
+#[ignore = "a process of the test below"]
+fn worker() {
+    let config = settings(told_urls(), TTL).max_ttl(MAX_TTL);
+    let client = open(config.restart_guard(RestartGuard::Auto));
+    let lock = client.lock(NAME).wait(Duration::from_secs(3));
+    // The number of a process may come again.
+    let born = boot_nanos();
+    let task = |task: usize| {
+        let lock = lock.clone();
+        let mut notes = OpenOptions::new();
+        notes.create(true).append(true);
+        let notes = notes.open(told("WORKER_NOTES")).expect("the notes");
+        async move {
+            let mut dice = Dice::new();
+            // Killed long before the last one.
+            for number in 0..1_000_000_u64 {
+                let alone = dice.below(4) == 0;
+                let lock = lock.clone();
+                let lock = if alone { lock } else { lock.shared() };
+                let Ok(mut guard) = lock.acquire().await else {
+                    continue;
+                };
+                let name = format!("{born}-{task}-{number}");
+                hold(&guard, alone, &name, &notes, &mut dice).await;
+                if alone && dice.below(3) == 0 {
+                    let _ = guard.downgrade().await;
+                    hold(&guard, false, &format!("{name}-down"), &notes, &mut dice).await;
+                }
+            }
+        }
+    };
+    block_on(async { drop(futures::future::join_all((0..TASKS).map(task)).await) });
+}
+
+/// Notes at some moments that the lock is held.
+async fn hold(guard: &Guard, alone: bool, name: &str, mut notes: &File, dice: &mut Dice) {
+    for _ in 0..1 + dice.below(3) {
+        let now = boot_nanos();
+        if !guard.is_held() {
+            return;
+        }
+        // The full stop shows a note that was cut off by a kill.
+        let line = format!("\n{name} {} {now} .\n", u8::from(alone));
+        notes.write_all(line.as_bytes()).expect("noted");
+        tokio::time::sleep(dice.span(8 * MS)).await;
+    }
+}
+
+/// Between two moments at which a guard holds it holds all the time.
+#[derive(Clone, Copy, Debug)]
+struct Hold {
+    alone: bool,
+    from: u64,
+    to: u64,
+}
+
+fn read(text: &str) -> BTreeMap<&str, Hold> {
+    let mut holds = BTreeMap::new();
+    for line in text.lines() {
+        let [name, alone, at, "."] = line.split(' ').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        let at = at.parse().expect("a moment");
+        let (alone, from) = (alone == "1", at);
+        let hold = holds.entry(name).or_insert(Hold {
+            alone,
+            from,
+            to: at,
+        });
+        hold.to = at;
+    }
+    holds
+}
+
+/// An exclusive holder, and another beside it.
+fn together(holds: &BTreeMap<&str, Hold>) -> Option<(Hold, Hold)> {
+    let mut holds: Vec<Hold> = holds.values().copied().collect();
+    holds.sort_by_key(|hold| hold.from);
+    // Of those that began before, who was alone for longest, and who was there for longest.
+    let (mut alone, mut any): (Option<Hold>, Option<Hold>) = (None, None);
+    for hold in holds {
+        let before = if hold.alone { any } else { alone };
+        if let Some(other) = before.filter(|other| other.to >= hold.from) {
+            return Some((other, hold));
+        }
+        let longer = |other: &Option<Hold>| other.is_none_or(|other| other.to < hold.to);
+        if longer(&any) {
+            any = Some(hold);
+        }
+        if hold.alone && longer(&alone) {
+            alone = Some(hold);
+        }
+    }
+    None
+}
+
+#[test]
+fn nobody_is_alone_beside_who_shares_the_lock_whatever_happens_to_nodes_and_holders() {
+    let book = Book::new();
+    let mut scene = Scene::new("soak::shared::worker", 8, book.path(), None);
+    scene.run(span());
+    scene.over();
+    heals(&scene);
+    let notes = std::fs::read(book.path()).expect("notes");
+    let notes = String::from_utf8_lossy(&notes);
+    let holds = read(&notes);
+    let alone = holds.values().filter(|hold| hold.alone).count();
+    let shared = holds.len() - alone;
+    eprintln!("{alone} were alone, {shared} shared it; {:?}", scene.done);
+    assert_eq!(together(&holds).map(|two| format!("{two:?}")), None);
+    assert!(alone > 10 && shared > 30, "too little to say anything");
+}
+
+#[test]
+fn somebody_beside_one_who_is_alone_is_found() {
+    let found = |text| together(&read(text)).is_some();
+    assert!(!found(
+        "a 0 1 .\nb 0 2 .\na 0 9 .\nc 1 10 .\nc 1 12 .\nd 0 13 .\n"
+    ));
+    assert!(found("a 0 1 .\nb 0 2 .\na 0 9 .\nc 1 8 .\n"));
+    assert!(found("c 1 1 .\nc 1 5 .\nb 0 2 .\n"));
+    assert!(found("c 1 1 .\nc 1 5 .\nb 1 2 .\n"));
+}

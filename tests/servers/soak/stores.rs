@@ -1,0 +1,81 @@
+//! The same workers and the same checker, on stores that decide by themselves.
+
+use std::time::{Duration, Instant};
+
+use super::history::History;
+use super::linear::{Promise, check};
+use super::runs::{Book, span};
+use super::worker::{NAME, TTL, WORKER};
+use crate::contract::bed::Bed;
+use support::eventually;
+use support::helpers::*;
+
+const WORKERS: usize = 4;
+
+/// Kills and stops the store, its members and the workers, by chance.
+fn soaked(bed: &Bed) {
+    let book = Book::new();
+    let (urls, notes) = (bed.urls().join(" "), book.path());
+    let notes = notes.to_str().expect("a plain path");
+    let start = || Worker::start(WORKER, &[("WORKER_URLS", &urls), ("WORKER_NOTES", notes)]);
+    let mut workers: Vec<Worker> = (0..WORKERS).map(|_| start()).collect();
+    let (mut dice, end) = (Dice::new(), Instant::now() + span());
+    let mut done = [0; 4];
+    while Instant::now() < end {
+        std::thread::sleep(100 * MS + dice.span(300 * MS));
+        let worker = dice.below(WORKERS as u64) as usize;
+        let what = dice.below(4) as usize;
+        done[what] += 1;
+        match what {
+            0 => workers[worker] = start(),
+            1 => {
+                workers[worker].signal(libc::SIGSTOP);
+                std::thread::sleep(dice.span(2 * TTL));
+                workers[worker].signal(libc::SIGCONT);
+            }
+            2 => {
+                bed.pause();
+                std::thread::sleep(dice.span(2 * TTL));
+                bed.resume();
+            }
+            _ => bed.crash(dice.below(1000) as usize),
+        }
+    }
+    let began = Instant::now();
+    let client = open(patient(bed.urls(), TTL));
+    block_on(async { drop(take(&client, NAME).await) });
+    let took = began.elapsed();
+    assert!(took < Duration::from_secs(20), "{took:?}");
+    // Chance may have left them little time before.
+    let enough = || History::read(&book.path()).is_ok_and(|history| history.ops.len() > 50);
+    let enough = eventually(Duration::from_secs(20), enough);
+    drop(workers);
+    assert!(enough, "too little to say anything");
+    let history = History::read(&book.path()).expect("notes");
+    let holds = history.by_process.values().sum::<usize>();
+    eprintln!(
+        "{holds} holds by {} processes; workers killed and stopped, store stopped and crashed: {done:?}",
+        history.by_process.len()
+    );
+    if let Err(violation) = check(&history.ops, Promise::Lock) {
+        panic!("{violation}");
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn whatever_happens_to_postgresql_a_lock_is_a_lock() {
+    soaked(&Bed::postgres());
+}
+
+#[cfg(feature = "etcd")]
+#[test]
+fn whatever_happens_to_etcd_a_lock_is_a_lock() {
+    soaked(&Bed::etcd());
+}
+
+#[cfg(feature = "zookeeper")]
+#[test]
+fn whatever_happens_to_zookeeper_a_lock_is_a_lock() {
+    soaked(&Bed::zookeeper());
+}

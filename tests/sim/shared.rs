@@ -1,0 +1,455 @@
+//! Locks that are shared: many holders at once, or one who is alone.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorumlock::testing::world::{ProcessId, Task, World};
+use quorumlock::{AcquireError, Client, Guard};
+
+use crate::common::{
+    JOB, acquire, acquiring, assert_clean, finish, heal, ms, process, run, settings, world,
+};
+
+const TTL: Duration = ms(3_000);
+
+/// There and back, for the slowest of five servers.
+const TRIP: Duration = Duration::from_micros(2 * (2_000 + 4 * 300));
+
+type Who = (ProcessId, Client);
+
+fn sharing(world: &World, who: &Who) -> Task<Guard> {
+    let lock = who.1.lock(JOB).shared().wait_forever();
+    world.spawn(who.0, async move { lock.acquire().await.unwrap() })
+}
+
+fn alone(world: &World, who: &Who) -> Task<Guard> {
+    let lock = who.1.lock(JOB).wait_forever();
+    world.spawn(who.0, async move { lock.acquire().await.unwrap() })
+}
+
+fn share(world: &World, who: &Who) -> Guard {
+    finish(world, &sharing(world, who), TTL)
+}
+
+fn processes(world: &World, count: usize) -> Vec<Who> {
+    (0..count).map(|_| process(world, TTL)).collect()
+}
+
+#[test]
+fn an_exclusive_caller_waits_for_the_last_who_share_it_and_is_alone() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let (one, other) = (share(&world, &who[0]), share(&world, &who[1]));
+    assert!(one.is_held() && other.is_held());
+    let waiting = alone(&world, &who[2]);
+    run(&world, ms(100));
+    drop(one);
+    run(&world, ms(500));
+    assert!(!waiting.has_ended(), "the second one still has it");
+    drop(other);
+    let freed = world.elapsed();
+    let guard = finish(&world, &waiting, TTL);
+    let took = world.elapsed() - freed;
+    assert!(took <= TRIP * 4, "{took:?}");
+    let refused = who[0].1.lock(JOB).shared().wait(ms(0));
+    let refused = world.spawn(who[0].0, async move { refused.acquire().await });
+    assert!(finish(&world, &refused, TTL).is_err());
+    drop(guard);
+    run(&world, ms(500));
+    assert_clean(&world, "after the last holder");
+}
+
+#[test]
+fn nobody_new_is_let_in_while_somebody_waits_to_be_alone() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let first = share(&world, &who[0]);
+    let waiting = alone(&world, &who[1]);
+    run(&world, ms(100));
+    let late = sharing(&world, &who[2]);
+    // Extensions go on meanwhile.
+    run(&world, TTL * 2);
+    assert!(first.is_held() && !waiting.has_ended() && !late.has_ended());
+    let refused = who[2].1.lock(JOB).shared();
+    let refused = world.spawn(who[2].0, async move { refused.try_acquire().await });
+    let error = finish(&world, &refused, TTL).unwrap_err().to_string();
+    assert!(error.contains("kept for somebody who waits"), "{error}");
+    drop(first);
+    let guard = finish(&world, &waiting, TTL);
+    assert!(!late.has_ended(), "in order of arrival");
+    drop(guard);
+    drop(finish(&world, &late, TTL));
+}
+
+#[test]
+fn who_gives_up_waiting_to_be_alone_keeps_nobody_out() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let _first = share(&world, &who[0]);
+    let waiting = alone(&world, &who[1]);
+    run(&world, ms(100));
+    let late = sharing(&world, &who[2]);
+    run(&world, ms(100));
+    waiting.cancel();
+    let free = world.elapsed();
+    let _guard = finish(&world, &late, TTL);
+    let took = world.elapsed() - free;
+    assert!(took <= TRIP * 4, "{took:?}");
+}
+
+#[test]
+fn each_who_shares_it_has_an_end_of_its_own() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let (dead, alive) = (share(&world, &who[0]), share(&world, &who[1]));
+    world.freeze(who[0].0, TTL * 10);
+    let began = world.elapsed();
+    // It goes, and does not take the dead one's place along: that runs out with its TTL.
+    run(&world, ms(500));
+    drop(alive);
+    let waiting = alone(&world, &who[2]);
+    let guard = finish(&world, &waiting, TTL * 2);
+    let took = world.elapsed() - began;
+    assert!(took > TTL.mul_f64(0.9) && took < TTL + ms(200), "{took:?}");
+    drop((guard, dead));
+}
+
+#[test]
+fn the_place_of_a_dead_one_runs_out_although_another_extends_its_own() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let (dead, alive) = (share(&world, &who[0]), share(&world, &who[1]));
+    world.freeze(who[0].0, TTL * 10);
+    run(&world, TTL * 2);
+    assert!(alive.is_held());
+    drop(alive);
+    let freed = world.elapsed();
+    drop(finish(&world, &alone(&world, &who[2]), TTL));
+    let took = world.elapsed() - freed;
+    assert!(took <= TRIP * 4, "{took:?}");
+    drop(dead);
+}
+
+/// Whoever waits was told that the lock is held for much longer.
+#[test]
+fn so_does_one_whose_place_ends_after_that_of_the_living() {
+    const LONG: Duration = ms(12_000);
+    let world = world(5);
+    let long = || world.client(settings(&world, LONG).max_ttl(LONG)).unwrap();
+    let who = [long(), long(), long()];
+    let (dead, alive) = (share(&world, &who[0]), share(&world, &who[1]));
+    world.freeze(who[0].0, LONG * 10);
+    run(&world, ms(11_000));
+    let waiting = alone(&world, &who[2]);
+    run(&world, ms(500));
+    drop(alive);
+    let freed = world.elapsed();
+    drop(finish(&world, &waiting, LONG));
+    let took = world.elapsed() - freed;
+    assert!(took <= ms(1_000), "{took:?}");
+    drop(dead);
+}
+
+/// They listen since somebody had it alone.
+#[test]
+fn who_only_share_it_leave_no_turns_to_each_other() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let guard = finish(&world, &alone(&world, &who[2]), TTL);
+    let waiting = [sharing(&world, &who[0]), sharing(&world, &who[1])];
+    run(&world, ms(100));
+    drop(guard);
+    waiting.iter().for_each(|it| drop(finish(&world, it, TTL)));
+    for round in 0..200 {
+        if round % 10 == 0 {
+            drop(share(&world, &who[1]));
+        }
+        let began = world.elapsed();
+        let guard = share(&world, &who[0]);
+        let took = world.elapsed() - began;
+        assert!(took <= TRIP * 2, "{took:?} in round {round}");
+        run(&world, ms(1));
+        drop(guard);
+        run(&world, ms(15));
+    }
+}
+
+#[test]
+fn fifty_share_it_for_longer_than_a_ttl() {
+    let world = world(5);
+    let who = processes(&world, 5);
+    let tasks: Vec<_> = (0..50)
+        .map(|task| sharing(&world, &who[task % 5]))
+        .collect();
+    let began = world.elapsed();
+    let guards: Vec<Guard> = tasks.iter().map(|task| finish(&world, task, TTL)).collect();
+    let took = world.elapsed() - began;
+    assert!(took <= TRIP * 2, "side by side: {took:?}");
+    run(&world, TTL * 3);
+    assert!(guards.iter().all(Guard::is_held));
+    drop(guards);
+    run(&world, ms(500));
+    assert_clean(&world, "after the last of fifty");
+}
+
+#[test]
+fn twenty_who_would_share_it_come_in_soon_after_it_is_free() {
+    let world = world(5);
+    let who = processes(&world, 5);
+    let guard = acquire(&world, &who[0]);
+    let waiting: Vec<_> = (0..20)
+        .map(|task| sharing(&world, &who[task % 5]))
+        .collect();
+    // Soon enough to be handed on inside the client, if it could be.
+    run(&world, ms(50));
+    drop(guard);
+    let freed = world.elapsed();
+    let guards: Vec<Guard> = waiting
+        .iter()
+        .map(|task| finish(&world, task, TTL))
+        .collect();
+    let took = world.elapsed() - freed;
+    assert!(took <= TRIP * 10, "{took:?}");
+    assert!(guards.iter().all(Guard::is_held));
+}
+
+#[test]
+fn who_shares_it_and_wants_it_alone_hears_that_it_is_shared() {
+    let world = world(3);
+    let me = process(&world, TTL);
+    let _shared = share(&world, &me);
+    let refused = acquiring(&world, &me, ms(0)).unwrap_err();
+    assert!(matches!(refused, AcquireError::Contended(_)));
+    assert!(
+        refused.to_string().contains("others who share it"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn a_downgrade_lets_others_share_it_and_nobody_be_alone_in_between() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let mut guard = acquire(&world, &who[0]);
+    let late = sharing(&world, &who[1]);
+    run(&world, ms(100));
+    let (token, held) = (guard.fencing_token(), guard.held());
+    let down = world.spawn(who[0].0, async move {
+        guard.downgrade().await.unwrap();
+        guard
+    });
+    let guard = finish(&world, &down, TTL);
+    let other = finish(&world, &late, TTL);
+    assert!(guard.is_held() && other.is_held());
+    assert!(token < guard.fencing_token() && guard.fencing_token() < other.fencing_token());
+    assert_eq!(held.fencing_token(), guard.fencing_token());
+    let waiting = alone(&world, &who[2]);
+    run(&world, TTL * 2);
+    assert!(!waiting.has_ended() && guard.is_held());
+    drop((guard, other));
+    let last = finish(&world, &waiting, TTL);
+    assert!(!last.fencing_token().is_shared());
+}
+
+#[test]
+fn a_shared_lease_can_be_passed_on_by_a_ticket() {
+    let world = world(3);
+    let who = processes(&world, 2);
+    let (guard, _beside) = (share(&world, &who[0]), share(&world, &who[0]));
+    let token = guard.fencing_token();
+    let detach = world.spawn(who[0].0, async move { guard.detach().await.unwrap() });
+    let ticket = finish(&world, &detach, TTL);
+    let client = who[1].1.clone();
+    let attach = world.spawn(
+        who[1].0,
+        async move { client.attach(&ticket).await.unwrap() },
+    );
+    let guard = finish(&world, &attach, TTL);
+    assert_eq!(guard.fencing_token(), token);
+    run(&world, TTL * 2);
+    assert!(guard.is_held());
+}
+
+/// Fifty tasks share the lock for 20 ms, again and again, so that it is never free by itself; and one
+/// process wants it alone. Both are served.
+#[test]
+fn one_who_is_alone_gets_in_beside_fifty_who_share_it_and_so_do_they() {
+    const HOLD: Duration = ms(20);
+    let world = world(5);
+    let who = processes(&world, 11);
+    // How long each task has waited at most, and how often it was served.
+    let waits = Rc::new(RefCell::new(vec![(Duration::ZERO, 0_u32); 51]));
+    let inside = Rc::new(Cell::new((0_u32, 0_u32)));
+    for task in 0..51 {
+        let (id, client) = &who[task % 10 + task / 50 * 10];
+        let lock = client.lock(JOB).wait_forever();
+        let shared = task < 50;
+        let lock = if shared { lock.shared() } else { lock };
+        let everything = &world;
+        let (world, waits, inside) = (world.clone(), Rc::clone(&waits), Rc::clone(&inside));
+        let work = async move {
+            loop {
+                let pause = if shared { HOLD } else { HOLD * 10 };
+                world.sleep(world.span(ms(0), pause)).await;
+                let began = world.elapsed();
+                let guard = lock.acquire().await.unwrap();
+                let waited = world.elapsed() - began;
+                let (longest, served) = waits.borrow()[task];
+                waits.borrow_mut()[task] = (longest.max(waited), served + 1);
+                let change = |by: u32| {
+                    let (many, one) = inside.get();
+                    let add = |count: u32| count.wrapping_add(by);
+                    inside.set(if shared {
+                        (add(many), one)
+                    } else {
+                        (many, add(one))
+                    });
+                    let (many, one) = inside.get();
+                    assert!(one == 0 || (one, many) == (1, 0), "{one} beside {many}");
+                };
+                change(1);
+                world.sleep(HOLD).await;
+                change(u32::MAX);
+                guard.release().await.unwrap();
+            }
+        };
+        drop(everything.spawn(*id, work));
+    }
+    run(&world, ms(2_500));
+    let waits = waits.borrow();
+    let (longest, served) = waits[50];
+    // A hold and a round trip is what it takes to hand the lock over.
+    assert!(
+        longest <= (HOLD + TRIP) * 10,
+        "alone: {longest:?}, {served} times"
+    );
+    assert!(served >= 5, "{served}");
+    let shared = &waits[..50];
+    let worst = shared.iter().map(|(longest, _)| *longest).max().unwrap();
+    let least = shared.iter().map(|(_, served)| *served).min().unwrap();
+    assert!(worst <= (HOLD + TRIP) * 20, "shared: {worst:?}");
+    assert!(least >= 10, "{least}");
+    println!("alone {served} times, {longest:?} at most; shared {least} times, {worst:?}");
+    world.end();
+}
+
+/// In each of eight processes one task wants the lock alone and one shares it, without a pause.
+#[test]
+fn where_all_want_it_all_the_time_each_has_its_turn() {
+    let world = world(5);
+    let who = processes(&world, 8);
+    let waits = Rc::new(RefCell::new(vec![(Duration::ZERO, 0_u32); 16]));
+    for task in 0..16 {
+        let (id, client) = &who[task / 2];
+        let lock = client.lock(JOB).wait_forever();
+        let lock = if task % 2 == 0 { lock } else { lock.shared() };
+        let (clock, waits) = (world.clone(), Rc::clone(&waits));
+        let work = async move {
+            loop {
+                let began = clock.elapsed();
+                let guard = lock.acquire().await.unwrap();
+                let waited = clock.elapsed() - began;
+                let (longest, served) = waits.borrow()[task];
+                waits.borrow_mut()[task] = (longest.max(waited), served + 1);
+                clock.sleep(ms(2)).await;
+                guard.release().await.unwrap();
+            }
+        };
+        drop(world.spawn(*id, work));
+    }
+    run(&world, ms(3_000));
+    let waits = waits.borrow();
+    let worst = waits.iter().map(|(longest, _)| *longest).max().unwrap();
+    let least = waits.iter().map(|(_, served)| *served).min().unwrap();
+    assert!(worst < ms(1_000) && least >= 8, "{waits:?}");
+    world.end();
+}
+
+/// Also where that is just when the first of them looks again.
+#[test]
+fn all_whose_time_is_up_at_one_moment_hear_that_the_lock_is_held() {
+    for moment in 0..20 {
+        let world = world(3);
+        (0..3).for_each(|node| world.server(node).latency(ms(15), ms(15)));
+        let (me, other) = (process(&world, TTL), process(&world, TTL));
+        let guard = acquire(&world, &other);
+        let calls = [(); 5].map(|()| {
+            let lock = me.1.lock(JOB).shared().wait(ms(2_000 + 10 * moment));
+            world.spawn(me.0, async move { lock.acquire().await })
+        });
+        for call in calls {
+            match finish(&world, &call, TTL) {
+                Err(AcquireError::Contended(_)) => {}
+                other => panic!("{moment}: {other:?}"),
+            }
+        }
+        drop(guard);
+        world.end();
+    }
+}
+
+/// The word of the release comes in one piece with the refusal before it.
+#[test]
+fn whoever_is_refused_when_its_own_client_lets_go_is_served_at_once() {
+    let world = world(3);
+    let me = process(&world, TTL);
+    let lock = me.1.lock(JOB).shared().max_hold(ms(20));
+    let shared = world.spawn(me.0, async move { lock.acquire().await.unwrap() });
+    let shared = finish(&world, &shared, TTL);
+    let waiting = alone(&world, &me);
+    run(&world, ms(1));
+    // The refusal and the end of the hold are found in one turn.
+    world.freeze(me.0, ms(30));
+    let freed = world.elapsed() + ms(30);
+    drop(finish(&world, &waiting, TTL));
+    let took = world.elapsed() - freed;
+    assert!(took <= ms(50) && !shared.is_held(), "{took:?}");
+}
+
+/// Each of those who wait to be alone keeps new ones out for itself.
+#[test]
+fn who_gives_up_again_and_again_keeps_nobody_from_being_alone() {
+    const HOLD: Duration = ms(300);
+    let world = world(5);
+    let who = processes(&world, 7);
+    for task in 0..20 {
+        let (id, client) = &who[task % 5];
+        let (lock, clock) = (client.lock(JOB).shared().wait_forever(), world.clone());
+        drop(world.spawn(*id, async move {
+            loop {
+                clock.sleep(clock.span(ms(0), ms(40))).await;
+                let guard = lock.acquire().await.unwrap();
+                clock.sleep(HOLD).await;
+                guard.release().await.unwrap();
+            }
+        }));
+    }
+    let (hasty, clock) = (who[5].1.lock(JOB).wait(ms(100)), world.clone());
+    drop(world.spawn(who[5].0, async move {
+        loop {
+            drop(hasty.acquire().await);
+            clock.sleep(ms(50)).await;
+        }
+    }));
+    run(&world, ms(1_000));
+    drop(finish(&world, &alone(&world, &who[6]), HOLD * 10));
+    world.end();
+}
+
+/// One has keys where the operator gets no answer, and sets the deleted ones again.
+#[test]
+fn a_forced_release_of_a_shared_lock_is_not_certain_while_a_holder_may_go_on() {
+    let world = world(5);
+    let who = processes(&world, 3);
+    let _one = share(&world, &who[0]);
+    (0..2).for_each(|node| world.link(who[1].0, node).swallow());
+    let other = share(&world, &who[1]);
+    (3..5).for_each(|node| world.link(who[2].0, node).swallow());
+    let client = who[2].1.clone();
+    let task = world.spawn(who[2].0, async move { client.force_release(JOB).await });
+    let freed = finish(&world, &task, ms(5_000));
+    heal(&world);
+    run(&world, TTL * 2);
+    assert!(other.is_held() && freed.is_err(), "{freed:?}");
+}

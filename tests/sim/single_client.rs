@@ -1,0 +1,207 @@
+//! One client, and nobody else who wants the lock, while connections and nodes fail in every way that
+//! loses no data. So the lock is free whenever this client has let go of it: nobody tells it otherwise,
+//! nothing stays behind, and it is served soon after all is well.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use quorumlock::testing::world::{ProcessId, Reset, World};
+use quorumlock::{AcquireError, Client, FaultKind, RestartGuard};
+
+use crate::common::{JOB, acquiring, connected, heal, ms, run, settings, world};
+use crate::invariants::{Seen, secrets};
+use crate::seeds::{Tally, all_pass, count};
+use crate::swarm::{Plan, mishap};
+
+/// So long that no key runs out by itself.
+const TTL: Duration = ms(60_000);
+
+const NODE_TIMEOUT: Duration = ms(100);
+
+/// By then a connection that fell silent while it was made is given up, after two seconds; the next one
+/// is there, and what was owed is paid.
+const SOON: Duration = ms(2_700);
+
+#[test]
+fn whoever_is_alone_is_never_refused_and_leaves_nothing() {
+    let test = "single_client::whoever_is_alone";
+    let seeds = count(120, 10_000);
+    let tally = all_pass(test, seeds, make, |world| {
+        let outcome = drive(world);
+        world.end();
+        outcome
+    });
+    assert!(tally.granted > seeds * 20, "{tally:?}");
+}
+
+fn make(seed: u64, logged: bool) -> World {
+    World::new(seed, [3, 5][seed as usize % 2], logged)
+}
+
+fn drive(world: &World) -> Result<Tally, String> {
+    for node in 0..world.nodes() {
+        // What was sent over one connection arrives before what is sent over the next.
+        let latency = world.span(Duration::from_micros(100), ms(5));
+        world.server(node).latency(latency, latency);
+    }
+    let seen = Rc::new(Seen::new(world, Plan::SOUND, TTL, TTL));
+    let watched = Rc::clone(&seen);
+    world.always(move |_| watched.after_each_step());
+    let config = settings(world, TTL).node_timeout(NODE_TIMEOUT);
+    let config = config.restart_guard(RestartGuard::Off);
+    let (process, client) = world.client(config).map_err(|error| error.to_string())?;
+    let mut faults = 0;
+    for _ in 0..5 {
+        let calm = Rc::new(Cell::new(false));
+        let user = User {
+            seen: Rc::clone(&seen),
+            process,
+            client: client.clone(),
+            calm: Rc::clone(&calm),
+        };
+        let user = world.spawn(process, user.work());
+        for _ in 0..1 + world.chance(8) {
+            faults += 1;
+            spoil(world, process);
+            world.run_for(world.span(ms(0), ms(80)))?;
+        }
+        heal(world);
+        calm.set(true);
+        let served = world.run_until(&user, SOON);
+        served
+            .map_err(|error| format!("nobody else wants it, and it is not to be had: {error}"))?;
+        world.run_for(SOON)?;
+        let left = world.cluster().holders(JOB);
+        if !left.is_empty() {
+            return Err(format!("nobody holds it, and keys are left: {left:?}"));
+        }
+    }
+    Ok(Tally {
+        granted: seen.granted.get(),
+        faults,
+        ..Tally::default()
+    })
+}
+
+/// Does something to one node, or to all of them at once.
+fn spoil(world: &World, process: ProcessId) {
+    let (one, kind) = (world.chance(world.nodes() as u64 * 2), world.chance(16));
+    for node in 0..world.nodes() {
+        if one < world.nodes() as u64 && one != node as u64 {
+            continue;
+        }
+        match kind {
+            0 => world.server(node).hang(),
+            1 => world.link(process, node).hold(),
+            // The next connection may lead to another server, or log in anew.
+            2 => world.server(node).fail_next(FaultKind::ReadOnly, 1),
+            3 => world.server(node).fail_next(FaultKind::Auth, 1),
+            _ => mishap(world, process, node, kind - 4),
+        }
+    }
+}
+
+struct User {
+    seen: Rc<Seen>,
+    process: ProcessId,
+    client: Client,
+    calm: Rc<Cell<bool>>,
+}
+
+impl User {
+    /// Takes the lock and lets go until all is well, and once more then.
+    async fn work(self) {
+        let world = &self.seen.world;
+        while !self.calm.get() {
+            let wait = [ms(0), ms(50), ms(500)][world.chance(3) as usize];
+            let patience = [ms(3), ms(10_000)][world.chance(4).min(1) as usize];
+            self.take(wait, patience).await;
+            world.sleep(world.span(ms(0), ms(10))).await;
+        }
+        // A rejected caller is told so at once, whatever its limit.
+        while !self.take(SOON, SOON).await {
+            world.sleep(ms(10)).await;
+        }
+    }
+
+    /// Whether it was granted.
+    async fn take(&self, wait: Duration, patience: Duration) -> bool {
+        let (seen, world) = (&self.seen, &self.seen.world);
+        let lock = self.client.lock(JOB).wait(wait);
+        let got = match select(pin!(lock.acquire()), pin!(world.sleep(patience))).await {
+            Either::Left((got, _)) => got,
+            Either::Right(_) => return false,
+        };
+        let guard = match got {
+            Ok(guard) => guard,
+            Err(error) => {
+                world.note(|| format!("no lock: {error}"));
+                seen.report(secrets::check(&error));
+                if let AcquireError::Contended(_) = error {
+                    seen.report(Err(format!("nobody else wants it: {error}")));
+                }
+                return false;
+            }
+        };
+        seen.grant(self.process, &guard, true, false);
+        world.sleep(world.span(ms(0), ms(20))).await;
+        match world.chance(3) {
+            0 => drop(guard.release().await),
+            1 => drop(guard.extend().await),
+            _ => drop(guard),
+        }
+        true
+    }
+}
+
+/// What befalls one node while the lock is let go.
+type Trouble = fn(&World, ProcessId, usize);
+
+#[test]
+fn the_next_caller_waits_no_longer_than_each_trouble_takes() {
+    let troubles: [(&str, Trouble, Duration); 4] = [
+        // A round trip takes 6.4 ms to the slowest node. A failed release goes again with the grant.
+        (
+            "a busy server",
+            |world, _, node| world.server(node).fail_next(FaultKind::Busy, 1),
+            ms(20),
+        ),
+        (
+            "SCRIPT FLUSH",
+            |world, _, node| world.server(node).forget_scripts(),
+            ms(20),
+        ),
+        // The next connection takes two round trips.
+        (
+            "a reset",
+            |world, me, node| world.link(me, node).reset(Reset::After),
+            ms(30),
+        ),
+        // The other nodes answer, so it is not the network that is slow.
+        (
+            "silence",
+            |world, me, node| world.link(me, node).silence(),
+            NODE_TIMEOUT * 2,
+        ),
+    ];
+    for (name, trouble, most) in troubles {
+        let world = world(5);
+        let me = connected(&world, settings(&world, TTL).node_timeout(NODE_TIMEOUT));
+        let guard = acquiring(&world, &me, SOON).unwrap();
+        run(&world, ms(1_100));
+        (0..3).for_each(|node| trouble(&world, me.0, node));
+        drop(guard);
+        let began = world.elapsed();
+        let next = acquiring(&world, &me, SOON);
+        let took = world.elapsed() - began;
+        let log = world.log();
+        assert!(
+            next.is_ok() && took <= most,
+            "{name}: {took:?}, {next:?}\n{log}"
+        );
+        world.end();
+    }
+}

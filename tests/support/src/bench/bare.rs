@@ -1,0 +1,159 @@
+//! The practical limit: one thread, blocking sockets, commands written by hand.
+
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant, UNIX_EPOCH},
+};
+
+use super::Contender;
+
+/// The product's own script: the bare client asks the same of the servers.
+const RELEASE: &str = include_str!("../../../../src/node/release.lua");
+
+/// The library's default, in milliseconds.
+const TTL: &str = "10000";
+
+/// How many registers of fencing tokens the locks share.
+const REGISTERS: usize = 16_384;
+
+/// A client that does nothing but Redlock's commands: all tasks ask at the same moment, one write
+/// to each server carries what all of them ask, and one thread reads all answers.
+///
+/// It is no lock, and no library could be it: it waits for every server, knows no time, and takes
+/// nothing back. It says how much of a pair's cost is the servers' and the kernel's.
+struct Bare {
+    servers: Vec<BufReader<TcpStream>>,
+    fenced: bool,
+    release: String,
+}
+
+/// The bare client as a contender, with fencing tokens or without.
+///
+/// # Panics
+/// If one of the servers does not answer.
+pub fn bare_pair(name: &str, urls: &[String], fenced: bool) -> Contender {
+    let bare = Arc::new(Mutex::new(Bare::connect(urls, fenced)));
+    Contender::whole(name, move |tasks, prefix, end| {
+        bare.lock()
+            .expect("no panic before")
+            .repeat(tasks, prefix, end)
+    })
+}
+
+impl Bare {
+    fn connect(urls: &[String], fenced: bool) -> Self {
+        let connect = |url: &String| {
+            let address = url.trim_start_matches("redis://").trim_end_matches('/');
+            let stream = TcpStream::connect(address).expect("a server that we started");
+            stream.set_nodelay(true).expect("a socket option");
+            BufReader::with_capacity(1 << 16, stream)
+        };
+        let mut bare = Bare {
+            servers: urls.iter().map(connect).collect(),
+            fenced,
+            release: String::new(),
+        };
+        bare.release = bare.load(RELEASE);
+        bare
+    }
+
+    fn load(&mut self, script: &str) -> String {
+        let mut out = Vec::new();
+        pack(&mut out, &["SCRIPT", "LOAD", script]);
+        let mut digest = String::new();
+        for server in &mut self.servers {
+            server.get_mut().write_all(&out).expect("a live server");
+            digest = bulk(server);
+        }
+        digest
+    }
+
+    /// Pairs of all tasks, in step, until `end`; each latency, and the number of failures.
+    fn repeat(&mut self, tasks: usize, prefix: &str, end: Instant) -> (Vec<Duration>, usize) {
+        let (mut latencies, mut failures, mut pass) = (Vec::new(), 0, 0);
+        let quorum = self.servers.len() / 2 + 1;
+        loop {
+            let begin = Instant::now();
+            let (mut grants, mut releases) = (Vec::new(), Vec::new());
+            for task in 0..tasks {
+                let (key, number) = (
+                    format!("quorumlock:{{{prefix}:{task}:{pass}}}"),
+                    pass * tasks + task,
+                );
+                self.ask(&mut grants, &mut releases, &key, number);
+            }
+            let answers = if self.fenced { 3 } else { 1 };
+            for (out, answers) in [(grants, answers), (releases, 1)] {
+                let granted = self.round(&out, tasks, answers);
+                failures += granted.iter().filter(|&&votes| votes < quorum).count();
+            }
+            let now = Instant::now();
+            latencies.extend(std::iter::repeat_n(now - begin, tasks));
+            pass += 1;
+            if now >= end {
+                return (latencies, failures);
+            }
+        }
+    }
+
+    fn ask(&self, grants: &mut Vec<u8>, releases: &mut Vec<u8>, key: &str, number: usize) {
+        let owner = format!("{number:040x}");
+        pack(grants, &["SET", key, &owner, "NX", "PX", TTL]);
+        if self.fenced {
+            // Scattered, as the slots of names are. The step is odd, so no two tasks meet at a register.
+            let register = format!("quorumlock:{{{}}}:b", number * 7_919 % REGISTERS);
+            let time = UNIX_EPOCH.elapsed().expect("a time after 1970");
+            let proposal = time.as_micros().to_string();
+            pack(grants, &["ZADD", &register, "GT", "CH", &proposal, "t"]);
+            pack(grants, &["GETRANGE", key, "0", "40"]);
+        }
+        pack(releases, &["EVALSHA", &self.release, "1", key, &owner]);
+    }
+
+    /// One write to each server, and so many answers from each for every task: how many servers
+    /// said yes to each.
+    fn round(&mut self, out: &[u8], tasks: usize, answers: usize) -> Vec<usize> {
+        for server in &mut self.servers {
+            server.get_mut().write_all(out).expect("a live server");
+        }
+        let mut votes = vec![0; tasks];
+        for server in &mut self.servers {
+            for vote in &mut votes {
+                let said = (0..answers).filter(|_| yes(server)).count();
+                *vote += usize::from(said == answers);
+            }
+        }
+        votes
+    }
+}
+
+/// Appends a command.
+fn pack(out: &mut Vec<u8>, words: &[&str]) {
+    write!(out, "*{}\r\n", words.len()).expect("memory");
+    for word in words {
+        write!(out, "${}\r\n{word}\r\n", word.len()).expect("memory");
+    }
+}
+
+fn line(server: &mut impl BufRead) -> String {
+    let mut line = String::new();
+    server.read_line(&mut line).expect("a live server");
+    line
+}
+
+fn bulk(server: &mut impl BufRead) -> String {
+    line(server);
+    line(server).trim_end().to_owned()
+}
+
+/// Whether the next answer is OK, 1, or a text.
+fn yes(server: &mut impl BufRead) -> bool {
+    let answer = line(server);
+    let text = answer.starts_with('$') && !answer.starts_with("$-");
+    if text {
+        line(server);
+    }
+    text || matches!(answer.trim_end(), "+OK" | ":1")
+}

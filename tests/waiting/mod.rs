@@ -1,6 +1,0 @@
-//! Waiting: release notes over the connection, users who may not hear them, and many who want one
-//! lock, as processes and as tasks.
-
-mod bursts;
-mod crowd;
-mod notes;
