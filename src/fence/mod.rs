@@ -34,6 +34,7 @@
 //! | files and all else that one process owns | [`Highest`] | under a mutex |
 //! | any Redis or Valkey, feature `fence-redis` | `redis` | in a script |
 //! | PostgreSQL, feature `postgres` | `postgres` | in the caller's own transaction |
+//! | PostgreSQL with sqlx, diesel or another client | [`sql`] | in the caller's own transaction |
 //!
 //! Another store needs no more than a place for one number, or two where locks are shared, and a
 //! conditional write.
@@ -47,7 +48,11 @@ mod highest;
 pub mod postgres;
 #[cfg(feature = "fence-redis")]
 pub mod redis;
+pub mod sql;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::Memory;
 pub use highest::Highest;
 
 /// A token was refused: the resource has seen a higher one, or it is none.

@@ -62,7 +62,12 @@ pub(crate) enum Verb {
     /// Every setting as it will be used, and where it comes from
     Config,
     /// Print the SQL that makes the table for locks in PostgreSQL: quorumlock sql | psql
-    Sql,
+    Sql {
+        /// Print the table that refuses stale fencing tokens instead. It belongs in the database of
+        /// the data that it protects
+        #[arg(long)]
+        fence: bool,
+    },
     /// Print a completion script
     Completions {
         shell: Shell,

@@ -81,7 +81,10 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
         }
         Verb::Check => runtime()?.block_on(look::check(&client()?, out)),
         Verb::Config => config::config(&settings()?, out),
-        Verb::Sql => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),
+        Verb::Sql { fence: false } => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),
+        Verb::Sql { fence: true } => {
+            Ok(pages::put(quorumlock::fence::sql::CREATE_TABLE.as_bytes()))
+        }
         Verb::Completions { shell } => Ok(pages::completions(shell)),
         Verb::Man { subcommand } => pages::man(subcommand.as_deref()),
     }

@@ -1,12 +1,15 @@
 //! Rows in PostgreSQL that refuse stale writers (feature `postgres`).
 //!
-//! [`check`] is a part of your own transaction, so that the check and the writes commit together or not
-//! at all. It keeps the highest token of each resource in a table of its own, for work that touches any
-//! rows of any tables. [`CREATE_TABLE`] makes it.
+//! There are two ways. Both run in your own transaction, so that the check and the writes commit together
+//! or not at all:
 //!
-//! The SQL is plain, and stands in `migrations/`; other programs that share the database can do
-//! the same with it. The types are those of the crate `tokio-postgres`, version 0.7; pools hand out
-//! transactions that lead to them.
+//! - [`check`] keeps the highest token of each resource in a table of its own, for work that touches any
+//!   rows of any tables. [`CREATE_TABLE`] creates it.
+//! - [`Update`] changes one row of a table that has a token column, a version column, or both.
+//!   [`add_columns`] adds them.
+//!
+//! The types are those of the crate `tokio-postgres`, version 0.7; pools hand out transactions that lead to
+//! them. For other clients, [`sql`] has the statements as text.
 //!
 //! ```no_run
 //! # async fn f(client: &mut tokio_postgres::Client, token: quorumlock::FencingToken)
@@ -23,18 +26,24 @@
 //! # Ok(()) }
 //! ```
 
+use std::error::Error as _;
+
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{GenericClient, Transaction};
 
-use super::Stale;
+use super::{Stale, sql};
 use crate::quorum::FencingToken;
 
-/// The table of highest tokens, `quorumlock_fence`: the text of
-/// `migrations/0001_quorumlock_fence.up.sql`. Running it again changes nothing.
-pub const CREATE_TABLE: &str = include_str!("../../../migrations/0001_quorumlock_fence.up.sql");
+mod update;
 
-/// Takes [`CREATE_TABLE`] back: the text of `migrations/0001_quorumlock_fence.down.sql`.
-pub const DROP_TABLE: &str = include_str!("../../../migrations/0001_quorumlock_fence.down.sql");
+pub use update::{Update, UpdateError, add_columns};
+
+/// Creates the table of highest tokens, `quorumlock_fence`, or upgrades it: see [`sql::CREATE_TABLE`].
+pub const CREATE_TABLE: &str = sql::CREATE_TABLE;
+
+/// Undoes [`CREATE_TABLE`]: see [`sql::DROP_TABLE`].
+pub const DROP_TABLE: &str = sql::DROP_TABLE;
 
 /// The longest name of a resource in the table, in bytes: what fits into a row of its index. Lock
 /// and check a digest of a longer one.
@@ -55,8 +64,9 @@ pub enum Error {
     #[error("a resource's name has 1 to {LONGEST_RESOURCE} bytes in the table, and not {0}")]
     ResourceName(usize),
     /// The connection or the server failed, and with it the transaction. Under REPEATABLE READ and
-    /// SERIALIZABLE this may be a serialization failure (40001): run the transaction again.
-    #[error(transparent)]
+    /// SERIALIZABLE this may be a serialization failure (40001): run the transaction again. If the table or
+    /// one of its columns is missing, the message says how to add it.
+    #[error("{}", describe_with_fix(.0))]
     Postgres(#[from] tokio_postgres::Error),
 }
 
@@ -71,21 +81,32 @@ impl Error {
     }
 }
 
-/// Inserts the row at first use; afterwards locks it, as SELECT … FOR UPDATE does, and raises it.
-/// One statement, so that there is no gap between looking and locking.
-/// Returns the highest token of those that exclude this one.
-const OFFER: &str = "
-    INSERT INTO quorumlock_fence AS seen (resource, highest) VALUES ($1, $2)
-    ON CONFLICT (resource) DO UPDATE SET highest = greatest(seen.highest, excluded.highest)
-    RETURNING greatest(highest, shared)";
+/// The cause in words. `tokio_postgres::Error` itself displays only its kind, such as "db error".
+fn describe(error: &tokio_postgres::Error) -> String {
+    match (error.as_db_error(), error.source()) {
+        (Some(server), _) => format!("{} (SQLSTATE {})", server.message(), server.code().code()),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}
 
-/// The same for those who share a lock, and have no order among themselves.
-const OFFER_SHARED: &str = "
-    INSERT INTO quorumlock_fence AS seen (resource, highest, shared) VALUES ($1, 0, $2)
-    ON CONFLICT (resource) DO UPDATE SET shared = greatest(seen.shared, excluded.shared)
-    RETURNING highest";
-
-const HIGHEST: &str = "SELECT greatest(highest, shared) FROM quorumlock_fence WHERE resource = $1";
+fn describe_with_fix(error: &tokio_postgres::Error) -> String {
+    const FIX: &str = "run `quorumlock sql --fence | psql`, or `fence::postgres::CREATE_TABLE`";
+    // Callers may convert the errors of their own statements too, so the code alone does not identify ours.
+    let is = |state: SqlState, name: &str| {
+        let server = error.as_db_error();
+        server.is_some_and(|server| *server.code() == state && server.message().contains(name))
+    };
+    if is(SqlState::UNDEFINED_TABLE, "quorumlock_fence") {
+        format!("the table quorumlock_fence is missing: {FIX}")
+    } else if is(SqlState::UNDEFINED_COLUMN, "quorumlock_fence")
+        && is(SqlState::UNDEFINED_COLUMN, "shared")
+    {
+        format!("the table quorumlock_fence has no column `shared`: {FIX}, which keeps its tokens")
+    } else {
+        describe(error)
+    }
+}
 
 /// Checks `token` against the highest that `resource` has seen, and makes it the highest, as part
 /// of `transaction`. Call it before the writes that it protects, in the same transaction; commit
@@ -119,20 +140,14 @@ pub async fn check(
     if !(1..=LONGEST_RESOURCE).contains(&resource.len()) {
         return Err(Error::ResourceName(resource.len()));
     }
-    let offered = i64::try_from(u64::from(token)).map_err(|_| Error::TokenTooLarge(token))?;
-    let offer = if token.is_shared() {
-        OFFER_SHARED
-    } else {
-        OFFER
-    };
+    let offered = i64::try_from(token).map_err(|_| Error::TokenTooLarge(token))?;
     let parameters: [(&(dyn ToSql + Sync), Type); 2] =
         [(&resource, Type::BYTEA), (&offered, Type::INT8)];
-    let row = transaction.query_typed_one(offer, &parameters).await?;
-    let highest: i64 = row.try_get(0)?;
-    if highest > offered {
+    let row = transaction.query_typed_one(sql::CHECK, &parameters).await?;
+    if !row.try_get::<_, bool>("accepted")? {
         return Err(Error::Stale(Stale {
             offered: token,
-            highest: from_bigint(highest),
+            highest: from_bigint(row.try_get("highest")?),
         }));
     }
     Ok(())
@@ -143,7 +158,7 @@ pub async fn check(
 /// For people and tests. It locks nothing: a write that must depend on it needs [`check`].
 ///
 /// # Errors
-/// Connection and server errors.
+/// Connection and server errors. Convert them into [`Error`] for a message that names the cause.
 ///
 /// # Cancel safety
 /// It changes nothing.
@@ -156,12 +171,12 @@ pub async fn highest(
 ) -> Result<Option<FencingToken>, tokio_postgres::Error> {
     let resource = resource.as_ref();
     let parameters: [(&(dyn ToSql + Sync), Type); 1] = [(&resource, Type::BYTEA)];
-    let row = client.query_typed_opt(HIGHEST, &parameters).await?;
+    let row = client.query_typed_opt(sql::HIGHEST, &parameters).await?;
     let highest: Option<i64> = row.map(|row| row.try_get(0)).transpose()?;
     Ok(highest.map(from_bigint))
 }
 
-/// The table's constraint keeps negative numbers out.
+/// A negative number, which only a column of the caller's can hold, stands for no token.
 fn from_bigint(number: i64) -> FencingToken {
-    FencingToken::from_u64(u64::try_from(number).unwrap_or(0))
+    FencingToken::try_from(number).unwrap_or(FencingToken::NONE)
 }

@@ -1,6 +1,7 @@
 //! The token itself.
 
 use std::fmt;
+use std::num::TryFromIntError;
 
 use super::BLOCK;
 
@@ -77,6 +78,34 @@ impl FencingToken {
 impl From<FencingToken> for u64 {
     fn from(token: FencingToken) -> u64 {
         token.0
+    }
+}
+
+/// For a `bigint` column. Every token that was granted fits, since those are below 2⁵³.
+///
+/// ```
+/// use quorumlock::FencingToken;
+///
+/// let token = FencingToken::from_u64(34);
+/// assert_eq!(i64::try_from(token), Ok(34));
+/// assert_eq!(FencingToken::try_from(34_i64), Ok(token));
+/// assert!(FencingToken::try_from(-1_i64).is_err());
+/// assert!(i64::try_from(FencingToken::from_u64(u64::MAX)).is_err());
+/// ```
+impl TryFrom<FencingToken> for i64 {
+    type Error = TryFromIntError;
+
+    fn try_from(token: FencingToken) -> Result<i64, TryFromIntError> {
+        token.0.try_into()
+    }
+}
+
+/// From a `bigint` column. A negative number is an error.
+impl TryFrom<i64> for FencingToken {
+    type Error = TryFromIntError;
+
+    fn try_from(number: i64) -> Result<Self, TryFromIntError> {
+        number.try_into().map(FencingToken)
     }
 }
 
