@@ -50,6 +50,9 @@ mod guard;
 mod lock;
 mod wait;
 
+// The first release had a type of its own here.
+#[doc(hidden)]
+pub use crate::Held;
 pub use client::Client;
 pub use guard::Guard;
 pub use lock::Lock;

@@ -145,6 +145,7 @@ mod admin;
 pub mod blocking;
 mod client;
 mod clock;
+mod compat;
 mod config;
 mod driver;
 mod engine;
@@ -189,6 +190,13 @@ pub use status::{NodeState, NodeStatus};
 #[cfg(feature = "postgres")]
 pub use store::postgres::POSTGRES_TABLE;
 pub use ticket::LeaseTicket;
+
+// The first release re-exported these crates.
+#[doc(hidden)]
+pub use redis;
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub use tokio_postgres;
 
 #[cfg(not(any(unix, windows)))]
 compile_error!("quorumlock needs sockets and threads: it runs on Unix and Windows only");

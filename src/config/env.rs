@@ -2,7 +2,7 @@
 
 use std::env;
 
-use super::names::{nearest, unknown};
+use super::names::{RETIRED, nearest, unknown};
 use super::table::NAMES;
 use super::{Config, ConfigError, NODES, Origin};
 
@@ -90,6 +90,10 @@ impl Config {
             let origin = Origin::Env(variable.as_str().into());
             if let Some((name, _)) = NAMES.iter().find(|(name, _)| in_capitals(name) == tail) {
                 self.set(name, &value, &origin)?;
+                continue;
+            }
+            if tail == in_capitals(RETIRED) {
+                self.ignore_retired(&variable, &origin);
                 continue;
             }
             let mut others = OTHERS.split(' ');

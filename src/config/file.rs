@@ -7,7 +7,7 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::names::{nearest, unknown};
+use super::names::{RETIRED, nearest, unknown};
 use super::table::NAMES;
 use super::{Config, ConfigError, NODES, Node, Origin};
 
@@ -126,6 +126,7 @@ impl Reader<'_> {
                     })?;
                     config.set(&name, &text, &origin)?;
                 }
+                _ if name == RETIRED => config.ignore_retired(&name, &origin),
                 _ => return Err(unknown(&name, &origin, nearest(&name))),
             }
         }

@@ -3,7 +3,19 @@
 use std::fmt;
 
 use super::table::NAMES;
-use super::{ConfigError, Origin};
+use super::{Config, ConfigError, Origin};
+
+/// A setting of the first release. It is still accepted, so that old files keep working.
+pub(super) const RETIRED: &str = "fence_retention";
+
+impl Config {
+    /// Adds the warning that the setting [`RETIRED`], given as `name`, has no effect.
+    pub(crate) fn ignore_retired(&mut self, name: &str, origin: &Origin) {
+        let problem = "has no effect, since fencing registers never expire";
+        let warning = ConfigError::new(problem, "remove it");
+        self.warnings.push(warning.of(name, "", origin));
+    }
+}
 
 /// The error of a name that is no setting. Its value is not shown: nobody knows what it is.
 pub(super) fn unknown(name: &str, origin: &Origin, near: Option<impl fmt::Display>) -> ConfigError {
