@@ -1,4 +1,4 @@
-//! TLS by rustls, with *ring* as its one crypto provider.
+//! TLS by rustls, with the application's crypto provider, or else with *ring*.
 
 #[cfg(all(feature = "tls", feature = "postgres"))]
 pub(crate) use enabled::config;
@@ -36,9 +36,18 @@ mod enabled {
         secured.map_err(handshake_fault)
     }
 
+    /// The provider that the application has installed for the process, if there is one. A library must not
+    /// install its own, since the application's later call would then fail.
+    pub(crate) fn provider() -> Arc<crypto::CryptoProvider> {
+        // rustls deprecates *ring* because it has no post-quantum key exchange. It remains the fallback, since
+        // enabling aws-lc-rs here would make rustls panic in applications that rely on *ring* being the only one.
+        #[allow(deprecated)]
+        let ring = || Arc::new(crypto::ring::default_provider());
+        crypto::CryptoProvider::get_default().map_or_else(ring, Arc::clone)
+    }
+
     pub(crate) fn config(files: &TlsFiles) -> Result<ClientConfig, Fault> {
-        let provider = Arc::new(crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
+        let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(fault)?
             .with_root_certificates(roots(files)?);
