@@ -2,7 +2,7 @@
 //!
 //! The library counts; whatever recorder the program has installed collects: for Prometheus
 //! `metrics-exporter-prometheus`, as `examples/prometheus.rs` shows. Without a recorder nothing is
-//! counted, and it costs next to nothing.
+//! counted, and it costs next to nothing. Recorders of `metrics` 0.24 and of 0.25 both receive everything.
 //!
 //! **Install the recorder before the first lock is asked for.** A client finds its counters once,
 //! when it starts; one that has started without a recorder counts nothing to its end. Values reach
@@ -131,19 +131,28 @@ metrics! {
         "Requests that go to a node in one piece.";
 }
 
+/// Describes one metric to the recorder of one version of the facade.
+macro_rules! describe_to {
+    ($facade:ident, $metric:ident) => {
+        let Metric { name, help, .. } = *$metric;
+        let unit = match name {
+            _ if name.ends_with("_seconds") => ::$facade::Unit::Seconds,
+            _ if name.ends_with("_bytes") => ::$facade::Unit::Bytes,
+            _ => ::$facade::Unit::Count,
+        };
+        match $metric.kind {
+            Counter => ::$facade::describe_counter!(name, unit, help),
+            Gauge => ::$facade::describe_gauge!(name, unit, help),
+            Histogram => ::$facade::describe_histogram!(name, unit, help),
+        }
+    };
+}
+
 /// Tells the recorder the unit and the meaning of each metric.
 pub fn describe() {
     for metric in ALL {
-        let unit = match metric.name {
-            name if name.ends_with("_seconds") => ::metrics::Unit::Seconds,
-            name if name.ends_with("_bytes") => ::metrics::Unit::Bytes,
-            _ => ::metrics::Unit::Count,
-        };
-        match metric.kind {
-            Counter => ::metrics::describe_counter!(metric.name, unit, metric.help),
-            Gauge => ::metrics::describe_gauge!(metric.name, unit, metric.help),
-            Histogram => ::metrics::describe_histogram!(metric.name, unit, metric.help),
-        }
+        describe_to!(metrics, metric);
+        describe_to!(metrics_0_25, metric);
     }
 }
 

@@ -4,8 +4,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use metrics::{Counter, Gauge, Histogram, Label};
-
 use crate::engine::{Ended, Meter, Meters};
 use crate::error::Loss;
 use crate::hash::FastMap;
@@ -131,11 +129,52 @@ enum Value {
     Loss(Loss),
 }
 
+/// One series, with a handle for each version of the `metrics` facade. A handle without a recorder does nothing.
 enum Series {
-    Counter(Counter),
-    /// With this client's share of it: what is left of that goes with the client.
-    Gauge(Gauge, f64),
-    Histogram(Histogram),
+    Counter(metrics::Counter, metrics_0_25::Counter),
+    /// The number is this client's share of the gauge, which is subtracted when the client ends.
+    Gauge(metrics::Gauge, metrics_0_25::Gauge, f64),
+    Histogram(metrics::Histogram, metrics_0_25::Histogram),
+}
+
+impl Series {
+    fn register(metric: &Metric, labels: &[(&'static str, String)]) -> Self {
+        let name = metric.name;
+        match metric.kind {
+            Kind::Counter => Series::Counter(
+                metrics::counter!(name, labels),
+                metrics_0_25::counter!(name, labels),
+            ),
+            Kind::Gauge => Series::Gauge(
+                metrics::gauge!(name, labels),
+                metrics_0_25::gauge!(name, labels),
+                0.0,
+            ),
+            Kind::Histogram => Series::Histogram(
+                metrics::histogram!(name, labels),
+                metrics_0_25::histogram!(name, labels),
+            ),
+        }
+    }
+
+    /// Adds one to a counter, or `amount` to a gauge, or records `amount` in a histogram.
+    fn add(&mut self, amount: f64) {
+        match self {
+            Series::Counter(old, new) => {
+                old.increment(1);
+                new.increment(1);
+            }
+            Series::Gauge(old, new, share) => {
+                *share += amount;
+                old.increment(amount);
+                new.increment(amount);
+            }
+            Series::Histogram(old, new) => {
+                old.record(amount);
+                new.record(amount);
+            }
+        }
+    }
 }
 
 /// The series of one client, found once.
@@ -197,30 +236,18 @@ impl AllSeries {
         let names = &self.names;
         let find = || {
             let mut labels = Vec::new();
-            labels.extend(node.map(|node| Label::new("node", names[node].to_string())));
+            labels.extend(node.map(|node| ("node", names[node].to_string())));
             if value != Value::None {
-                labels.push(Label::new(metric.label, value.text()));
+                labels.push((metric.label, value.text()));
             }
-            match metric.kind {
-                Kind::Counter => Series::Counter(metrics::counter!(metric.name, labels)),
-                Kind::Gauge => Series::Gauge(metrics::gauge!(metric.name, labels), 0.0),
-                Kind::Histogram => Series::Histogram(metrics::histogram!(metric.name, labels)),
-            }
+            Series::register(metric, &labels)
         };
         let key = (metric.name, node, value);
         self.known.entry(key).or_insert_with(find)
     }
 
-    /// Adds `amount` to a counter or a gauge, or to the values of a histogram.
     fn add(&mut self, metric: &Metric, node: Option<usize>, value: Value, amount: f64) {
-        match self.series(metric, node, value) {
-            Series::Counter(counter) => counter.increment(1),
-            Series::Gauge(gauge, share) => {
-                *share += amount;
-                gauge.increment(amount);
-            }
-            Series::Histogram(histogram) => histogram.record(amount),
-        }
+        self.series(metric, node, value).add(amount);
     }
 
     fn one(&mut self, metric: &Metric, value: Value) {
@@ -301,9 +328,12 @@ impl AllSeries {
 impl Drop for AllSeries {
     fn drop(&mut self) {
         for series in self.known.values() {
-            if let Series::Gauge(gauge, share) = series {
+            if let Series::Gauge(old, new, share) = series {
                 // The recorder may have panicked, which brings us here: a second panic would end the process.
-                let give_back = std::panic::AssertUnwindSafe(|| gauge.decrement(*share));
+                let give_back = std::panic::AssertUnwindSafe(|| {
+                    old.decrement(*share);
+                    new.decrement(*share);
+                });
                 let _ = std::panic::catch_unwind(give_back);
             }
         }
