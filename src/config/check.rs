@@ -126,6 +126,13 @@ impl Values {
         if self.prefix.len() > LONGEST_PREFIX {
             return wrong("prefix", "is longer than 1 KiB", "use a shorter one");
         }
+        // A program may choose any prefix, and gets a warning instead. That is also how it stays
+        // compatible with clients that already run with such a prefix.
+        if self.origin("prefix") != Origin::Code
+            && let Some(error) = super::prefix::stray_characters(&self.prefix)
+        {
+            return Err(self.blame("prefix", error));
+        }
         if self.retry_attempts == Some(0) {
             let problem = "an acquire makes at least one attempt";
             return wrong("retry.attempts", problem, "write 1 for no retry");

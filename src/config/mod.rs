@@ -24,6 +24,7 @@ mod error;
 mod file;
 mod names;
 mod node;
+mod prefix;
 mod settings;
 mod table;
 mod url;
@@ -215,6 +216,10 @@ impl Config {
     #[must_use]
     pub fn warnings(&self) -> Vec<ConfigError> {
         let mut warnings = self.warnings.clone();
+        if self.values.origin("prefix") == Origin::Code {
+            let stray = prefix::stray_characters(&self.values.prefix);
+            warnings.extend(stray.map(|warning| self.values.blame("prefix", warning)));
+        }
         if self.nodes.iter().any(Node::is_store) {
             let usual = Values::default().rows();
             let given = self.values.rows().into_iter().zip(usual);

@@ -104,7 +104,9 @@ const fn ms(millis: u64) -> Duration {
 settings! {
     /// The text before every key, up to 1 KiB. Default: `quorumlock:`.
     ///
-    /// Locks under different prefixes are independent of each other.
+    /// Locks under different prefixes are independent of each other. So a prefix that begins or
+    /// ends with a quote or white space, or contains a control character, is refused in files,
+    /// variables and flags. Set in code, it is used as it is, with one of [`Config::warnings`].
     "prefix" prefix(impl Into<String>): String = "quorumlock:".to_owned(), OrZero, ["key_prefix", "namespace"];
 
     /// How long a lease lasts unless it is extended: whole milliseconds, up to `max_ttl`. A holder

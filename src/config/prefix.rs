@@ -1,0 +1,74 @@
+//! The key prefix: the one setting in which a stray character splits the clients in two.
+
+use super::ConfigError;
+
+const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
+
+/// Finds what an env file, a CRLF line end or a paste has left in a prefix.
+///
+/// Such a prefix is never trimmed. Clients may already run with it, and trimming would move this
+/// client to other keys than theirs.
+pub(super) fn stray_characters(prefix: &str) -> Option<ConfigError> {
+    // A byte order mark and the zero-width spaces are as invisible as control characters.
+    let invisible = |c: char| c.is_control() || matches!(c, '\u{feff}' | '\u{200b}'..='\u{200f}');
+    let found = if prefix.contains('\r') {
+        "contains a carriage return, as a CRLF line end leaves it"
+    } else if prefix.contains(invisible) {
+        "contains a control character"
+    } else if prefix.trim() != prefix {
+        "begins or ends with white space"
+    } else if prefix.starts_with(QUOTES) || prefix.ends_with(QUOTES) {
+        "begins or ends with a quote, as `docker --env-file` leaves it"
+    } else {
+        return None;
+    };
+    let problem = format!(
+        "{found}, so this client would use other keys than one without it, and both could hold \
+         the same lock"
+    );
+    let remedy = "remove it, after stopping any clients that run with this prefix";
+    Some(ConfigError::new(problem, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Config;
+
+    const STRAY: [(&str, &str); 8] = [
+        ("\"billing:\"", "quote"),
+        ("'billing:'", "quote"),
+        ("“billing:”", "quote"),
+        ("billing:\r", "carriage return"),
+        ("bil\tling:", "control character"),
+        ("\u{feff}billing:", "control character"),
+        (" billing:", "white space"),
+        ("billing:\u{a0}", "white space"),
+    ];
+
+    fn from_env(prefix: &str) -> Config {
+        let variable = ("QUORUMLOCK_PREFIX".to_owned(), prefix.to_owned());
+        Config::new(["redis://a"]).with_vars([variable]).unwrap()
+    }
+
+    #[test]
+    fn prefix_with_stray_characters_is_refused_with_the_cause() {
+        for (prefix, cause) in STRAY {
+            let error = from_env(prefix).validate().unwrap_err();
+            assert_eq!(error.setting(), "prefix");
+            assert!(error.problem().contains(cause), "{error}");
+            assert!(error.problem().contains("the same lock"), "{error}");
+        }
+        for prefix in ["", "billing:", "o'brien's team:", "{tag}é:"] {
+            from_env(prefix).validate().unwrap();
+        }
+    }
+
+    #[test]
+    fn prefix_from_code_is_kept_with_a_warning() {
+        for (prefix, cause) in STRAY {
+            let config = Config::new(["redis://a"]).prefix(prefix);
+            assert_eq!(config.check().unwrap().prefix, prefix);
+            assert!(config.warnings()[0].problem().contains(cause), "{prefix:?}");
+        }
+    }
+}
