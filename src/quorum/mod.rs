@@ -22,7 +22,7 @@
 //!
 //! **Invariant:** nothing in this folder reads a clock, a socket, an environment variable or a
 //! random source. All of it is plain functions of what it is given, so that each rule can be
-//! tried on every case; `tests/tidy.rs` keeps it so. The rules are numbered as in
+//! tried on every case; `tests/repo/tidy.rs` keeps it so. The rules are numbered as in
 //! docs/protocol.md.
 
 pub(crate) mod acquisition;

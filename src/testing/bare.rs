@@ -1,4 +1,4 @@
-//! The server without its connections, for `tests/memory_server.rs` and nobody else.
+//! The server without its connections, for `tests/servers/redis/in_memory_twin.rs` and nobody else.
 
 use std::time::Duration;
 

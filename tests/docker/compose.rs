@@ -180,7 +180,7 @@ async fn a_held_lock_stays_held_over_down_and_up() {
     drop(next.expect("the nodes vote again by themselves"));
 }
 
-/// As README.md and docs/operations.md warn: nodes that are all empty look like a new set.
+/// As docs/guarantees.md warns: nodes that are all empty look like a new set.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Docker engine: scripts/network"]
 async fn nodes_that_all_come_back_empty_give_a_held_lock_away() {

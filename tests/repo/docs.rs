@@ -122,7 +122,7 @@ fn every_link_leads_to_a_file() {
         ["b.md"]
     );
     let mut all = pages();
-    for name in ["README.md", "DESIGN.md", "CONTRIBUTING.md", "SECURITY.md"] {
+    for name in ["README.md", "CONTRIBUTING.md", "SECURITY.md"] {
         let path = root().join(name);
         all.push((path.clone(), fs::read_to_string(path).unwrap()));
     }
@@ -141,7 +141,9 @@ fn every_link_leads_to_a_file() {
 #[test]
 fn every_configuration_that_is_shown_is_accepted() {
     let mut shown = 0;
-    for (page, text) in pages() {
+    let readme = root().join("README.md");
+    let readme = (readme.clone(), fs::read_to_string(readme).unwrap());
+    for (page, text) in pages().into_iter().chain([readme]) {
         for block in blocks(&text, "toml") {
             let config = quorumlock::Config::from_toml(block);
             let valid = config.and_then(|config| config.validate());
@@ -157,8 +159,8 @@ fn every_configuration_that_is_shown_is_accepted() {
 
 /// Each setting has its say in the page on choosing them.
 #[test]
-fn the_page_on_tuning_leaves_no_setting_out() {
-    let text = fs::read_to_string(root().join("docs/tuning.md")).unwrap();
+fn the_settings_page_leaves_no_setting_out() {
+    let text = fs::read_to_string(root().join("docs/settings.md")).unwrap();
     let config = quorumlock::Config::new(["redis://a", "redis://b", "redis://c"]);
     for setting in config.effective().unwrap() {
         let name = setting.name();

@@ -143,14 +143,14 @@ async fn what_an_acl_forbids_to_see_is_unknown() {
     assert_eq!(report.votes, 3, "a new set, by its markers: {report}");
 }
 
-/// The rules of the README are enough, and none of them is too much.
+/// The ACL rules of docs/redis.md are enough, and none of them is too much.
 #[tokio::test]
 async fn a_permission_that_a_lock_needs_is_missed() {
     let cluster = Cluster::start(3);
     let needed =
         "~quorumlock:* -@all +eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore";
-    let readme = include_str!("../../../../README.md");
-    assert!(readme.contains(needed), "the README has other rules");
+    let page = include_str!("../../../../docs/redis.md");
+    assert!(page.contains(needed), "docs/redis.md has other rules");
     let rules: Vec<_> = needed.split(' ').collect();
     let report = check(as_user(&cluster, &rules)).await;
     assert!(report.good, "{report}");

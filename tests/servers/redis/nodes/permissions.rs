@@ -1,4 +1,4 @@
-//! What an ACL may withhold. The permissions that are enough stand in the README, and
+//! What an ACL may withhold. The permissions that are enough stand in docs/redis.md, and
 //! `waiting/notes.rs` locks with them.
 
 use std::time::Instant;

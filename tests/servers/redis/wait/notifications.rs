@@ -104,11 +104,11 @@ async fn a_lock_that_an_operator_frees_is_heard_of() {
     drop(guard);
 }
 
-/// The users that the README makes: the first line lets them lock, the second hear of releases, and the
+/// The users that docs/redis.md makes: the first line lets them lock, the second hear of releases, and the
 /// last share locks.
 fn users(cluster: &Cluster, lines: usize) -> quorumlock::Config {
-    const README: &str = include_str!("../../../../README.md");
-    let all = README.lines();
+    const PAGE: &str = include_str!("../../../../docs/redis.md");
+    let all = PAGE.lines();
     let all: Vec<&str> = all
         .filter(|it| it.starts_with("ACL SETUSER locker"))
         .collect();
