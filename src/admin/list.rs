@@ -23,8 +23,8 @@ pub struct Listing {
         serde(flatten, serialize_with = "super::json::prefix")
     )]
     pub prefix: Vec<u8>,
-    /// Whether every lock that was held throughout is in it. It may not be where nodes failed, or
-    /// where there are more locks than fit.
+    /// Whether every lock that was held throughout is in it, with a state that is known. It may not be
+    /// where nodes failed, or where there are more locks than fit.
     pub complete: bool,
     /// How many nodes make a quorum.
     pub needed: usize,
@@ -118,7 +118,7 @@ impl Client {
         let whole = ends.iter().zip(&forgetful);
         let whole = whole.filter(|(end, why)| **end && why.is_none()).count();
         // A lock that is held has a key on at least one of so many nodes.
-        let complete = few && whole > self.quorum().spare();
+        let all_named = few && whole > self.quorum().spare();
         let told = |(keys, why): (Vec<KeyState>, Option<Fault>)| {
             let keys = keys.into_iter();
             keys.map(|key| verdict::told(key, why.clone())).collect()
@@ -130,13 +130,16 @@ impl Client {
                 faults.entry(node.to_string()).or_insert(fault.clone());
             }
         }
+        let locks = judge(names, keys);
+        // A node can fail after it has given its names. Those locks may be held or free.
+        let all_read = locks.iter().all(|lock| lock.state != LockState::Unknown);
         Listing {
             prefix: prefix.to_vec(),
-            complete,
+            complete: all_named && all_read,
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             faults,
-            locks: judge(names, keys),
+            locks,
         }
     }
 

@@ -43,7 +43,17 @@ impl fmt::Display for LockState {
 impl fmt::Display for Listing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let held = self.locks.iter().filter(|it| it.state.is_held()).count();
-        write!(f, "{}, {held} held", count(self.locks.len(), "lock"))?;
+        let unknown = |it: &&Listed| it.state == LockState::Unknown;
+        let unknown = self.locks.iter().filter(unknown).count();
+        f.write_str(&count(self.locks.len(), "lock"))?;
+        // "0 held" would claim more than an incomplete listing knows.
+        match held > 0 || self.complete {
+            true => write!(f, ", {held} held")?,
+            false => f.write_str(" found")?,
+        }
+        if unknown > 0 {
+            write!(f, ", {unknown} unknown")?;
+        }
         if !self.complete {
             f.write_str("\nINCOMPLETE: nodes failed, or there are more locks")?;
         }

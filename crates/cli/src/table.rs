@@ -39,13 +39,9 @@ pub(crate) fn status(status: &Status) -> String {
 
 pub(crate) fn list(listing: &Listing) -> String {
     let locks = &listing.locks;
-    let held = locks.iter().filter(|lock| lock.state.is_held()).count();
-    let plural = if locks.len() == 1 { "" } else { "s" };
-    let list = &listing.fingerprint;
-    let mut text = format!(
-        "{} lock{plural}, {held} held, node list {list}\n",
-        locks.len()
-    );
+    let plain = listing.to_string();
+    let counts = plain.lines().next().unwrap_or_default();
+    let mut text = format!("{counts}, node list {}\n", listing.fingerprint);
     if !listing.complete {
         text.push_str("INCOMPLETE: nodes failed, or a limit was reached; there may be more\n");
     }

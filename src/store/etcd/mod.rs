@@ -143,12 +143,26 @@ async fn reach(
     Ok((channel, introduction))
 }
 
+/// The HTTP/2 flow-control window of the connection. It is a limit, and reserves no memory.
+///
+/// h2 charges every small DATA frame that is still unread up to 256 bytes against half of this window,
+/// and closes the connection when that budget is spent. The default is spent by about 150 replies that
+/// arrive together. The largest batch has 32,768 replies: 128 listings that read two keys of 128 locks.
+const CONNECTION_WINDOW: u32 = 32 << 20;
+
+/// The window of one call. A page of names or a burst of watch events fits without a round trip.
+const STREAM_WINDOW: u32 = 1 << 20;
+
 /// Begins to speak HTTP/2.
 async fn begin<T>(io: T) -> Result<SendRequest<Bytes>, Fault>
 where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let made = h2::client::handshake(io).await;
+    let made = h2::client::Builder::new()
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_window_size(STREAM_WINDOW)
+        .handshake(io)
+        .await;
     let (requests, connection) =
         made.map_err(|error| Fault::new(FaultKind::Protocol, error.to_string()))?;
     // Its end shows at the calls, of which one is always under way.

@@ -11,6 +11,8 @@ use crate::contract::bed::{Bed, ODD, TTL, certificates, encoded, etcd, kind, soo
 use support::helpers::*;
 use support::{Etcd, Proxy};
 
+mod listing;
+
 const PLENTY: Duration = Duration::from_secs(30);
 
 /// Locks go on with the two members that are left, and a guard is held over the change.
