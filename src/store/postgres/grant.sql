@@ -4,7 +4,8 @@
 -- Returns  the token, or nothing; then whose the lease was, and for how many milliseconds
 --
 -- Rows are locked in one order by everybody, so that nobody waits in a circle. A refusal writes
--- nothing.
+-- nothing. The commit waits for the disk and for synchronous standbys, whatever the server, the
+-- database or the role is set to: a reload can change those settings at any time.
 WITH asked AS MATERIALIZED (
     SELECT place, name, sha256(name) AS id, owner, ttl * interval '1 ms' AS ttl,
            CASE token WHEN 0 THEN floor(extract(epoch FROM clock_timestamp()) * 8192)::bigint * 128
@@ -33,7 +34,8 @@ WITH asked AS MATERIALIZED (
 SELECT coalesce(taken.token, added.token), left(lease.owner, 41),
        -- Infinite times cannot be subtracted.
        (extract(epoch FROM greatest('epoch', least(lease.until, clock_timestamp() + interval '100 years'))
-                           - clock_timestamp()) * 1000)::bigint
+                           - clock_timestamp()) * 1000)::bigint,
+       set_config('synchronous_commit', 'on', true)
 FROM asked
      LEFT JOIN taken USING (id)
      LEFT JOIN added USING (id)

@@ -20,7 +20,9 @@ WITH asked AS MATERIALIZED (
     RETURNING lease.id, lease.token
 )
 SELECT kept.token,
-       coalesce(lease.owner <> asked.owner AND lease.until > clock_timestamp(), false)
+       coalesce(lease.owner <> asked.owner AND lease.until > clock_timestamp(), false),
+       -- As durable as a grant.
+       set_config('synchronous_commit', 'on', true)
 FROM asked
      LEFT JOIN kept USING (id)
      LEFT JOIN quorumlock_lease AS lease USING (id)

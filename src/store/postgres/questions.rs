@@ -38,7 +38,8 @@ const FREE: &str = "
 const LABEL: &str = "
     UPDATE quorumlock_lease
     SET label = nullif($3, ''), until = coalesce(clock_timestamp() + $4 * interval '1 ms', until)
-    WHERE id = sha256($1) AND owner = $2 AND until > clock_timestamp()";
+    WHERE id = sha256($1) AND owner = $2 AND until > clock_timestamp()
+    RETURNING set_config('synchronous_commit', 'on', true)";
 
 const LOOK: &str = "
     SELECT has_table_privilege('quorumlock_lease', 'SELECT')

@@ -13,9 +13,6 @@ SELECT set_config('default_transaction_isolation', 'read committed', false),
        -- The plan of a list is dear in its eyes, without hash joins and the like.
        set_config('jit', 'off', false),
        set_config('lock_timeout', '50ms', false),
-       -- Grants must survive a crash of the server.
-       CASE current_setting('synchronous_commit')
-            WHEN 'off' THEN set_config('synchronous_commit', 'on', false) END,
        -- Since PostgreSQL 14.
        (SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout')
 WHERE current_setting('quorumlock.session', true) = $1

@@ -245,9 +245,7 @@ fn names_and_passwords_are_any_text_and_no_error_repeats_a_password() {
 #[test]
 fn a_release_takes_effect_although_no_note_can_be_told() {
     let server = server();
-    // Only the stranger waits for the standby.
     server.psql("CREATE TABLE theirs (number int)");
-    server.psql("ALTER DATABASE postgres SET synchronous_commit = local");
     let client = |ttl| open(patient([server.url("postgres")], ttl));
     block_on(async {
         let (here, there) = (client(LONG), client(LONG / 5));
@@ -268,7 +266,8 @@ fn a_release_takes_effect_although_no_note_can_be_told() {
         let hangs = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
         soon(async || server.psql(hangs) == "1").await;
         guard.release().await.expect("in time");
-        // It looks again by itself, long before the lease would have ended.
+        // Grants wait for the standby, too. The waiter polls long before the lease would have ended.
+        stall_commits(&server, false);
         waiter.await.expect("no panic").expect("its turn");
     });
 }

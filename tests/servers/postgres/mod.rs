@@ -1,5 +1,6 @@
 //! Locks and fenced rows in a real PostgreSQL.
 
+mod durability;
 mod faults;
 mod fence;
 mod locks;

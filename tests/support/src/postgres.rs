@@ -69,6 +69,9 @@ impl Postgres {
             child: Mutex::default(),
             port: tls.map(|_| ReservedPort::any().expect("a port")),
         };
+        // In the file and not on the command line, so that `ALTER SYSTEM` can change it.
+        let settings = server.dir.path().join("data/postgresql.conf");
+        fs::write(settings, "synchronous_commit = off\n").expect("the server's settings");
         for (file, name) in tls.into_iter().flatten().zip(["server.crt", "server.key"]) {
             server
                 .account
@@ -84,7 +87,6 @@ impl Postgres {
         for setting in [
             "listen_addresses=",
             "fsync=off",
-            "synchronous_commit=off",
             "full_page_writes=off",
             "max_connections=100",
             // Neither of these leaves anything outside the directory.

@@ -1,0 +1,48 @@
+//! What a client was told about a lease survives a crash of PostgreSQL, whatever the server's settings.
+
+use std::time::Duration;
+
+use quorumlock::AcquireError;
+
+use crate::contract::bed::soon;
+use support::helpers::*;
+use support::*;
+
+/// A lease that does not end during a test.
+const LONG: Duration = Duration::from_secs(30);
+
+fn reload(server: &Postgres, setting: &str, value: &str) {
+    server.psql(&format!("ALTER SYSTEM SET {setting} = '{value}'"));
+    server.psql("SELECT pg_reload_conf()");
+    let applied = || server.psql(&format!("SHOW {setting}")) == value;
+    assert!(eventually(LONG, applied), "{setting} is not {value}");
+}
+
+#[test]
+fn grant_and_extension_survive_a_crash_after_a_reload_to_asynchronous_commits() {
+    let server = Postgres::start();
+    // The WAL writer would otherwise flush an asynchronous commit within 600 ms.
+    reload(&server, "wal_writer_delay", "10s");
+    reload(&server, "synchronous_commit", "on");
+    server.psql(quorumlock::POSTGRES_TABLE);
+    let client = || open(patient([server.url("postgres")], LONG));
+    let ends = || server.psql("SELECT until FROM quorumlock_lease WHERE name LIKE '%{job}'");
+    block_on(async {
+        let holder = client();
+        let _connected = take(&holder, "other").await;
+        reload(&server, "synchronous_commit", "off");
+        let lock = holder.lock("job").auto_extend(false);
+        let guard = lock.acquire().await.expect("a free lock");
+        server.restart();
+        let refused = client().lock("job").try_acquire().await.unwrap_err();
+        assert!(matches!(refused, AcquireError::Contended(_)), "{refused}");
+
+        reload(&server, "synchronous_commit", "on");
+        soon(async || guard.extend().await.is_ok()).await;
+        reload(&server, "synchronous_commit", "off");
+        guard.extend().await.expect("still held");
+        let extended = ends();
+        server.restart();
+        assert_eq!(ends(), extended);
+    });
+}
