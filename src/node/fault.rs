@@ -54,7 +54,7 @@ pub enum FaultKind {
     Restarting,
     /// The node is the same server as an earlier one of the list.
     Duplicate,
-    /// A database without the table for locks, or behind a pooler that does not fit; or ZooKeeper
+    /// A database without the table for locks; or ZooKeeper
     /// servers that allow no session as long as the lock's TTL.
     NotSetUp,
     /// The operating system gave no random bytes for an owner token; no node was asked.

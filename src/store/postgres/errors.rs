@@ -44,24 +44,17 @@ pub(super) fn read_only() -> Fault {
     Fault::new(FaultKind::NotServing, "it takes no writes")
 }
 
-/// A pooler gives each transaction another connection to the server.
-pub(super) fn pooled() -> Fault {
-    let detail =
-        "a pooler in transaction mode is in between: use session mode, or connect directly";
-    Fault::new(FaultKind::NotSetUp, detail)
+pub(super) fn no_table() -> Fault {
+    Fault::new(FaultKind::NotSetUp, NO_TABLE)
 }
 
-/// Whether a statement, or its name, was another client's.
-pub(super) fn is_pooled(error: &Error) -> bool {
-    let code = error.code().map(|code| code.code());
-    matches!(code, Some("26000" | "42P05"))
+/// A reply lacks the rows or columns of its statement.
+pub(super) fn unreadable() -> Fault {
+    Fault::new(FaultKind::Protocol, "a reply does not fit its statement")
 }
 
 /// The class of an error.
 pub(super) fn fault(error: Error) -> Fault {
-    if is_pooled(&error) {
-        return pooled();
-    }
     if let Some(error) = error.as_db_error() {
         return server_fault(error);
     }
@@ -87,7 +80,7 @@ fn server_fault(error: &DbError) -> Fault {
     let code = error.code().code();
     let known = CODES.iter().find(|(start, _)| code.starts_with(start));
     match known.map(|(_, kind)| *kind) {
-        Some(FaultKind::NotSetUp) if code == "42P01" => Fault::new(FaultKind::NotSetUp, NO_TABLE),
+        Some(FaultKind::NotSetUp) if code == "42P01" => no_table(),
         Some(FaultKind::Permission) => denied(),
         kind => Fault::new(kind.unwrap_or(FaultKind::ServerError), error.message()),
     }

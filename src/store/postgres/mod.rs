@@ -24,9 +24,12 @@ use crate::node::{Answers, Ask, Credentials, Fault, FaultKind, Introduction};
 
 mod address;
 mod errors;
+mod pooler;
 mod questions;
 mod serve;
 mod session;
+mod statements;
+mod stream;
 #[cfg(feature = "tls")]
 mod tls;
 
@@ -46,9 +49,6 @@ pub(super) use session::Session;
 /// ```
 pub const POSTGRES_TABLE: &str = include_str!("../../../migrations/0002_quorumlock_lease.up.sql");
 
-/// How long a second connection is waited for: one takes seven round trips.
-const LOOK: Duration = Duration::from_millis(600);
-
 /// How long several hosts are asked in their order.
 const HANGS: Duration = Duration::from_secs(1);
 
@@ -66,13 +66,7 @@ impl Store for Session {
         if let Some(password) = who.password {
             address.config.password(password);
         }
-        let client = dial(&address, Some(news)).await?;
-        let (session, introduction) = Session::begin(client).await?;
-        if is_shared(&address, &session).await {
-            return Err(errors::pooled());
-        }
-        session.settle().await?;
-        Ok((session, introduction))
+        Session::begin(dial(&address, news).await?).await
     }
 
     async fn serve(&mut self, batch: &[Ask]) -> Result<Answers, Fault> {
@@ -80,21 +74,7 @@ impl Store for Session {
     }
 }
 
-/// A pooler in transaction mode gives each transaction another connection to the server: notes
-/// are lost there, and settings and statements are others'. Such a pooler hands the connection
-/// that one client has just used to the next who asks.
-async fn is_shared(address: &Address, session: &Session) -> bool {
-    let look = async {
-        match dial(address, None).await {
-            Ok(other) => session.is_of(&other).await,
-            Err(_) => false,
-        }
-    };
-    // In session mode it may have to wait for another client to go.
-    tokio::time::timeout(LOOK, look).await.unwrap_or(false)
-}
-
-async fn dial(address: &Address, news: Option<News>) -> Result<Client, Fault> {
+async fn dial(address: &Address, news: News) -> Result<Client, Fault> {
     match &address.tls {
         #[cfg(feature = "tls")]
         Some(files) => dial_by(tls::Tls::new(files)?, &address.config, news).await,
@@ -102,7 +82,7 @@ async fn dial(address: &Address, news: Option<News>) -> Result<Client, Fault> {
     }
 }
 
-async fn dial_by<T>(tls: T, config: &Config, news: Option<News>) -> Result<Client, Fault>
+async fn dial_by<T>(tls: T, config: &Config, news: News) -> Result<Client, Fault>
 where
     T: MakeTlsConnect<Socket> + Clone,
     T::Stream: Send + 'static,
@@ -125,7 +105,7 @@ where
 }
 
 /// Carries the connection's bytes, and passes on what the server says unasked.
-async fn listen<S, T>(mut connection: Connection<S, T>, news: Option<News>)
+async fn listen<S, T>(mut connection: Connection<S, T>, news: News)
 where
     S: AsyncRead + AsyncWrite + Unpin,
     T: AsyncRead + AsyncWrite + Unpin,
@@ -133,7 +113,7 @@ where
     let why = loop {
         match poll_fn(|context| connection.poll_message(context)).await {
             Some(Ok(AsyncMessage::Notification(note))) => {
-                if let (Some(news), Some(start)) = (&news, from_hex(note.payload())) {
+                if let Some(start) = from_hex(note.payload()) {
                     news.freed(start);
                 }
             }
@@ -142,9 +122,7 @@ where
             None => break FaultKind::ConnectionLost.into(),
         }
     };
-    if let Some(news) = news {
-        news.ended(why);
-    }
+    news.ended(why);
 }
 
 /// The bytes that `encode(…, 'hex')` has written.

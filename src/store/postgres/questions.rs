@@ -2,28 +2,36 @@
 
 use std::time::Duration;
 
-use tokio_postgres::types::ToSql;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Error, Row};
 
 use super::errors::{self, fault};
-use super::session::Session;
+use super::session::{LOCK_TIMEOUT, Session};
+use super::statements::Sql;
 use crate::node::questions::printable;
 use crate::node::{Answer, Fault, KeyState, Question, Reply, Server};
 
-const READ: &str = "
+static READ: Sql = Sql::new(
+    "
     SELECT left(lease.owner, 41), CASE WHEN isfinite(until)
            THEN (extract(epoch FROM until - clock_timestamp()) * 1000)::bigint END, label
     FROM unnest($1::bytea[]) WITH ORDINALITY AS asked (name, place)
          LEFT JOIN quorumlock_lease AS lease
                 ON lease.id = sha256(asked.name) AND until > clock_timestamp()
-    ORDER BY place";
+    ORDER BY place",
+    &[Type::BYTEA_ARRAY],
+);
 
-const NAMES: &str = "
+static NAMES: Sql = Sql::new(
+    "
     SELECT name FROM quorumlock_lease
     WHERE substr(name, 1, length($1::bytea)) = $1 AND until > clock_timestamp()
-    ORDER BY name LIMIT 10001";
+    ORDER BY name LIMIT 10001",
+    &[Type::BYTEA],
+);
 
-const FREE: &str = "
+static FREE: Sql = Sql::new(
+    "
     WITH held AS MATERIALIZED (
         SELECT id, owner, until, label FROM quorumlock_lease
         WHERE id = sha256($1) AND until > clock_timestamp() FOR UPDATE
@@ -33,22 +41,30 @@ const FREE: &str = "
     )
     SELECT left(owner, 41), CASE WHEN isfinite(until)
            THEN (extract(epoch FROM until - clock_timestamp()) * 1000)::bigint END, label
-    FROM held";
+    FROM held",
+    &[Type::BYTEA],
+);
 
-const LABEL: &str = "
+static LABEL: Sql = Sql::new(
+    "
     UPDATE quorumlock_lease
     SET label = nullif($3, ''), until = coalesce(clock_timestamp() + $4 * interval '1 ms', until)
     WHERE id = sha256($1) AND owner = $2 AND until > clock_timestamp()
-    RETURNING set_config('synchronous_commit', 'on', true)";
+    RETURNING set_config('synchronous_commit', 'on', true)",
+    &[Type::BYTEA, Type::TEXT, Type::TEXT, Type::FLOAT8],
+);
 
-const LOOK: &str = "
+static LOOK: Sql = Sql::new(
+    "
     SELECT has_table_privilege('quorumlock_lease', 'SELECT')
            AND has_table_privilege('quorumlock_lease', 'INSERT')
            AND has_table_privilege('quorumlock_lease', 'UPDATE'),
            current_setting('server_version'), current_setting('fsync'),
            extract(epoch FROM pg_postmaster_start_time())::text,
            floor(extract(epoch FROM clock_timestamp() - pg_postmaster_start_time()))::bigint,
-           current_setting('transaction_read_only')::boolean";
+           current_setting('transaction_read_only')::boolean",
+    &[],
+);
 
 impl Session {
     /// Answers an operator.
@@ -56,77 +72,82 @@ impl Session {
     /// # Errors
     /// The connection is of no use any more.
     pub(super) async fn answer(&self, question: &Question) -> Result<Reply, Fault> {
-        let answer = match self.ask(question).await {
-            Ok(answer) => answer.ok_or_else(errors::denied),
-            Err(error) if error.as_db_error().is_none() => return Err(fault(error)),
-            Err(error) => Err(fault(error)),
+        let (lasts, bytes): (Option<f64>, Vec<&[u8]>);
+        let queries = match question {
+            Question::Read(keys) => vec![READ.with(&[keys])],
+            Question::Names { start, .. } => vec![NAMES.with(&[start])],
+            Question::Free(key) => vec![FREE.with(&[key])],
+            Question::Label {
+                locks,
+                text,
+                lasts: duration,
+                leave,
+            } => {
+                lasts = leave.then_some(duration.as_millis() as f64);
+                bytes = locks.iter().map(|(key, _)| &**key).collect();
+                let locks = bytes.iter().zip(locks.iter());
+                locks
+                    .map(|(key, (_, owner))| LABEL.with(&[key, owner, text, &lasts]))
+                    .collect()
+            }
+            Question::Look(_) => vec![LOOK.with(&[])],
+            Question::Time => Vec::new(),
         };
+        let committed = self.run(&queries, LOCK_TIMEOUT).await?;
+        let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
+        let answer = results.and_then(|results| read(question, &results, committed.time));
         if let (Question::Free(key), Ok(_)) = (question, &answer) {
             self.tell(&[&key[..]]).await?;
         }
         Ok(Reply::Answer(Box::new(answer)))
     }
+}
 
-    /// Nothing where the user lacks a permission.
-    async fn ask(&self, question: &Question) -> Result<Option<Answer>, Error> {
-        let client = &self.client;
-        Ok(Some(match question {
-            Question::Read(keys) => {
-                let rows = client.query(READ, &[keys]).await?;
-                Answer::Keys(rows.iter().map(lease).collect::<Result<_, _>>()?)
+/// Makes the answer from the rows of the question's statements.
+fn read(question: &Question, results: &[Vec<Row>], time: Duration) -> Result<Answer, Fault> {
+    let rows = results.first().map_or(&[][..], Vec::as_slice);
+    let leases = || {
+        rows.iter()
+            .map(lease)
+            .collect::<Result<_, _>>()
+            .map_err(fault)
+    };
+    Ok(match question {
+        Question::Free(_) if rows.is_empty() => Answer::Keys(vec![KeyState::Absent]),
+        Question::Read(_) | Question::Free(_) => Answer::Keys(leases()?),
+        Question::Names { .. } => {
+            let names = rows.iter().map(|row| row.try_get(0));
+            Answer::Names {
+                names: names.collect::<Result<_, _>>().map_err(fault)?,
+                next: None,
             }
-            Question::Names { start, .. } => {
-                let rows = client.query(NAMES, &[start]).await?;
-                let names = rows.iter().map(|row| row.try_get(0));
-                Answer::Names {
-                    names: names.collect::<Result<_, _>>()?,
-                    next: None,
-                }
+        }
+        Question::Label { .. } => Answer::Done(results.iter().all(|rows| !rows.is_empty())),
+        Question::Look(_) => {
+            let row = rows.first().ok_or_else(errors::unreadable)?;
+            if !row.try_get::<_, bool>(0).map_err(fault)? {
+                return Err(errors::denied());
             }
-            Question::Free(key) => {
-                let row = client.query_opt(FREE, &[key]).await?;
-                let lease = row.as_ref().map_or(Ok(KeyState::Absent), lease);
-                Answer::Keys(vec![lease?])
-            }
-            Question::Label {
-                locks,
-                text,
-                lasts,
-                leave,
-            } => {
-                let lasts = leave.then_some(lasts.as_millis() as f64);
-                let mut done = true;
-                for (key, owner) in locks.iter() {
-                    let values: [&(dyn ToSql + Sync); 4] = [&&**key, owner, text, &lasts];
-                    done &= client.execute(LABEL, &values).await? > 0;
-                }
-                Answer::Done(done)
-            }
-            Question::Look(_) => {
-                let row = client.query_one(LOOK, &[]).await?;
-                if !row.try_get::<_, bool>(0)? {
-                    return Ok(None);
-                }
-                let uptime: i64 = row.try_get(4)?;
-                Answer::Server(Box::new(Server {
-                    product: Some("PostgreSQL".into()),
-                    version: Some(printable(row.try_get(1)?)),
-                    fsync: row.try_get(2)?,
-                    run_id: row.try_get(3)?,
-                    uptime: Some(Duration::from_secs(uptime.max(0) as u64)),
-                    fault: row.try_get::<_, bool>(5)?.then(errors::read_only),
-                    // Nothing was written: the disk may be full.
-                    tried: false,
-                    ..Server::default()
-                }))
-            }
-            Question::Time => {
-                let row = client.query_one(&self.statements.time, &[]).await?;
-                let micros: i64 = row.try_get(0)?;
-                Answer::Time(Some(Duration::from_micros(micros.unsigned_abs())))
-            }
-        }))
-    }
+            Answer::Server(Box::new(server(row).map_err(fault)?))
+        }
+        Question::Time => Answer::Time(Some(time)),
+    })
+}
+
+/// Reads the row of [`LOOK`].
+fn server(row: &Row) -> Result<Server, Error> {
+    let uptime: i64 = row.try_get(4)?;
+    Ok(Server {
+        product: Some("PostgreSQL".into()),
+        version: Some(printable(row.try_get(1)?)),
+        fsync: row.try_get(2)?,
+        run_id: row.try_get(3)?,
+        uptime: Some(Duration::from_secs(uptime.max(0) as u64)),
+        fault: row.try_get::<_, bool>(5)?.then(errors::read_only),
+        // Nothing was written: the disk may be full.
+        tried: false,
+        ..Server::default()
+    })
 }
 
 /// Reads owner, milliseconds left if it ends, and label. Without an owner nobody has it.

@@ -4,79 +4,80 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures::future::try_join_all;
+use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
-use tokio_postgres::{Client, Row, Statement, error::SqlState};
 
 use super::errors::{self, fault};
-use super::session::Session;
+use super::session::{LOCK_TIMEOUT, Rows, Session};
+use super::statements::{FREE, GRANT, KEEP, Query, Sql, TELL, WANT};
 use crate::node::{Answers, Ask, Fault, FaultKind, OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 
-/// A request as the parameters of a statement. All statements have them in this order.
-struct Asked<'a> {
-    /// Where the request stands in the batch.
-    place: usize,
-    key: &'a [u8],
-    owner: OwnerToken,
-    /// The TTL in milliseconds, the least token, and by how much the token must grow.
-    numbers: [i64; 3],
+/// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.
+const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// The requests of a batch that one statement serves, as the arrays that it takes.
+struct Group<'a> {
+    sql: &'static Sql,
+    /// Where each request stands in the batch.
+    places: Vec<usize>,
+    keys: Vec<&'a [u8]>,
+    owners: Vec<OwnerToken>,
+    /// The TTLs in milliseconds, the least tokens, and by how much each token must grow.
+    numbers: [Vec<i64>; 3],
 }
 
-impl<'a> Asked<'a> {
-    fn new(place: usize, key: &'a [u8], owner: &OwnerToken, numbers: [u64; 3]) -> Self {
-        Asked {
-            place,
-            key,
-            owner: *owner,
-            numbers: numbers.map(|number| i64::try_from(number).unwrap_or(i64::MAX)),
+impl<'a> Group<'a> {
+    fn new(sql: &'static Sql) -> Self {
+        Group {
+            sql,
+            places: Vec::new(),
+            keys: Vec::new(),
+            owners: Vec::new(),
+            numbers: Default::default(),
+        }
+    }
+
+    fn push(&mut self, place: usize, key: &'a [u8], owner: &OwnerToken, numbers: [u64; 3]) {
+        self.places.push(place);
+        self.keys.push(key);
+        self.owners.push(*owner);
+        for (column, number) in self.numbers.iter_mut().zip(numbers) {
+            column.push(i64::try_from(number).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// One group for each request.
+    fn split(&self) -> impl Iterator<Item = Group<'a>> {
+        (0..self.places.len()).map(|index| Group {
+            sql: self.sql,
+            places: vec![self.places[index]],
+            keys: vec![self.keys[index]],
+            owners: vec![self.owners[index]],
+            numbers: self.numbers.each_ref().map(|column| vec![column[index]]),
+        })
+    }
+
+    fn query(&self) -> Query<'_> {
+        let [ttls, tokens, steps] = &self.numbers;
+        let all: [&(dyn ToSql + Sync); 5] = [&self.keys, &self.owners, ttls, tokens, steps];
+        self.sql.with(&all[..self.sql.types.len()])
+    }
+
+    /// Writes the reply to each request into its place.
+    fn reply(&self, rows: Rows, batch: &[Ask], replies: &mut [Reply]) {
+        for (index, &place) in self.places.iter().enumerate() {
+            let rows = rows.as_ref().map_err(Fault::clone);
+            let row = rows.and_then(|rows| rows.get(index).ok_or_else(errors::unreadable));
+            let reply = row.and_then(|row| read(&batch[place], row));
+            replies[place] = reply.unwrap_or_else(Reply::Failed);
         }
     }
 }
 
-/// The answers to all, each with its place.
-///
-/// # Errors
-/// The connection is of no use any more.
-async fn ask(
-    asked: &[Asked<'_>],
-    client: &Client,
-    by: &Statement,
-) -> Result<Vec<(usize, Answer)>, Fault> {
-    let places = asked.iter().map(|asked| asked.place);
-    let answers = run(asked, client, by).await?;
-    let by_a_row = |why: &Fault| matches!(why.kind(), FaultKind::Busy | FaultKind::ServerError);
-    let failed = |answer: &Answer| answer.as_ref().is_err_and(by_a_row);
-    if asked.len() == 1 || !answers.iter().any(failed) {
-        return Ok(places.zip(answers).collect());
-    }
-    // Somebody keeps some of the rows locked, or has written odd values. The others need not suffer, nor
-    // wait for each of them. All is sent at once, so that the short limit is for these alone.
-    let ((), answers, ()) = tokio::try_join!(
-        limit(client, "SET lock_timeout = '10ms'"),
-        try_join_all(asked.chunks(1).map(|one| run(one, client, by))),
-        limit(client, "SET lock_timeout = '50ms'"),
-    )?;
-    Ok(places.zip(answers.into_iter().flatten()).collect())
-}
-
-async fn run(asked: &[Asked<'_>], client: &Client, by: &Statement) -> Result<Vec<Answer>, Fault> {
-    if asked.is_empty() {
-        return Ok(Vec::new());
-    }
-    let keys: Vec<_> = asked.iter().map(|asked| asked.key).collect();
-    let owners: Vec<_> = asked.iter().map(|asked| asked.owner).collect();
-    let column = |index: usize| -> Vec<i64> { asked.iter().map(|it| it.numbers[index]).collect() };
-    let (ttls, tokens, steps) = (column(0), column(1), column(2));
-    let all: [&(dyn ToSql + Sync); 5] = [&keys, &owners, &ttls, &tokens, &steps];
-    match client.query(by, &all[..by.params().len()]).await {
-        Ok(rows) => Ok(rows.into_iter().map(Ok).collect()),
-        Err(error) if error.as_db_error().is_none() => Err(fault(error)),
-        Err(error) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
-            Err(fault(error))
-        }
-        Err(error) => Ok(vec![Err(fault(error)); asked.len()]),
-    }
+/// Whether one row may have failed the whole statement: it is locked, or has odd values.
+fn is_row_fault(fault: &Fault) -> bool {
+    matches!(fault.kind(), FaultKind::Busy | FaultKind::ServerError)
 }
 
 /// The library that speaks to the server logs all values as `Debug` shows them, and these are secrets.
@@ -96,24 +97,15 @@ impl ToSql for OwnerToken {
     to_sql_checked!();
 }
 
-async fn limit(client: &Client, setting: &str) -> Result<(), Fault> {
-    client.batch_execute(setting).await.map_err(fault)
-}
-
-/// What the server says to one request.
-type Answer = Result<Row, Fault>;
-
 impl Session {
     /// Carries out a batch.
     ///
     /// # Errors
     /// The connection is of no use any more.
     pub(super) async fn carry_out(&mut self, batch: &[Ask]) -> Result<Answers, Fault> {
-        if batch.iter().any(|ask| matches!(ask, Ask::Subscribe { .. })) {
-            self.listen().await?;
-        }
-        let (mut grants, mut keeps, mut frees) = (Vec::new(), Vec::new(), Vec::new());
-        let mut wanted = Vec::new();
+        let mut groups = [&FREE, &KEEP, &GRANT].map(Group::new);
+        let [frees, keeps, grants] = &mut groups;
+        let mut wanted = Group::new(&WANT);
         let mut replies = vec![Reply::Done; batch.len()];
         for (place, ask) in batch.iter().enumerate() {
             match ask {
@@ -126,9 +118,9 @@ impl Session {
                     ..
                 } => {
                     let numbers = [*ttl_millis, proposal.unwrap_or(0), 0];
-                    grants.push(Asked::new(place, key, owner, numbers));
+                    grants.push(place, key, owner, numbers);
                     if *by_others {
-                        wanted.push(Asked::new(place, key, owner, [0; 3]));
+                        wanted.push(place, key, owner, [0; 3]);
                     }
                 }
                 Ask::Extend {
@@ -136,7 +128,7 @@ impl Session {
                     owner,
                     ttl_millis,
                     ..
-                } => keeps.push(Asked::new(place, key, owner, [*ttl_millis, 0, 0])),
+                } => keeps.push(place, key, owner, [*ttl_millis, 0, 0]),
                 Ask::Raise {
                     key,
                     owner,
@@ -144,73 +136,64 @@ impl Session {
                     past,
                 } => {
                     let numbers = [0, *to, u64::from(*past) * 128];
-                    keeps.push(Asked::new(place, key, owner, numbers));
+                    keeps.push(place, key, owner, numbers);
                 }
-                Ask::Release { key, owner, .. } => {
-                    frees.push(Asked::new(place, key, owner, [0; 3]))
-                }
+                Ask::Release { key, owner, .. } => frees.push(place, key, owner, [0; 3]),
                 Ask::Question(question) => replies[place] = self.answer(question).await?,
+                Ask::Subscribe { .. } => {
+                    if !self.listen().await? {
+                        replies[place] = Reply::Failed(FaultKind::NotServing.into());
+                    }
+                }
                 // Nobody shares a lock here, and nobody wishes that they did not.
-                Ask::Subscribe { .. }
-                | Ask::Unsubscribe { .. }
-                | Ask::Wish { .. }
-                | Ask::Unwish { .. } => {}
+                Ask::Unsubscribe { .. } | Ask::Wish { .. } | Ask::Unwish { .. } => {}
             }
         }
-        // All are sent at once, in this order.
-        let (client, by) = (&self.client, &self.statements);
-        let (time, freed, kept, granted, told_of) = tokio::try_join!(
-            self.time(),
-            ask(&frees, client, &by.free),
-            ask(&keeps, client, &by.keep),
-            ask(&grants, client, &by.grant),
-            run(&wanted, client, &by.want),
-        )?;
-        let mut told: Vec<&[u8]> = Vec::new();
-        for (place, answer) in freed.into_iter().chain(kept).chain(granted) {
-            let reply = answer.and_then(|row| read(&batch[place], &row));
-            if let (Ask::Release { key, .. }, Ok(Reply::Released { listeners: 1.., .. })) =
-                (&batch[place], &reply)
-            {
-                told.push(key);
-            }
-            replies[place] = reply.unwrap_or_else(Reply::Failed);
-        }
-        for (asked, row) in wanted.iter().zip(told_of) {
-            // Where it is not known, whoever waits looks again by itself.
-            let is_free = row.is_ok_and(|row| matches!(row.try_get(0), Ok(false)));
-            if let (true, Reply::Held { .. }) = (is_free, &replies[asked.place]) {
-                // Without a name it is asked for once more.
-                replies[asked.place] = HELD;
+        let groups = groups.iter().chain([&wanted]);
+        let groups: Vec<_> = groups.filter(|group| !group.places.is_empty()).collect();
+        let queries: Vec<_> = groups.iter().map(|group| group.query()).collect();
+        let committed = self.run(&queries, LOCK_TIMEOUT).await?;
+        let (mut singles, mut marks) = (Vec::new(), Vec::new());
+        for (group, rows) in groups.into_iter().zip(committed.results) {
+            match rows {
+                // Where marking has failed, the waiter polls.
+                rows if std::ptr::eq(group, &wanted) => marks = rows.unwrap_or_default(),
+                Err(why) if group.places.len() > 1 && is_row_fault(&why) => {
+                    singles.extend(group.split());
+                }
+                rows => group.reply(rows, batch, &mut replies),
             }
         }
+        if !singles.is_empty() {
+            let queries: Vec<_> = singles.iter().map(Group::query).collect();
+            let retried = self.run(&queries, RETRY_LOCK_TIMEOUT).await?;
+            for (single, rows) in singles.iter().zip(retried.results) {
+                single.reply(rows, batch, &mut replies);
+            }
+        }
+        for (&place, mark) in wanted.places.iter().zip(marks) {
+            let is_free = matches!(mark.try_get(0), Ok(false));
+            if is_free && matches!(replies[place], Reply::Held { .. }) {
+                // It was released since the refusal. A refusal that names no holder is tried again.
+                replies[place] = HELD;
+            }
+        }
+        let awaited = batch.iter().zip(&replies).filter_map(|pair| match pair {
+            (Ask::Release { key, .. }, Reply::Released { listeners: 1.., .. }) => Some(&key[..]),
+            _ => None,
+        });
         // The answers wait for this: for 50 ms at most, by `lock_timeout`.
-        self.tell(&told).await?;
-        let time = Some(time);
+        self.tell(&awaited.collect::<Vec<_>>()).await?;
+        let time = Some(committed.time);
         Ok(Answers { time, replies })
-    }
-
-    /// The server's time. Says, too, whether it was this session that has answered.
-    async fn time(&self) -> Result<Duration, Fault> {
-        let row = self.client.query_one(&self.statements.time, &[]).await;
-        let row = row.map_err(fault)?;
-        let session: Option<&str> = row.try_get(1).map_err(fault)?;
-        if session != Some(&self.name) {
-            return Err(errors::pooled());
-        }
-        let micros: i64 = row.try_get(0).map_err(fault)?;
-        Ok(Duration::from_micros(micros.unsigned_abs()))
     }
 
     /// Tells that these locks were let go. Where that fails, those who wait look again by themselves.
     pub(super) async fn tell(&self, keys: &[&[u8]]) -> Result<(), Fault> {
-        if !keys.is_empty() {
-            match self.client.execute(&self.statements.tell, &[&keys]).await {
-                Err(error) if error.as_db_error().is_none() => return Err(fault(error)),
-                _ => {}
-            }
+        if keys.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        self.run_one(TELL.with(&[&keys])).await.map(drop)
     }
 }
 
