@@ -147,6 +147,31 @@ find_postgres() {
         { fetch pgserver 0.1.4 && postgres_here; }
 }
 
+pgbouncer_here() {
+    command -v "${QUORUMLOCK_PGBOUNCER:-pgbouncer}" || command -v /usr/sbin/pgbouncer ||
+        command -v "$TOOLS/pgbouncer/usr/sbin/pgbouncer"
+}
+
+# Debian's package would start a service, so it is only unpacked. Its libraries are installed.
+unpack_pgbouncer() {
+    local library dir=$TOOLS/pgbouncer
+    command -v apt-get >/dev/null && [ "${QUORUMLOCK_INSTALL:-}" != no ] || return 1
+    for library in libevent-dev libc-ares-dev; do install "$library" "$library" - - || break; done
+    say "Unpacking pgbouncer into target/tools."
+    mkdir -p "$dir"
+    (cd "$dir" && quietly apt-get download pgbouncer && dpkg-deb -x pgbouncer_*.deb .) &&
+        quietly "$dir/usr/sbin/pgbouncer" --version && return
+    rm -rf "$dir"
+    return 1
+}
+
+# Prints the path of PgBouncer, installing it where there is none. Fails where none can be had.
+find_pgbouncer() {
+    pgbouncer_here && return
+    if command -v apt-get >/dev/null; then unpack_pgbouncer; else install pgbouncer - pgbouncer pgbouncer; fi
+    pgbouncer_here
+}
+
 zookeeper_here() {
     command -v java >/dev/null && [ -e "${QUORUMLOCK_ZOOKEEPER:-/usr/share/java}/zookeeper.jar" ]
 }

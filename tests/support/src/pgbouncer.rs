@@ -35,7 +35,17 @@ impl PgBouncer {
         );
         let (file, log) = (dir.join("pgbouncer.ini"), dir.join("pgbouncer.log"));
         fs::write(&file, settings).expect("settings");
-        let mut command = Command::new(program());
+        // A copy, because the server's account may not reach into the checkout, where scripts/test
+        // unpacks it. By `cp`, so that no file that is open for writing is inherited by a child.
+        let copied = Command::new("cp")
+            .arg(program())
+            .arg(dir.join("pgbouncer"))
+            .status();
+        assert!(
+            copied.is_ok_and(|status| status.success()),
+            "a copy of PgBouncer"
+        );
+        let mut command = Command::new(dir.join("pgbouncer"));
         // It refuses to run as root. Its own `-u` would untie it from the test process.
         let owner = fs::metadata(&dir).expect("the server's directory");
         command.uid(owner.uid());
