@@ -191,6 +191,7 @@ impl Client {
             }
         }
         let idle = |name: &Arc<str>| NodeStatus {
+            new_set: None,
             name: Arc::clone(name),
             state: NodeState::Idle,
             since: Duration::ZERO,

@@ -137,6 +137,8 @@ pub struct NodeStatus {
     pub(crate) name: Arc<str>,
     pub(crate) state: NodeState,
     pub(crate) since: Duration,
+    /// Why it waits for its vote, if that is because its set is new.
+    pub(crate) new_set: Option<Arc<str>>,
 }
 
 impl NodeStatus {
@@ -168,7 +170,15 @@ impl NodeStatus {
 
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NodeStatus { name, state, since } = self;
+        let NodeStatus {
+            name,
+            state,
+            since,
+            new_set,
+        } = self;
+        if let (Some(why), NodeState::Restarting { left }) = (new_set, state) {
+            return write!(f, "{name} has a vote in {left:.1?}: {why}");
+        }
         let word = state.word();
         let rest = state.to_string();
         let rest = rest.strip_prefix(word).unwrap_or_default();
@@ -187,6 +197,7 @@ mod tests {
             name: "a:6379".into(),
             state,
             since: Duration::from_millis(1500),
+            new_set: None,
         };
         let why = Fault::new(FaultKind::Timeout, "no answer for 80 ms");
         let suspect = status(NodeState::Suspect { why });

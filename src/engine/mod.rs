@@ -242,6 +242,7 @@ impl Engine {
     /// Begins what waits to be sent, as far as the nodes have room. Says whether there are requests to send.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
         while let Some(job) = self.admission.next(self.nodes.able(now)) {
+            self.record_founders();
             let lock = match job {
                 Job::Extend(lock) => {
                     self.begin_extension(lock, now);

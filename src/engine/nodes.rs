@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::acquire::Refusal;
 use super::meters::Meter;
+use super::record::LockId;
 use super::{Engine, Notice, Rules};
 use crate::clock::Instant;
 use crate::error::{NodeVote, Vote as SeenVote};
-use crate::node::{Answer, Event, Fault, FaultKind, Introduction, Reply};
-use crate::quorum::{NodeSet, Pace, Quorum, Reading, Roster, Shortfall, Standing};
+use crate::node::{Answer, Ask, Event, Fault, FaultKind, Introduction, Reply};
+use crate::quorum::{NewSet, NodeSet, Pace, Quorum, Reading, Roster, Shortfall, Standing};
 use crate::status::{NodeState, NodeStatus};
 
 /// Whether it is worth asking the nodes for a lock.
@@ -253,11 +254,28 @@ impl Nodes {
                 Fault::new(FaultKind::Duplicate, detail)
             }
             Standing::Young { until } => {
-                let detail = format!("has a vote again in {:.1?}", until.since(now));
+                let left = until.since(now);
+                let detail = match self.new_set(node, now) {
+                    Some(why) => format!("{why}; has a vote in {left:.1?}"),
+                    None => format!("restarted or lost its data; has a vote again in {left:.1?}"),
+                };
                 Fault::new(FaultKind::Restarting, detail)
             }
             _ => Fault::new(FaultKind::Restarting, "had no vote when it was asked"),
         }
+    }
+
+    /// Why a node waits for its vote, if the reason is that its set is new (P27).
+    fn new_set(&self, node: usize, now: Instant) -> Option<Arc<str>> {
+        let nodes = self.quorum.nodes();
+        let why = match self.roster.new_set(node, now)? {
+            NewSet::Strict => "the set looks new, and restart_guard is \"strict\"".to_owned(),
+            NewSet::Unconfirmed { answered, needed } => format!(
+                "the set looks new, and {needed} of its {nodes} nodes must answer once to confirm \
+                 that, {answered} did"
+            ),
+        };
+        Some(why.into())
     }
 
     /// Each node's part, for an error.
@@ -337,6 +355,10 @@ impl Nodes {
             let (state, since) = self.state(index, now);
             NodeStatus {
                 name: Arc::clone(name),
+                new_set: match state {
+                    NodeState::Restarting { .. } => self.new_set(index, now),
+                    _ => None,
+                },
                 state,
                 since: now.since(since),
             }
@@ -451,6 +473,24 @@ impl Engine {
         }
     }
 
+    /// Writes the founding record of a new set (P27). It goes ahead of the first grant on each connection, so
+    /// every node that holds a key of this client also has the record.
+    pub(super) fn record_founders(&mut self) {
+        let Some(record) = self.nodes.roster.take_record() else {
+            return;
+        };
+        let ask = Ask::RecordFounders {
+            markers: record.markers,
+            complete: record.complete,
+            // By then every founder has its vote because of its age.
+            ttl_millis: self.nodes.restart_delay.as_millis() as u64,
+        };
+        let id = self.new_id(LockId::NONE);
+        for node in record.nodes.iter() {
+            self.request(node, id, ask.clone());
+        }
+    }
+
     /// Counts where each node stands, if that has changed.
     pub(super) fn count_states(&mut self, now: Instant) {
         // A vote may have begun after the turn did.
@@ -475,6 +515,8 @@ impl Engine {
             since: introduction.since,
             data_age: introduction.data_age,
             founded: introduction.founded,
+            marker: introduction.marker,
+            founders: introduction.founders,
         };
         // As old as it said it was when that came, perhaps long after the turn had begun.
         if (self.nodes.roster).read(index, reading, now.max(self.clock.now())) {

@@ -96,6 +96,7 @@ impl Scene {
             since: ms(1),
             data_age: ms(1_000_000),
             founded: ms(1_000_000),
+            ..Introduction::default()
         };
         let sent = self.now();
         let time = Duration::from_secs(1_000);
@@ -234,6 +235,7 @@ fn kinds(requests: &[(usize, Request)]) -> String {
         Ask::Question(_) => 'Q',
         Ask::Wish { .. } => 'W',
         Ask::Unwish { .. } => 'V',
+        Ask::RecordFounders { .. } => 'F',
     };
     requests.iter().map(|(_, it)| kind(&it.ask)).collect()
 }

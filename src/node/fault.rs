@@ -50,7 +50,8 @@ pub enum FaultKind {
     Register,
     /// More requests wait for the node than its queue holds.
     Overloaded,
-    /// The node came back, or lost its data, so recently that its vote does not count yet.
+    /// The node came back, or lost its data, so recently that its vote does not count yet. Also a
+    /// node of a new set, until enough nodes have answered to confirm that the set is new.
     Restarting,
     /// The node is the same server as an earlier one of the list.
     Duplicate,
@@ -105,7 +106,7 @@ impl FaultKind {
             FaultKind::ServerError => "server error",
             FaultKind::Register => "fencing register not raised",
             FaultKind::Overloaded => "queue full",
-            FaultKind::Restarting => "restarting",
+            FaultKind::Restarting => "no vote yet",
             FaultKind::Duplicate => "duplicate",
             FaultKind::NotSetUp => "not set up for locks",
             FaultKind::Randomness => "no random bytes from the operating system",

@@ -1,7 +1,8 @@
 -- Says who this node is, and since when its data is there (P10).
 --
 -- KEYS[1]  the marker, <prefix>since: '1 <run_id> <since> <founded>'
--- Returns  { run_id, marker, since, founded, now, gt }: times are this node's TIME in milliseconds;
+-- KEYS[2]  the founding record (P27): markers, separated by commas
+-- Returns  { run_id, marker, since, founded, now, gt, record }: times are this node's TIME in milliseconds;
 --          run_id is '' where INFO is forbidden; gt is 1 where ZADD knows GT (Redis 6.2), else 0
 --
 -- The marker is written anew where it came from another server process, with the data of a backup
@@ -30,4 +31,5 @@ if written.err and not (marker == old and string.find(written.err, 'OOM')) then
   return written
 end
 local gt = string.find(pcall('ZADD', key, 'GT', 'CH', 1, 't').err, 'WRONGTYPE') and 1 or 0
-return { run_id, marker, since, founded, now, gt }
+local record = pcall('GETRANGE', KEYS[2], '0', '9999')
+return { run_id, marker, since, founded, now, gt, type(record) == 'string' and record or '' }

@@ -10,6 +10,7 @@
 //! otherwise the marker might be written in another user's name.
 
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
@@ -17,6 +18,7 @@ use redis::Value;
 use super::connection::{Connection, Link};
 use super::errors::{code, fault};
 use super::pipeline::{Pipeline, Purpose};
+use super::register::founders_key;
 use super::{Event, Fault, FaultKind, Introduction, Request, Script};
 use crate::clock::Instant;
 
@@ -196,7 +198,9 @@ impl Connection {
     /// first proposals are good ones (P9).
     pub(super) fn introduce(&mut self, now: Instant) {
         let marker = self.marker_key();
-        self.pipeline.call(Script::Introduce, &[Some(&marker)], &[]);
+        let founders = founders_key(&self.settings.prefix);
+        let keys = [Some(&marker[..]), Some(&founders[..])];
+        self.pipeline.call(Script::Introduce, &keys, &[]);
         self.pipeline.awaits(1, Purpose::Introduction, now);
         self.ask_time(now);
     }
@@ -210,9 +214,12 @@ impl Connection {
     /// # Errors
     /// The node cannot serve us.
     pub(super) fn introduced(&mut self, reply: &Value, now: Instant) -> Result<(), Fault> {
-        type Parts = (String, Vec<u8>, u64, u64, u64, bool);
+        type Parts = (String, Vec<u8>, u64, u64, u64, bool, Vec<u8>);
         let parts = redis::from_redis_value_ref::<Parts>(reply).map_err(|_| fault(reply))?;
-        let (run_id, marker, since, founded, time, takes_proposals) = parts;
+        let (run_id, marker, since, founded, time, takes_proposals, founders) = parts;
+        let founders = String::from_utf8_lossy(&founders);
+        let founders = founders.split(',').filter(|marker| !marker.is_empty());
+        let marker_text = Arc::from(String::from_utf8_lossy(&marker));
         self.session.marker = Some(marker);
         self.session.takes_proposals = takes_proposals;
         self.events.push_back(Event::Ready(Introduction {
@@ -220,6 +227,8 @@ impl Connection {
             since: Duration::from_millis(since),
             data_age: Duration::from_millis(time.saturating_sub(since)),
             founded: Duration::from_millis(time.saturating_sub(founded)),
+            marker: marker_text,
+            founders: founders.map(Arc::from).collect(),
         }));
         self.ready(now);
         Ok(())

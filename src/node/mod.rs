@@ -135,6 +135,13 @@ pub(crate) enum Ask {
     Subscribe { key: Arc<[u8]> },
     /// End [`Ask::Subscribe`].
     Unsubscribe { key: Arc<[u8]> },
+    /// Store the founding record of a new set for `ttl_millis` (P27). An incomplete record never replaces
+    /// another one. The answer is [`Reply::Done`].
+    RecordFounders {
+        markers: Arc<[Arc<str>]>,
+        complete: bool,
+        ttl_millis: u64,
+    },
     /// What an operator wants to know, or to be done.
     Question(Question),
 }
@@ -151,7 +158,7 @@ impl Ask {
             | Ask::Unwish { key, .. }
             | Ask::Subscribe { key }
             | Ask::Unsubscribe { key } => Some(key),
-            Ask::Question(_) => None,
+            Ask::RecordFounders { .. } | Ask::Question(_) => None,
         }
     }
 }
@@ -260,7 +267,7 @@ pub(crate) enum Event {
 }
 
 /// What a node says of itself on a new connection (P10).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Introduction {
     /// Random for each process of a server; `None` where `INFO` is forbidden.
     pub(crate) run_id: Option<Arc<str>>,
@@ -271,6 +278,10 @@ pub(crate) struct Introduction {
     pub(crate) data_age: Duration,
     /// How long ago the set of nodes was founded, as far as this node's data tells.
     pub(crate) founded: Duration,
+    /// The text of the node's marker. Empty for a store that keeps none.
+    pub(crate) marker: Arc<str>,
+    /// The markers that the node's founding record lists (P27).
+    pub(crate) founders: Vec<Arc<str>>,
 }
 
 #[cfg(test)]

@@ -89,6 +89,13 @@ const fn table() -> [u16; 256] {
     table
 }
 
+/// The key of the founding record (P27). It lies in the slot of the marker, because one script reads both.
+pub(super) fn founders_key(prefix: &[u8]) -> Vec<u8> {
+    let register = register_key(prefix, &[prefix, b"since"].concat());
+    let tagged = register.strip_suffix(b"t").unwrap_or(&register);
+    [tagged, b"founders"].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,7 @@ use redis::Value;
 use super::debts::Release;
 use super::errors::{code, fault};
 use super::pipeline::Pipeline;
-use super::register::register_of;
+use super::register::{founders_key, register_of};
 use super::shared::{readers_key, wish_key};
 use super::words::digits;
 use super::{Ask, Fault, FaultKind, OwnerToken, Reply, Script, questions, register_key};
@@ -109,6 +109,16 @@ pub(super) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
                 return 2;
             }
         }
+        Ask::RecordFounders {
+            markers,
+            complete,
+            ttl_millis,
+        } => {
+            let (key, record) = (founders_key(prefix), markers.join(","));
+            let ttl = digits(*ttl_millis);
+            let words: [&[u8]; 6] = [b"SET", &key, record.as_bytes(), b"PX", &ttl, b"NX"];
+            to.write(&words[..if *complete { 5 } else { 6 }]);
+        }
         Ask::Question(question) => return questions::write(question, to),
         // The connection remembers these beyond their answer, and writes them itself.
         Ask::Release { .. } | Ask::Subscribe { .. } | Ask::Unsubscribe { .. } => return 0,
@@ -161,6 +171,8 @@ pub(super) fn read(ask: &Ask, prefix: &[u8], replies: &[Value]) -> Reply {
         }
         // A wish decides nothing: where it fails, somebody waits for longer.
         (Ask::Wish { .. } | Ask::Unwish { .. }, _) => return Reply::Done,
+        // Without the record a later client only needs more nodes to answer.
+        (Ask::RecordFounders { .. }, _) => return Reply::Done,
         (
             Ask::Grant {
                 owner, proposal, ..

@@ -162,7 +162,7 @@ fn bulk(text: &str) -> String {
 /// What `introduce.lua` returns, at 2,000 s of the node's clock.
 fn introduction(marker: &str) -> String {
     let (id, marker) = (bulk("abc"), bulk(marker));
-    format!("*6\r\n{id}{marker}:1000\r\n:1000\r\n:2000000\r\n:1\r\n")
+    format!("*7\r\n{id}{marker}:1000\r\n:1000\r\n:2000000\r\n:1\r\n$0\r\n\r\n")
 }
 
 fn key(name: &str) -> Arc<[u8]> {

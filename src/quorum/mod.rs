@@ -58,7 +58,7 @@ pub(crate) use pace::Pace;
 pub(crate) use presence::Presence;
 pub(crate) use proposal::Proposals;
 pub use roster::RestartGuard;
-pub(crate) use roster::{Reading, Roster, Standing};
+pub(crate) use roster::{NewSet, Reading, Roster, Standing};
 pub(crate) use round::{Round, Shortfall, Verdict, Vote};
 pub(crate) use schedule::{Cause, Cohort, Schedule, Step};
 pub(crate) use timing::{Drift, Timing, TimingError};

@@ -4,6 +4,9 @@
 //! lease that it may have forgotten has ended: `restart_delay` after its data began. Two addresses of
 //! one server have one vote.
 //!
+//! A new set of nodes has forgotten nothing, but only a client that reaches (nearly) all of them can tell.
+//! That client lists their markers in a founding record, which later clients rely on (P27).
+//!
 //! ```text
 //!  read(node, Reading) ─┐                       ┌─► counted(now): the set with a vote
 //!  suspend(node) ───────┴─► one entry a node ───┴─► standing(node, now): why not
@@ -43,6 +46,29 @@ pub(crate) struct Reading {
     pub(crate) data_age: Duration,
     /// How long ago the set of nodes was founded, as far as this node's data tells.
     pub(crate) founded: Duration,
+    /// Identifies its present data among all nodes. Empty for a store that keeps no marker.
+    pub(crate) marker: Arc<str>,
+    /// The markers in its founding record. Empty if it has none.
+    pub(crate) founders: Vec<Arc<str>>,
+}
+
+/// A founding record that is to be written (P27).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FoundingRecord {
+    /// The nodes that were accepted as a new set. Each of them gets the record.
+    pub(crate) nodes: NodeSet,
+    pub(crate) markers: Arc<[Arc<str>]>,
+    /// Whether it lists every configured node. Only then may it replace an earlier record.
+    pub(crate) complete: bool,
+}
+
+/// Why a node of a set that looks new has no vote yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NewSet {
+    /// `restart_guard = "strict"` makes no exception for a new set.
+    Strict,
+    /// Too few nodes have answered to rule out that the others remember a lease.
+    Unconfirmed { answered: usize, needed: usize },
 }
 
 /// Whether a node has a vote.
@@ -74,6 +100,9 @@ struct Entry {
     changed: bool,
     /// Its data is as old as its set: it has forgotten nothing.
     whole: bool,
+    marker: Arc<str>,
+    /// The markers in its founding record.
+    founders: Vec<Arc<str>>,
 }
 
 impl Entry {
@@ -101,6 +130,8 @@ pub(crate) struct Roster {
     counted: NodeSet,
     /// When `counted` changes by the passing of time.
     next_change: Instant,
+    /// Whether nodes were accepted as new since the founding record was last taken.
+    unrecorded: bool,
 }
 
 impl Roster {
@@ -114,6 +145,7 @@ impl Roster {
             entries: vec![None; quorum.nodes()],
             counted: NodeSet::EMPTY,
             next_change: Instant::FAR,
+            unrecorded: false,
         }
     }
 
@@ -139,23 +171,20 @@ impl Roster {
             whole: reading.data_age >= reading.founded,
             run_id: reading.run_id,
             since: reading.since,
+            marker: reading.marker,
+            founders: reading.founders,
         };
-        let met_late = known.is_none().then_some(entry.new_until);
+        let first_meeting = known.is_none();
         if let Some(slot) = self.entries.get_mut(node) {
             *slot = Some(entry);
         }
-        if let Some(founded) = met_late {
-            // Younger ones were taken for a new set while this node was silent. They have forgotten the old one.
-            let latest = if founded <= now {
-                now
-            } else {
-                self.founding(founded)
-            };
-            let others = self.entries.iter_mut().flatten();
-            let younger = others.filter(|entry| entry.new_until > latest);
-            younger.for_each(|entry| entry.new_from = None);
+        if first_meeting {
+            self.withdraw_disproved_votes(node, now);
         }
-        self.accept_new_set(now);
+        if self.mode == RestartGuard::Auto {
+            self.accept_founders(now);
+            self.accept_new_set(now);
+        }
         self.recount(now);
         changed
     }
@@ -213,6 +242,46 @@ impl Roster {
         Some(self.entries.get(node)?.as_ref()?.counts_from())
     }
 
+    /// Why `node` waits, if nothing suggests that it has lost data: its whole set looks new.
+    pub(crate) fn new_set(&self, node: usize, now: Instant) -> Option<NewSet> {
+        let entry = self.entries.get(node)?.as_ref()?;
+        if !self.looks_new(now) || !self.may_be_founder(entry, now) {
+            return None;
+        }
+        Some(match self.mode {
+            RestartGuard::Auto => NewSet::Unconfirmed {
+                answered: self.known().count(),
+                needed: self.needed_to_found(),
+            },
+            _ => NewSet::Strict,
+        })
+    }
+
+    /// The founding record that must be written before this client next sets a key, if there is one.
+    pub(crate) fn take_record(&mut self) -> Option<FoundingRecord> {
+        if !std::mem::take(&mut self.unrecorded) {
+            return None;
+        }
+        let accepted = self.entries.iter().enumerate().filter_map(|(node, entry)| {
+            let entry = entry.as_ref()?;
+            (entry.new_from.is_some() && !entry.marker.is_empty()).then_some((node, entry))
+        });
+        let markers = accepted.clone().map(|(_, entry)| Arc::clone(&entry.marker));
+        let markers: Arc<[Arc<str>]> = markers.collect();
+        let has_all = |entry: &Entry| markers.iter().all(|it| entry.founders.contains(it));
+        let lacking = accepted.filter(|(_, entry)| !has_all(entry));
+        let nodes: NodeSet = lacking.map(|(node, _)| node).collect();
+        (!nodes.is_empty()).then(|| FoundingRecord {
+            nodes,
+            complete: markers.len() == self.quorum.nodes(),
+            markers,
+        })
+    }
+
+    fn known(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().flatten()
+    }
+
     /// The earlier node that is the same server.
     fn twin(&self, node: usize, entry: &Entry) -> Option<usize> {
         let run_id = entry.run_id.as_ref()?;
@@ -223,26 +292,101 @@ impl Roster {
         self.entries[..node].iter().position(same)
     }
 
+    /// Takes back votes that were given to a new set, if the first answer of `node` shows that they were
+    /// given in error: either `node` is older than that set, or its record lists other data.
+    fn withdraw_disproved_votes(&mut self, node: usize, now: Instant) {
+        let Some(late) = &self.entries[node] else {
+            return;
+        };
+        let disproved =
+            |entry: &Entry| self.predates(late, entry, now) || self.is_excluded_by_record(entry);
+        for node in self.select(disproved).iter() {
+            if let Some(entry) = &mut self.entries[node] {
+                entry.new_from = None;
+            }
+        }
+    }
+
+    /// `auto`: a node that a founding record lists has lost nothing since its set was accepted as new, so
+    /// it counts however many other nodes are silent (P27).
+    fn accept_founders(&mut self, now: Instant) {
+        // This client knew a founder with other data, so whoever wrote the record took a used set for new.
+        if (self.known()).any(|entry| entry.changed && self.is_listed(entry)) {
+            return;
+        }
+        let founder = |entry: &Entry| {
+            self.is_listed(entry) && !self.known().any(|other| self.predates(other, entry, now))
+        };
+        self.accept(self.select(founder), now);
+    }
+
     /// `auto`: a set that is new as a whole counts at once, so that a newcomer does not wait. All its
     /// nodes were founded at about one time, and none was known as anything else before. Of five or
     /// more nodes one may be silent, if it has never said anything.
     fn accept_new_set(&mut self, now: Instant) {
-        let unread = self.entries.iter().filter(|entry| entry.is_none()).count();
-        let spare = usize::from(self.quorum.nodes() >= 5);
-        let young = |entry: &Entry| now < entry.new_until && !entry.changed;
-        let new = unread <= spare && self.entries.iter().flatten().all(young);
-        if self.mode != RestartGuard::Auto || !new {
-            return;
+        if self.known().count() >= self.needed_to_found() && self.looks_new(now) {
+            let founders = self.select(|entry| self.may_be_founder(entry, now));
+            self.unrecorded |= !founders.is_empty();
+            self.accept(founders, now);
         }
-        let new_until = self.entries.iter().flatten().map(|entry| entry.new_until);
-        let founding = self.founding(new_until.min().unwrap_or(now));
-        for entry in self.entries.iter_mut().flatten() {
-            // One that was founded later may have come back empty to a set that was in use by then; one whose
-            // data is younger than its set, without what was written last.
-            if entry.whole && entry.new_until <= founding {
+    }
+
+    fn accept(&mut self, nodes: NodeSet, now: Instant) {
+        for node in nodes.iter() {
+            if let Some(entry) = &mut self.entries[node] {
                 entry.new_from.get_or_insert(now);
             }
         }
+    }
+
+    fn select(&self, rule: impl Fn(&Entry) -> bool) -> NodeSet {
+        let fits = |node: &usize| self.entries[*node].as_ref().is_some_and(&rule);
+        self.quorum.all().iter().filter(fits).collect()
+    }
+
+    /// How many nodes must have answered before a set without a record is accepted as new.
+    fn needed_to_found(&self) -> usize {
+        self.quorum.nodes() - usize::from(self.quorum.nodes() >= 5)
+    }
+
+    /// Whether every node that has answered is young, and none was known with other data.
+    fn looks_new(&self, now: Instant) -> bool {
+        (self.known()).all(|entry| now < entry.new_until && !entry.changed)
+    }
+
+    /// Whether a node can have been in its set from the start. One that was founded later may have come back
+    /// empty to a set that was in use by then; one whose data is younger than its set, without its last writes.
+    fn may_be_founder(&self, entry: &Entry, now: Instant) -> bool {
+        let first = self.known().map(|other| other.new_until).min();
+        entry.whole
+            && entry.new_until <= self.founding(first.unwrap_or(now))
+            && !self.is_excluded_by_record(entry)
+    }
+
+    /// Whether the record of any node lists the present data of this one.
+    fn is_listed(&self, entry: &Entry) -> bool {
+        (self.known()).any(|other| other.founders.contains(&entry.marker))
+    }
+
+    /// Whether the node may be a founder that has lost its data: no record lists it, and some listed marker
+    /// belongs to none of the nodes that have answered.
+    fn is_excluded_by_record(&self, entry: &Entry) -> bool {
+        let mut founders = self.known().flat_map(|other| &other.founders);
+        !self.is_listed(entry)
+            && founders.any(|founder| self.known().all(|other| other.marker != *founder))
+    }
+
+    /// Whether `older` shows that the set was in use before the data of `entry` began. The founders of one
+    /// set do not disprove each other.
+    fn predates(&self, older: &Entry, entry: &Entry, now: Instant) -> bool {
+        let latest = match older.new_until <= now {
+            true => now,
+            false => self.founding(older.new_until),
+        };
+        let together = |other: &Entry| {
+            other.founders.contains(&older.marker) && other.founders.contains(&entry.marker)
+        };
+        entry.new_until > latest && !self.known().any(together)
     }
 
     /// Until when nodes may be founded to be of one set with one that was founded at `first`.
@@ -263,5 +407,7 @@ impl Roster {
     }
 }
 
+#[cfg(test)]
+mod model;
 #[cfg(test)]
 mod tests;

@@ -138,6 +138,7 @@ pub(super) fn introduction(cluster: String) -> Introduction {
         since: Duration::ZERO,
         data_age: LONG,
         founded: LONG,
+        ..Introduction::default()
     }
 }
 

@@ -149,13 +149,15 @@ impl Node {
         });
     }
 
-    /// The keys it has, as text, but for the marker that each node carries, and the fencing
+    /// The keys it has, as text, but for the marker, the founding record and the fencing
     /// registers, which outlive their locks.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
         self.act("", |server, now| {
             let keys = server.keys(now).filter(|(key, entry)| {
-                matches!(entry.value, Value::Text(_)) && !key.ends_with(b"since")
+                matches!(entry.value, Value::Text(_))
+                    && !key.ends_with(b"since")
+                    && !key.ends_with(b"}:founders")
             });
             keys.map(|(key, _)| String::from_utf8_lossy(key).into_owned())
                 .collect()

@@ -289,6 +289,7 @@ fn introduce(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
     }
     let raise = script.call(&[b"ZADD", key, b"GT", b"CH", b"1", b"t"]);
     let gt = raise.is_err_and(|error| error.contains("WRONGTYPE"));
+    let record = script.call(&[b"GETRANGE", keys[1], b"0", b"9999"]);
     let [run_id, marker] = [run_id, &marker].map(Reply::bulk);
     let [since, founded, now] = [since, founded, now].map(Reply::Int);
     let parts = vec![
@@ -298,6 +299,7 @@ fn introduce(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
         founded,
         now,
         Reply::Int(i64::from(gt)),
+        Reply::Bulk(record.map(text).unwrap_or_default()),
     ];
     Ok(Reply::Array(parts))
 }

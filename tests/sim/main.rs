@@ -49,6 +49,7 @@ mod fencing;
 mod hand_over;
 mod invariants;
 mod new_client;
+mod new_set;
 mod plots;
 mod programs;
 mod release;

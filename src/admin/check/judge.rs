@@ -162,7 +162,11 @@ impl Case<'_> {
     /// Why a node has no vote.
     fn fault(&mut self, node: &NodeReport) {
         let delay = self.settings.restart_delay;
-        if let Some(left) = node.votes_in {
+        if let (Some(left), Some(why)) = (node.votes_in, &node.new_set) {
+            let measured = format!("no vote for another {}: {why}", short(left));
+            let remedy = "start any missing nodes, or wait";
+            self.find(Severity::Note, Some(node), measured, remedy);
+        } else if let Some(left) = node.votes_in {
             let why = match node.uptime.is_some_and(|uptime| uptime >= delay) {
                 true => {
                     "its data is younger than the server: it was emptied, or copied from another \

@@ -323,6 +323,7 @@ impl Play {
                 since: ms(1),
                 data_age: ms(1_000_000),
                 founded: ms(1_000_000),
+                ..Introduction::default()
             };
             self.scene.event(index, Event::Ready(introduction));
         }

@@ -443,6 +443,7 @@ fn a_single_try_hears_at_once_that_the_last_node_to_come_has_no_vote() {
         since: ms(2),
         data_age: ms(0),
         founded: ms(1_000_000),
+        ..Introduction::default()
     };
     scene.event(1, Event::Ready(restarted(1)));
     let mut outcome = scene.acquire(Wait::For(ms(0)));
@@ -464,6 +465,7 @@ fn a_lease_outlives_a_quorum_of_restarts_while_its_keys_stand() {
             since: ms(2),
             data_age: ms(0),
             founded: ms(1_000_000),
+            ..Introduction::default()
         };
         scene.event(node, Event::Disconnected(refused()));
         scene.event(node, Event::Ready(introduction));
@@ -537,6 +539,7 @@ fn a_standstill_shows_although_the_nodes_restarted_meanwhile() {
             since: ms(2),
             data_age: ms(1_000_000),
             founded: ms(1_000_000),
+            ..Introduction::default()
         };
         scene.event(node, Event::Disconnected(refused()));
         scene.event(node, Event::Ready(introduction));
@@ -725,6 +728,7 @@ fn a_grant_counts_as_soon_as_its_node_has_a_vote() {
             since: ms(1),
             data_age: ms(age),
             founded: ms(1_000_000),
+            ..Introduction::default()
         };
         scene.event(node, Event::Ready(introduction));
     }
@@ -753,6 +757,7 @@ fn a_node_that_is_heard_of_in_a_late_turn_has_no_vote_too_early() {
         since: ms(1),
         data_age: ms(4990),
         founded: ms(1_000_000),
+        ..Introduction::default()
     };
     scene.engine.event(1, Event::Ready(introduction), turn);
     let nodes = &mut scene.engine.nodes;

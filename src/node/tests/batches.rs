@@ -19,6 +19,7 @@ fn join(bench: &mut Bench) {
         since: SECOND,
         data_age: SECOND,
         founded: SECOND,
+        ..Introduction::default()
     };
     bench.node.joined(introduction, bench.now);
 }

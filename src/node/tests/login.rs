@@ -22,13 +22,15 @@ fn without_a_password_everything_goes_out_at_once() {
     assert_eq!(words[0], ["HELLO", "3"]);
     assert_eq!(words[1], ["SELECT", "3"]);
     assert_eq!(words[2][1], Script::Introduce.text());
-    assert_eq!(words[2][2..], ["1", "q:since"]);
+    assert_eq!(words[2][2..4], ["2", "q:since"]);
     bench.says(&format!("%0\r\n+OK\r\n{}{TIME}", introduction(MARKER)));
     let introduction = Introduction {
         run_id: Some("abc".into()),
         since: Duration::from_secs(1),
         data_age: Duration::from_secs(1999),
         founded: Duration::from_secs(1999),
+        marker: MARKER.into(),
+        founders: Vec::new(),
     };
     let time = Event::Time {
         sent: bench.now,

@@ -103,6 +103,8 @@ impl Server {
             since: ticks(2 * marker.since + u64::from(marker.life)),
             data_age: ticks(time - marker.since),
             founded: ticks(time.saturating_sub(self.founded)),
+            marker: "".into(),
+            founders: Vec::new(),
         }
     }
 

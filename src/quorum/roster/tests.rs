@@ -19,6 +19,8 @@ fn restarted(run_id: &str, age: u64, founded: u64) -> Reading {
         since: Duration::from_secs(u64::from(age < 3600)),
         data_age: Duration::from_secs(age),
         founded: Duration::from_secs(founded),
+        marker: run_id.into(),
+        founders: Vec::new(),
     }
 }
 

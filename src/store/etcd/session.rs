@@ -94,7 +94,8 @@ impl Session {
             Ask::Subscribe { .. }
             | Ask::Unsubscribe { .. }
             | Ask::Wish { .. }
-            | Ask::Unwish { .. } => Ok(Reply::Done),
+            | Ask::Unwish { .. }
+            | Ask::RecordFounders { .. } => Ok(Reply::Done),
         }
     }
 

@@ -146,7 +146,10 @@ impl Session {
                     }
                 }
                 // Nobody shares a lock here, and nobody wishes that they did not.
-                Ask::Unsubscribe { .. } | Ask::Wish { .. } | Ask::Unwish { .. } => {}
+                Ask::Unsubscribe { .. }
+                | Ask::Wish { .. }
+                | Ask::Unwish { .. }
+                | Ask::RecordFounders { .. } => {}
             }
         }
         let groups = groups.iter().chain([&wanted]);

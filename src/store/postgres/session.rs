@@ -96,6 +96,7 @@ impl Session {
             since,
             data_age: age,
             founded: age,
+            ..Introduction::default()
         };
         let session = Session {
             client,

@@ -77,7 +77,7 @@ impl Locks {
                 Ok(Reply::Answer(Box::new(Ok(answer))))
             }
             // Nobody shares a lock here, and nobody wishes that they did not.
-            Ask::Wish { .. } | Ask::Unwish { .. } => Ok(Reply::Done),
+            Ask::Wish { .. } | Ask::Unwish { .. } | Ask::RecordFounders { .. } => Ok(Reply::Done),
         }
     }
 

@@ -65,7 +65,7 @@ pub fn key(name: &str) -> String {
 
 /// Whether a key is meant to outlive every lock: the marker, and the fencing registers.
 pub fn stays(key: &[u8]) -> bool {
-    key == b"quorumlock:since" || key.ends_with(b"}:t")
+    key == b"quorumlock:since" || key.ends_with(b"}:t") || key.ends_with(b"}:founders")
 }
 
 /// Whether this is the SET of a grant, by itself or in a script: only a grant must find nothing.

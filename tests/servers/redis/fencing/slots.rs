@@ -77,8 +77,8 @@ async fn names_that_are_used_once_leave_small_keys_no_more_than_slots() {
     for server in cluster.iter() {
         let mut probe = server.probe();
         let keys = probe.command(&["DBSIZE"]).int().expect("a number");
-        // And the marker of the restart guard.
-        assert!(keys <= 16_384 + 1, "{keys} keys after {names} names");
+        // And the marker and the founding record of the restart guard.
+        assert!(keys <= 16_384 + 2, "{keys} keys after {names} names");
         let register = probe.keys("*}:t").pop().expect("a register");
         let bytes = probe
             .command(&[b"MEMORY".as_slice(), b"USAGE", &register])

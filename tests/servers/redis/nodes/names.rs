@@ -100,7 +100,9 @@ async fn odd_names_are_locks_of_their_own() {
     }
     let probe = cluster.probe();
     // The marker and the fencing registers outlive their locks.
-    let stays = |key: &[u8]| key.ends_with(b"since") || key.ends_with(b"}:t");
+    let stays = |key: &[u8]| {
+        key.ends_with(b"since") || key.ends_with(b"}:t") || key.ends_with(b"}:founders")
+    };
     let mut left = probe.all_keys();
     left.retain(|(_, key)| !stays(key));
     assert_eq!(left, [], "left behind");

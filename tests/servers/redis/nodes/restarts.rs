@@ -213,3 +213,30 @@ async fn a_node_that_was_a_replica_for_a_moment_waits_for_its_vote() {
     let young = |error: &AcquireError| said(error)[2] == Said::Failed(FaultKind::Restarting);
     assert!(errors.iter().any(young), "{}", errors[0]);
 }
+
+#[tokio::test]
+async fn two_of_five_may_be_down_from_the_first_lock_on_for_a_later_client_with_the_minimal_acl() {
+    let cluster = Cluster::start(5);
+    let rules = "ACL SETUSER locker on >pw ~quorumlock:* -@all +eval +evalsha +set +getrange +del \
+                 +pttl +pexpire +time +zadd +zscore";
+    let rules: Vec<_> = rules.split_whitespace().collect();
+    for node in 0..5 {
+        cluster[node].probe().command(&rules);
+    }
+    let as_locker = |url: &String| url.replace("redis://", "redis://locker:pw@");
+    let urls: Vec<_> = cluster.urls().iter().map(as_locker).collect();
+    let config = Config::new(urls).node_timeout(2_000 * MS).wait(20_000 * MS);
+
+    let first = client(config.clone());
+    // On a busy machine the fifth connection may be slower than the first lock.
+    first.check().await;
+    let guard = first.lock("job").acquire().await.expect("a new set");
+    guard.release().await.expect("a release");
+    first.close().await;
+    cluster[0].kill();
+    cluster[1].kill();
+
+    // The wait is a third of the default `restart_delay`.
+    let later = client(config).lock("job").acquire().await;
+    assert!(later.expect("three founders").is_held());
+}

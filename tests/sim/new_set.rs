@@ -1,0 +1,86 @@
+//! The first minute of a new set of nodes, as a client that starts later sees it (P27).
+
+use std::time::Duration;
+
+use quorumlock::RestartGuard;
+use quorumlock::testing::world::World;
+
+use crate::common::{
+    JOB, acquire, acquiring, connected, ms, process, restart_delay, run, settings, world,
+};
+
+const TTL: Duration = ms(20_000);
+
+/// Servers that nobody has used. The world's own look as if they had been in use for a day.
+fn unused(nodes: usize) -> World {
+    let world = world(nodes);
+    (0..nodes).for_each(|node| world.server(node).restart_empty());
+    world
+}
+
+#[test]
+fn any_two_of_five_may_be_down_from_the_first_lock_on() {
+    for (one, other) in (0..5).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        let world = unused(5);
+        drop(acquire(&world, &process(&world, TTL)));
+        run(&world, ms(50));
+        world.server(one).kill();
+        world.server(other).kill();
+        let later = acquiring(&world, &process(&world, TTL), ms(0));
+        assert!(later.is_ok(), "without {one} and {other}: {later:?}");
+    }
+}
+
+#[test]
+fn a_node_that_comes_back_empty_in_the_first_second_gives_no_held_lock_away() {
+    let world = unused(3);
+    let first = process(&world, TTL);
+    world.link(first.0, 2).silence();
+    let held = acquire(&world, &first);
+    world.link(first.0, 0).silence();
+    world.server(0).restart_empty();
+    let second = acquiring(&world, &process(&world, TTL), ms(500));
+    assert!(held.is_held(), "{:?}", held.loss());
+    assert!(second.is_err(), "two hold {JOB}");
+}
+
+#[test]
+fn a_node_that_was_down_at_the_first_lock_joins_the_record() {
+    let world = unused(5);
+    world.server(4).kill();
+    let first = process(&world, TTL);
+    world.server(4).restart_empty();
+    run(&world, ms(1_000));
+    drop(acquire(&world, &first));
+    run(&world, ms(50));
+    world.server(0).kill();
+    world.server(1).kill();
+    let later = acquiring(&world, &process(&world, TTL), ms(0));
+    assert!(later.is_ok(), "{later:?}");
+}
+
+#[test]
+fn a_new_set_that_has_to_wait_says_so_and_does_not_speak_of_a_restart() {
+    let world = unused(5);
+    world.server(3).kill();
+    world.server(4).kill();
+    let first = process(&world, TTL);
+    let error = acquiring(&world, &first, ms(0)).unwrap_err().to_string();
+    assert!(
+        error.contains("4 of its 5 nodes must answer once"),
+        "{error}"
+    );
+    assert!(!error.contains("restart"), "{error}");
+    run(&world, restart_delay(TTL));
+    assert!(acquiring(&world, &first, ms(0)).is_ok());
+}
+
+#[test]
+fn a_strict_client_ignores_the_record() {
+    let world = unused(3);
+    drop(acquire(&world, &process(&world, TTL)));
+    let strict = settings(&world, TTL).restart_guard(RestartGuard::Strict);
+    let refused = acquiring(&world, &connected(&world, strict), ms(0));
+    let error = refused.unwrap_err().to_string();
+    assert!(error.contains("restart_guard is \"strict\""), "{error}");
+}
