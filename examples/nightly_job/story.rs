@@ -42,6 +42,7 @@ pub async fn tell() -> Result<(), String> {
     let first = named("one worker wins", story.one_wins().await)?;
     let second = named("another takes over", story.another_takes_over(first).await)?;
     named("two nodes die", story.two_nodes_die(second).await)?;
+    named("new workers start", story.new_workers_start(second).await)?;
     let third = named("a fresh acquire", story.fresh_acquire(second).await)?;
     named("a third node dies", story.third_node_dies(third).await)?;
     let last = named("all come back", story.all_come_back().await)?;
@@ -108,6 +109,21 @@ impl Story {
             "worker {name} is still at work, more than a lease later"
         ));
         Ok(())
+    }
+
+    /// Replaces the workers that wait, so that the next winner has never seen more than three nodes.
+    async fn new_workers_start(&mut self, holder: usize) -> Result<(), String> {
+        for waiter in (0..WORKERS).filter(|&worker| worker != holder) {
+            self.crew.kill(waiter).await?;
+            self.drain(waiter).await?;
+            self.crew.restart(waiter)?;
+            let name = waiter + 1;
+            self.say(&format!(
+                "worker {name} starts anew while two nodes are down"
+            ));
+        }
+        // The holder lets go only when they have had time to connect.
+        self.stays_at_work(holder, Duration::from_millis(500)).await
     }
 
     async fn fresh_acquire(&mut self, worker: usize) -> Result<usize, String> {

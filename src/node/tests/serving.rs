@@ -198,9 +198,8 @@ fn nodes_without_zadd_gt_and_clients_without_a_time_ask_by_script() {
     let mut bench = Bench::new(0);
     bench.transport();
     bench.node.connected(Credentials::default(), bench.now);
-    let introduction = introduction(MARKER);
-    let old = introduction.strip_suffix(":1\r\n").unwrap();
-    bench.says(&format!("-ERR unknown command\r\n{old}:0\r\n{TIME}"));
+    let old = introduction(MARKER).replace(":1\r\n", ":0\r\n");
+    bench.says(&format!("-ERR unknown command\r\n{old}{TIME}"));
     bench.commands();
     bench.ask(1, grant_with(PROPOSAL, false));
     assert_eq!(bench.commands(), ["EVAL", "GETRANGE"]);

@@ -232,7 +232,7 @@ async fn two_of_five_may_be_down_from_the_first_lock_on_for_a_later_client_with_
     first.check().await;
     let guard = first.lock("job").acquire().await.expect("a new set");
     guard.release().await.expect("a release");
-    first.close().await;
+    first.close().await.expect("nothing is held");
     cluster[0].kill();
     cluster[1].kill();
 
