@@ -1,15 +1,17 @@
 //! What callers ask of the engine, and the claim that a granted lock comes as.
 
+use std::any::Any;
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::Hold;
-use super::places::Places;
+use super::pools::{Demand, Registry};
 use super::spec::Spec;
+use crate::clock::Instant;
 use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
 use crate::node::{Head, OwnerToken, Question, Reply};
 use crate::quorum::{FencingToken, Timing, Wait};
@@ -73,6 +75,11 @@ pub(crate) enum Command {
         before: Duration,
         reply: oneshot::Sender<()>,
     },
+    /// A caller wants to be woken at this moment.
+    Alarm {
+        at: Instant,
+        reply: oneshot::Sender<()>,
+    },
     /// What is known of the nodes, without asking them.
     Nodes(oneshot::Sender<Vec<NodeStatus>>),
     /// What an operator asks of one node.
@@ -105,9 +112,8 @@ pub(crate) enum Aim {
     /// A set. Its parts have owner tokens that begin alike, so that a split vote falls to the same
     /// contender in each of them.
     All(Arc<Head>),
-    /// Several locks of which one is wanted, and whether one was granted. The caller may be
-    /// slow to look, and must not be given the others meanwhile.
-    Any(Arc<AtomicBool>),
+    /// One of a group of requests, of which only as many are granted as the demand says.
+    Any(Arc<Demand>),
 }
 
 impl Aim {
@@ -120,12 +126,12 @@ impl Aim {
 
     /// Whether the caller has been given what it wants by another call.
     pub(super) fn is_served(&self) -> bool {
-        matches!(self, Aim::Any(served) if served.load(Ordering::SeqCst))
+        matches!(self, Aim::Any(demand) if demand.is_met())
     }
 
     pub(super) fn serve(&self) {
-        if let Aim::Any(served) = self {
-            served.store(true, Ordering::SeqCst);
+        if let Aim::Any(demand) = self {
+            demand.remove();
         }
     }
 }
@@ -160,13 +166,13 @@ pub(crate) struct Won {
 pub(crate) struct Handle(Arc<Channel>);
 
 /// What the engine's driver wants to be dropped when the callers have gone.
-pub(crate) type Last = Option<Box<dyn std::any::Any + Send + Sync>>;
+pub(crate) type Last = Option<Box<dyn Any + Send + Sync>>;
 
 struct Channel {
     commands: mpsc::UnboundedSender<Command>,
     waiters: AtomicU64,
     process: u32,
-    places: Places,
+    registry: Registry,
     /// Dropped last, when the engine can know that nobody is left.
     _last: Last,
 }
@@ -187,7 +193,7 @@ impl Handle {
             commands,
             waiters: AtomicU64::new(1),
             process: std::process::id(),
-            places: Places::default(),
+            registry: Registry::default(),
             _last: last,
         }))
     }
@@ -197,9 +203,9 @@ impl Handle {
         NonZeroU64::new(number).unwrap_or(NonZeroU64::MIN)
     }
 
-    /// Where callers take turns who want any of the locks of this set.
-    pub(crate) fn places(&self, set: u64) -> Arc<Semaphore> {
-        self.0.places.of(set)
+    /// The value that the callers of this engine share under `key`. The first of them creates it.
+    pub(crate) fn shared<T: Any + Send + Sync>(&self, key: u64, new: impl FnOnce() -> T) -> Arc<T> {
+        self.0.registry.get_or_insert(key, new)
     }
 
     /// Whether both lead to the same engine.

@@ -38,6 +38,7 @@ use crate::quorum::{NodeSet, Proposals, Quorum, Trip};
 
 mod acquire;
 mod admission;
+mod alarms;
 mod clocks;
 mod command;
 mod extend;
@@ -48,7 +49,7 @@ mod lease;
 mod meters;
 mod nodes;
 mod notice;
-mod places;
+mod pools;
 mod record;
 mod release;
 mod rivals;
@@ -60,6 +61,7 @@ mod timers;
 mod waiting;
 
 use admission::{Admission, Job};
+use alarms::Alarms;
 pub(crate) use command::{
     Acquire, AcquireReply, Aim, Claim, Command, Handle, Look, Secret, WaiterId, Won,
 };
@@ -69,7 +71,7 @@ pub(crate) use meters::Ended;
 pub(crate) use meters::{Meter, Meters};
 use nodes::Nodes;
 pub(crate) use notice::Notice;
-pub(crate) use places::STANDING;
+pub(crate) use pools::Demand;
 use record::{LockId, Locks, Record, State, Waiters};
 use release::Closing;
 pub(crate) use spec::{Rules, Spec, Terms};
@@ -102,6 +104,7 @@ pub(crate) struct Engine {
     locks: Locks,
     waiters: Waiters,
     timers: Timers<Due>,
+    alarms: Alarms,
     admission: Admission,
     /// How long a round takes as a rule: what delays between contenders are measured in.
     trip: Trip,
@@ -132,6 +135,7 @@ impl Engine {
             locks: Locks::default(),
             waiters: Waiters::default(),
             timers: Timers::default(),
+            alarms: Alarms::default(),
             admission: Admission::default(),
             trip: Trip::default(),
             requests: VecDeque::new(),
@@ -171,6 +175,7 @@ impl Engine {
                 before,
                 reply,
             } => self.warn(hold, before, reply, now),
+            Command::Alarm { at, reply } => self.alarms.set(at, reply),
             Command::Nodes(reply) => answer(reply, self.nodes.statuses(now)),
             Command::Query {
                 node,
@@ -279,6 +284,7 @@ impl Engine {
                 }
             }
         }
+        self.alarms.fire(now);
         self.judge_clocks(now);
         if self.nodes.votes_changed(now) {
             self.count_states(now);
@@ -329,6 +335,7 @@ impl Engine {
             .timers
             .next()
             .into_iter()
+            .chain(self.alarms.next())
             .chain(self.nodes.next_change());
         next.min()
     }

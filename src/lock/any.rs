@@ -1,188 +1,254 @@
 //! Any one of several locks: a semaphore, or a pool (P22).
 //!
 //! ```text
-//!   ask for one ─► refused: for two others ─► for four ─► … ─► all refused: stand in every line
-//!         └────────────────────┴────────────────┴───────────────────┴──► the first grant wins
+//!   probe one lock ─► sweep: two others, then four, … ─► all refused: join the queue
+//!         └───────────────────┴─────────────────────────────────┴──► the first grant wins
 //! ```
+//!
+//! A caller costs a constant amount of work and memory. What has to look at every lock is shared by the
+//! callers of a client: a few of them sweep at a time and the others use their result, and the
+//! [`Queue`] keeps one standing request for each lock, however many callers wait.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
 use thin_vec::ThinVec;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::call::{Call, Limit, ask_all};
-use super::part::{Own, Part};
+use super::part::Own;
 use crate::config::ConfigError;
-use crate::engine::{Aim, STANDING, Won};
+use crate::engine::{Aim, Command, Demand, Handle, Won};
 use crate::error::AcquireError;
 use crate::guard::Guard;
 use crate::quorum::Wait;
 
-/// The locks of which any will do.
-pub(super) struct Pool {
-    pub(super) parts: Vec<Part>,
-    /// The same for the same locks.
-    pub(super) id: u64,
-    /// The one that was granted last. It is often free again.
-    last: AtomicUsize,
+mod pool;
+mod queue;
+#[cfg(all(test, feature = "test-util"))]
+mod tests;
+
+pub(super) use pool::Pool;
+use queue::Queue;
+
+/// How many callers of a client sweep one pool at a time. This bounds the requests that a crowd can put
+/// in front of the client's thread, which also has to extend the locks that are held.
+const MAX_SWEEPS: usize = 16;
+
+/// The index of the lock that was granted, and the grant.
+type Outcome = Result<(usize, Won), AcquireError>;
+
+pub(super) async fn acquire(
+    pool: &Arc<Pool>,
+    own: &Own,
+    wait: Wait,
+) -> Result<Guard, AcquireError> {
+    pool.validate(own)?;
+    let limit = Limit::new(&pool.parts, wait);
+    let engine = pool.parts[0].core.engine()?;
+    let search = Search::of(pool, own, &engine);
+    let (index, won) = search
+        .find(&limit, &engine)
+        .await
+        .map_err(|error| with_wait(error, limit.elapsed()))?;
+    search.request.pool.record_grant(index, &won.claim.hold);
+    Ok(Guard::new(
+        pool.parts[index].held(won.claim),
+        ThinVec::new(),
+    ))
 }
 
-/// One of them, with its number.
-type Choice<'a> = (usize, &'a Part);
+/// A pool, and the settings with which its locks are requested.
+#[derive(Clone)]
+struct Request {
+    pool: Arc<Pool>,
+    own: Own,
+}
 
-impl Pool {
-    pub(super) fn new(parts: Vec<Part>, id: u64) -> Self {
-        let last = AtomicUsize::new(usize::MAX);
-        Pool { parts, id, last }
+impl Request {
+    /// Requests the locks with these indices, in one write to each node.
+    fn send(&self, indices: &[usize], wait: Wait, aim: &Aim) -> Result<Vec<Call>, AcquireError> {
+        let wanted = indices.iter().map(|&index| {
+            let part = &self.pool.parts[index];
+            Ok((part, part.spec(&part.own_or(&self.own))?))
+        });
+        ask_all(wanted.collect::<Result<_, ConfigError>>()?, wait, aim)
     }
 
-    pub(super) async fn acquire(&self, own: &Own, wait: Wait) -> Result<Guard, AcquireError> {
-        for part in &self.parts {
-            part.terms(&part.own_or(own))?;
-        }
-        let search = Search {
-            own,
-            limit: Limit::new(&self.parts, wait),
-            aim: Aim::Any(Arc::default()),
-        };
-        let ((number, part), won) = self.find(&search).await?;
-        self.last.store(number, Ordering::Relaxed);
-        Ok(Guard::new(part.held(won.claim), ThinVec::new()))
-    }
-
-    async fn find(&self, search: &Search<'_>) -> Result<(Choice<'_>, Won), AcquireError> {
-        let (order, limit) = (self.order(), &search.limit);
-        let Some((_, first)) = order.first() else {
-            return Err(AcquireError::Closed);
-        };
-        let places = first.core.engine()?.places(self.id);
-        let hasty = limit.is_over();
-        // Newcomers do not overtake those of this client who wait already.
-        if hasty || places.available_permits() == STANDING {
-            let mut outcome = search.try_each(&order).await;
-            if hasty && outcome.as_ref().is_err_and(AcquireError::is_retryable) {
-                // Others may have given back since what they got too much.
-                outcome = search.try_each(&order).await;
+    /// Tries each of these locks once, and keeps the first grant. The others are given back.
+    async fn try_any(&self, indices: &[usize], wait: Wait) -> Outcome {
+        let aim = Aim::Any(Arc::new(Demand::new(1)));
+        let mut refusal = Refusal::default();
+        let calls = indices.iter().zip(self.send(indices, wait, &aim)?);
+        let calls = calls.map(|(&index, call)| call.map(move |result| (index, result)));
+        let mut answers: FuturesUnordered<_> = calls.collect();
+        while let Some((index, result)) = answers.next().await {
+            match result {
+                Ok(won) => return Ok((index, won)),
+                Err(error) => refusal.add(error)?,
             }
-            match outcome {
+        }
+        Err(refusal.into_error())
+    }
+}
+
+/// What the callers of one client share while they look for a lock of the same pool, on the same terms.
+struct Search {
+    request: Request,
+    sweep_slots: Semaphore,
+    /// How many sweeps have begun.
+    sweeps: AtomicU64,
+    /// The number and the result of the latest sweep that found nothing.
+    failed_sweep: Mutex<Option<(u64, AcquireError)>>,
+    /// Its callers keep the queue alive, so the last one to leave cancels the standing requests.
+    queue: Mutex<Weak<Queue>>,
+}
+
+impl Search {
+    fn of(pool: &Arc<Pool>, own: &Own, engine: &Handle) -> Arc<Self> {
+        let new = || Search {
+            request: Request {
+                pool: Arc::clone(pool),
+                own: *own,
+            },
+            sweep_slots: Semaphore::new(MAX_SWEEPS),
+            sweeps: AtomicU64::new(0),
+            failed_sweep: Mutex::default(),
+            queue: Mutex::default(),
+        };
+        let mut hasher = DefaultHasher::new();
+        (pool.id, own).hash(&mut hasher);
+        let shared = engine.shared(hasher.finish(), new);
+        // Equal hashes do not prove that the locks are the same.
+        match shared.request.own == *own && shared.request.pool.has_same_locks(pool) {
+            true => shared,
+            false => Arc::new(new()),
+        }
+    }
+
+    async fn find(&self, limit: &Limit, engine: &Handle) -> Outcome {
+        // A new caller does not overtake the callers of this client that already wait.
+        if limit.is_over() || !self.has_waiters() {
+            match self.try_all(limit).await {
                 Err(error) if error.is_retryable() && !limit.is_over() => {}
                 outcome => return outcome,
             }
         }
-        search.stand(&order, &places).await
-    }
-
-    /// In which order to ask: by chance, so that clients do not meet; but the last one comes first.
-    fn order(&self) -> Vec<Choice<'_>> {
-        let mut order: Vec<Choice<'_>> = self.parts.iter().enumerate().collect();
-        let seed = self.parts.first().map_or(0, |part| part.core.draw());
-        order.shuffle(&mut SmallRng::seed_from_u64(seed));
-        let last = self.last.load(Ordering::Relaxed);
-        if let Some(place) = order.iter().position(|(number, _)| *number == last) {
-            order.swap(0, place);
+        let waiting = self.queue(engine).join();
+        let Some(at) = limit.deadline() else {
+            return waiting.await;
+        };
+        let (reply, alarm) = oneshot::channel();
+        engine.send(Command::Alarm { at, reply });
+        let waiting = match select(waiting, alarm).await {
+            Either::Left((outcome, _)) => return outcome,
+            Either::Right((_, waiting)) => waiting,
+        };
+        // The standing requests cover every lock, so one last try is enough to learn why none came.
+        match select(waiting, pin!(self.try_all(limit))).await {
+            Either::Left((outcome, _)) | Either::Right((outcome, _)) => outcome,
         }
-        order
     }
-}
 
-/// What one caller wants.
-struct Search<'a> {
-    own: &'a Own,
-    limit: Limit,
-    /// All that is asked for.
-    aim: Aim,
-}
-
-impl Search<'_> {
-    /// Asks for one, then for two others, then for four. What is granted beyond the first is given back.
-    async fn try_each<'a>(&self, order: &[Choice<'a>]) -> Result<(Choice<'a>, Won), AcquireError> {
-        let mut hasty = self.limit.is_over();
-        let (mut rest, mut count) = (order, 1);
-        let mut refused = Refused(None);
-        while !rest.is_empty() {
-            let (asked, others) = rest.split_at(count.min(rest.len()));
-            let calls = self.ask(asked, self.limit.once())?;
-            for (choice, call) in asked.iter().zip(calls) {
-                match call.await {
-                    Ok(won) => return Ok((*choice, won)),
-                    Err(error) => refused.by(error)?,
-                }
-            }
-            (rest, count) = (others, count * 2);
-            if !hasty && self.limit.is_over() {
-                // Its time is up meanwhile: one last question, also for what was left to others.
-                (hasty, rest, count) = (true, order, order.len());
-            }
+    /// Probes the lock that is most likely free, and then sweeps the others.
+    async fn try_all(&self, limit: &Limit) -> Outcome {
+        let earlier_sweeps = self.sweeps.load(Ordering::SeqCst);
+        let (is_try, first) = (limit.is_over(), self.request.pool.best_guess());
+        let mut refusal = Refusal::default();
+        match self.request.try_any(&[first], limit.once()).await {
+            Err(error) => refusal.add(error)?,
+            granted => return granted,
         }
-        refused.end()
+        let _slot = self.sweep_slots.acquire().await;
+        if refusal.is_retryable() && self.has_waiters() {
+            // Any lock that is free goes to a waiter.
+            return Err(refusal.into_error());
+        }
+        // A sweep that began after this call has looked at every lock on its behalf.
+        if let Some((number, error)) = &*lock(&self.failed_sweep)
+            && *number >= earlier_sweeps
+        {
+            return Err(error.clone());
+        }
+        let number = self.sweeps.fetch_add(1, Ordering::SeqCst);
+        let mut found = self.sweep(limit, is_try, Some(first), &mut refusal).await?;
+        if found.is_none() && is_try && refusal.is_retryable() {
+            // Other callers may since have given back what they were granted in excess.
+            found = self.sweep(limit, is_try, None, &mut refusal).await?;
+        }
+        found.ok_or_else(|| {
+            let error = refusal.into_error();
+            // A caller with time left skips the locks that other clients wait for, and a try must not.
+            if is_try || !error.is_retryable() {
+                *lock(&self.failed_sweep) = Some((number, error.clone()));
+            }
+            error
+        })
     }
 
-    /// Stands in the line of each lock. Few callers of a client do so at a time; the others wait for their
-    /// place in one line meanwhile, by chance, which also tells them when their time is up.
-    async fn stand<'a>(
+    /// Tries two locks, then four others, and so on, in random order so that clients rarely collide.
+    async fn sweep(
         &self,
-        order: &[Choice<'a>],
-        places: &Semaphore,
-    ) -> Result<(Choice<'a>, Won), AcquireError> {
-        let line = |(choice, call): (&Choice<'a>, Call)| {
-            let choice = *choice;
-            call.map(move |outcome| (choice, outcome))
-        };
-        let (mut lines, mut refused) = (FuturesUnordered::new(), Refused(None));
-        let (mut others, mut place) = (order, std::pin::pin!(places.acquire()));
-        let _place = loop {
-            let Some((last, rest)) = others.split_last() else {
-                return refused.end();
+        limit: &Limit,
+        is_try: bool,
+        tried: Option<usize>,
+        refusal: &mut Refusal,
+    ) -> Result<Option<(usize, Won)>, AcquireError> {
+        let pool = &self.request.pool;
+        let mut is_last = is_try;
+        let (mut order, mut count) = (pool.candidates(tried), 2);
+        loop {
+            if !is_last && limit.is_over() {
+                // The time ran out meanwhile: one last try of all, including those left to other clients.
+                (is_last, order, count) = (true, pool.candidates(None), pool.parts.len());
+            }
+            let batch: Vec<usize> = order.by_ref().take(count).collect();
+            if batch.is_empty() {
+                return Ok(None);
+            }
+            let wait = match is_last {
+                true => Wait::For(Duration::ZERO),
+                false => Wait::InTurn,
             };
-            let last = std::slice::from_ref(last);
-            let calls = self.ask(last, self.limit.left())?;
-            lines.extend(last.iter().zip(calls).map(line));
-            others = rest;
-            match select(lines.next(), place.as_mut()).await {
-                // That one can never be had: the next.
-                Either::Left((Some((_, Err(error @ AcquireError::Rejected(_)))), _)) => {
-                    refused.by(error)?;
-                }
-                Either::Left((Some((choice, outcome)), _)) => return Ok((choice, outcome?)),
-                Either::Left((None, _)) => return Err(AcquireError::Closed),
-                Either::Right((place, _)) => break place,
+            match self.request.try_any(&batch, wait).await {
+                Ok(grant) => return Ok(Some(grant)),
+                Err(error) => refusal.add(error)?,
             }
-        };
-        let calls = self.ask(others, self.limit.left())?;
-        lines.extend(others.iter().zip(calls).map(line));
-        while let Some((choice, outcome)) = lines.next().await {
-            match outcome {
-                Ok(won) => return Ok((choice, won)),
-                Err(error) => refused.by(error)?,
-            }
+            count *= 2;
         }
-        refused.end()
     }
 
-    fn ask(&self, choices: &[Choice<'_>], wait: Wait) -> Result<Vec<Call>, AcquireError> {
-        let wanted = choices.iter().map(|(_, part)| {
-            let spec = part.spec(&part.own_or(self.own))?;
-            Ok((*part, spec))
-        });
-        let wanted = wanted.collect::<Result<_, ConfigError>>()?;
-        ask_all(wanted, wait, &self.aim)
+    fn has_waiters(&self) -> bool {
+        let queue = lock(&self.queue).upgrade();
+        queue.is_some_and(|queue| queue.has_waiters())
+    }
+
+    fn queue(&self, engine: &Handle) -> Arc<Queue> {
+        let mut slot = lock(&self.queue);
+        slot.upgrade().unwrap_or_else(|| {
+            let queue = Arc::new(Queue::new(self.request.clone(), engine.clone()));
+            *slot = Arc::downgrade(&queue);
+            queue
+        })
     }
 }
 
-/// Why none was to be had. One that is held says more than one that can never be had.
-struct Refused(Option<AcquireError>);
+/// Why no lock was granted. A lock that is held says more than one that can never be granted.
+#[derive(Default)]
+struct Refusal(Option<AcquireError>);
 
-impl Refused {
+impl Refusal {
+    /// Records why one lock was refused.
+    ///
     /// # Errors
-    /// The others are not to be had, either.
-    fn by(&mut self, error: AcquireError) -> Result<(), AcquireError> {
+    /// The error applies to all other locks as well.
+    fn add(&mut self, error: AcquireError) -> Result<(), AcquireError> {
         match error {
             error if error.is_retryable() => self.0 = Some(error),
             AcquireError::Rejected(_) => {
@@ -193,7 +259,27 @@ impl Refused {
         Ok(())
     }
 
-    fn end<T>(self) -> Result<T, AcquireError> {
-        Err(self.0.unwrap_or(AcquireError::Closed))
+    fn is_retryable(&self) -> bool {
+        self.0.as_ref().is_some_and(AcquireError::is_retryable)
     }
+
+    fn into_error(self) -> AcquireError {
+        self.0.unwrap_or(AcquireError::Closed)
+    }
+}
+
+/// Reports the caller's whole wait in place of that of its last request.
+fn with_wait(mut error: AcquireError, waited: Duration) -> AcquireError {
+    if let AcquireError::Contended(attempt)
+    | AcquireError::Unavailable(attempt)
+    | AcquireError::Rejected(attempt)
+    | AcquireError::TooSlow(attempt) = &mut error
+    {
+        attempt.waited = waited;
+    }
+    error
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
 
-use super::{Lock, Names, Own, Part, What, all};
+use super::{Lock, Names, Own, Part, What, all, any};
 use crate::clock::{Clock, Instant};
 use crate::engine::{Acquire, Aim, Claim, Command, Handle, Secret, Spec, WaiterId, Won};
 use crate::error::{AcquireError, Attempt, Headline, Loss, RunError};
@@ -47,7 +47,7 @@ impl Lock {
                 Box::pin(all::acquire(parts, &self.own, wait).instrument(span.clone())).await
             }
             What::Any(pool) => {
-                Box::pin(pool.acquire(&self.own, wait).instrument(span.clone())).await
+                Box::pin(any::acquire(pool, &self.own, wait).instrument(span.clone())).await
             }
             What::Invalid(error) => Err(error.clone().into()),
         };
@@ -146,6 +146,7 @@ pub(super) fn ask_all(
 /// Until when the caller of a set waits.
 pub(super) struct Limit {
     clock: Clock,
+    started: Instant,
     until: Instant,
 }
 
@@ -153,11 +154,24 @@ impl Limit {
     pub(super) fn new(parts: &[Part], wait: Wait) -> Self {
         let first = parts.first().map(|part| part.core.source().clock.clone());
         let clock = first.unwrap_or(Clock::Boot);
+        let started = clock.now();
         let until = match wait {
-            Wait::For(limit) => clock.now().after(limit),
+            Wait::For(limit) => started.after(limit),
             Wait::Forever | Wait::InTurn => Instant::FAR,
         };
-        Limit { clock, until }
+        Limit {
+            clock,
+            started,
+            until,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (self.until < Instant::FAR).then_some(self.until)
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.clock.now().since(self.started)
     }
 
     pub(super) fn is_over(&self) -> bool {

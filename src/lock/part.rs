@@ -9,7 +9,7 @@ use crate::engine::{Spec, Terms};
 use crate::quorum::Wait;
 
 /// What was set for a lock itself. The rest is as the client has it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Own {
     pub(super) ttl: Option<Duration>,
     pub(super) wait: Option<Wait>,
@@ -41,6 +41,11 @@ impl Part {
             max_hold: own.max_hold.or(set.max_hold),
             shared: own.shared || set.shared,
         }
+    }
+
+    /// Whether both belong to one client and have the same settings of their own.
+    pub(super) fn has_same_terms(&self, other: &Part) -> bool {
+        Arc::ptr_eq(&self.core, &other.core) && self.own == other.own
     }
 
     /// What the engine is asked for.

@@ -17,7 +17,7 @@ use super::round::Shortfall;
 use crate::clock::Instant;
 
 /// How long an acquisition may go on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Wait {
     /// No longer than this.
     For(Duration),

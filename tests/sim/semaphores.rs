@@ -155,23 +155,16 @@ fn callers_who_each_miss_another_node_are_no_more_than_the_permits() {
 #[test]
 fn a_permit_is_found_in_fewer_than_two_round_trips_while_half_are_free() {
     const PERMITS: usize = 10;
-    let (mut took, mut searches) = (Duration::ZERO, 0);
-    for _ in 0..10 {
-        let world = world(3);
-        let holder = process(&world, TTL);
-        let guards: Vec<Guard> = (0..PERMITS / 2)
-            .map(|_| take(&world, &holder, PERMITS).unwrap())
-            .collect();
-        for _ in 0..10 {
-            let me = process(&world, TTL);
-            let began = world.elapsed();
-            let guard = take(&world, &me, PERMITS).unwrap();
-            took += world.elapsed() - began;
-            searches += 1;
-            drop(guard);
-            run(&world, ms(20));
-        }
-        drop(guards);
+    let (mut took, searches) = (Duration::ZERO, 200);
+    let world = world(3);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let _guards = [(); PERMITS / 2].map(|()| take(&world, &holder, PERMITS).unwrap());
+    for _ in 0..searches {
+        let began = world.elapsed();
+        let guard = take(&world, &me, PERMITS).unwrap();
+        took += world.elapsed() - began;
+        drop(guard);
+        run(&world, ms(20));
     }
     // A quorum has answered after 4.6 ms.
     let trips = took.as_secs_f64() / f64::from(searches) / 0.0046;

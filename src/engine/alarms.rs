@@ -1,0 +1,39 @@
+//! Timers for callers. They may run on any executor, so the client's thread keeps the time for them.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+
+use super::answer;
+use crate::clock::Instant;
+
+#[derive(Default)]
+pub(super) struct Alarms {
+    /// Ordered by time, and then by the order in which they were set.
+    pending: BTreeMap<(Instant, u64), oneshot::Sender<()>>,
+    count: u64,
+    /// The size at which the alarms of callers that have left are removed next.
+    prune_at: usize,
+}
+
+impl Alarms {
+    pub(super) fn set(&mut self, at: Instant, reply: oneshot::Sender<()>) {
+        if self.pending.len() >= self.prune_at {
+            self.pending.retain(|_, reply| !reply.is_closed());
+            self.prune_at = 64 + 2 * self.pending.len();
+        }
+        self.count += 1;
+        self.pending.insert((at, self.count), reply);
+    }
+
+    pub(super) fn next(&self) -> Option<Instant> {
+        self.pending.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// Wakes the callers whose time has come.
+    pub(super) fn fire(&mut self, now: Instant) {
+        while let Some(due) = self.pending.first_entry().filter(|it| it.key().0 <= now) {
+            answer(due.remove(), ());
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! What a crowd at a semaphore costs, counted in requests to the engine.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::testing::world::World;
+use crate::{AcquireError, Lock};
+
+const PERMITS: usize = 100;
+const TASKS: usize = 1_000;
+const WORK: Duration = Duration::from_millis(100);
+
+struct Crowd {
+    /// The tasks that got a permit, in the order in which they did.
+    served: Vec<usize>,
+    errors: Vec<AcquireError>,
+    requests: usize,
+    took: Duration,
+}
+
+/// Starts all tasks at once, in one client. Each that gets a permit holds it for [`WORK`].
+fn crowd(configure: fn(Lock) -> Lock) -> Crowd {
+    let world = World::new(1, 3, false);
+    let (process, client) = world.client(world.cluster().config()).unwrap();
+    let semaphore = configure(client.semaphore("jobs", PERMITS));
+    let served = Rc::new(RefCell::new(Vec::new()));
+    let spawn = |task| {
+        let (semaphore, clock, served) = (semaphore.clone(), world.clone(), Rc::clone(&served));
+        world.spawn(process, async move {
+            let _permit = semaphore.acquire().await?;
+            served.borrow_mut().push(task);
+            clock.sleep(WORK).await;
+            Ok(())
+        })
+    };
+    let tasks: Vec<_> = (0..TASKS).map(spawn).collect();
+    let results = tasks.iter().map(|it| world.run_until(it, WORK * 100));
+    let errors = results.filter_map(|it| it.unwrap().err()).collect();
+    let engine = semaphore.parts()[0].core.engine().unwrap();
+    Crowd {
+        served: served.take(),
+        errors,
+        requests: engine.new_waiter().get() as usize,
+        took: world.elapsed(),
+    }
+}
+
+/// Every task used to request every permit. The client's thread fell behind, and held locks expired.
+#[test]
+fn waiting_tasks_cost_a_few_requests_each_and_keep_all_permits_busy() {
+    let crowd = crowd(Lock::wait_forever);
+    assert_eq!(crowd.served.len(), TASKS);
+    assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
+    let work = WORK * (TASKS / PERMITS) as u32;
+    assert!(crowd.took < work.mul_f64(1.3), "{:?}", crowd.took);
+}
+
+#[test]
+fn tasks_that_try_once_share_their_sweeps() {
+    let crowd = crowd(|lock| lock.wait(Duration::ZERO));
+    assert_eq!(crowd.served.len(), PERMITS);
+    assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
+    let contended = |error| matches!(error, &AcquireError::Contended(_));
+    assert!(crowd.errors.iter().all(contended), "{:?}", crowd.errors);
+}
+
+#[test]
+fn tasks_that_time_out_cost_a_few_requests_each_and_report_their_whole_wait() {
+    let crowd = crowd(|lock| lock.wait(WORK * 5 / 2));
+    assert_eq!(crowd.served.len(), 3 * PERMITS);
+    assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
+    for error in &crowd.errors {
+        assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+        assert!(error.attempt().unwrap().waited() >= WORK * 5 / 2, "{error}");
+    }
+}
