@@ -35,7 +35,12 @@ fn the_leader_is_killed_under_load_and_nobody_shares_a_lock() {
         let inside = &inside;
         let work = clients.iter().map(async |client| {
             let mut tokens = Vec::new();
-            while Instant::now() < end {
+            while Instant::now() < end || tokens.len() < 20 {
+                assert!(
+                    Instant::now() < end + EVENTS_LIMIT,
+                    "{} turns",
+                    tokens.len()
+                );
                 match client.lock("counter").wait(PLENTY).acquire().await {
                     Ok(guard) => {
                         let token: u64 = guard.fencing_token().into();
@@ -58,7 +63,6 @@ fn the_leader_is_killed_under_load_and_nobody_shares_a_lock() {
         };
         let (turns, ()) = tokio::join!(join_all(work), torment);
         println!("turns: {turns:?}");
-        assert!(turns.iter().sum::<usize>() > 50, "{turns:?}");
         assert!(guard.is_held(), "{:?}", guard.loss());
         guard.release().await.expect("in time");
     });

@@ -55,19 +55,16 @@ impl Scene {
             });
             let looks = scope.spawn(|| {
                 let mut looks = 0;
-                while !over.load(Ordering::SeqCst) {
+                while !over.load(Ordering::SeqCst) || looks <= 10 {
                     let holder = probe.holder_by_quorum(key("blocked"));
-                    // The flag is set before the release: seen as set, the look says nothing.
-                    let ours = holder.as_ref() == Some(&token);
-                    assert!(ours || over.load(Ordering::SeqCst), "after {looks} looks");
+                    assert_eq!(holder.as_ref(), Some(&token), "after {looks} looks");
                     looks += 1;
                     std::thread::sleep(2 * MS);
                 }
-                looks
             });
             let guard = block(guard);
             over.store(true, Ordering::SeqCst);
-            assert!(looks.join().expect("ours all the time") > 10);
+            looks.join().expect("ours all the time");
             block_on(guard.release()).expect("released");
             let (served, after) = rival.join().expect("no panic");
             assert!(after, "the rival was served meanwhile");

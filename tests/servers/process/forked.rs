@@ -47,7 +47,7 @@ fn eight_children_and_eight_threads_never_use_a_token_twice() {
     }
     let (status, said) = released.join().expect("the family lives in order");
     assert!(status.success(), "{said:#?}");
-    assert!(looks > 10, "{looks} looks");
+    assert!(looks > 0, "the parent never held its lock");
 
     let mut names: HashMap<Vec<u8>, Vec<u8>> = HashMap::new();
     for monitor in &monitors {

@@ -45,7 +45,11 @@ impl Drop for Book {
 fn whatever_happens_to_nodes_and_holders_there_is_an_order_in_which_a_lock_did_it() {
     let book = Book::new();
     let mut scene = Scene::new(WORKER, 4, book.path(), None);
-    scene.run(span());
+    scene.run_until(span(), |_| {
+        let history = History::read(&book.path()).unwrap_or_default();
+        let has_released = history.ends.contains_key(&How::InTime);
+        history.ops.len() > 50 && history.by_process.len() > 1 && has_released
+    });
     scene.over();
     heals(&scene);
     let probe = scene.cluster.probe();
@@ -56,9 +60,6 @@ fn whatever_happens_to_nodes_and_holders_there_is_an_order_in_which_a_lock_did_i
     if let Err(violation) = check(&history.ops, Promise::Lock) {
         panic!("{violation}\n{:?}", scene.done);
     }
-    assert!(history.ops.len() > 50, "too little to say anything");
-    assert!(history.by_process.len() > 1, "{:?}", history.by_process);
-    assert!(history.ends.contains_key(&How::InTime));
 }
 
 #[test]
@@ -67,7 +68,10 @@ fn tokens_grow_from_grant_to_grant_however_clocks_are_set() {
     let Some(clocks) = clocks else { return };
     let book = Book::new();
     let mut scene = Scene::new(WORKER, 4, book.path(), Some(clocks));
-    scene.run(span());
+    scene.run_until(span(), |scene| {
+        let history = History::read(&book.path()).unwrap_or_default();
+        history.ops.len() > 50 && scene.done.contains_key("clock set")
+    });
     scene.over();
     heals(&scene);
     let history = History::read(&book.path()).expect("notes");
@@ -85,8 +89,6 @@ fn tokens_grow_from_grant_to_grant_however_clocks_are_set() {
         .windows(2)
         .find(|pair| pair[0].token == pair[1].token);
     assert_eq!(twice, None, "one token, granted twice");
-    assert!(history.ops.len() > 50, "too little to say anything");
-    assert!(scene.done.contains_key("clock set"), "{:?}", scene.done);
 }
 
 /// Somebody new gets the lock soon: the nodes are well, and what was held runs out.

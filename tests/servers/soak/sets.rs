@@ -114,12 +114,7 @@ fn sets_and_permits_are_locks_whatever_happens_to_nodes_and_holders() {
     let book = Book::new();
     let mut scene = Scene::new("soak::sets::worker", PROCESSES, book.path(), None);
     let enough = |holds: [usize; 3]| holds.iter().all(|&holds| holds >= pick(10, 10_000));
-    for _ in 0..6 {
-        scene.run(span());
-        if enough(holds_by_kind(&book.path())) {
-            break;
-        }
-    }
+    scene.run_until(span(), |_| enough(holds_by_kind(&book.path())));
     scene.over();
     heals(&scene);
     let probe = scene.cluster.probe();
@@ -128,7 +123,6 @@ fn sets_and_permits_are_locks_whatever_happens_to_nodes_and_holders() {
     judge(&book.path());
     let holds = holds_by_kind(&book.path());
     eprintln!("{KINDS:?}: {holds:?} holds, {:?}", scene.done);
-    assert!(enough(holds), "too little to say anything: {holds:?}");
 }
 
 /// Nobody waits for ever, and each process gets its turns: under full 10,000 holds of each kind.
@@ -145,7 +139,7 @@ fn eight_processes_that_want_overlapping_sets_in_opposite_orders_all_get_their_t
     let start = |_| Worker::start("soak::sets::worker", &vars);
     let workers: Vec<Worker> = (0..PROCESSES).map(start).collect();
     for worker in workers {
-        let (status, said) = worker.finish(pick(60, 1_200) * Duration::from_secs(1));
+        let (status, said) = worker.finish(pick(180, 1_200) * Duration::from_secs(1));
         assert!(status.success(), "{said:#?}");
     }
     let holds = judge(&path);

@@ -48,7 +48,7 @@ fn soaked(bed: &Bed) {
     assert!(took < Duration::from_secs(20), "{took:?}");
     // Chance may have left them little time before.
     let enough = || History::read(&book.path()).is_ok_and(|history| history.ops.len() > 50);
-    let enough = eventually(Duration::from_secs(20), enough);
+    let enough = eventually(EVENTS_LIMIT, enough);
     drop(workers);
     assert!(enough, "too little to say anything");
     let history = History::read(&book.path()).expect("notes");

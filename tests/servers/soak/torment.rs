@@ -101,6 +101,19 @@ impl Scene {
         self.cure(end + Duration::from_secs(3600));
     }
 
+    /// Runs for `span`, and then for as long as it takes to have `enough`. On a busy machine the workers
+    /// may be killed faster than they get anything done, so each extra run begins with a calm second.
+    pub fn run_until(&mut self, span: Duration, enough: impl Fn(&Scene) -> bool) {
+        self.run(span);
+        let deadline = Instant::now() + EVENTS_LIMIT.max(5 * span);
+        while !enough(self) {
+            let done = &self.done;
+            assert!(Instant::now() < deadline, "too few events: {done:?}");
+            std::thread::sleep(Duration::from_secs(1));
+            self.run(span / 3);
+        }
+    }
+
     /// Ends the workers.
     pub fn over(&mut self) {
         self.workers.clear();

@@ -16,6 +16,10 @@ pub const MS: Duration = Duration::from_millis(1);
 /// What a machine with all cores busy may be late by.
 pub const SLACK: Duration = Duration::from_secs(1);
 
+/// How long a test goes on for the events that it needs. It ends a test that makes no progress, and is
+/// no measure of speed.
+pub const EVENTS_LIMIT: Duration = Duration::from_secs(180);
+
 /// The longest pause between two rounds, by [`settings`]; the mean is half of it.
 pub const PAUSE: Duration = Duration::from_millis(100);
 

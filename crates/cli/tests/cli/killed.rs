@@ -45,12 +45,17 @@ fn a_command_that_is_killed_while_it_starts_its_child_leaves_nobody() {
     let site = Site::with(3, Duration::from_secs(10));
     let mut dice = Dice::new();
     let (rounds, mut met) = (pick(30, 1000), 0);
-    for round in 0..rounds {
+    // A busy machine may start no child in time, and gets more rounds with longer delays.
+    for round in 0..rounds + 200 {
+        if round >= rounds && met > 0 {
+            break;
+        }
+        let extra = u32::saturating_sub(round, rounds) * MS;
         let resource = format!("job-{round}");
         let run = site.spawn(&["run", &resource, "--", "sh", "-c", FAMILY]);
         let probe = site.cluster.probe();
         assert!(eventually(LIMIT, || copies(&probe, &key(&resource)) >= 2));
-        std::thread::sleep(dice.span(8 * MS));
+        std::thread::sleep(dice.span(8 * MS) + extra);
         run.signal(libc::SIGKILL);
         drop(run);
         // Whoever was started says so soon.

@@ -85,7 +85,12 @@ fn a_signal_that_comes_together_with_the_grant_wins() {
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     site.configure("behind.toml", &urls);
     let mut met = 0;
-    for round in 0..pick(3, 40) {
+    let rounds = pick(3, 40);
+    // A busy machine may miss the moment, and gets more rounds.
+    for round in 0..rounds + 100 {
+        if round >= rounds && met > 0 {
+            break;
+        }
         let (resource, mark) = (format!("job-{round}"), format!("ran-{round}"));
         site.occupy(&resource, LIMIT);
         let args = [

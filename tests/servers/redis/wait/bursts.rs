@@ -107,7 +107,7 @@ async fn beside_other_calls(client: Client, crowd_ends: impl Future<Output = ()>
     // On a thread of its own: the runtime has thousands of tasks to end.
     let calls = std::thread::spawn(move || {
         let mut took = Vec::new();
-        while is_over.recv_timeout(2 * MS) == Err(RecvTimeoutError::Timeout) {
+        while is_over.recv_timeout(2 * MS) == Err(RecvTimeoutError::Timeout) || took.is_empty() {
             let one = Instant::now();
             let third = block_on(client.lock("third").try_acquire());
             drop(third.unwrap_or_else(|error| panic!("{error}")));

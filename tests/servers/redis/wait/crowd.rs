@@ -23,7 +23,8 @@ fn contender() {
         let end = std::time::Instant::now() + Duration::from_millis(millis);
         let lock = client.lock(NAME).wait_forever();
         let mut holds = Vec::new();
-        while std::time::Instant::now() < end {
+        // A busy machine takes longer for the holds that the test needs.
+        while std::time::Instant::now() < end || holds.len() < 10 {
             let guard = lock.acquire().await.expect("a lock on healthy nodes");
             let (from, token) = (boot_nanos(), u64::from(guard.fencing_token()));
             std::thread::sleep(MS);
@@ -60,7 +61,7 @@ fn processes_are_all_served_one_at_a_time_without_a_stampede() {
     std::fs::write(&go, "").expect("a file");
     let mut holds: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
     for worker in workers {
-        let (status, said) = worker.finish(Duration::from_secs(60));
+        let (status, said) = worker.finish(EVENTS_LIMIT);
         assert!(status.success(), "{said:#?}");
         let number = |text: &str| text.parse::<u64>().expect("a number");
         let lines = said.iter().filter_map(|line| line.strip_prefix("held "));
