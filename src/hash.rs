@@ -69,7 +69,7 @@ mod tests {
             let mut bytes = [0; 20];
             getrandom::fill(&mut bytes).unwrap();
             bytes[..8].copy_from_slice(&n.to_le_bytes());
-            crate::node::OwnerToken::new(bytes)
+            crate::proto::OwnerToken::new(bytes)
         };
         assert!(fullest((0..65_536).map(token)) < 128);
     }

@@ -10,8 +10,8 @@
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
+use crate::connection::{Connection, Settings};
 use crate::engine::{Command, Engine, Notice, Random, Rules};
-use crate::node::{Connection, Settings};
 
 /// The engine and the connections of one client.
 pub(crate) struct Hub {

@@ -141,26 +141,22 @@
     warn(clippy::unwrap_used, clippy::expect_used, clippy::panic)
 )]
 
-mod admin;
-pub mod blocking;
-mod client;
+mod api;
 mod clock;
 mod compat;
 mod config;
+mod connection;
 mod driver;
 mod engine;
 mod error;
 pub mod fence;
-mod guard;
 mod hash;
 mod hub;
-mod key;
-mod lock;
 #[cfg(feature = "metrics")]
 pub mod metrics;
-mod node;
+mod net;
+mod proto;
 mod quorum;
-mod status;
 #[cfg_attr(
     not(any(feature = "etcd", feature = "postgres", feature = "zookeeper")),
     allow(dead_code)
@@ -168,28 +164,27 @@ mod status;
 mod store;
 #[cfg(feature = "test-util")]
 pub mod testing;
-mod text;
-mod ticket;
 
-pub use admin::{
+pub use api::admin::{
     ClockReading, Finding, ForceReleaseError, ForcedRelease, KeyState, Label, Listed, Listing,
     LockState, NodeKey, NodeReport, OwnerId, Report, Severity, Status,
 };
-pub use client::{Client, CloseError};
-pub use config::{Config, ConfigError, Effective, Node, Origin};
-pub use driver::hook::{Connected, Credentials};
+pub use api::blocking;
+pub use api::client::{Client, CloseError};
+pub use api::guard::{Guard, Held, Lost};
+pub use api::lock::Lock;
+pub use api::ticket::LeaseTicket;
+pub use config::{Config, Effective, Node};
 pub use error::{
-    AcquireError, AttachError, Attempt, DetachError, ExtendError, Loss, NodeVote, ReleaseError,
-    RunError, Vote,
+    AcquireError, AttachError, Attempt, ConfigError, DetachError, ExtendError, Loss, NodeVote,
+    Origin, ReleaseError, RunError, Vote,
 };
-pub use guard::{Guard, Held, Lost};
-pub use lock::Lock;
-pub use node::{Fault, FaultKind};
+pub use net::hook::{Connected, Credentials};
+pub use proto::{Fault, FaultKind};
+pub use proto::{NodeState, NodeStatus};
 pub use quorum::{FencingToken, Jitter, RestartGuard};
-pub use status::{NodeState, NodeStatus};
 #[cfg(feature = "postgres")]
 pub use store::postgres::POSTGRES_TABLE;
-pub use ticket::LeaseTicket;
 
 // The first release re-exported these crates.
 #[doc(hidden)]

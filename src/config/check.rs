@@ -7,8 +7,9 @@ use super::node::NodeAddress;
 use super::settings::Settings;
 use super::table::Values;
 use super::value::show;
-use super::{Config, ConfigError, NODES, Origin};
-use crate::key;
+use super::{Config, NODES};
+use crate::error::{ConfigError, Origin};
+use crate::proto::key;
 use crate::quorum::nodes::MOST_NODES;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Wait};
 

@@ -4,7 +4,8 @@ use std::env;
 
 use super::names::{RETIRED, nearest, unknown};
 use super::table::NAMES;
-use super::{Config, ConfigError, NODES, Origin};
+use super::{Config, NODES};
+use crate::error::{ConfigError, Origin};
 
 const PREFIX: &str = "QUORUMLOCK_";
 

@@ -9,7 +9,8 @@ use toml::de::{DeTable, DeValue};
 
 use super::names::{RETIRED, nearest, unknown};
 use super::table::NAMES;
-use super::{Config, ConfigError, NODES, Node, Origin};
+use super::{Config, NODES, Node};
+use crate::error::{ConfigError, Origin};
 
 impl Config {
     /// Settings from the text of a TOML file. Needs the feature `serde`.

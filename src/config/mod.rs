@@ -19,7 +19,6 @@ use futures::FutureExt;
 
 mod check;
 mod env;
-mod error;
 #[cfg(feature = "serde")]
 mod file;
 mod names;
@@ -31,10 +30,10 @@ mod url;
 mod value;
 
 use self::table::Values;
-use crate::driver::hook::{Connected, Credentials, Hooks};
+use crate::error::{ConfigError, Origin};
+use crate::net::hook::{Connected, Credentials, Hooks};
 
 pub(crate) use check::{check_resource, check_shared};
-pub use error::{ConfigError, Origin};
 pub use node::Node;
 pub(crate) use settings::Settings;
 pub(crate) use value::show;

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use super::Config;
 use super::table::NAMES;
-use super::{Config, ConfigError, Origin};
+use crate::error::{ConfigError, Origin};
 
 /// A setting of the first release. It is still accepted, so that old files keep working.
 pub(super) const RETIRED: &str = "fence_retention";

@@ -6,9 +6,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{ConfigError, Origin, url};
-use crate::driver::connect::{Endpoint, Target, TlsFiles};
-use crate::driver::hook::Hooks;
+use super::url;
+use crate::error::{ConfigError, Origin};
+use crate::net::dial::{Endpoint, Target, TlsFiles};
+use crate::net::hook::Hooks;
 use crate::store::Located;
 
 /// One node: its URL, and what should not be in a URL.

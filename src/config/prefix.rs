@@ -1,6 +1,6 @@
 //! The key prefix: the one setting in which a stray character splits the clients in two.
 
-use super::ConfigError;
+use crate::error::ConfigError;
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::node::NodeAddress;
 use super::table::Values;
 use super::value::{Range, Value, show};
-use super::{ConfigError, Origin};
-use crate::driver::connect::Target;
-use crate::driver::hook::Hooks;
+use crate::error::{ConfigError, Origin};
+use crate::net::dial::Target;
+use crate::net::hook::Hooks;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
 
 /// The settings of a client. All that is left to check is a lock's own TTL.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::names::{nearest, unknown};
 use super::value::{Limit, Range, Value};
-use super::{Config, ConfigError, Effective, NODES, Origin};
+use super::{Config, Effective, NODES};
+use crate::error::{ConfigError, Origin};
 use crate::quorum::{Jitter, RestartGuard};
 
 /// Each row has the documentation, the name in files, the method of [`Config`] with its argument,

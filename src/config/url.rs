@@ -3,9 +3,9 @@
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
-use super::ConfigError;
 use super::node::{NodeAddress, Password};
-use crate::driver::connect::{Endpoint, TlsFiles};
+use crate::error::ConfigError;
+use crate::net::dial::{Endpoint, TlsFiles};
 use crate::store;
 
 const DEFAULT_PORT: u16 = 6379;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::ConfigError;
+use crate::error::ConfigError;
 use crate::quorum::{Jitter, RestartGuard, Timing};
 
 /// A type that a setting can have.

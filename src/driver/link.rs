@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use super::connect::{Dialling, Endpoint, Target, Tries, dial, socket_fault};
-use super::socket::Socket;
 use crate::clock::Instant;
-use crate::node::{Connection, Credentials, Fault, FaultKind, Transport};
+use crate::connection::{Connection, Transport};
+use crate::net::dial::{Dialling, Endpoint, Target, Tries, dial, socket_fault};
+use crate::net::socket::Socket;
+use crate::proto::{Credentials, Fault, FaultKind};
 use crate::store::Wire;
 
 /// Where a node is.

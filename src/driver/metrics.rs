@@ -8,8 +8,7 @@ use crate::engine::{Ended, Meter, Meters};
 use crate::error::Loss;
 use crate::hash::FastMap;
 use crate::metrics::{self as table, Kind, Metric};
-use crate::node::FaultKind;
-use crate::status::NodeState;
+use crate::proto::{FaultKind, NodeState};
 
 /// The way to the recorder.
 pub(super) struct Counting {

@@ -29,24 +29,20 @@ use self::link::Link;
 use self::logs::Logs;
 use self::lookout::Lookout;
 use crate::clock::{Clock, Instant};
+use crate::connection::Settings;
 use crate::engine::{Command, Handle, Random, Rules};
 use crate::hub::Hub;
-use crate::node::Settings;
 
 mod alarm;
-pub(crate) mod connect;
-pub(crate) mod hook;
 mod link;
 mod logs;
 mod lookout;
 #[cfg(feature = "metrics")]
 mod metrics;
-pub(crate) mod socket;
-pub(crate) mod tls;
 
-pub(crate) use link::Peer;
 #[cfg(feature = "test-util")]
-pub(crate) use socket::Socket;
+pub(crate) use crate::net::socket::Socket;
+pub(crate) use link::Peer;
 
 /// What a client is made of.
 pub(crate) struct Setup {

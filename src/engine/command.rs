@@ -13,9 +13,8 @@ use super::pools::{Demand, Registry};
 use super::spec::Spec;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
-use crate::node::{Head, OwnerToken, Question, Reply};
+use crate::proto::{Head, NodeStatus, OwnerToken, Question, Reply};
 use crate::quorum::{FencingToken, Timing, Wait};
-use crate::status::NodeStatus;
 
 /// Names one call of `acquire`.
 pub(crate) type WaiterId = NonZeroU64;

@@ -18,7 +18,7 @@ use super::record::LockId;
 use super::{Engine, Notice, answer, forget};
 use crate::clock::Instant;
 use crate::error::{ExtendError, Loss};
-use crate::node::{Ask, Reply, RequestId};
+use crate::proto::{Ask, Reply, RequestId};
 use crate::quorum::backoff::part;
 use crate::quorum::{Extension, NodeSet, Outcome, Renewal, Timing};
 

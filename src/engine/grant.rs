@@ -18,7 +18,7 @@ use super::round::Asking;
 use super::{Engine, Hold, Spec, WaiterId, answer};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
-use crate::node::{Ask, Fault, FaultKind, Reply};
+use crate::proto::{Ask, Fault, FaultKind, Reply};
 use crate::quorum::backoff::part;
 use crate::quorum::{Agreement, BLOCK, NodeSet, Presence, Schedule, Shortfall};
 

@@ -15,7 +15,7 @@ use super::record::LockId;
 use super::{Engine, answer, forget};
 use crate::clock::Instant;
 use crate::error::Loss;
-use crate::node::{Ask, Reply, RequestId};
+use crate::proto::{Ask, Reply, RequestId};
 use crate::quorum::{NodeSet, block_end};
 
 /// A lease whose register is being raised.

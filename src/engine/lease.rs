@@ -14,7 +14,7 @@ use super::record::{LockId, State};
 use super::{Engine, Hold, Notice, Spec, answer};
 use crate::clock::{Clock, Instant};
 use crate::error::{ExtendError, Loss};
-use crate::node::{OwnerToken, Reply, RequestId};
+use crate::proto::{OwnerToken, Reply, RequestId};
 use crate::quorum::{BLOCK, Cause, FencingToken, NodeSet, Presence, Schedule, Step, block_end};
 
 /// A lease that stands. It may have several holders in turn, each with a [`Hold`] of its own.

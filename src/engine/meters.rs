@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::error::Loss;
-use crate::node::FaultKind;
+use crate::proto::FaultKind;
 use crate::quorum::Shortfall;
 
 /// Something that is counted.

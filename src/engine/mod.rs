@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
 use crate::hash::FastMap;
-use crate::node::{Ask, Event, OwnerToken, Reply, Request, RequestId};
+use crate::proto::{Ask, Event, OwnerToken, Reply, Request, RequestId};
 use crate::quorum::{NodeSet, Proposals, Quorum, Trip};
 
 mod acquire;

@@ -9,9 +9,10 @@ use super::record::LockId;
 use super::{Engine, Notice, Rules};
 use crate::clock::Instant;
 use crate::error::{NodeVote, Vote as SeenVote};
-use crate::node::{Answer, Ask, Event, Fault, FaultKind, Introduction, Reply};
+use crate::proto::{
+    Answer, Ask, Event, Fault, FaultKind, Introduction, NodeState, NodeStatus, Reply,
+};
 use crate::quorum::{NewSet, NodeSet, Pace, Quorum, Reading, Roster, Shortfall, Standing};
-use crate::status::{NodeState, NodeStatus};
 
 /// Whether it is worth asking the nodes for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

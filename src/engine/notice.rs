@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::Loss;
-use crate::node::Fault;
+use crate::proto::Fault;
 
 /// Something worth a line in the log. Nodes are given by their place in the list.
 #[derive(Clone, Debug)]

@@ -16,7 +16,7 @@ use super::round::Asking;
 use super::{AcquireReply, Aim, Spec, WaiterId};
 use crate::clock::Instant;
 use crate::hash::FastMap;
-use crate::node::RequestId;
+use crate::proto::RequestId;
 use crate::quorum::Acquisition;
 
 /// The place of a lock in the table.

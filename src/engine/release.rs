@@ -12,7 +12,7 @@ use super::round::Asking;
 use super::{Engine, answer};
 use crate::clock::Instant;
 use crate::error::{AcquireError, Loss, ReleaseError};
-use crate::node::{Ask, OwnerToken, Reply, RequestId};
+use crate::proto::{Ask, OwnerToken, Reply, RequestId};
 use crate::quorum::NodeSet;
 
 pub(super) type ReleaseReply = oneshot::Sender<Result<(), ReleaseError>>;

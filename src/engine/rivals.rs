@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Engine;
 use super::record::LockId;
 use crate::clock::Instant;
-use crate::node::{RequestId, Rival};
+use crate::proto::{RequestId, Rival};
 use crate::quorum::backoff::part;
 use crate::quorum::{Notes, Quorum};
 

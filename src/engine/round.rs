@@ -15,7 +15,7 @@ use super::record::{LockId, State};
 use super::{Aim, Engine, Spec};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
-use crate::node::{Ask, FaultKind, OwnerToken, Reply, RequestId};
+use crate::proto::{Ask, FaultKind, OwnerToken, Reply, RequestId};
 use crate::quorum::{Contest, Contested, Fence, Round, SECOND, Shortfall, Verdict, Vote};
 
 /// How often nodes that refused are asked once more in one round.

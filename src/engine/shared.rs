@@ -22,7 +22,7 @@ use super::record::{LockId, State};
 use super::rivals::Rivals;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
-use crate::node::{Ask, OwnerToken};
+use crate::proto::{Ask, OwnerToken};
 use crate::quorum::{Contested, Failed, Next};
 
 impl Engine {

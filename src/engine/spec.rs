@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use thin_vec::ThinVec;
 
-use crate::key::lock_key;
-use crate::node::{slot_of, tag};
+use crate::proto::key::lock_key;
+use crate::proto::{slot_of, tag};
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing};
 
 /// A lock: under which key, on which terms. Small, and cheap to clone.

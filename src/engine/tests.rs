@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::*;
 use crate::clock::ManualClock;
 use crate::error::{AcquireError, Loss, ReleaseError};
-use crate::node::{Answer, Fault, FaultKind, Introduction, Note, Question};
+use crate::proto::{Answer, Fault, FaultKind, Introduction, Note, Question};
 use crate::quorum::{Cohort, Drift, Jitter, RestartGuard, Retry, Timing, Wait};
 
 const fn ms(millis: u64) -> Duration {

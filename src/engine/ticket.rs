@@ -17,7 +17,7 @@ use super::round::Asking;
 use super::{Engine, WaiterId, answer, forget};
 use crate::clock::Instant;
 use crate::error::Loss;
-use crate::node::OwnerToken;
+use crate::proto::OwnerToken;
 use crate::quorum::{Quorum, Shortfall};
 
 impl Engine {

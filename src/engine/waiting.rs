@@ -21,7 +21,7 @@ use super::round::Asking;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
-use crate::node::{Ask, Fault, FaultKind, Note};
+use crate::proto::{Ask, Fault, FaultKind, Note};
 use crate::quorum::{Contested, Failed, Fence, Hint, Next, NodeSet, Notes, Shortfall, next_look};
 
 impl Engine {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::{Fault, FaultKind};
+use crate::proto::{Fault, FaultKind};
 
 /// How the last round of an acquisition went.
 ///

@@ -11,8 +11,8 @@ use super::postgres;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
 use super::{Target, Wire};
-use crate::config::ConfigError;
-use crate::driver::connect::{TlsFiles, Tries};
+use crate::error::ConfigError;
+use crate::net::dial::{TlsFiles, Tries};
 
 /// The address of a store other than Redis.
 #[derive(Clone, Debug, PartialEq, Eq)]

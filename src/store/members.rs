@@ -10,9 +10,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
 use super::address::{Address, Located};
-use crate::config::ConfigError;
-use crate::driver::connect::{TlsFiles, reach, socket_fault, tune, unresolved};
-use crate::node::{Credentials, Fault, FaultKind, Introduction};
+use crate::error::ConfigError;
+use crate::net::dial::{TlsFiles, reach, socket_fault, tune, unresolved};
+use crate::proto::{Credentials, Fault, FaultKind, Introduction};
 
 /// Where a cluster is.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,8 +18,9 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use crate::clock::Instant;
-use crate::driver::connect::{Target, Tries};
-use crate::node::{Answers, Ask, Connection, Credentials, Fault, FaultKind, Introduction};
+use crate::connection::Connection;
+use crate::net::dial::{Target, Tries};
+use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction};
 
 mod address;
 #[cfg(feature = "etcd")]
@@ -28,6 +29,7 @@ mod etcd;
 mod members;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
+pub(crate) mod redis;
 mod replies;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod token;

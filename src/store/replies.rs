@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::node::{FaultKind, OwnerToken, Reply};
+use crate::proto::{FaultKind, OwnerToken, Reply};
 
 /// Somebody else has the lock. It is not known for how long: whoever waits is told.
 pub(super) const HELD: Reply = Reply::Held {

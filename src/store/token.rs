@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::node::register_key;
+use crate::proto::register_key;
 
 /// The register of a lock: the prefix ends at the first brace.
 pub(super) fn register(key: &[u8]) -> Vec<u8> {

@@ -7,8 +7,8 @@ use super::redis::Redis;
 use super::resp::Reply;
 use super::server::ClientId;
 use crate::clock::Instant;
-use crate::node::Script;
-use crate::node::shared::readers_key;
+use crate::proto::side_keys::readers_key;
+use crate::store::redis::Script;
 
 /// What one server remembers; nothing, unless somebody wants to know.
 #[derive(Debug, Default)]

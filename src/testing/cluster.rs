@@ -9,11 +9,12 @@ use super::journal::Journal;
 use super::pipe::Pipe;
 use super::server::{ClientId, Server};
 use super::{Clock, Node};
-use crate::client::{Client, Source, Start};
+use crate::api::client::{Client, Source, Start};
 use crate::clock;
-use crate::config::{Config, ConfigError, Settings};
+use crate::config::{Config, Settings};
 use crate::driver::{self, Peer, Socket};
-use crate::key;
+use crate::error::ConfigError;
+use crate::proto::key;
 use crate::quorum::nodes::MOST_NODES;
 
 /// Nodes in memory, without latency and in good health until a test says otherwise.

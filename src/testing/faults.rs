@@ -8,8 +8,7 @@ use super::network::{Item, Path, Way};
 use super::redis::ConnId;
 use super::server::{ClientId, Server};
 use crate::clock::Instant;
-use crate::key;
-use crate::node::FaultKind;
+use crate::proto::{FaultKind, key};
 
 /// What happens to the commands on their way when a connection is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

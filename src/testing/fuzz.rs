@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::pipe::read;
 use crate::clock::Instant;
-use crate::node::{Ask, Connection, Credentials, Event, OwnerToken, Reply, Request, Settings};
+use crate::connection::{Connection, Settings};
+use crate::proto::{Ask, Credentials, Event, OwnerToken, Reply, Request};
 
 /// What a server sends after its introduction. The first byte says in what pieces it comes, which may
 /// change nothing, and a refusal is never a grant. Panics where that is broken.
@@ -63,7 +64,7 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
 fn asks() -> [Ask; 7] {
     let (key, owner) = (Arc::from(&b"p:{k}"[..]), OwnerToken::new([0x11; 20]));
     let grant = |proposal, wanted| Ask::Grant {
-        slot: crate::node::slot_of(&key),
+        slot: crate::proto::slot_of(&key),
         key: Arc::clone(&key),
         owner,
         ttl_millis: 1_500,
@@ -87,7 +88,7 @@ fn asks() -> [Ask; 7] {
             until: Instant::FAR,
         },
         Ask::Grant {
-            slot: crate::node::slot_of(&key),
+            slot: crate::proto::slot_of(&key),
             key: Arc::clone(&key),
             owner: owner.sharing(),
             ttl_millis: 1_500,

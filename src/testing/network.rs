@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::node::FaultKind;
+use crate::proto::FaultKind;
 
 /// What arrives over a connection.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,7 +7,7 @@ use super::data::Value;
 use super::faults::Restart;
 use super::server::Server;
 use crate::clock::{Clock, Instant};
-use crate::node::FaultKind;
+use crate::proto::FaultKind;
 
 /// One node of a [`Cluster`](super::Cluster). Clones are the same node.
 ///

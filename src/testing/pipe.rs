@@ -8,8 +8,9 @@ use super::node::Node;
 use super::redis::ConnId;
 use super::server::ClientId;
 use crate::clock::Instant;
+use crate::connection::Connection;
 use crate::driver::Socket;
-use crate::node::{Connection, Fault};
+use crate::proto::Fault;
 
 /// Gives a node what has arrived.
 pub(super) fn read(node: &mut Connection, mut bytes: &[u8], now: Instant) {

@@ -12,7 +12,8 @@ use super::hands::Hands;
 use super::resp::Reply;
 use super::scripts;
 use crate::clock::Instant;
-use crate::node::{FaultKind, Script};
+use crate::proto::FaultKind;
+use crate::store::redis::Script;
 
 /// Names a connection.
 pub(super) type ConnId = u64;

@@ -2,7 +2,7 @@
 
 use super::redis::{Answer, Error, Redis, Session};
 use super::resp::Reply;
-use crate::node::Script;
+use crate::store::redis::Script;
 
 /// A script that is being run.
 pub(super) struct Call<'a> {

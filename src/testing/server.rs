@@ -22,7 +22,7 @@ use super::network::{Item, Latency, Path, Way};
 use super::redis::{ConnId, Redis, Session};
 use super::resp::{self, Reply};
 use crate::clock::Instant;
-use crate::node::FaultKind;
+use crate::proto::FaultKind;
 
 /// Names a client: all of its connections share one path through the network.
 pub(crate) type ClientId = usize;

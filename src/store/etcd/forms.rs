@@ -1,7 +1,7 @@
 //! The parts of etcd's transactions, and how locks are written there.
 
 use super::proto::{Message, Reader};
-use crate::node::OwnerToken;
+use crate::proto::OwnerToken;
 
 /// Beside the lock's key: somebody waits for it.
 pub(super) const WISH: &[u8] = b":wish";
@@ -74,7 +74,7 @@ pub(super) fn end_of(start: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Head;
+    use crate::proto::Head;
 
     /// Their tokens begin alike.
     #[test]

@@ -9,7 +9,7 @@ use http::{HeaderMap, Request};
 use tokio::sync::Mutex;
 
 use super::proto::{Message, Reader};
-use crate::node::{Fault, FaultKind};
+use crate::proto::{Fault, FaultKind};
 
 /// A connection to one member. Clones share it, and many calls may be under way.
 #[derive(Clone)]

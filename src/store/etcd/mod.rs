@@ -20,8 +20,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::address::Address;
 use super::members::{self, Form, Members};
 use super::{News, Store};
-use crate::driver::tls;
-use crate::node::{Answers, Ask, Credentials, Fault, FaultKind, Introduction, Reply};
+use crate::net::tls;
+use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction, Reply};
 
 mod forms;
 mod grpc;

@@ -8,9 +8,8 @@ use super::forms::{CREATED, EQUAL, LEASE, VALUE, compare, delete, end_of, ours, 
 use super::grpc::Status;
 use super::proto::{Message, Reader};
 use super::session::{Session, TRIES};
-use crate::node::questions::printable;
-use crate::node::shared::{label_key, label_of};
-use crate::node::{Answer, FaultKind, KeyState, OwnerToken, Question, Server};
+use crate::proto::side_keys::{label_key, label_of};
+use crate::proto::{Answer, FaultKind, KeyState, OwnerToken, Question, Server, printable};
 
 /// The most names in one answer.
 const STEP: i64 = 500;

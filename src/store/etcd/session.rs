@@ -12,8 +12,8 @@ use super::forms::*;
 use super::grpc::{self, Channel, Status};
 use super::proto::{Message, Reader};
 use super::watch::Watch;
-use crate::node::shared::label_key;
-use crate::node::{Ask, FaultKind, OwnerToken, Reply};
+use crate::proto::side_keys::label_key;
+use crate::proto::{Ask, FaultKind, OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::grpc::{Answers, Channel, Status, UNAVAILABLE, framed};
 use super::proto::{Message, Reader};
-use crate::node::{Fault, FaultKind};
+use crate::proto::{Fault, FaultKind};
 use crate::store::News;
 
 /// A call that lasts as long as the connection, and tells of its end.

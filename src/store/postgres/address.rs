@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
-use crate::config::ConfigError;
-use crate::driver::connect::TlsFiles;
+use crate::error::ConfigError;
+use crate::net::dial::TlsFiles;
 use crate::store::address::{self, Located};
 
 /// Where the server is.

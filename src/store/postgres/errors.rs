@@ -6,8 +6,8 @@ use std::io;
 use tokio_postgres::Error;
 use tokio_postgres::error::DbError;
 
-use crate::driver::connect::socket_fault;
-use crate::node::{Fault, FaultKind};
+use crate::net::dial::socket_fault;
+use crate::proto::{Fault, FaultKind};
 
 /// By the beginnings of SQLSTATE codes; the first that fits.
 const CODES: [(&str, FaultKind); 13] = [

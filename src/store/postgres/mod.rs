@@ -20,7 +20,7 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 
 use super::{News, Store};
-use crate::node::{Answers, Ask, Credentials, Fault, FaultKind, Introduction};
+use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction};
 
 mod address;
 mod errors;

@@ -8,8 +8,7 @@ use tokio_postgres::{Error, Row};
 use super::errors::{self, fault};
 use super::session::{LOCK_TIMEOUT, Session};
 use super::statements::Sql;
-use crate::node::questions::printable;
-use crate::node::{Answer, Fault, KeyState, Question, Reply, Server};
+use crate::proto::{Answer, Fault, KeyState, Question, Reply, Server, printable};
 
 static READ: Sql = Sql::new(
     "

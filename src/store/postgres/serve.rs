@@ -10,7 +10,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use super::errors::{self, fault};
 use super::session::{LOCK_TIMEOUT, Rows, Session};
 use super::statements::{FREE, GRANT, KEEP, Query, Sql, TELL, WANT};
-use crate::node::{Answers, Ask, Fault, FaultKind, OwnerToken, Reply};
+use crate::proto::{Answers, Ask, Fault, FaultKind, OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 
 /// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.

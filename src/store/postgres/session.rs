@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement};
 use super::errors::{self, fault};
 use super::pooler;
 use super::statements::{PREPARED, Query, Sql};
-use crate::node::{Fault, FaultKind, Introduction};
+use crate::proto::{Fault, FaultKind, Introduction};
 
 /// Opens a transaction.
 ///

@@ -11,9 +11,9 @@ use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream}
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{InvalidDnsNameError, ServerName};
 
-use crate::driver::connect::TlsFiles;
-use crate::driver::tls::config;
-use crate::node::Fault;
+use crate::net::dial::TlsFiles;
+use crate::net::tls::config;
+use crate::proto::Fault;
 
 /// Makes TLS connections. The certificate is checked against the host.
 #[derive(Clone)]

@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 
 use super::jute::{Fields, Record};
 use super::tree::{Changes, Node, key_of, made};
-use crate::driver::connect::socket_fault;
-use crate::node::{Fault, FaultKind};
+use crate::net::dial::socket_fault;
+use crate::proto::{Fault, FaultKind};
 use crate::store::{News, members};
 
 /// A member, and who we are there.

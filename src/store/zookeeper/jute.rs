@@ -1,7 +1,7 @@
 //! Jute, ZooKeeper's written format: fields one behind another, numbers big-endian, and texts behind
 //! their length.
 
-use crate::node::{Fault, FaultKind};
+use crate::proto::{Fault, FaultKind};
 
 /// A record that is being written.
 #[derive(Clone, Debug, Default)]

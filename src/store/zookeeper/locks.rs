@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::connection::*;
 use super::jute::Record;
 use super::tree::{Changes, Held, Node, ROOT, Stays, data, path};
-use crate::node::{Ask, Fault, FaultKind, OwnerToken, Reply};
+use crate::proto::{Ask, Fault, FaultKind, OwnerToken, Reply};
 use crate::store::News;
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};

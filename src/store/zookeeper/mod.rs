@@ -22,7 +22,7 @@ use futures::future::join_all;
 use super::address::Address;
 use super::members::{self, Form, Members};
 use super::{News, Store};
-use crate::node::{Answers, Ask, Credentials, Fault, FaultKind, Introduction, Reply};
+use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction, Reply};
 
 mod connection;
 mod jute;

@@ -9,9 +9,8 @@ use super::connection::{Failure, GET_CHILDREN, SYNC};
 use super::jute::{Fields, Record};
 use super::locks::Locks;
 use super::tree::{Held, ROOT, data, key_of, path};
-use crate::driver::connect::socket_fault;
-use crate::node::questions::printable;
-use crate::node::{Answer, Fault, KeyState, OwnerToken, Question, Server};
+use crate::net::dial::socket_fault;
+use crate::proto::{Answer, Fault, KeyState, OwnerToken, Question, Server, printable};
 use crate::store::members;
 
 impl Locks {

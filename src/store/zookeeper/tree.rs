@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
 use super::connection::{Failure, Member, Session};
 use super::jute::{Fields, Record};
-use crate::node::{Fault, FaultKind, OwnerToken};
+use crate::proto::{Fault, FaultKind, OwnerToken};
 
 /// All nodes are below this one.
 pub(super) const ROOT: &str = "/quorumlock";

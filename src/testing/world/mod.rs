@@ -26,10 +26,11 @@ use super::Clock;
 use super::chance::Chance;
 use super::cluster::Cluster;
 use super::journal::Journal;
-use crate::client::Client;
+use crate::api::client::Client;
+use crate::api::guard::Held;
 use crate::clock::Instant;
-use crate::config::{Config, ConfigError};
-use crate::guard::Held;
+use crate::config::Config;
+use crate::error::ConfigError;
 
 mod executor;
 mod process;

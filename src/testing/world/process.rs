@@ -10,12 +10,13 @@ use super::super::node::Node;
 use super::super::pipe::read;
 use super::super::redis::ConnId;
 use super::super::server::ClientId;
-use crate::client::Start;
+use crate::api::client::Start;
 use crate::clock::Instant;
+use crate::connection::Transport;
 use crate::driver::Setup;
 use crate::engine::{Command, Handle, Random};
 use crate::hub::Hub;
-use crate::node::{Credentials, OwnerToken, Transport};
+use crate::proto::{Credentials, OwnerToken};
 
 type Newborn = (Setup, UnboundedReceiver<Command>);
 

@@ -7,7 +7,7 @@ use super::super::faults::{Reset, Restart};
 use super::super::{Node, server};
 use super::{ProcessId, World};
 use crate::clock::Instant;
-use crate::key;
+use crate::proto::key;
 
 impl World {
     /// A server, with all that can happen to one.

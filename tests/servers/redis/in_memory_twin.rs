@@ -300,14 +300,14 @@ fn number_between(first: i64, real: i64, second: i64, slack: i64) -> bool {
     real == first || real == second || time && range.contains(&real)
 }
 
-const GRANT: &str = include_str!("../../../src/node/grant.lua");
-const EXTEND: &str = include_str!("../../../src/node/extend.lua");
-const RELEASE: &str = include_str!("../../../src/node/release.lua");
-const RAISE: &str = include_str!("../../../src/node/raise.lua");
-const SHARE: &str = include_str!("../../../src/node/share.lua");
-const FORCE: &str = include_str!("../../../src/node/force.lua");
-const LABEL: &str = include_str!("../../../src/node/label.lua");
-const INTRODUCE: &str = include_str!("../../../src/node/introduce.lua");
+const GRANT: &str = include_str!("../../../src/store/redis/grant.lua");
+const EXTEND: &str = include_str!("../../../src/store/redis/extend.lua");
+const RELEASE: &str = include_str!("../../../src/store/redis/release.lua");
+const RAISE: &str = include_str!("../../../src/store/redis/raise.lua");
+const SHARE: &str = include_str!("../../../src/store/redis/share.lua");
+const FORCE: &str = include_str!("../../../src/store/redis/force.lua");
+const LABEL: &str = include_str!("../../../src/store/redis/label.lua");
+const INTRODUCE: &str = include_str!("../../../src/store/redis/introduce.lua");
 
 /// A script as it is sent: without comments and indentation.
 fn bare(text: &str) -> String {

@@ -9,7 +9,7 @@ use socket2::{Domain, Socket, Type};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::node::Credentials;
+use crate::proto::Credentials;
 use crate::store::members::Members;
 use crate::store::{Address, Located, News, Store};
 
@@ -84,7 +84,7 @@ impl Live {
 
 fn grant(lock: u8, owner: u8) -> Ask {
     Ask::Grant {
-        slot: crate::node::slot_of(&key(lock)),
+        slot: crate::proto::slot_of(&key(lock)),
         key: key(lock),
         owner: token(lock, owner),
         ttl_millis: 60_000,

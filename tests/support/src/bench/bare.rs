@@ -10,7 +10,7 @@ use std::{
 use super::Contender;
 
 /// The product's own script: the bare client asks the same of the servers.
-const RELEASE: &str = include_str!("../../../../src/node/release.lua");
+const RELEASE: &str = include_str!("../../../../src/store/redis/release.lua");
 
 /// The library's default, in milliseconds.
 const TTL: &str = "10000";

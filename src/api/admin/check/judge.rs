@@ -1,0 +1,374 @@
+//! From what was measured to what an operator should know. Pure: it asks nobody.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use super::look::Look;
+use super::{ClockReading, Finding, NodeReport, Report, Severity};
+use crate::api::admin::table::short;
+use crate::config::{Settings, show};
+use crate::proto::{Fault, FaultKind};
+use crate::quorum::{Quorum, RestartGuard};
+
+/// What the judges look at, and what they have found.
+struct Case<'a> {
+    settings: &'a Settings,
+    quorum: Quorum,
+    nodes: &'a [NodeReport],
+    findings: Vec<Finding>,
+}
+
+pub(super) fn judge(settings: &Settings, looks: Vec<Look>) -> Report {
+    let quorum = Quorum::of(looks.len());
+    let (nodes, clock_spread) = measured(looks);
+    let mut case = Case {
+        settings,
+        quorum,
+        nodes: &nodes,
+        findings: Vec::new(),
+    };
+    case.votes();
+    case.size();
+    for node in &nodes {
+        case.fault(node);
+        case.server(node);
+        case.memory(node);
+        case.forgets(node);
+    }
+    case.without_info();
+    case.clocks_apart();
+    case.node_timeout();
+    let mut findings = case.findings;
+    findings.sort_by_key(|finding| Reverse(finding.severity));
+    let votes = nodes.iter().filter(|node| node.votes).count();
+    Report {
+        format: 1,
+        good: findings.iter().all(|it| it.severity == Severity::Note),
+        quorum: quorum.needed(),
+        votes,
+        may_fail: votes.saturating_sub(quorum.needed()),
+        clock_spread,
+        nodes,
+        findings,
+    }
+}
+
+/// The nodes with their round trips and clocks, and how far the clocks are apart at least.
+fn measured(looks: Vec<Look>) -> (Vec<NodeReport>, Option<Duration>) {
+    // The shortest trip leaves the least doubt.
+    let best = |look: &Look| {
+        let timed = look.samples.iter().filter(|sample| sample.time.is_some());
+        timed.min_by_key(|sample| sample.trip)?.offset()
+    };
+    let offsets: Vec<_> = looks.iter().map(best).collect();
+    let mut sorted: Vec<_> = offsets.iter().flatten().copied().collect();
+    sorted.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let median = sorted.get(sorted.len() / 2).map_or(0.0, |middle| middle.0);
+    let latest = sorted.iter().map(|(offset, doubt)| offset - doubt);
+    let earliest = sorted.iter().map(|(offset, doubt)| offset + doubt);
+    let apart = latest.fold(f64::MIN, f64::max) - earliest.fold(f64::MAX, f64::min);
+    let node = |(look, offset): (Look, Option<(f64, f64)>)| {
+        let mut trips: Vec<_> = look.samples.iter().map(|sample| sample.trip).collect();
+        trips.sort_unstable();
+        // The smallest that so many percent do not exceed.
+        let rank = |percent: usize| trips.get((trips.len() * percent).div_ceil(100).max(1) - 1);
+        NodeReport {
+            round_trips: trips.len(),
+            p50: rank(50).copied(),
+            p99: rank(99).copied(),
+            // To tenths, none of them a negative nought; doubts are rounded up.
+            clock: offset.map(|(offset, doubt)| ClockReading {
+                offset_ms: ((offset - median) * 1e4).round() / 10.0 + 0.0,
+                offset_doubt_ms: (doubt * 1e4).ceil() / 10.0,
+            }),
+            ..look.report
+        }
+    };
+    let nodes = looks.into_iter().zip(offsets).map(node).collect();
+    (nodes, (sorted.len() > 1).then(|| seconds(apart)))
+}
+
+fn seconds(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)
+}
+
+impl Case<'_> {
+    /// Adds a finding about one node, or about the set.
+    fn find(
+        &mut self,
+        severity: Severity,
+        node: Option<&NodeReport>,
+        measured: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        self.findings.push(Finding {
+            severity,
+            node: node.map(|node| node.name.clone()),
+            measured: measured.into(),
+            remedy: remedy.into(),
+        });
+    }
+
+    /// How bad it is that only `good` nodes are.
+    fn severity(&self, good: impl Fn(&&NodeReport) -> bool) -> Severity {
+        match self.nodes.iter().filter(good).count() < self.quorum.needed() {
+            true => Severity::Critical,
+            false => Severity::Warning,
+        }
+    }
+
+    fn votes(&mut self) {
+        let (all, needed) = (self.quorum.nodes(), self.quorum.needed());
+        let votes = self.nodes.iter().filter(|node| node.votes).count();
+        let soon = self.nodes.iter().filter_map(|node| node.votes_in);
+        let (waiting, longest) = (soon.clone().count(), soon.max().unwrap_or_default());
+        let have = if votes == 1 { "has" } else { "have" };
+        if votes < needed {
+            let measured = format!(
+                "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
+            );
+            let remedy = match votes + waiting >= needed {
+                true => format!("wait for {}, or mend the nodes named below", short(longest)),
+                false => "mend the nodes named below".to_owned(),
+            };
+            self.find(Severity::Critical, None, measured, remedy);
+        } else if votes == needed && votes < all {
+            let measured =
+                format!("{votes} of {all} nodes {have} a vote, and all of them are needed");
+            let remedy = "mend the nodes named below before another one fails";
+            self.find(Severity::Warning, None, measured, remedy);
+        }
+    }
+
+    fn size(&mut self) {
+        let nodes = self.quorum.nodes();
+        if self.settings.is_store() {
+            return;
+        }
+        if nodes == 1 {
+            let measured = "one node: while it is down no lock can be had, and if it comes back \
+                            without its data, all locks are free";
+            let remedy = "use 3 or 5 independent nodes if that is not enough";
+            self.find(Severity::Note, None, measured, remedy);
+        } else if nodes.is_multiple_of(2) {
+            let measured = format!(
+                "{nodes} nodes tolerate no more failures than {} nodes do",
+                nodes - 1
+            );
+            self.find(Severity::Note, None, measured, "remove one, or add one");
+        }
+    }
+
+    /// Why a node has no vote.
+    fn fault(&mut self, node: &NodeReport) {
+        let delay = self.settings.restart_delay;
+        if let (Some(left), Some(why)) = (node.votes_in, &node.new_set) {
+            let measured = format!("no vote for another {}: {why}", short(left));
+            let remedy = "start any missing nodes, or wait";
+            self.find(Severity::Note, Some(node), measured, remedy);
+        } else if let Some(left) = node.votes_in {
+            let why = match node.uptime.is_some_and(|uptime| uptime >= delay) {
+                true => {
+                    "its data is younger than the server: it was emptied, or copied from another \
+                     server, or the clock was set"
+                }
+                false => "it restarted, and may have forgotten locks",
+            };
+            let measured = format!("no vote for another {}: {why}", short(left));
+            let remedy = "wait. A lower max_ttl makes this shorter the next time";
+            self.find(Severity::Note, Some(node), measured, remedy);
+        }
+        if !node.missing_permissions.is_empty() {
+            let rules = node.missing_permissions.join(" ");
+            let measured = format!("the user lacks permissions that a lock needs: {rules}");
+            let remedy = format!("ACL SETUSER its-user {rules}");
+            self.find(Severity::Critical, Some(node), measured, remedy);
+        } else if let Some(fault) = &node.fault {
+            let severity = match fault.kind().is_permanent() {
+                true => Severity::Critical,
+                false => Severity::Warning,
+            };
+            let remedy = self.remedy(fault);
+            self.find(severity, Some(node), fault.to_string(), remedy);
+        }
+        if let Some(master) = &node.follows {
+            let measured = format!("a replica of {master}: its keys are overwritten by its master");
+            let remedy = self.independence();
+            self.find(Severity::Critical, Some(node), measured, remedy);
+        }
+    }
+
+    fn independence(&self) -> String {
+        format!(
+            "list its master instead, or another independent server. REPLICAOF NO ONE makes this \
+             one independent; it then has no vote for restart_delay ({})",
+            show(self.settings.restart_delay)
+        )
+    }
+
+    fn remedy(&self, fault: &Fault) -> String {
+        let text = match fault.kind() {
+            FaultKind::Timeout => {
+                "see whether the server runs, and whether a firewall drops packets"
+            }
+            FaultKind::ConnectionRefused => "start the server, or correct its address in nodes",
+            FaultKind::Unresolved => "correct the host name in nodes, or the name service",
+            FaultKind::Tls => "see that the port speaks TLS, and that ca_file has its authority",
+            FaultKind::Auth if fault.detail() == Some("DENIED") => {
+                "give its user default a password (ACL SETUSER): until then it refuses other machines"
+            }
+            FaultKind::Auth => "correct the user name or the password of this node",
+            FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER or GRANT",
+            FaultKind::NotServing if self.settings.is_store() => {
+                "see that it has a primary or a leader, and that nodes lead to it"
+            }
+            FaultKind::ReadOnly => return self.independence(),
+            FaultKind::NotSetUp => "do as it says; locks work as soon as that is done",
+            FaultKind::Loading => "wait until it has loaded its data",
+            FaultKind::NotServing => "list independent servers, no replicas and no Redis Cluster",
+            FaultKind::Busy => "find what keeps it busy: a script, or an open transaction",
+            FaultKind::OutOfMemory => "raise maxmemory, or remove other data",
+            FaultKind::Misconfigured => {
+                "see the server's log: it cannot write to its disk, or misses replicas"
+            }
+            FaultKind::NotALock => "another program uses these keys: choose another prefix",
+            FaultKind::WrongSlot => "list independent servers, not the nodes of a Redis Cluster",
+            FaultKind::Protocol => "see that the address is that of a Redis or Valkey server",
+            FaultKind::Duplicate => "list each server once: two addresses of one have one vote",
+            _ => "look at the server and at its log",
+        };
+        text.to_owned()
+    }
+
+    /// What kind of server it is.
+    fn server(&mut self, node: &NodeReport) {
+        let version = node.version.as_deref().unwrap_or_default();
+        let mut numbers = version.split('.').map(|part| part.parse::<u32>().ok());
+        let number = (numbers.next().flatten(), numbers.next().flatten());
+        match node.product.as_deref() {
+            Some("Redis") if number.0.is_some() && number < (Some(6), Some(2)) => {
+                let measured = format!("Redis {version} grants locks by a script, which is slower");
+                let remedy = "use Redis 6.2 or later, or Valkey";
+                self.find(Severity::Note, Some(node), measured, remedy);
+            }
+            Some("Garnet") => {
+                let measured = "Garnet runs scripts in one piece only in transaction mode: else a \
+                                release can delete the next owner's lock";
+                let remedy = "see that it was started with --lua-transaction-mode";
+                self.find(Severity::Warning, Some(node), measured, remedy);
+            }
+            Some("PostgreSQL") if node.fsync.as_deref() == Some("off") => {
+                let measured = "fsync is off: after a crash of its machine a lock that is held can be \
+                                granted again";
+                self.find(Severity::Critical, Some(node), measured, "set fsync to on");
+            }
+            _ => {}
+        }
+        if node.cluster == Some(true) {
+            let measured = "part of a Redis Cluster: it serves only the locks whose slot it owns";
+            let remedy = "list independent servers, with cluster-enabled no";
+            self.find(Severity::Warning, Some(node), measured, remedy);
+        }
+    }
+
+    /// A policy other than noeviction drops locks that are held.
+    fn memory(&mut self, node: &NodeReport) {
+        let Some(policy) = node.eviction_policy.as_deref() else {
+            return;
+        };
+        if policy != "noeviction" {
+            let (severity, effect) = match node.max_memory {
+                Some(0) => (Severity::Note, "of no effect without maxmemory"),
+                _ => (
+                    Severity::Critical,
+                    "drops locks that are held when memory is short",
+                ),
+            };
+            let measured = format!("maxmemory-policy {policy}: {effect}");
+            let remedy = "set maxmemory-policy to noeviction on the server";
+            self.find(severity, Some(node), measured, remedy);
+        }
+    }
+
+    /// Without the guard, only an append-only file that is written out at each write keeps all locks.
+    fn forgets(&mut self, node: &NodeReport) {
+        let keeps = node.aof == Some(true) && node.fsync.as_deref().is_none_or(|it| it == "always");
+        // For one node `auto` means off, and `size` says what that means.
+        let off = self.settings.restart_guard == RestartGuard::Off && self.quorum.nodes() > 1;
+        if off && !keeps && node.aof.is_some() {
+            let measured = "restart_guard is off, and a restart of this node can forget a lock";
+            let remedy = "set restart_guard to auto; or, on the server, appendonly to yes and \
+                          appendfsync to always";
+            self.find(Severity::Critical, Some(node), measured, remedy);
+        }
+    }
+
+    /// In one note for all nodes.
+    fn without_info(&mut self) {
+        let silent = |node: &&NodeReport| node.round_trips > 0 && node.product.is_none();
+        let names = self.nodes.iter().filter(silent).map(|node| &*node.name);
+        let names: Vec<_> = names.collect();
+        if !names.is_empty() {
+            let measured = format!(
+                "INFO is not allowed on {}: a restart without the last writes, data copied from another \
+                 server, and one server under two addresses are not noticed",
+                names.join(", ")
+            );
+            self.find(Severity::Note, None, measured, "ACL SETUSER its-user +info");
+        }
+    }
+
+    /// Nodes whose clocks are more than `max_ttl` / 2 apart agree on no fencing token (P9).
+    fn clocks_apart(&mut self) {
+        let most = self.settings.max_ttl / 2;
+        let off = |node: &NodeReport| {
+            let clock = node.clock.filter(|_| self.settings.fencing)?;
+            let apart = seconds((clock.offset_ms.abs() - clock.offset_doubt_ms) / 1e3);
+            let ahead = clock.offset_ms > 0.0;
+            let way = if ahead { "ahead of" } else { "behind" };
+            (apart > most).then(|| format!("{} {way} the others'", short(apart)))
+        };
+        let agrees = |node: &&NodeReport| node.votes && off(node).is_none();
+        let severity = self.severity(agrees);
+        for node in self.nodes {
+            let Some(off) = off(node) else { continue };
+            let limit = show(most);
+            let measured = format!(
+                "its clock is {off}. Beyond max_ttl / 2 ({limit}) nodes agree on no fencing token, \
+                 and without a quorum that agrees no lock can be had"
+            );
+            let remedy =
+                "synchronise the clocks of the nodes (NTP), or raise max_ttl on every client";
+            self.find(severity, Some(node), measured, remedy);
+        }
+    }
+
+    /// A round takes one trip, and two where registers differ or somebody else has the lock.
+    fn node_timeout(&mut self) {
+        let timing = self.settings.timing(None);
+        let timeout = timing.map_or(Duration::MAX, |timing| timing.node_timeout());
+        let trips = |node: &NodeReport| node.p99.map(|trip| trip.saturating_mul(2));
+        let in_time = |node: &&NodeReport| trips(node).is_some_and(|trips| trips <= timeout);
+        let severity = self.severity(in_time);
+        for node in self.nodes {
+            let Some(trips) = trips(node).filter(|trips| *trips > timeout) else {
+                continue;
+            };
+            let measured = format!(
+                "two round trips take up to {}, and answers after node_timeout ({}) are lost",
+                short(trips),
+                show(timeout)
+            );
+            // With room for a worse day than today.
+            let wanted = Duration::from_millis(trips.as_millis() as u64 / 10 * 20 + 20);
+            let remedy = format!(
+                "raise node_timeout to {}, or use a nearer node",
+                show(wanted)
+            );
+            self.find(severity, Some(node), measured, remedy);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

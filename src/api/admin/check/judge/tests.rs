@@ -1,0 +1,332 @@
+//! Each judgement on plain data, with nobody to ask.
+
+use super::super::look::Sample;
+use super::*;
+use crate::clock::Instant;
+use crate::config::Config;
+use crate::proto::NodeState;
+use crate::quorum::RestartGuard;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn config(nodes: usize) -> Config {
+    Config::new((1..=nodes).map(|number| format!("redis://n{number}")))
+}
+
+/// Samples of a node whose answers take `trip`, and whose clock is `ahead` seconds ahead.
+fn samples(trip: Duration, ahead: i64) -> Vec<Sample> {
+    let sample = |count: u32| {
+        let sent = Instant::from_nanos(10_000_000_000).after(SECOND / 50 * count);
+        let micros = sent.after(trip / 2).as_nanos() / 1000;
+        let time = 1_795_000_000_000_000 + micros as i64 + ahead * 1_000_000;
+        Sample {
+            sent,
+            trip,
+            time: Some(Duration::from_micros(time as u64)),
+        }
+    };
+    (0..50).map(sample).collect()
+}
+
+/// A node in good order.
+fn sound(number: usize) -> Look {
+    let mut look = Look::new(format!("n{number}:6379"));
+    let report = &mut look.report;
+    report.product = Some("Redis".into());
+    report.version = Some("7.0.15".into());
+    report.run_id = Some(format!("run {number}"));
+    report.uptime = Some(3600 * SECOND);
+    (report.aof, report.rdb, report.cluster) = (Some(true), Some(false), Some(false));
+    report.fsync = Some("everysec".into());
+    report.max_memory = Some(0);
+    report.eviction_policy = Some("noeviction".into());
+    report.stands(NodeState::Ready);
+    look.samples = samples(MS / 2, 0);
+    look
+}
+
+fn failed(number: usize, fault: impl Into<Fault>) -> Look {
+    let mut look = Look::new(format!("n{number}:6379"));
+    look.report.stands(NodeState::Down { why: fault.into() });
+    look
+}
+
+/// The report on so many nodes, after `change` was done to them.
+fn judged(config: &Config, nodes: usize, change: impl FnOnce(&mut [Look])) -> Report {
+    let mut looks: Vec<_> = (1..=nodes).map(sound).collect();
+    change(&mut looks);
+    judge(&config.check().expect("settings"), looks)
+}
+
+/// The one finding that speaks of this.
+fn found<'a>(report: &'a Report, words: &str) -> &'a Finding {
+    let speaks = |finding: &&Finding| finding.measured.contains(words);
+    let all: Vec<_> = report.findings.iter().filter(speaks).collect();
+    let [one] = all[..] else {
+        panic!("{} times {words:?}:\n{report}", all.len())
+    };
+    one
+}
+
+#[test]
+fn a_sound_set_gives_nothing_to_report() {
+    let report = judged(&config(5), 5, |_| {});
+    assert!(report.good && report.findings.is_empty(), "{report}");
+    assert_eq!((report.quorum, report.votes, report.may_fail), (3, 5, 2));
+    let node = &report.nodes[0];
+    assert_eq!(
+        (node.round_trips, node.p50, node.p99),
+        (50, Some(MS / 2), Some(MS / 2))
+    );
+    let clock = node.clock.expect("a clock");
+    assert_eq!((clock.offset_ms, clock.offset_doubt_ms), (0.0, 0.3));
+    assert_eq!(report.clock_spread, Some(Duration::ZERO));
+}
+
+#[test]
+fn votes_are_counted_against_the_configured_nodes() {
+    let down = |count| {
+        move |looks: &mut [Look]| {
+            (0..count).for_each(|at| looks[at] = failed(at + 1, FaultKind::ConnectionRefused));
+        }
+    };
+    let report = judged(&config(5), 5, down(2));
+    assert_eq!((report.votes, report.may_fail), (3, 0));
+    assert_eq!(
+        found(&report, "all of them are needed").severity,
+        Severity::Warning
+    );
+    let report = judged(&config(5), 5, down(3));
+    assert_eq!(
+        found(&report, "no lock can be had").severity,
+        Severity::Critical
+    );
+    assert!(!report.good);
+
+    let report = judged(&config(4), 4, |_| {});
+    assert!(report.good, "an even number is no fault:\n{report}");
+    found(&report, "4 nodes tolerate no more failures than 3");
+    let report = judged(&config(1), 1, |_| {});
+    assert!(
+        report.good && report.to_string().starts_with("1 node, quorum 1;"),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_node_without_a_vote_says_why_and_for_how_long() {
+    let left = 50 * SECOND;
+    let young = |uptime: u32| {
+        judged(&config(3), 3, |looks| {
+            looks[1].report.uptime = Some(uptime * SECOND);
+            looks[1].report.stands(NodeState::Restarting { left });
+        })
+    };
+    let report = young(12);
+    assert_eq!((report.votes, report.nodes[1].votes_in), (2, Some(left)));
+    assert_eq!(
+        found(&report, "no vote for another 50.0 s: it restarted").severity,
+        Severity::Note
+    );
+    found(&young(3600), "its data is younger than the server");
+    let all = judged(&config(3), 3, |looks| {
+        let young = |look: &mut Look| look.report.stands(NodeState::Restarting { left });
+        looks.iter_mut().for_each(young);
+    });
+    assert!(
+        found(&all, "no lock can be had")
+            .remedy
+            .starts_with("wait for 50.0 s"),
+        "{all}"
+    );
+}
+
+#[test]
+fn advice_fits_the_fault() {
+    let advice = |fault: Fault| {
+        let report = judged(&config(3), 3, |looks| looks[0] = failed(1, fault));
+        let finding = report.findings.iter().find(|it| it.node.is_some());
+        let finding = finding.expect("about the node");
+        assert_eq!(finding.node.as_deref(), Some("n1:6379"));
+        (finding.severity, finding.remedy.clone())
+    };
+    // A new master has no vote at first: who does not know that does it to all of them at once.
+    let (severity, replica) = advice(FaultKind::ReadOnly.into());
+    assert_eq!(severity, Severity::Critical);
+    assert!(
+        replica.contains("REPLICAOF NO ONE") && replica.contains("no vote for restart_delay (62s)")
+    );
+    let (severity, twin) = advice(Fault::new(
+        FaultKind::Duplicate,
+        "the same server as n2:6379",
+    ));
+    assert!(
+        severity == Severity::Critical && twin.contains("once"),
+        "{twin}"
+    );
+    assert_eq!(advice(FaultKind::Timeout.into()).0, Severity::Warning);
+}
+
+#[test]
+fn servers_are_known_by_what_they_cannot_do() {
+    let server = |product: &str, version: &str| {
+        judged(&config(3), 3, |looks| {
+            looks[0].report.product = Some(product.into());
+            looks[0].report.version = Some(version.into());
+        })
+    };
+    found(
+        &server("Redis", "6.0.16"),
+        "Redis 6.0.16 grants locks by a script",
+    );
+    found(&server("Redis", "5.0.7"), "by a script");
+    for (product, version) in [("Redis", "6.2.0"), ("Redis", "10.0.0"), ("Valkey", "9.0.1")] {
+        assert!(
+            server(product, version).findings.is_empty(),
+            "{product} {version}"
+        );
+    }
+    let garnet = server("Garnet", "2.1.0");
+    assert!(
+        found(&garnet, "transaction mode")
+            .remedy
+            .contains("--lua-transaction-mode")
+    );
+}
+
+#[test]
+fn memory_permissions_and_masters_are_looked_at() {
+    let report = judged(&config(5), 5, |looks| {
+        looks[0].report.eviction_policy = Some("volatile-ttl".into());
+        looks[0].report.max_memory = Some(1 << 20);
+        looks[1].report.eviction_policy = Some("allkeys-lru".into());
+        looks[2].report.missing_permissions = vec!["+zadd".into(), "~quorumlock:*".into()];
+        looks[3].report.follows = Some("10.0.0.9:6379".into());
+        looks[4].report.cluster = Some(true);
+    });
+    assert_eq!(found(&report, "volatile-ttl").severity, Severity::Critical);
+    assert_eq!(found(&report, "allkeys-lru").severity, Severity::Note);
+    let lacking = found(&report, "+zadd ~quorumlock:*");
+    assert_eq!(
+        (lacking.severity, lacking.node.as_deref()),
+        (Severity::Critical, Some("n3:6379"))
+    );
+    assert_eq!(
+        found(&report, "a replica of 10.0.0.9:6379").severity,
+        Severity::Critical
+    );
+    assert_eq!(
+        found(&report, "part of a Redis Cluster").severity,
+        Severity::Warning
+    );
+}
+
+#[test]
+fn without_the_guard_a_node_must_keep_every_write() {
+    let off = config(3).restart_guard(RestartGuard::Off);
+    let report = judged(&off, 3, |looks| {
+        looks[0].report.fsync = Some("always".into());
+        looks[1].report.aof = Some(false);
+    });
+    let forgets = report
+        .findings
+        .iter()
+        .filter(|it| it.measured.contains("can forget a lock"));
+    let nodes: Vec<_> = forgets.map(|finding| finding.node.as_deref()).collect();
+    assert_eq!(nodes, [Some("n2:6379"), Some("n3:6379")]);
+}
+
+#[test]
+fn what_may_not_be_looked_at_is_unknown_and_no_fault() {
+    let report = judged(&config(3), 3, |looks| {
+        for (index, look) in looks.iter_mut().enumerate() {
+            let samples = std::mem::take(&mut look.samples);
+            *look = Look::new(format!("n{index}"));
+            look.report.stands(NodeState::Ready);
+            look.samples = samples;
+        }
+    });
+    assert!(report.good && report.votes == 3, "{report}");
+    found(&report, "INFO is not allowed on n0, n1, n2");
+}
+
+#[test]
+fn node_timeout_must_hold_two_round_trips() {
+    let slow = |config: &Config, count: usize| {
+        judged(config, 3, |looks| {
+            (0..count).for_each(|at| looks[at].samples = samples(300 * MS, 0));
+        })
+    };
+    let words = "two round trips take up to 600 ms";
+    let one = slow(&config(3), 1);
+    let finding = found(&one, words);
+    assert_eq!(finding.severity, Severity::Warning, "a minority is slow");
+    assert!(finding.remedy.contains("node_timeout to 1220ms"), "{one}");
+    let two = slow(&config(3), 2);
+    assert!(
+        two.findings
+            .iter()
+            .all(|it| it.severity == Severity::Critical),
+        "{two}"
+    );
+    let mended = slow(&config(3).node_timeout(1220 * MS), 2);
+    assert!(mended.findings.is_empty(), "{mended}");
+}
+
+#[test]
+fn a_clock_that_is_apart_is_named_as_the_reason() {
+    let apart = |config: &Config, ahead: [i64; 3]| {
+        judged(config, 3, |looks| {
+            let both = looks.iter_mut().zip(ahead);
+            both.for_each(|(look, ahead)| look.samples = samples(MS / 2, ahead));
+        })
+    };
+    assert!(apart(&config(3), [0, 0, -29]).good);
+    let report = apart(&config(3), [0, 0, -40]);
+    let finding = found(&report, "its clock is 40.0 s behind the others'");
+    let place = (finding.severity, finding.node.as_deref());
+    assert_eq!(place, (Severity::Warning, Some("n3:6379")));
+    let spread = report.clock_spread.expect("three clocks");
+    assert!(spread > 39 * SECOND && spread <= 40 * SECOND, "{spread:?}");
+    found(
+        &apart(&config(3), [0, 40, 0]),
+        "40.0 s ahead of the others'",
+    );
+    assert!(apart(&config(3).max_ttl(90 * SECOND), [0, 0, -40]).good);
+    assert!(apart(&config(3).fencing(false), [0, 0, -40]).good);
+    // Beside a node that is down, no quorum is left.
+    let report = judged(&config(3), 3, |looks| {
+        looks[0] = failed(1, FaultKind::Timeout);
+        looks[1].samples = samples(MS / 2, -40);
+    });
+    assert_eq!(found(&report, "40.0 s behind").severity, Severity::Critical);
+}
+
+#[test]
+fn a_clock_at_the_end_of_time_is_judged_like_any() {
+    let report = judged(&config(3), 3, |looks| {
+        let far = Some(Duration::from_secs(u64::MAX));
+        looks[0]
+            .samples
+            .iter_mut()
+            .for_each(|sample| sample.time = far);
+    });
+    assert!(!report.good, "{report}");
+}
+
+#[test]
+fn the_table_fits_a_terminal_whatever_the_names() {
+    let report = judged(&config(3), 3, |looks| {
+        let node = &mut looks[0].report;
+        node.name = "a-host-with-a-very-long-name.in-a-zone.example.org:12345".into();
+        node.version = Some("255.255.255-rc10-nightly".into());
+        looks[0].samples = samples(300 * MS, 3_600);
+        looks[2] = failed(3, Fault::new(FaultKind::ServerError, "what? ".repeat(80)));
+    });
+    let text = report.to_string();
+    for line in text.lines() {
+        assert!(line.chars().count() <= 100, "{line}\n{text}");
+    }
+    assert!(text.contains("org:12345"), "{text}");
+}

@@ -1,0 +1,117 @@
+//! What one node says of itself, what we may do there, how long an answer takes and how its clock
+//! runs. Nothing is written.
+
+use std::time::Duration;
+
+use super::NodeReport;
+use crate::api::client::Client;
+use crate::clock::Instant;
+use crate::proto::{Answer, Fault, NodeState, Question, Server, key};
+
+/// What was found out about one node.
+#[derive(Clone, Debug)]
+pub(super) struct Look {
+    pub(super) report: NodeReport,
+    pub(super) samples: Vec<Sample>,
+}
+
+/// One round trip, and what the node's clock showed at some moment of it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) sent: Instant,
+    pub(super) trip: Duration,
+    pub(super) time: Option<Duration>,
+}
+
+/// How many round trips are measured, and for how long at most.
+const TRIPS: usize = 100;
+const SPAN: Duration = Duration::from_secs(1);
+
+impl Client {
+    pub(super) async fn look(&self, node: usize) -> Look {
+        let mut look = Look::new(self.names()[node].to_string());
+        if let Err(fault) = self.examine(node, &mut look).await {
+            look.report.fault = Some(fault);
+        }
+        look
+    }
+
+    async fn examine(&self, node: usize, look: &mut Look) -> Result<(), Fault> {
+        let key = key::lock_key(&self.core().settings().prefix, b"");
+        let question = Question::Look([&key[..], b":check"].concat());
+        if let Answer::Server(server) = self.ask(node, question).await? {
+            look.report.tells(*server);
+        }
+        let begin = self.now();
+        while look.samples.len() < TRIPS && self.now().since(begin) < SPAN {
+            let sent = self.now();
+            let answer = self.ask(node, Question::Time).await?;
+            look.samples.push(Sample {
+                sent,
+                trip: self.now().since(sent),
+                time: match answer {
+                    Answer::Time(time) => time,
+                    _ => None,
+                },
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Look {
+    pub(super) fn new(name: String) -> Self {
+        Look {
+            report: NodeReport {
+                name,
+                ..NodeReport::default()
+            },
+            samples: Vec::new(),
+        }
+    }
+}
+
+impl Sample {
+    /// How many seconds the node's clock is ahead of ours, and how far that may be off either way.
+    pub(super) fn offset(&self) -> Option<(f64, f64)> {
+        let middle = self.sent.after(self.trip / 2);
+        let ahead = self.time?.as_nanos() as i128 - i128::from(middle.as_nanos());
+        Some((ahead as f64 / 1e9, self.trip.as_secs_f64() / 2.0))
+    }
+}
+
+impl NodeReport {
+    /// What the server says of itself.
+    pub(super) fn tells(&mut self, server: Server) {
+        Server {
+            product: self.product,
+            version: self.version,
+            follows: self.follows,
+            run_id: self.run_id,
+            uptime: self.uptime,
+            aof: self.aof,
+            fsync: self.fsync,
+            rdb: self.rdb,
+            max_memory: self.max_memory,
+            eviction_policy: self.eviction_policy,
+            cluster: self.cluster,
+            missing_permissions: self.missing_permissions,
+            fault: self.fault,
+            tried: _,
+        } = server;
+    }
+
+    /// What the client itself knows of the node.
+    pub(super) fn stands(&mut self, state: NodeState) {
+        let serves = self.fault.is_none() && self.missing_permissions.is_empty();
+        self.votes = state == NodeState::Ready && serves && self.follows.is_none();
+        self.votes_in = match state {
+            NodeState::Restarting { left } => Some(left),
+            _ => None,
+        };
+        if let Some(why) = state.why() {
+            self.fault = Some(why.clone());
+        }
+        self.state = state;
+    }
+}

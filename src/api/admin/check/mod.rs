@@ -1,0 +1,203 @@
+//! How nodes, network and clocks are, and whether the settings fit them.
+//!
+//! ```text
+//!   look.rs: each node's own words, round trips, clock ─┐
+//!   the engine: whose vote counts, and why not ─────────┼─► judge.rs (pure) ─► Report
+//!   settings ───────────────────────────────────────────┘
+//! ```
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::api::client::Client;
+use crate::proto::{Fault, NodeState};
+
+mod judge;
+mod look;
+
+/// What a check has found: each node, the set as a whole, and what an operator should know. Comes from
+/// [`Client::check`](crate::Client::check).
+///
+/// `Display` prints it for people. With the feature `serde` it can be serialised: durations are whole
+/// numbers whose names end in `_us` (microseconds) or `_ms`, and what is not known is `null`.
+#[derive(Clone, Debug, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Report {
+    /// The version of the JSON form: 1. Fields may be added, none is changed or taken away.
+    pub format: u32,
+    /// Whether there is nothing to do: no finding is more than a note.
+    pub good: bool,
+    /// How many nodes must agree to a grant, of all that are configured.
+    pub quorum: usize,
+    /// How many nodes have a vote now.
+    pub votes: usize,
+    /// How many of them may fail before there is no quorum.
+    pub may_fail: usize,
+    /// How far the two clocks that are furthest apart are apart, at least.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "clock_spread_us", serialize_with = "super::json::micros")
+    )]
+    pub clock_spread: Option<Duration>,
+    /// The nodes, in the order of the configuration.
+    pub nodes: Vec<NodeReport>,
+    /// What an operator should know, the worst first.
+    pub findings: Vec<Finding>,
+}
+
+/// One node, as a check found it. What the node does not tell, or may not, is `None`.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// Host and port, or the socket's path.
+    pub name: String,
+    /// Why it could not be asked, or serves no locks.
+    pub fault: Option<Fault>,
+    /// How it stands with this client, as [`Client::nodes`](crate::Client::nodes) has it.
+    #[cfg_attr(feature = "serde", serde(serialize_with = "super::json::state"))]
+    pub state: NodeState,
+    /// Whether its grants count.
+    pub votes: bool,
+    /// How long the restart guard still makes it wait for its vote.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "votes_in_ms", serialize_with = "super::json::millis")
+    )]
+    pub votes_in: Option<Duration>,
+    /// `Redis`, `Valkey`, `Garnet`, `PostgreSQL`, `etcd` or `ZooKeeper`.
+    pub product: Option<String>,
+    /// Such as `7.0.15`.
+    pub version: Option<String>,
+    /// The master that it copies, where it is a replica.
+    pub follows: Option<String>,
+    /// Random for each process of a server.
+    pub run_id: Option<String>,
+    /// How long its process has run.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "uptime_ms", serialize_with = "super::json::millis")
+    )]
+    pub uptime: Option<Duration>,
+    /// Whether it keeps an append-only file.
+    pub aof: Option<bool>,
+    /// When that is written to the disk: `always`, `everysec` or `no`; of PostgreSQL its setting `fsync`.
+    pub fsync: Option<String>,
+    /// Whether it takes snapshots.
+    pub rdb: Option<bool>,
+    /// Its memory limit in bytes; zero for none.
+    pub max_memory: Option<u64>,
+    /// What it drops when that is reached: `noeviction` for nothing.
+    pub eviction_policy: Option<String>,
+    /// Whether it is part of a Redis Cluster.
+    pub cluster: Option<bool>,
+    /// The ACL rules that are missing for a lock, such as `+zadd`.
+    pub missing_permissions: Vec<String>,
+    /// How many round trips were measured.
+    pub round_trips: usize,
+    /// The median round trip.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "p50_us", serialize_with = "super::json::micros")
+    )]
+    pub p50: Option<Duration>,
+    /// The round trip that 99 % do not exceed.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename = "p99_us", serialize_with = "super::json::micros")
+    )]
+    pub p99: Option<Duration>,
+    /// How its clock runs.
+    pub clock: Option<ClockReading>,
+    /// Why it waits for its vote, if that is because its set is new.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) new_set: Option<std::sync::Arc<str>>,
+}
+
+/// A node's clock beside the others.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct ClockReading {
+    /// How many milliseconds it is ahead of the median of the nodes. This machine's wall clock plays no
+    /// part, here as in the protocol.
+    pub offset_ms: f64,
+    /// How far that may be off, either way: half of the shortest round trip.
+    pub offset_doubt_ms: f64,
+}
+
+/// One thing that an operator should know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Finding {
+    /// How much it matters.
+    pub severity: Severity,
+    /// The node that it is about; `None` where it is about the set.
+    pub node: Option<String>,
+    /// What was seen.
+    pub measured: String,
+    /// What to do.
+    pub remedy: String,
+}
+
+/// How much a finding matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "lowercase"))]
+#[non_exhaustive]
+pub enum Severity {
+    /// Good to know; nothing has to be done.
+    Note,
+    /// It works, with less in reserve than there should be.
+    Warning,
+    /// Locks cannot be had, or cannot be trusted, before something is done.
+    Critical,
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Severity::Note => "note",
+            Severity::Warning => "warning",
+            Severity::Critical => "CRITICAL",
+        })
+    }
+}
+
+/// For operators.
+impl Client {
+    /// Asks every node how it is, and says whether the settings of this client fit what was measured:
+    /// before a cluster goes into use, and when something is wrong with it.
+    ///
+    /// Like every client it writes the marker that tells how old a node's data is, and nothing else. What
+    /// the user may not ask is unknown in the report. There is no error: what goes wrong is in the report.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the measurement.
+    ///
+    /// # Round trips
+    /// 101 to each node, for a second at most.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let report = Client::in_memory(5).check().await;
+    /// assert_eq!((report.quorum, report.votes, report.may_fail), (3, 5, 2));
+    /// assert!(report.good, "{report}");
+    /// # });
+    /// # }
+    /// ```
+    pub async fn check(&self) -> Report {
+        let mut looks = self.all(|node| self.look(node)).await;
+        // By now each node has answered, or failed to.
+        for (look, status) in looks.iter_mut().zip(self.nodes().await) {
+            look.report.new_set = status.new_set;
+            look.report.stands(status.state);
+        }
+        judge::judge(self.core().settings(), looks)
+    }
+}

@@ -1,0 +1,210 @@
+//! Taking a lock away from whoever holds it.
+
+use tracing::warn;
+
+use super::verdict::{self, NodeKey};
+use super::{KeyState, OwnerId};
+use crate::api::client::Client;
+use crate::error::{ConfigError, Printable};
+use crate::proto::{Fault, Question};
+
+/// What [`Client::force_release`](crate::Client::force_release) found and deleted.
+///
+/// With the feature `serde` it can be serialised.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[must_use = "it says whose lock was taken"]
+#[non_exhaustive]
+pub struct ForcedRelease {
+    /// The resource, byte for byte.
+    #[cfg_attr(
+        feature = "serde",
+        serde(flatten, serialize_with = "super::json::resource")
+    )]
+    pub resource: Vec<u8>,
+    /// Whether somebody held the lock, and has lost too many keys to hold it any longer.
+    pub was_held: bool,
+    /// What that owner said of itself.
+    pub label: Option<String>,
+    /// On how many nodes a key was deleted.
+    pub deleted: usize,
+    /// How many nodes make a quorum.
+    pub needed: usize,
+    /// Whose keys were deleted, and on how many nodes, most first.
+    pub owners: Vec<(OwnerId, usize)>,
+    /// What each node had under the key before, in the order of the configuration.
+    pub nodes: Vec<NodeKey>,
+}
+
+/// Why a lock may not be free after a forced release.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ForceReleaseError {
+    /// Too few nodes answered: a holder may still have its key on the silent ones, and set it again
+    /// on the others. Keys that were found are deleted. Call it again once the nodes answer.
+    #[error("{}", .0.doubt())]
+    Unconfirmed(Box<ForcedRelease>),
+    /// The resource's name cannot be used. Nothing was sent.
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+}
+
+/// For operators.
+impl Client {
+    /// Frees the lock on `resource`, whoever holds it: for an operator who knows that the holder is gone,
+    /// or must not go on.
+    ///
+    /// The lock's key is deleted on every node. Anything that is not a lock is left alone.
+    ///
+    /// **The holder may still be at work.** It learns of the loss ([`Loss::Deleted`](crate::Loss::Deleted)) at its next
+    /// extension, within `extend_every` and a node timeout, and until then somebody else may get the
+    /// lock. Only a resource that checks [fencing tokens](crate::FencingToken) is protected meanwhile. One
+    /// that was cut off from some nodes may have set its keys again by then: to be certain call it once more,
+    /// when all nodes answer.
+    ///
+    /// # Errors
+    /// [`ForceReleaseError::Unconfirmed`] too few nodes answered to be certain: call it again once they
+    /// do. [`ForceReleaseError::Invalid`] as for [`Client::status`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves the key deleted on some nodes, all or none. It can be called again.
+    ///
+    /// # Round trips
+    /// One.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::{Client, Loss};
+    /// use quorumlock::testing::Cluster;
+    ///
+    /// let cluster = Cluster::new(5);
+    /// let config = cluster.config().ttl(std::time::Duration::from_secs(2));
+    /// let holder = cluster.client_with(config)?;
+    /// let guard = holder.lock("nightly").acquire().await?;
+    /// let freed = cluster.client().force_release("nightly").await?;
+    /// assert!(freed.was_held, "{freed}");
+    /// assert_eq!(guard.lost().await, Loss::Deleted);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn force_release(
+        &self,
+        resource: impl AsRef<[u8]>,
+    ) -> Result<ForcedRelease, ForceReleaseError> {
+        let resource = resource.as_ref();
+        let keys = self.keys(resource, Question::Free).await?;
+        let quorum = self.quorum();
+        let silent = keys.iter().filter(|key| matches!(key, KeyState::Failed(_)));
+        let owners = verdict::owners(&keys);
+        let most = owners.first().map_or(0, |(_, most)| *most);
+        let freed = ForcedRelease {
+            resource: resource.to_vec(),
+            was_held: most > quorum.spare() && most + silent.count() >= quorum.needed(),
+            label: verdict::label(&keys),
+            deleted: keys.iter().filter_map(KeyState::owner).count(),
+            needed: quorum.needed(),
+            owners,
+            nodes: self.named(keys),
+        };
+        let (name, deleted) = (Printable(resource), freed.deleted);
+        warn!(resource = %name, deleted, owners = ?freed.owners, "released by force");
+        match freed.is_certain() {
+            true => Ok(freed),
+            false => Err(ForceReleaseError::Unconfirmed(Box::new(freed))),
+        }
+    }
+}
+
+impl ForcedRelease {
+    fn faults(&self) -> impl Iterator<Item = (&str, &Fault)> {
+        self.nodes.iter().filter_map(|node| match &node.state {
+            KeyState::Failed(fault) => Some((&*node.node, fault)),
+            _ => None,
+        })
+    }
+
+    /// Whether no holder is left that could go on (P7): one that lost so many keys gives the lock up
+    /// at its next extension, and one without a quorum has no lock. With fewer, a holder whose other
+    /// keys are on the silent nodes would set the deleted ones again.
+    fn is_certain(&self) -> bool {
+        let silent = self.faults().count();
+        let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
+        let lost = match owner {
+            // Each of those who share it may have all the silent ones, and no more of the others than it needs.
+            OwnerId::SHARED => most.min(self.needed.saturating_sub(silent)),
+            _ => most,
+        };
+        lost > self.nodes.len() - self.needed || most + silent < self.needed
+    }
+
+    fn doubt(&self) -> String {
+        let faults = self
+            .faults()
+            .map(|(node, fault)| format!("{node}: {fault}"));
+        format!(
+            "lock {} may still be held: deleted on {} of {} nodes, and unknown on {}",
+            Printable(&self.resource),
+            self.deleted,
+            self.nodes.len(),
+            faults.collect::<Vec<_>>().join("; ")
+        )
+    }
+}
+
+impl ForceReleaseError {
+    /// What was found and deleted all the same.
+    #[must_use]
+    pub fn partial(&self) -> Option<&ForcedRelease> {
+        match self {
+            ForceReleaseError::Unconfirmed(freed) => Some(freed),
+            ForceReleaseError::Invalid(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::verdict::tests::keys;
+    use super::*;
+    use crate::quorum::Quorum;
+
+    #[test]
+    fn it_is_certain_where_no_holder_can_go_on() {
+        for (text, certain) in [
+            ("11111", true),
+            ("111xx", true),
+            ("11000", true),
+            ("00000", true),
+            ("000xx", true),
+            // The holder has two more keys on the silent nodes, and would set these two again.
+            ("110xx", false),
+            ("11xxx", false),
+            ("1100x", false),
+            ("xxxxx", false),
+            // Of four, two that are gone leave no quorum of three.
+            ("11xx", true),
+            ("1xxx", false),
+            ("x", false),
+            // One who shares it may have both silent nodes, and one of the three.
+            ("sssxx", false),
+            ("sssss", true),
+        ] {
+            let keys = keys(text);
+            let node = |state| NodeKey {
+                node: "n:1".into(),
+                state,
+            };
+            let freed = ForcedRelease {
+                resource: b"job".to_vec(),
+                was_held: false,
+                label: None,
+                deleted: 0,
+                needed: Quorum::of(keys.len()).needed(),
+                owners: verdict::owners(&keys),
+                nodes: keys.into_iter().map(node).collect(),
+            };
+            assert_eq!(freed.is_certain(), certain, "{text}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Which locks there are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::KeyState;
+use super::verdict::{self, LockState};
+use crate::api::client::Client;
+use crate::proto::{Answer, Fault, FaultKind, Question, key};
+
+/// The locks whose resource begins with a prefix. Comes from [`Client::list`](crate::Client::list).
+///
+/// With the feature `serde` it can be serialised.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[must_use = "a listing is to be looked at"]
+#[non_exhaustive]
+pub struct Listing {
+    /// The beginning of the resources that was asked for.
+    #[cfg_attr(
+        feature = "serde",
+        serde(flatten, serialize_with = "super::json::prefix")
+    )]
+    pub prefix: Vec<u8>,
+    /// Whether every lock that was held throughout is in it, with a state that is known. It may not be
+    /// where nodes failed, or where there are more locks than fit.
+    pub complete: bool,
+    /// How many nodes make a quorum.
+    pub needed: usize,
+    /// See [`Status::fingerprint`](crate::Status::fingerprint).
+    pub fingerprint: String,
+    /// The nodes that failed, with the reason.
+    pub faults: BTreeMap<String, Fault>,
+    /// The locks, in the order of their bytes. Those that a quorum calls free are left out.
+    pub locks: Vec<Listed>,
+}
+
+/// One lock of a [`Listing`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Listed {
+    /// The resource, byte for byte.
+    #[cfg_attr(
+        feature = "serde",
+        serde(flatten, serialize_with = "super::json::resource")
+    )]
+    pub resource: Vec<u8>,
+    /// What a quorum of nodes says.
+    #[cfg_attr(feature = "serde", serde(flatten))]
+    pub state: LockState,
+    /// What the holder says of itself.
+    pub label: Option<String>,
+    /// On how many nodes there is a key, whoever owns it.
+    pub copies: usize,
+}
+
+/// The most locks in one listing, and the most bytes of names from one node.
+const MOST_LOCKS: usize = 10_000;
+const MOST_BYTES: usize = 16 << 20;
+
+/// How long one node is asked for names, and then for keys.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// So many locks are read in one step.
+const BATCH: usize = 128;
+
+/// For operators.
+impl Client {
+    /// The locks whose resource begins with `prefix`, all for `""`, with their state by quorum.
+    ///
+    /// Names are looked for with `SCAN` on all nodes, in small steps, for 10 s at most. The result has
+    /// up to 10,000 locks; [`Listing::complete`] says whether there may be more. The user needs `+scan`
+    /// beside the permissions of a lock. There is no error: a node's fault is in the listing.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the search.
+    ///
+    /// # Round trips
+    /// One for 500 keys of any kind on a node, and one for 128 locks.
+    ///
+    /// # Guarantee
+    /// A complete listing has every lock that was held throughout the call. Others may have come and
+    /// gone.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let client = Client::in_memory(5);
+    /// let guard = client.lock("seat/12a").acquire().await?;
+    /// let listing = client.list("seat/").await;
+    /// assert_eq!(listing.locks[0].resource, b"seat/12a");
+    /// assert!(listing.complete, "{listing}");
+    /// # drop(guard);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Listing {
+        let prefix = prefix.as_ref();
+        let start = key::lock_key_start(&self.core().settings().prefix, prefix);
+        let found = self.all(|node| self.names_on(node, &start)).await;
+        let ends: Vec<bool> = found.iter().map(|(_, end)| *end == Ok(true)).collect();
+        let mut faults = BTreeMap::new();
+        let mut names = BTreeSet::new();
+        for (node, (some, end)) in self.names().iter().zip(found) {
+            names.extend(some);
+            if let Err(fault) = end {
+                faults.insert(node.to_string(), fault);
+            }
+        }
+        let few = names.len() <= MOST_LOCKS;
+        let names: Vec<_> = names.into_iter().take(MOST_LOCKS).collect();
+        let keys = self.all(|node| self.read_all(node, &names)).await;
+        let forgetful = self.forgetful().await;
+        let whole = ends.iter().zip(&forgetful);
+        let whole = whole.filter(|(end, why)| **end && why.is_none()).count();
+        // A lock that is held has a key on at least one of so many nodes.
+        let all_named = few && whole > self.quorum().spare();
+        let told = |(keys, why): (Vec<KeyState>, Option<Fault>)| {
+            let keys = keys.into_iter();
+            keys.map(|key| verdict::told(key, why.clone())).collect()
+        };
+        let keys = keys.into_iter().zip(forgetful);
+        let keys: Vec<Vec<_>> = keys.map(told).collect();
+        for (node, keys) in self.names().iter().zip(&keys) {
+            if let Some(KeyState::Failed(fault)) = keys.last() {
+                faults.entry(node.to_string()).or_insert(fault.clone());
+            }
+        }
+        let locks = judge(names, keys);
+        // A node can fail after it has given its names. Those locks may be held or free.
+        let all_read = locks.iter().all(|lock| lock.state != LockState::Unknown);
+        Listing {
+            prefix: prefix.to_vec(),
+            complete: all_named && all_read,
+            needed: self.quorum().needed(),
+            fingerprint: self.fingerprint(),
+            faults,
+            locks,
+        }
+    }
+
+    /// The resources that one node has keys for, and whether these are all. Or what went wrong.
+    async fn names_on(
+        &self,
+        node: usize,
+        start: &[u8],
+    ) -> (BTreeSet<Vec<u8>>, Result<bool, Fault>) {
+        let until = self.now().after(PATIENCE);
+        let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
+        while names.len() <= MOST_LOCKS && bytes <= MOST_BYTES && self.now() < until {
+            let start = start.to_vec();
+            let (keys, next) = match self.ask(node, Question::Names { start, from }).await {
+                Ok(Answer::Names { names, next }) => (names, next),
+                Ok(_) => return (names, Err(FaultKind::Protocol.into())),
+                Err(fault) => return (names, Err(fault)),
+            };
+            // Registers, labels and the marker are no locks.
+            let resource = |key: Vec<u8>| key::resource_of(&self.core().settings().prefix, &key);
+            for name in keys.into_iter().filter_map(resource) {
+                bytes += name.len();
+                names.insert(name);
+            }
+            if next.is_none() {
+                return (names, Ok(true));
+            }
+            from = next;
+        }
+        (names, Ok(false))
+    }
+
+    /// What one node has under the keys of `names`. After a failure it is asked for no more.
+    async fn read_all(&self, node: usize, names: &[Vec<u8>]) -> Vec<KeyState> {
+        let until = self.now().after(PATIENCE);
+        let mut states = Vec::with_capacity(names.len());
+        for batch in names.chunks(BATCH) {
+            let key = |name: &Vec<u8>| key::lock_key(&self.core().settings().prefix, name);
+            let question = Question::Read(batch.iter().map(key).collect());
+            let answer = match self.now() < until {
+                true => self.ask(node, question).await,
+                false => Err(Fault::new(FaultKind::Timeout, "too slow for so many locks")),
+            };
+            match answer {
+                Ok(Answer::Keys(keys)) if keys.len() == batch.len() => states.extend(keys),
+                other => {
+                    let fault = other.err().unwrap_or(FaultKind::Protocol.into());
+                    states.resize(names.len(), KeyState::Failed(fault));
+                    break;
+                }
+            }
+        }
+        states
+    }
+}
+
+/// What all nodes say of each name: all that is not free.
+fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
+    let listed = |(place, resource): (usize, Vec<u8>)| {
+        let keys: Vec<_> = nodes.iter().map(|keys| keys[place].clone()).collect();
+        let copies = keys.iter().filter_map(KeyState::owner).count();
+        let state = verdict::judge(&keys);
+        // A key that ran out meanwhile, or foreign data.
+        let gone = state == LockState::Free || (state == LockState::Split && copies == 0);
+        (!gone).then(|| Listed {
+            resource,
+            label: verdict::label(&keys),
+            state,
+            copies,
+        })
+    };
+    names.into_iter().enumerate().filter_map(listed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::verdict::tests::keys;
+    use super::*;
+
+    #[test]
+    fn a_lock_whose_keys_nobody_tells_is_unknown_and_not_left_out() {
+        let names = ["a", "b", "c", "d"].map(|name| name.as_bytes().to_vec());
+        // One node a word, one lock a column.
+        let nodes = ["x010", "x01f", "x00f"].map(keys);
+        let locks = judge(names.into(), nodes.into());
+        let shown: Vec<_> = locks
+            .iter()
+            .map(|lock| (&lock.resource[..], lock.copies))
+            .collect();
+        assert_eq!(shown, [(&b"a"[..], 0), (b"c", 2)]);
+        assert_eq!(locks[0].state, LockState::Unknown);
+        assert!(locks[1].state.is_held());
+    }
+}

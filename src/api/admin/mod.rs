@@ -1,0 +1,185 @@
+//! What operators ask of the nodes: who holds a lock, which locks there are, how the nodes are; and
+//! how a lock is taken from whoever has it.
+//!
+//! ```text
+//!   status, list, force_release ─┐                      ┌─► verdict.rs: what the keys mean by quorum
+//!                                ├─ Command::Query × N ─┤
+//!   check ───────────────────────┘                      └─► check/judge.rs: what should be mended
+//! ```
+//!
+//! The nodes are asked over the client's own connections, all at once, and are the truth: what the
+//! engine believes of a lock plays no part. Judging is pure. `table.rs` prints the results.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use tokio::sync::oneshot;
+
+use crate::api::client::Client;
+use crate::clock::Instant;
+use crate::config::check_resource;
+use crate::engine::Command;
+use crate::error::{AcquireError, ConfigError};
+use crate::proto::{Answer, Fault, FaultKind, NodeState, NodeStatus, Question, Reply, key};
+use crate::quorum::Quorum;
+
+mod check;
+mod force;
+#[cfg(feature = "serde")]
+mod json;
+mod label;
+mod list;
+mod table;
+mod text;
+mod verdict;
+
+pub use check::{ClockReading, Finding, NodeReport, Report, Severity};
+pub use force::{ForceReleaseError, ForcedRelease};
+pub use label::Label;
+pub use list::{Listed, Listing};
+pub use verdict::{LockState, NodeKey, Status};
+
+pub use crate::proto::{KeyState, OwnerId};
+
+/// For operators.
+impl Client {
+    /// Who holds the lock on `resource`, by quorum and on each node, and for how long.
+    ///
+    /// This is for people. A program that wants the lock should ask for it
+    /// ([`Lock::try_acquire`](crate::Lock::try_acquire)): the answer may be out of date when it arrives.
+    ///
+    /// The nodes are asked over the client's own connections, and their keys count as they are, also on
+    /// a node without a vote. A node without an answer is in the result with its
+    /// [`Fault`](crate::Fault), and so is one that restarted lately and has no key. Where that leaves the
+    /// question open, the state is [`LockState::Unknown`](crate::LockState::Unknown), never `Free`.
+    ///
+    /// # Errors
+    /// The resource has no name, or one of more than 64 KiB.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    ///
+    /// # Round trips
+    /// One.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let client = Client::in_memory(5);
+    /// assert_eq!(client.status("nightly").await?.state, quorumlock::LockState::Free);
+    /// let guard = client.lock("nightly").acquire().await?;
+    /// let status = client.status("nightly").await?;
+    /// assert!(status.state.is_held(), "{status}");
+    /// # drop(guard);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, ConfigError> {
+        let resource = resource.as_ref();
+        let keys = self.keys(resource, |key| Question::Read(vec![key])).await?;
+        Ok(Status {
+            resource: resource.to_vec(),
+            state: verdict::judge(&keys),
+            label: verdict::label(&keys),
+            needed: self.quorum().needed(),
+            fingerprint: self.fingerprint(),
+            nodes: self.named(keys),
+        })
+    }
+
+    /// What every node says when it is asked `question` about the key of `resource`.
+    ///
+    /// # Errors
+    /// There can be no lock of this name.
+    async fn keys(
+        &self,
+        resource: &[u8],
+        question: fn(Vec<u8>) -> Question,
+    ) -> Result<Vec<KeyState>, ConfigError> {
+        check_resource(resource)?;
+        let question = question(key::lock_key(&self.core().settings().prefix, resource));
+        let answers = self.all(|node| self.ask(node, question.clone())).await;
+        let key = |answer| match answer {
+            Ok(Answer::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
+            Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
+            Err(fault) => KeyState::Failed(fault),
+        };
+        let keys = answers.into_iter().map(key).zip(self.forgetful().await);
+        Ok(keys.map(|(key, why)| verdict::told(key, why)).collect())
+    }
+
+    /// Why a node may have forgotten what is held, if that is so: who holds a lock sets its key there again.
+    async fn forgetful(&self) -> Vec<Option<Fault>> {
+        let nodes = self.nodes().await.into_iter();
+        let why = |node: NodeStatus| match node.state {
+            NodeState::Restarting { .. } => Some(Fault::new(
+                FaultKind::Restarting,
+                "it may have forgotten a lock",
+            )),
+            _ => None,
+        };
+        nodes.map(why).collect()
+    }
+
+    /// Asks every node at once.
+    async fn all<F: Future>(&self, ask: impl Fn(usize) -> F) -> Vec<F::Output> {
+        join_all((0..self.quorum().nodes()).map(ask)).await
+    }
+
+    /// What one node answers.
+    ///
+    /// # Errors
+    /// It does not, and why.
+    async fn ask(&self, node: usize, question: Question) -> Result<Answer, Fault> {
+        let (reply, answer) = oneshot::channel();
+        let unusable =
+            |error: AcquireError| Fault::new(FaultKind::ConnectionLost, error.to_string());
+        let engine = self.core().engine().map_err(unusable)?;
+        engine.send(Command::Query {
+            node,
+            question,
+            reply,
+        });
+        match answer.await {
+            Ok(Reply::Answer(answer)) => *answer,
+            Ok(Reply::NotSent(fault) | Reply::Failed(fault)) => Err(fault),
+            _ => Err(Fault::new(
+                FaultKind::ConnectionLost,
+                "the client is closed",
+            )),
+        }
+    }
+
+    /// How the nodes are called, in their order.
+    fn names(&self) -> &[Arc<str>] {
+        &self.core().source().names
+    }
+
+    fn now(&self) -> Instant {
+        self.core().source().clock.now()
+    }
+
+    fn quorum(&self) -> Quorum {
+        Quorum::of(self.names().len())
+    }
+
+    fn named(&self, keys: Vec<KeyState>) -> Vec<NodeKey> {
+        let node = |(name, state): (&Arc<str>, KeyState)| NodeKey {
+            node: name.to_string(),
+            state,
+        };
+        self.names().iter().zip(keys).map(node).collect()
+    }
+
+    /// See [`Status::fingerprint`].
+    fn fingerprint(&self) -> String {
+        // The members of a cluster have one name together.
+        let names = self.names().iter().flat_map(|name| name.split(','));
+        let mut names: Vec<_> = names.collect();
+        names.sort_unstable();
+        let script = redis::Script::new(&(names.join("\n") + "\n"));
+        script.get_hash().chars().take(8).collect()
+    }
+}

@@ -1,0 +1,204 @@
+//! Reports as people read them. The command makes tables of statuses and listings by itself.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::check::{NodeReport, Report};
+use super::{ForcedRelease, Listed, Listing, LockState, Status};
+use crate::api::admin::text::{cut, tail};
+use crate::error::Printable;
+
+/// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left`
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "lock {}: {}", Printable(&self.resource), self.state)
+    }
+}
+
+impl fmt::Display for LockState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LockState::Held { owner, nodes, left } => {
+                let (nodes, left) = (count(*nodes, "node"), left.map(short));
+                let left = left.map_or("does not expire".to_owned(), |left| left + " left");
+                write!(f, "held by {owner}… on {nodes}, {left}")
+            }
+            LockState::Shared {
+                holders,
+                nodes,
+                left,
+            } => {
+                let holders = holders.map_or("several".to_owned(), |holders| holders.to_string());
+                let (nodes, left) = (count(*nodes, "node"), left.map(short).unwrap_or_default());
+                write!(f, "shared by {holders} on {nodes}, {left} left")
+            }
+            LockState::Free => f.write_str("free"),
+            LockState::Split => f.write_str("split: nobody has a quorum, and no quorum is free"),
+            LockState::Unknown => f.write_str("unknown: too few nodes answered"),
+        }
+    }
+}
+
+/// A line for all of them, one if there may be more, and one for each lock.
+impl fmt::Display for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let held = self.locks.iter().filter(|it| it.state.is_held()).count();
+        let unknown = |it: &&Listed| it.state == LockState::Unknown;
+        let unknown = self.locks.iter().filter(unknown).count();
+        f.write_str(&count(self.locks.len(), "lock"))?;
+        // "0 held" would claim more than an incomplete listing knows.
+        match held > 0 || self.complete {
+            true => write!(f, ", {held} held")?,
+            false => f.write_str(" found")?,
+        }
+        if unknown > 0 {
+            write!(f, ", {unknown} unknown")?;
+        }
+        if !self.complete {
+            f.write_str("\nINCOMPLETE: nodes failed, or there are more locks")?;
+        }
+        let mut locks = self.locks.iter();
+        locks.try_for_each(|lock| write!(f, "\n{lock}"))
+    }
+}
+
+impl fmt::Display for Listed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", Printable(&self.resource), self.state)
+    }
+}
+
+/// `lock "nightly": deleted on 5 of 5 nodes, it was held`
+impl fmt::Display for ForcedRelease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, nodes) = (Printable(&self.resource), count(self.nodes.len(), "node"));
+        let held = if self.was_held { "held" } else { "not held" };
+        write!(
+            f,
+            "lock {name}: deleted on {} of {nodes}, it was {held}",
+            self.deleted
+        )
+    }
+}
+
+/// The widest line of a report.
+const WIDTH: usize = 100;
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (nodes, quorum) = (count(self.nodes.len(), "node"), self.quorum);
+        let (votes, spare) = (self.votes, self.may_fail);
+        writeln!(
+            f,
+            "{nodes}, quorum {quorum}; {votes} with a vote, {spare} may fail\n"
+        )?;
+        table(f, &self.nodes)?;
+        writeln!(f)?;
+        if self.findings.is_empty() {
+            return writeln!(f, "nothing to report");
+        }
+        let indent = " ".repeat(9);
+        for finding in &self.findings {
+            let place = finding.node.as_ref().map(|node| format!("{node}: "));
+            let (severity, place) = (finding.severity, place.unwrap_or_default());
+            wrapped(
+                f,
+                &indent,
+                &format!("{severity:<9}{place}{}", finding.measured),
+            )?;
+            wrapped(f, &indent, &format!("{indent}→ {}", finding.remedy))?;
+        }
+        Ok(())
+    }
+}
+
+fn cells(node: &NodeReport) -> [String; 8] {
+    let known = |text: Option<String>| text.unwrap_or_else(|| "?".to_owned());
+    let server = node.product.as_ref().zip(node.version.as_ref());
+    let vote = match node.votes_in {
+        Some(left) => format!("in {}", short(left)),
+        None => if node.votes { "yes" } else { "no" }.to_owned(),
+    };
+    let data = match (node.aof, node.rdb) {
+        (Some(true), Some(true)) => "aof+rdb",
+        (Some(true), _) => "aof",
+        (_, Some(true)) => "rdb",
+        (Some(false), Some(false)) => "none",
+        _ if matches!(
+            node.product.as_deref(),
+            Some("PostgreSQL" | "etcd" | "ZooKeeper")
+        ) =>
+        {
+            "wal"
+        }
+        _ => "?",
+    };
+    let clock = node
+        .clock
+        .map(|it| format!("{:+.1} ± {:.1} ms", it.offset_ms, it.offset_doubt_ms));
+    [
+        tail(&node.name, 24),
+        known(server.map(|(product, version)| cut(&format!("{product} {version}"), 14))),
+        known(node.uptime.map(short)),
+        vote,
+        data.to_owned(),
+        known(node.p50.map(short)),
+        known(node.p99.map(short)),
+        known(clock),
+    ]
+}
+
+/// Prints a line for each node, in columns as wide as their widest cell.
+fn table(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport]) -> fmt::Result {
+    let head = [
+        "node", "server", "up", "vote", "data", "p50", "p99", "clock",
+    ];
+    let mut rows = vec![head.map(str::to_owned)];
+    rows.extend(nodes.iter().map(cells));
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let widths: [_; 8] = std::array::from_fn(|column| width(column).unwrap_or(0));
+    for row in &rows {
+        let cells = row.iter().zip(widths);
+        let line: String = cells
+            .map(|(cell, width)| format!("{cell:<width$}  "))
+            .collect();
+        writeln!(f, "{}", cut(line.trim_end(), WIDTH))?;
+    }
+    Ok(())
+}
+
+/// Prints text in lines of at most [`WIDTH`], all but the first with an indent.
+fn wrapped(f: &mut fmt::Formatter<'_>, indent: &str, text: &str) -> fmt::Result {
+    let mut line = String::new();
+    for word in text.split(' ') {
+        let long = line.chars().count() + word.chars().count() > WIDTH;
+        if long && !line.trim().is_empty() {
+            writeln!(f, "{}", line.trim_end())?;
+            line = indent.to_owned();
+        }
+        line.push_str(word);
+        line.push(' ');
+    }
+    writeln!(f, "{}", line.trim_end())
+}
+
+fn count(count: usize, what: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {what}{plural}")
+}
+
+/// In the unit that people think in.
+pub(super) fn short(span: Duration) -> String {
+    let seconds = span.as_secs_f64();
+    match span.as_secs() {
+        0 if span.as_millis() < 10 => format!("{:.2} ms", seconds * 1e3),
+        0 => format!("{} ms", span.as_millis()),
+        1..100 => format!("{seconds:.1} s"),
+        100..7_200 => format!("{:.0} min", seconds / 60.0),
+        7_200..172_800 => format!("{:.0} h", seconds / 3_600.0),
+        _ => format!("{:.0} days", seconds / 86_400.0),
+    }
+}
+
+#[cfg(test)]
+mod tests;

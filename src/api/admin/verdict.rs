@@ -1,0 +1,201 @@
+//! What is under a lock's key on each node, and what that means by quorum.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use crate::proto::{Fault, KeyState, OwnerId};
+use crate::quorum::Quorum;
+
+/// Who holds one lock, by quorum and on each node. Comes from [`Client::status`](crate::Client::status).
+///
+/// With the feature `serde` it can be serialised, times as whole milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Status {
+    /// The resource, byte for byte.
+    #[cfg_attr(
+        feature = "serde",
+        serde(flatten, serialize_with = "super::json::resource")
+    )]
+    pub resource: Vec<u8>,
+    /// What a quorum of nodes says.
+    #[cfg_attr(feature = "serde", serde(flatten))]
+    pub state: LockState,
+    /// What the holder says of itself: see [`Client::label`](crate::Client::label). Anybody who may
+    /// write keys can write one.
+    pub label: Option<String>,
+    /// How many nodes make a quorum.
+    pub needed: usize,
+    /// Eight digits that stand for the configured nodes, in any order: services that show different
+    /// ones do not exclude each other. `sort nodes.txt | sha1sum | cut -c1-8` gives the same, with
+    /// one `host:port` a line, spelled as in the configuration.
+    pub fingerprint: String,
+    /// Every node, in the order of the configuration.
+    pub nodes: Vec<NodeKey>,
+}
+
+/// The state of a lock by quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(tag = "state", rename_all = "lowercase")
+)]
+#[non_exhaustive]
+pub enum LockState {
+    /// One owner's key is on a quorum of nodes.
+    Held {
+        /// Whose.
+        owner: OwnerId,
+        /// On how many nodes it was seen.
+        #[cfg_attr(feature = "serde", serde(rename = "owner_nodes"))]
+        nodes: usize,
+        /// How long a quorum still keeps it, by the nodes' clocks, unless it is extended. `None` for
+        /// keys that never expire, which this library does not write.
+        #[cfg_attr(
+            feature = "serde",
+            serde(rename = "left_ms", serialize_with = "super::json::millis")
+        )]
+        left: Option<Duration>,
+    },
+    /// A quorum of nodes says that it is [shared](crate::Lock::shared).
+    Shared {
+        /// By how many, where the nodes tell: needs `+zcard`. One that has died may be among them for up
+        /// to its TTL.
+        holders: Option<usize>,
+        /// On how many nodes it was seen.
+        #[cfg_attr(feature = "serde", serde(rename = "owner_nodes"))]
+        nodes: usize,
+        /// How long a quorum still keeps it, as in [`LockState::Held`].
+        #[cfg_attr(
+            feature = "serde",
+            serde(rename = "left_ms", serialize_with = "super::json::millis")
+        )]
+        left: Option<Duration>,
+    },
+    /// A quorum of nodes has no key: nobody holds it.
+    Free,
+    /// Nobody holds it, and nobody could get it at this moment: several contend for it, a holder's
+    /// last keys expire, or foreign data is in the way.
+    Split,
+    /// Too few nodes answered to tell.
+    Unknown,
+}
+
+impl LockState {
+    /// Whether one owner has a quorum, or those who share it.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        matches!(self, LockState::Held { .. } | LockState::Shared { .. })
+    }
+
+    /// Who holds it alone.
+    #[must_use]
+    pub fn owner(&self) -> Option<OwnerId> {
+        match self {
+            LockState::Held { owner, .. } => Some(*owner),
+            _ => None,
+        }
+    }
+
+    /// For how long it is held, as in [`LockState::Held`].
+    #[must_use]
+    pub fn left(&self) -> Option<Duration> {
+        match self {
+            LockState::Held { left, .. } | LockState::Shared { left, .. } => *left,
+            _ => None,
+        }
+    }
+}
+
+/// One node, and what is under the lock's key there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct NodeKey {
+    /// Host and port, or the socket's path.
+    pub node: String,
+    /// What is there.
+    #[cfg_attr(feature = "serde", serde(flatten))]
+    pub state: KeyState,
+}
+
+/// What a node tells by a key. One that may have forgotten locks says nothing by having none.
+pub(super) fn told(key: KeyState, forgetful: Option<Fault>) -> KeyState {
+    match forgetful {
+        Some(why) if key == KeyState::Absent => KeyState::Failed(why),
+        _ => key,
+    }
+}
+
+/// On how many nodes each owner has a key, most first.
+pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
+    let mut owners: Vec<(OwnerId, usize)> = Vec::new();
+    for key in keys {
+        let Some((owner, _)) = key.owner() else {
+            continue;
+        };
+        match owners.iter_mut().find(|(other, _)| *other == owner) {
+            Some((_, count)) => *count += 1,
+            None => owners.push((owner, 1)),
+        }
+    }
+    owners.sort_by_key(|(_, count)| Reverse(*count));
+    owners
+}
+
+/// What the keys on all nodes come to.
+pub(super) fn judge(keys: &[KeyState]) -> LockState {
+    let quorum = Quorum::of(keys.len());
+    let needed = quorum.needed();
+    let count = |rule: fn(&KeyState) -> bool| keys.iter().filter(|key| rule(key)).count();
+    let silent = count(|key| matches!(key, KeyState::Failed(_)));
+    let first = owners(keys).first().copied();
+    let most = first.map_or(0, |(_, count)| count);
+    if let Some((owner, nodes)) = first.filter(|_| most >= needed) {
+        let keys_of = keys.iter().filter_map(KeyState::owner);
+        let mut lefts: Vec<_> = keys_of
+            .filter(|(of, _)| *of == owner)
+            .map(|(_, left)| left)
+            .collect();
+        // One that never expires is the longest.
+        lefts.sort_by_key(|left| Reverse(left.unwrap_or(Duration::MAX)));
+        let left = lefts[needed - 1];
+        if owner != OwnerId::SHARED {
+            return LockState::Held { owner, nodes, left };
+        }
+        let count = |key: &KeyState| match key {
+            KeyState::Shared { holders, .. } => *holders,
+            _ => None,
+        };
+        let mut counts: Vec<usize> = keys.iter().filter_map(count).collect();
+        counts.sort_by_key(|count| Reverse(*count));
+        // Each of them is on a quorum, as a rule.
+        let holders = counts.get(needed - 1).copied();
+        LockState::Shared {
+            holders,
+            nodes,
+            left,
+        }
+    } else if count(|key| *key == KeyState::Absent) >= needed {
+        LockState::Free
+    } else if silent > quorum.spare() || most + silent >= needed {
+        // The silent ones may all have the key of the owner with most, or of one unseen.
+        LockState::Unknown
+    } else {
+        LockState::Split
+    }
+}
+
+/// What the owner with a quorum says of itself.
+pub(super) fn label(keys: &[KeyState]) -> Option<String> {
+    let holder = judge(keys).owner()?;
+    keys.iter().find_map(|key| match key {
+        KeyState::Lock { owner, label, .. } if *owner == holder => label.clone(),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -1,0 +1,277 @@
+//! What all clones of a client share: the settings, and the engine once it runs.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::clock::Clock;
+use crate::config::Settings;
+use crate::connection;
+use crate::driver::{self, Peer, Setup};
+use crate::engine::{Command, Handle, Random, Rules, Terms};
+use crate::error::{AcquireError, ConfigError};
+use crate::proto::{OwnerToken, key};
+
+/// Starts the engine of a client: on a thread, or in a simulation that runs it itself.
+pub(crate) type Start = dyn Fn(Setup) -> io::Result<Handle> + Send + Sync;
+
+/// Where the nodes are, and by which clock the client lives.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) clock: Clock,
+    pub(crate) peers: Arc<[Peer]>,
+    /// How the nodes are called, in their order.
+    pub(crate) names: Arc<[Arc<str>]>,
+    pub(crate) start: Arc<Start>,
+    /// Names the set of nodes: clients of the same set have the same.
+    pub(crate) set: Arc<str>,
+    /// Where draws begin that decide nothing of importance.
+    pub(crate) seed: u64,
+}
+
+impl Source {
+    /// The servers that `settings` name, under a thread of the client's own.
+    pub(crate) fn servers(settings: &Settings) -> Self {
+        let names = settings.node_names().into_iter().map(Arc::from);
+        let targets = settings.targets().into_iter().map(Peer::Server);
+        let mut set = settings.node_names();
+        set.sort_unstable();
+        Source {
+            clock: Clock::Boot,
+            peers: targets.collect(),
+            names: names.collect(),
+            start: Arc::new(driver::start),
+            set: set.join(" ").into(),
+            seed: getrandom::u64().unwrap_or_default(),
+        }
+    }
+}
+
+/// The shared part of a client.
+pub(crate) struct Core {
+    settings: Arc<Settings>,
+    source: Source,
+    engines: [Place; GENERATIONS],
+    closed: AtomicBool,
+    draws: AtomicU64,
+    /// Those of every lock that has no settings of its own.
+    terms: Result<Arc<Terms>, ConfigError>,
+}
+
+/// The engine of one process. A forked child has no threads, and may find the parent's place locked
+/// for good: so it takes a place of its own.
+#[derive(Default)]
+struct Place {
+    /// Zero while it is free.
+    process: AtomicU32,
+    /// Only callers who find no engine take the write lock. The others do not wait for each other.
+    engine: RwLock<Option<Handle>>,
+}
+
+/// A process, its child, and so on: each needs a place if it uses the same client.
+const GENERATIONS: usize = 8;
+
+/// The least time that a connection may take.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// After an outage etcd and ZooKeeper keep each lock for its whole TTL again. So releases are still owed
+/// to a store that was away for so long.
+const OUTAGE: Duration = Duration::from_secs(600);
+
+impl Core {
+    pub(crate) fn new(settings: Settings, source: Source) -> Self {
+        let terms = terms(&settings, None, None, None);
+        Core {
+            settings: Arc::new(settings),
+            draws: AtomicU64::new(source.seed),
+            source,
+            engines: Default::default(),
+            closed: AtomicBool::new(false),
+            terms,
+        }
+    }
+
+    pub(crate) fn settings(&self) -> &Arc<Settings> {
+        &self.settings
+    }
+
+    pub(crate) fn source(&self) -> &Source {
+        &self.source
+    }
+
+    /// A seed for a choice that decides nothing of importance.
+    pub(crate) fn draw(&self) -> u64 {
+        self.draws.fetch_add(1, Relaxed)
+    }
+
+    /// The terms of every lock that has no settings of its own.
+    pub(crate) fn terms(&self) -> Result<Arc<Terms>, ConfigError> {
+        self.terms.clone()
+    }
+
+    /// The engine, started if this process has none yet: at the first lock, after a fork, and if
+    /// its thread has died.
+    pub(crate) fn engine(&self) -> Result<Handle, AcquireError> {
+        if self.is_closed() {
+            return Err(AcquireError::Closed);
+        }
+        if let Some(handle) = self.running() {
+            return Ok(handle);
+        }
+        let mut slot = self.slot().write().unwrap_or_else(PoisonError::into_inner);
+        // Once more under the write lock: whoever closes the client sees the engine that is started
+        // here, or we see that it is closed.
+        if self.is_closed() {
+            return Err(AcquireError::Closed);
+        }
+        if let Some(handle) = slot.as_ref().filter(|handle| !handle.is_closed()) {
+            return Ok(handle.clone());
+        }
+        let handle = (self.source.start)(self.setup());
+        let handle = handle.map_err(|error| AcquireError::Thread(Arc::new(error)))?;
+        Ok(slot.insert(handle).clone())
+    }
+
+    /// The engine of this process, if it has one.
+    pub(crate) fn running(&self) -> Option<Handle> {
+        let slot = self.slot().read().unwrap_or_else(PoisonError::into_inner);
+        slot.clone().filter(|handle| !handle.is_closed())
+    }
+
+    /// Ends the client, and waits for its engine. How many releases no quorum has confirmed.
+    pub(crate) async fn close(&self) -> usize {
+        self.closed.store(true, SeqCst);
+        let Some(handle) = self.running() else {
+            return 0;
+        };
+        let (reply, outcome) = oneshot::channel();
+        handle.send(Command::Close(reply));
+        // An engine that ends without an answer had nothing left to do.
+        outcome.await.unwrap_or(0)
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(SeqCst)
+    }
+
+    fn slot(&self) -> &RwLock<Option<Handle>> {
+        let process = std::process::id();
+        let is_ours = |place: &&Place| {
+            let taken = place.process.compare_exchange(0, process, SeqCst, SeqCst);
+            taken.is_ok() || taken == Err(process)
+        };
+        // In a ninth generation the last place serves, which is as safe as a lock without a fork.
+        let place = self.engines.iter().find(is_ours);
+        &place.unwrap_or(&self.engines[GENERATIONS - 1]).engine
+    }
+
+    fn setup(&self) -> Setup {
+        let (settings, source) = (&self.settings, &self.source);
+        let timing = settings.timing(None);
+        let node_timeout = timing.map_or(Duration::ZERO, |timing| timing.node_timeout());
+        let prefix: Arc<[u8]> = key::escaped(&settings.prefix).into();
+        let owed_longer = match settings.is_store() {
+            true => OUTAGE,
+            false => Duration::ZERO,
+        };
+        let node = |peer: &Peer| {
+            let database = match peer {
+                Peer::Server(target) => target.database,
+                Peer::Memory(_) => 0,
+            };
+            let settings = connection::Settings {
+                prefix: Arc::clone(&prefix),
+                database,
+                node_timeout,
+                owed_longer,
+                seed: getrandom::u64().unwrap_or(0),
+            };
+            (peer.clone(), settings)
+        };
+        Setup {
+            clock: source.clock.clone(),
+            rules: Rules {
+                names: Arc::clone(&source.names),
+                guard: settings.restart_guard,
+                restart_delay: settings.restart_delay,
+                drift: settings.drift,
+                fencing: settings.fencing,
+                max_ttl: settings.max_ttl,
+                node_timeout,
+                patience: PATIENCE.max(node_timeout * 2),
+            },
+            nodes: source.peers.iter().map(node).collect(),
+            random: random(),
+        }
+    }
+}
+
+/// Owner tokens come from the operating system: a generator in user space would give the same ones
+/// to both sides of a fork, and to clones of a machine's snapshot. Jitter needs to be fast.
+fn random() -> Random {
+    use rand::{RngExt, SeedableRng};
+    let seed = getrandom::u64().unwrap_or(0x9e37_79b9_7f4a_7c15);
+    let mut jitter = rand::rngs::SmallRng::seed_from_u64(seed);
+    Random {
+        owner: Box::new(|| {
+            let mut bytes = [0; 20];
+            getrandom::fill(&mut bytes).ok()?;
+            Some(OwnerToken::new(bytes))
+        }),
+        chance: Box::new(move || jitter.random()),
+    }
+}
+
+/// The terms of a lock: its own where it has some, else those of its client.
+pub(crate) fn terms(
+    settings: &Settings,
+    ttl: Option<Duration>,
+    auto_extend: Option<bool>,
+    max_hold: Option<Duration>,
+) -> Result<Arc<Terms>, ConfigError> {
+    let auto_extend = auto_extend.unwrap_or(settings.auto_extend);
+    let (timing, extend_every) = settings.terms(ttl, auto_extend)?;
+    Ok(Arc::new(Terms {
+        timing,
+        retry: settings.retry,
+        extend_every,
+        max_hold: max_hold.or(settings.max_hold),
+        cohort: settings.cohort,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    #[test]
+    fn a_caller_that_stands_still_while_it_looks_for_the_engine_stops_no_other() {
+        let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
+        let source = Source::servers(&settings);
+        let core = Core::new(settings, source);
+        core.engine().unwrap();
+        let (found, has_found) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _looking = core.slot().read();
+            scope.spawn(|| found.send(core.engine().is_ok()));
+            assert_eq!(has_found.recv_timeout(Duration::from_secs(10)), Ok(true));
+        });
+    }
+
+    /// What a child finds if another thread was at the engine when its parent forked.
+    #[test]
+    fn a_mutex_that_a_fork_has_left_locked_stops_nobody() {
+        let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
+        let source = Source::servers(&settings);
+        let core = Core::new(settings, source);
+        core.engines[0].process.store(u32::MAX, SeqCst);
+        let _for_good = core.engines[0].engine.write().unwrap();
+        assert!(core.running().is_none());
+        assert!(core.engine().is_ok());
+        assert!(core.running().is_some());
+    }
+}

@@ -1,0 +1,128 @@
+//! Extensions by hand.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::{Guard, HeldPart};
+use crate::config::check_shared;
+use crate::engine::Command;
+use crate::error::{ConfigError, ExtendError, Loss, Origin};
+use crate::quorum::Timing;
+
+/// The nodes count in milliseconds, and a lock must not stay for less than was asked for.
+pub(crate) fn whole_millis(span: Duration) -> Duration {
+    let millis = u64::try_from(span.as_nanos().div_ceil(1_000_000));
+    Duration::from_millis(millis.unwrap_or(u64::MAX))
+}
+
+impl Guard {
+    /// Asks the nodes for a full TTL from now. Not needed while the guard extends itself.
+    ///
+    /// # Errors
+    /// [`ExtendError::Unconfirmed`] no quorum answered, and the old deadline stands;
+    /// [`ExtendError::Lost`] the lock is not held any more.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not take the extension back.
+    ///
+    /// # Round trips
+    /// One, after the one of an extension that is under way.
+    pub async fn extend(&self) -> Result<(), ExtendError> {
+        self.ask(|_| Ok(None)).await
+    }
+
+    /// [`Guard::extend`] with another TTL. Never shortens: with a TTL below
+    /// [`Guard::remaining`] the deadline stays as it is. Parts of a millisecond are rounded up.
+    ///
+    /// # Errors
+    /// As for [`Guard::extend`], and [`ExtendError::Invalid`] for a TTL that cannot be used.
+    ///
+    /// # Cancel safety
+    /// As for [`Guard::extend`].
+    pub async fn extend_to(&self, ttl: Duration) -> Result<(), ExtendError> {
+        let ttl = whole_millis(ttl);
+        self.ask(|part| part.settings.timing(Some(ttl)).map(Some))
+            .await
+    }
+
+    /// Shares the lock from now on, without a gap: others can have it [shared](crate::Lock::shared), too,
+    /// and nobody has it alone in between. There is no way back.
+    ///
+    /// The guard counts as shared from the call on, and has another
+    /// [fencing token](Guard::fencing_token): use that for what follows. The lock stays held whatever the
+    /// call returns, unless it is lost. For a lock that is shared already it is a [`Guard::extend`].
+    ///
+    /// # Errors
+    /// [`ExtendError::Unconfirmed`] no quorum answered: others get in with the next extension that
+    /// succeeds. [`ExtendError::Lost`] the lock is not held any more. [`ExtendError::Invalid`] the guard
+    /// holds several locks, or its store cannot share one; nothing was changed.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not take it back.
+    ///
+    /// # Round trips
+    /// As for [`Guard::extend`].
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// let schema = quorumlock::Client::in_memory(5).lock("schema");
+    /// let mut guard = schema.acquire().await?;
+    /// assert!(schema.clone().shared().try_acquire().await.is_err());
+    /// guard.downgrade().await?;
+    /// assert!(guard.is_held() && guard.fencing_token().is_shared());
+    /// assert!(schema.clone().shared().try_acquire().await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn downgrade(&mut self) -> Result<(), ExtendError> {
+        if !self.others.is_empty() {
+            let count = format!("{} locks", self.parts().count());
+            let remedy = "give the lock that is to be shared a guard of its own";
+            let error = ConfigError::new("only one lock can be downgraded", remedy);
+            return Err(error.of("downgrade", &count, &Origin::Code).into());
+        }
+        check_shared(&self.first.settings)?;
+        if let Some(loss) = self.loss() {
+            return Err(ExtendError::Lost(loss));
+        }
+        let (reply, outcome) = oneshot::channel();
+        let claim = &mut self.first.claim;
+        claim.token = claim.token.shared();
+        claim.hold.share();
+        let hold = claim.id;
+        claim.send(Command::Downgrade { hold, reply });
+        let lost = |_| Err(ExtendError::Lost(self.loss().unwrap_or(Loss::Closed)));
+        outcome.await.unwrap_or_else(lost)
+    }
+
+    async fn ask(
+        &self,
+        timing: impl Fn(&HeldPart) -> Result<Option<Timing>, ConfigError>,
+    ) -> Result<(), ExtendError> {
+        let timings: Vec<_> = self.parts().map(timing).collect::<Result<_, _>>()?;
+        if let Some(loss) = self.loss() {
+            return Err(ExtendError::Lost(loss));
+        }
+        let ask = |(part, timing): (&HeldPart, _)| {
+            let (reply, outcome) = oneshot::channel();
+            part.claim.send(Command::Extend {
+                hold: part.claim.id,
+                timing,
+                reply,
+            });
+            outcome
+        };
+        let asked: Vec<_> = self.parts().zip(timings).map(ask).collect();
+        let mut all = Ok(());
+        for outcome in asked {
+            let lost = |_| Err(ExtendError::Lost(self.loss().unwrap_or(Loss::Closed)));
+            let outcome = outcome.await.unwrap_or_else(lost);
+            if outcome.is_err() && !matches!(all, Err(ExtendError::Lost(_))) {
+                all = outcome;
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,311 @@
+//! The guard: proof of holding, as long as it says so.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thin_vec::ThinVec;
+use tokio::sync::oneshot;
+
+use crate::api::ticket::LeaseTicket;
+use crate::config::Settings;
+use crate::engine::{Claim, Command, Hold, Secret};
+use crate::error::{ConfigError, DetachError, Loss, Origin, Printable};
+use crate::quorum::FencingToken;
+
+mod bond;
+mod extend;
+mod held;
+mod lost;
+mod release;
+
+use bond::Bond;
+pub(crate) use extend::whole_millis;
+pub use held::Held;
+pub use lost::Lost;
+
+/// A held lock, or several that are held as one.
+///
+/// It extends itself unless `auto_extend` is off. Dropping it releases the lock, without blocking
+/// and without a runtime; [`Guard::release`] does the same and says how it went. Only whoever drops the
+/// last guard of a client that is gone waits until the release is sent, for half a second at most. A
+/// guard that is leaked (`std::mem::forget`) goes on extending itself until `max_hold`, or until the
+/// process ends.
+///
+/// ```
+/// # #[cfg(feature = "test-util")] {
+/// # futures::executor::block_on(async {
+/// use std::time::Duration;
+/// use quorumlock::Client;
+///
+/// let guard = Client::in_memory(5).lock("ledger").acquire().await?;
+/// assert_eq!((guard.resource(), guard.is_held(), guard.loss()), (&b"ledger"[..], true, None));
+/// guard.extend().await?;
+/// guard.extend_to(Duration::from_secs(40)).await?;
+/// assert!(guard.remaining() > Duration::from_secs(38));
+/// let held = guard.held();
+/// guard.release().await?;
+/// assert!(!held.is_held());
+/// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+/// # }
+/// ```
+#[must_use = "the lock is released when the guard is dropped"]
+pub struct Guard {
+    first: HeldPart,
+    /// What is held together with it.
+    others: ThinVec<HeldPart>,
+}
+
+/// One lock that a guard holds.
+pub(crate) struct HeldPart {
+    pub(crate) claim: Claim,
+    /// Those of its client.
+    pub(crate) settings: Arc<Settings>,
+}
+
+impl Guard {
+    pub(crate) fn new(first: HeldPart, others: ThinVec<HeldPart>) -> Self {
+        let guard = Guard { first, others };
+        if !guard.others.is_empty() {
+            Bond::tie(guard.parts().map(|part| part.claim.look()).collect());
+        }
+        guard
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &HeldPart> {
+        std::iter::once(&self.first).chain(&self.others)
+    }
+
+    fn holds(&self) -> impl Iterator<Item = &Arc<Hold>> {
+        self.parts().map(|part| &part.claim.hold)
+    }
+
+    /// What is locked; of several resources the first one, see [`Guard::resources`].
+    #[must_use]
+    pub fn resource(&self) -> &[u8] {
+        self.first.claim.hold.spec().resource()
+    }
+
+    /// All that is locked, in the order of its names. After [`Lock::any`](crate::Lock::any) it is
+    /// the one resource that was free.
+    #[must_use]
+    pub fn resources(&self) -> Vec<&[u8]> {
+        self.holds().map(|hold| hold.spec().resource()).collect()
+    }
+
+    /// The fencing token of this hold, which is larger than that of every holder before. Send it with each
+    /// write, and let the resource refuse a smaller one than it has seen. That stops a holder that was
+    /// paused until its lock had expired, which no lock alone can do.
+    ///
+    /// A guard of several resources has one token for all of them. Holders who
+    /// [share](crate::Lock::shared) a lock may have the same token. It is larger than that of every
+    /// exclusive holder before them, and smaller than that of every one after.
+    ///
+    /// It stays the same for as long as the guard holds, through extensions and through
+    /// [`Guard::detach`], and changes with [`Guard::downgrade`]. Does no I/O. Under `fencing = false` it
+    /// is [`FencingToken::NONE`], which is smaller than every token ever granted.
+    ///
+    /// # Guarantee
+    /// Of two grants of one resource, the later one has the larger token, whatever clocks, pauses and
+    /// delays do, as long as the nodes keep their data. If nodes lose data, `restart_guard` must be on,
+    /// and their clocks must not be `max_ttl` or more behind the others'. Tasks of one client that hand a
+    /// lock on to each other share one grant, and have tokens in their order, all below that of the next
+    /// grant.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let lock = Client::in_memory(5).lock("ledger");
+    /// let guard = lock.acquire().await?;
+    /// let first = guard.fencing_token();
+    /// guard.extend().await.unwrap();
+    /// assert_eq!(guard.fencing_token(), first);
+    /// guard.release().await?;
+    /// assert!(lock.acquire().await?.fencing_token() > first);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn fencing_token(&self) -> FencingToken {
+        self.first.claim.token
+    }
+
+    /// Whether the lock is still held. Does no I/O: it compares a clock that counts sleep with the
+    /// deadline. After a virtual machine was suspended, or a Mac slept, the answer can be wrong until the
+    /// next extension.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.holds().all(|hold| hold.valid_until().is_some())
+    }
+
+    /// The time left unless the lock is extended; zero once it is lost. Does no I/O.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        let remaining = self.holds().map(|hold| hold.remaining());
+        remaining.min().unwrap_or_default()
+    }
+
+    /// A future that ends when the lock is lost or released, and says why. It ends no later than
+    /// the validity, whether or not any node answers.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::{Client, Loss};
+    ///
+    /// let guard = Client::in_memory(5).lock("job").acquire().await.unwrap();
+    /// let lost = guard.lost();
+    /// drop(guard);
+    /// assert_eq!(lost.await, Loss::Released);
+    /// # });
+    /// # }
+    /// ```
+    pub fn lost(&self) -> Lost {
+        let others = self.holds().skip(1).cloned();
+        Lost::new(&self.first.claim.hold, others.collect())
+    }
+
+    /// Waits until less than `before` is left of the validity: a warning before the loss, for work
+    /// that needs some time to stop.
+    ///
+    /// While extensions succeed this does not happen, unless `before` is longer than what is left when one
+    /// is due. It returns at once if less is left already. The lock may still be extended afterwards: see
+    /// [`Guard::remaining`], and call this again for another warning.
+    ///
+    /// # Cancel safety
+    /// Nothing is left behind.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use std::time::Duration;
+    /// use quorumlock::Client;
+    ///
+    /// let lock = Client::in_memory(5).lock("job").ttl(Duration::from_secs(2)).auto_extend(false);
+    /// let guard = lock.acquire().await?;
+    /// guard.expiring(Duration::from_millis(1800)).await;
+    /// assert!(guard.is_held() && guard.remaining() <= Duration::from_millis(1800));
+    /// # Ok::<(), quorumlock::AcquireError>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn expiring(&self, before: Duration) {
+        self.held().expiring(before).await;
+    }
+
+    /// Why the lock is lost, if it is.
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.holds().find_map(|hold| hold.loss())
+    }
+
+    /// A view of this hold that can be cloned and given to the work. It holds nothing.
+    #[must_use]
+    pub fn held(&self) -> Held {
+        Held {
+            first: self.first.claim.look(),
+            others: self.others.iter().map(|part| part.claim.look()).collect(),
+            token: self.fencing_token(),
+        }
+    }
+
+    /// Lets go of the lock without releasing it: it stays held for [`Guard::remaining`], and
+    /// whoever has the ticket can go on with [`Client::attach`](crate::Client::attach). To leave
+    /// more time, call [`Guard::extend_to`] first.
+    ///
+    /// # Errors
+    /// [`DetachError::Lost`] the lock is lost already. [`DetachError::Invalid`] the guard holds several
+    /// locks, which have no common ticket; they are released.
+    ///
+    /// # Cancel safety
+    /// Dropping the future before it has given the ticket releases the lock, or lets it run out
+    /// with its TTL.
+    ///
+    /// # Round trips
+    /// None.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// let lock = quorumlock::Client::in_memory(5).lock("seat/12a");
+    /// let ticket = lock.acquire().await?.detach().await?;
+    /// assert_eq!(ticket.resource(), b"seat/12a");
+    /// assert!(lock.try_acquire().await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn detach(self) -> Result<LeaseTicket, DetachError> {
+        if !self.others.is_empty() {
+            let count = format!("{} locks", self.parts().count());
+            let error = ConfigError::new(
+                "a ticket is for one lock",
+                "give each lock a guard of its own",
+            );
+            let error = error.of("detach", &count, &Origin::Code);
+            return Err(DetachError::Invalid(error));
+        }
+        Ok(self.first.detach().await?)
+    }
+
+    /// Lets go of all without a release: they stay held for [`Guard::remaining`].
+    pub(crate) async fn leave(self) -> Result<(), Loss> {
+        for part in std::iter::once(self.first).chain(self.others) {
+            part.detach().await?;
+        }
+        Ok(())
+    }
+
+    /// The key of each lock, and what proves its lease, for whatever else is bound to it.
+    ///
+    /// # Errors
+    /// The reason, where the lock is lost already.
+    pub(crate) async fn secrets(&self) -> Result<Vec<(Arc<[u8]>, Secret)>, Loss> {
+        let mut secrets = Vec::new();
+        for HeldPart { claim, .. } in self.parts() {
+            let (reply, secret) = oneshot::channel();
+            claim.send(Command::Secret {
+                hold: claim.id,
+                detach: false,
+                reply,
+            });
+            let secret = secret.await;
+            let secret = secret.map_err(|_| claim.hold.loss().unwrap_or(Loss::Closed))?;
+            secrets.push((Arc::clone(&claim.hold.spec().key), secret));
+        }
+        Ok(secrets)
+    }
+}
+
+impl HeldPart {
+    async fn detach(self) -> Result<LeaseTicket, Loss> {
+        let hold = Arc::clone(&self.claim.hold);
+        if let Some(loss) = hold.loss() {
+            return Err(loss);
+        }
+        let (reply, secret) = oneshot::channel();
+        let id = self.claim.id;
+        self.claim.end(Command::Secret {
+            hold: id,
+            detach: true,
+            reply,
+        });
+        match secret.await {
+            Ok(secret) => Ok(LeaseTicket {
+                resource: hold.spec().resource().to_vec(),
+                secret,
+                ttl: hold.spec().terms.timing.ttl(),
+            }),
+            Err(_) => Err(hold.loss().unwrap_or(Loss::Closed)),
+        }
+    }
+}
+
+impl fmt::Debug for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Guard")
+            .field("resource", &format_args!("{}", Printable(self.resource())))
+            .field("remaining", &self.remaining())
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,284 @@
+//! Any one of several locks: a semaphore, or a pool (P22).
+//!
+//! ```text
+//!   probe one lock ─► sweep: two others, then four, … ─► all refused: join the queue
+//!         └───────────────────┴─────────────────────────────────┴──► the first grant wins
+//! ```
+//!
+//! A caller costs a constant amount of work and memory. What has to look at every lock is shared by the
+//! callers of a client: a few of them sweep at a time and the others use their result, and the
+//! [`Queue`] keeps one standing request for each lock, however many callers wait.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{Either, select};
+use futures::stream::{FuturesUnordered, StreamExt};
+use thin_vec::ThinVec;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::call::{Call, Limit, ask_all};
+use super::part::Own;
+use crate::api::guard::Guard;
+use crate::engine::{Aim, Command, Demand, Handle, Won};
+use crate::error::{AcquireError, ConfigError};
+use crate::quorum::Wait;
+
+mod pool;
+mod queue;
+#[cfg(all(test, feature = "test-util"))]
+mod tests;
+
+pub(super) use pool::Pool;
+use queue::Queue;
+
+/// How many callers of a client sweep one pool at a time. This bounds the requests that a crowd can put
+/// in front of the client's thread, which also has to extend the locks that are held.
+const MAX_SWEEPS: usize = 16;
+
+/// The index of the lock that was granted, and the grant.
+type Outcome = Result<(usize, Won), AcquireError>;
+
+pub(super) async fn acquire(
+    pool: &Arc<Pool>,
+    own: &Own,
+    wait: Wait,
+) -> Result<Guard, AcquireError> {
+    pool.validate(own)?;
+    let limit = Limit::new(&pool.parts, wait);
+    let engine = pool.parts[0].core.engine()?;
+    let search = Search::of(pool, own, &engine);
+    let (index, won) = search
+        .find(&limit, &engine)
+        .await
+        .map_err(|error| with_wait(error, limit.elapsed()))?;
+    search.request.pool.record_grant(index, &won.claim.hold);
+    Ok(Guard::new(
+        pool.parts[index].held(won.claim),
+        ThinVec::new(),
+    ))
+}
+
+/// A pool, and the settings with which its locks are requested.
+#[derive(Clone)]
+struct Request {
+    pool: Arc<Pool>,
+    own: Own,
+}
+
+impl Request {
+    /// Requests the locks with these indices, in one write to each node.
+    fn send(&self, indices: &[usize], wait: Wait, aim: &Aim) -> Result<Vec<Call>, AcquireError> {
+        let wanted = indices.iter().map(|&index| {
+            let part = &self.pool.parts[index];
+            Ok((part, part.spec(&part.own_or(&self.own))?))
+        });
+        ask_all(wanted.collect::<Result<_, ConfigError>>()?, wait, aim)
+    }
+
+    /// Tries each of these locks once, and keeps the first grant. The others are given back.
+    async fn try_any(&self, indices: &[usize], wait: Wait) -> Outcome {
+        let aim = Aim::Any(Arc::new(Demand::new(1)));
+        let mut refusal = Refusal::default();
+        let calls = indices.iter().zip(self.send(indices, wait, &aim)?);
+        let calls = calls.map(|(&index, call)| call.map(move |result| (index, result)));
+        let mut answers: FuturesUnordered<_> = calls.collect();
+        while let Some((index, result)) = answers.next().await {
+            match result {
+                Ok(won) => return Ok((index, won)),
+                Err(error) => refusal.add(error)?,
+            }
+        }
+        Err(refusal.into_error())
+    }
+}
+
+/// What the callers of one client share while they look for a lock of the same pool, on the same terms.
+struct Search {
+    request: Request,
+    sweep_slots: Semaphore,
+    /// How many sweeps have begun.
+    sweeps: AtomicU64,
+    /// The number and the result of the latest sweep that found nothing.
+    failed_sweep: Mutex<Option<(u64, AcquireError)>>,
+    /// Its callers keep the queue alive, so the last one to leave cancels the standing requests.
+    queue: Mutex<Weak<Queue>>,
+}
+
+impl Search {
+    fn of(pool: &Arc<Pool>, own: &Own, engine: &Handle) -> Arc<Self> {
+        let new = || Search {
+            request: Request {
+                pool: Arc::clone(pool),
+                own: *own,
+            },
+            sweep_slots: Semaphore::new(MAX_SWEEPS),
+            sweeps: AtomicU64::new(0),
+            failed_sweep: Mutex::default(),
+            queue: Mutex::default(),
+        };
+        let mut hasher = DefaultHasher::new();
+        (pool.id, own).hash(&mut hasher);
+        let shared = engine.shared(hasher.finish(), new);
+        // Equal hashes do not prove that the locks are the same.
+        match shared.request.own == *own && shared.request.pool.has_same_locks(pool) {
+            true => shared,
+            false => Arc::new(new()),
+        }
+    }
+
+    async fn find(&self, limit: &Limit, engine: &Handle) -> Outcome {
+        // A new caller does not overtake the callers of this client that already wait.
+        if limit.is_over() || !self.has_waiters() {
+            match self.try_all(limit).await {
+                Err(error) if error.is_retryable() && !limit.is_over() => {}
+                outcome => return outcome,
+            }
+        }
+        let waiting = self.queue(engine).join();
+        let Some(at) = limit.deadline() else {
+            return waiting.await;
+        };
+        let (reply, alarm) = oneshot::channel();
+        engine.send(Command::Alarm { at, reply });
+        let waiting = match select(waiting, alarm).await {
+            Either::Left((outcome, _)) => return outcome,
+            Either::Right((_, waiting)) => waiting,
+        };
+        // The standing requests cover every lock, so one last try is enough to learn why none came.
+        match select(waiting, pin!(self.try_all(limit))).await {
+            Either::Left((outcome, _)) | Either::Right((outcome, _)) => outcome,
+        }
+    }
+
+    /// Probes the lock that is most likely free, and then sweeps the others.
+    async fn try_all(&self, limit: &Limit) -> Outcome {
+        let earlier_sweeps = self.sweeps.load(Ordering::SeqCst);
+        let (is_try, first) = (limit.is_over(), self.request.pool.best_guess());
+        let mut refusal = Refusal::default();
+        match self.request.try_any(&[first], limit.once()).await {
+            Err(error) => refusal.add(error)?,
+            granted => return granted,
+        }
+        let _slot = self.sweep_slots.acquire().await;
+        if refusal.is_retryable() && self.has_waiters() {
+            // Any lock that is free goes to a waiter.
+            return Err(refusal.into_error());
+        }
+        // A sweep that began after this call has looked at every lock on its behalf.
+        if let Some((number, error)) = &*lock(&self.failed_sweep)
+            && *number >= earlier_sweeps
+        {
+            return Err(error.clone());
+        }
+        let number = self.sweeps.fetch_add(1, Ordering::SeqCst);
+        let mut found = self.sweep(limit, is_try, Some(first), &mut refusal).await?;
+        if found.is_none() && is_try && refusal.is_retryable() {
+            // Other callers may since have given back what they were granted in excess.
+            found = self.sweep(limit, is_try, None, &mut refusal).await?;
+        }
+        found.ok_or_else(|| {
+            let error = refusal.into_error();
+            // A caller with time left skips the locks that other clients wait for, and a try must not.
+            if is_try || !error.is_retryable() {
+                *lock(&self.failed_sweep) = Some((number, error.clone()));
+            }
+            error
+        })
+    }
+
+    /// Tries two locks, then four others, and so on, in random order so that clients rarely collide.
+    async fn sweep(
+        &self,
+        limit: &Limit,
+        is_try: bool,
+        tried: Option<usize>,
+        refusal: &mut Refusal,
+    ) -> Result<Option<(usize, Won)>, AcquireError> {
+        let pool = &self.request.pool;
+        let mut is_last = is_try;
+        let (mut order, mut count) = (pool.candidates(tried), 2);
+        loop {
+            if !is_last && limit.is_over() {
+                // The time ran out meanwhile: one last try of all, including those left to other clients.
+                (is_last, order, count) = (true, pool.candidates(None), pool.parts.len());
+            }
+            let batch: Vec<usize> = order.by_ref().take(count).collect();
+            if batch.is_empty() {
+                return Ok(None);
+            }
+            let wait = match is_last {
+                true => Wait::For(Duration::ZERO),
+                false => Wait::InTurn,
+            };
+            match self.request.try_any(&batch, wait).await {
+                Ok(grant) => return Ok(Some(grant)),
+                Err(error) => refusal.add(error)?,
+            }
+            count *= 2;
+        }
+    }
+
+    fn has_waiters(&self) -> bool {
+        let queue = lock(&self.queue).upgrade();
+        queue.is_some_and(|queue| queue.has_waiters())
+    }
+
+    fn queue(&self, engine: &Handle) -> Arc<Queue> {
+        let mut slot = lock(&self.queue);
+        slot.upgrade().unwrap_or_else(|| {
+            let queue = Arc::new(Queue::new(self.request.clone(), engine.clone()));
+            *slot = Arc::downgrade(&queue);
+            queue
+        })
+    }
+}
+
+/// Why no lock was granted. A lock that is held says more than one that can never be granted.
+#[derive(Default)]
+struct Refusal(Option<AcquireError>);
+
+impl Refusal {
+    /// Records why one lock was refused.
+    ///
+    /// # Errors
+    /// The error applies to all other locks as well.
+    fn add(&mut self, error: AcquireError) -> Result<(), AcquireError> {
+        match error {
+            error if error.is_retryable() => self.0 = Some(error),
+            AcquireError::Rejected(_) => {
+                self.0.get_or_insert(error);
+            }
+            error => return Err(error),
+        }
+        Ok(())
+    }
+
+    fn is_retryable(&self) -> bool {
+        self.0.as_ref().is_some_and(AcquireError::is_retryable)
+    }
+
+    fn into_error(self) -> AcquireError {
+        self.0.unwrap_or(AcquireError::Closed)
+    }
+}
+
+/// Reports the caller's whole wait in place of that of its last request.
+fn with_wait(mut error: AcquireError, waited: Duration) -> AcquireError {
+    if let AcquireError::Contended(attempt)
+    | AcquireError::Unavailable(attempt)
+    | AcquireError::Rejected(attempt)
+    | AcquireError::TooSlow(attempt) = &mut error
+    {
+        attempt.waited = waited;
+    }
+    error
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

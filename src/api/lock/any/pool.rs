@@ -1,0 +1,107 @@
+//! The locks of a pool, and hints on which of them are worth a try.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use crate::api::lock::part::{Own, Part};
+use crate::engine::Hold;
+use crate::error::ConfigError;
+
+/// The locks of which any one will do. There is at least one.
+pub(in crate::api::lock) struct Pool {
+    pub(in crate::api::lock) parts: Vec<Part>,
+    /// A hash of the locks' keys.
+    pub(super) id: u64,
+    /// The first index of each run of locks with the same client and settings.
+    distinct: Vec<usize>,
+    /// The lock that was granted last, which is often free again. Out of range once a caller has taken
+    /// the hint.
+    last_granted: AtomicUsize,
+    /// Rotates through the locks, so that callers that arrive together probe different ones.
+    cursor: AtomicUsize,
+    /// The latest hold of each lock. This is only a hint, so nobody waits for the mutex, which a forked
+    /// child may have inherited locked.
+    holds: Mutex<Vec<Weak<Hold>>>,
+}
+
+impl Pool {
+    pub(in crate::api::lock) fn new(parts: Vec<Part>, id: u64) -> Self {
+        let differs =
+            |&index: &usize| index == 0 || !parts[index].has_same_terms(&parts[index - 1]);
+        Pool {
+            id,
+            distinct: (0..parts.len()).filter(differs).collect(),
+            last_granted: AtomicUsize::new(usize::MAX),
+            cursor: AtomicUsize::new(random(&parts).next_u32() as usize),
+            holds: Mutex::new(vec![Weak::new(); parts.len()]),
+            parts,
+        }
+    }
+
+    /// Checks the settings of every lock, so that a bad one is reported whichever lock is tried.
+    pub(super) fn validate(&self, own: &Own) -> Result<(), ConfigError> {
+        let mut parts = self.distinct.iter().map(|&index| &self.parts[index]);
+        parts.try_for_each(|part| part.terms(&part.own_or(own)).map(drop))
+    }
+
+    pub(super) fn has_same_locks(&self, other: &Pool) -> bool {
+        let same = |(a, b): (&Part, &Part)| a.resource == b.resource && a.has_same_terms(b);
+        std::ptr::eq(self, other)
+            || self.parts.len() == other.parts.len()
+                && self.parts.iter().zip(&other.parts).all(same)
+    }
+
+    pub(super) fn record_grant(&self, index: usize, hold: &Arc<Hold>) {
+        self.last_granted.store(index, Ordering::Relaxed);
+        if let Ok(mut holds) = self.holds.try_lock() {
+            holds[index] = Arc::downgrade(hold);
+        }
+    }
+
+    /// The lock to probe first.
+    pub(super) fn best_guess(&self) -> usize {
+        let count = self.parts.len();
+        let last = self.last_granted.swap(usize::MAX, Ordering::Relaxed);
+        if last < count && !self.is_held_here(last) {
+            return last;
+        }
+        let next = || self.cursor.fetch_add(1, Ordering::Relaxed) % count;
+        let mut rotation = std::iter::repeat_with(next).take(count);
+        rotation
+            .find(|&index| !self.is_held_here(index))
+            .unwrap_or(0)
+    }
+
+    /// Every lock but `except` that is not known to be held, in a random order that takes no memory.
+    pub(super) fn candidates(&self, except: Option<usize>) -> impl Iterator<Item = usize> {
+        let (count, mut random) = (self.parts.len(), random(&self.parts));
+        let start = random.next_u32() as usize % count;
+        let mut stride = random.next_u32() as usize % count;
+        // A stride that is coprime to the count visits every index once.
+        while gcd(stride, count) != 1 {
+            stride += 1;
+        }
+        let order = (0..count).map(move |step| (start + step * stride) % count);
+        order.filter(move |&index| Some(index) != except && !self.is_held_here(index))
+    }
+
+    fn is_held_here(&self, index: usize) -> bool {
+        let hold = self
+            .holds
+            .try_lock()
+            .ok()
+            .and_then(|it| it[index].upgrade());
+        hold.is_some_and(|hold| hold.valid_until().is_some())
+    }
+}
+
+fn random(parts: &[Part]) -> SmallRng {
+    SmallRng::seed_from_u64(parts.first().map_or(0, |part| part.core.draw()))
+}
+
+fn gcd(a: usize, b: usize) -> usize {
+    if b == 0 { a } else { gcd(b, a % b) }
+}

@@ -1,0 +1,229 @@
+//! The callers of one client that wait for any lock of a pool, first come, first served.
+//!
+//! The queue keeps one standing request in the wait queue of each lock. The requests belong to no caller:
+//! a grant goes to the caller at the front, and only that one request is sent again. The engine grants no
+//! more locks than callers wait, because all requests share one [`Demand`].
+//!
+//! No task of its own drives the queue. Whichever caller is polled hands out the answers that have arrived.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use futures::task::AtomicWaker;
+
+use super::{Outcome, Request, lock};
+use crate::api::lock::call::Call;
+use crate::engine::{Aim, Demand, Handle, Won};
+use crate::error::AcquireError;
+use crate::quorum::Wait;
+
+/// A caller's position in the order of arrival.
+type Position = u64;
+
+pub(super) struct Queue {
+    request: Request,
+    engine: Handle,
+    demand: Arc<Demand>,
+    front: Arc<Front>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    next_position: Position,
+    /// The callers that have no answer yet.
+    waiting: BTreeMap<Position, Waker>,
+    /// Answers that their callers have not picked up yet.
+    answered: BTreeMap<Position, Outcome>,
+    standing: FuturesUnordered<Standing>,
+    /// The locks whose request has yet to be sent, or to be sent again.
+    unsent: Vec<usize>,
+    /// The locks that the nodes reject. Each new caller gives them another try.
+    rejected: Vec<usize>,
+}
+
+impl Queue {
+    pub(super) fn new(request: Request, engine: Handle) -> Self {
+        let state = State {
+            unsent: (0..request.pool.parts.len()).collect(),
+            ..State::default()
+        };
+        Queue {
+            request,
+            engine,
+            demand: Arc::new(Demand::new(0)),
+            front: Arc::default(),
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Whether a caller waits for whom no lock has been granted yet.
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.demand.is_met()
+    }
+
+    pub(super) fn join(self: Arc<Self>) -> Waiting {
+        let mut state = lock(&self.state);
+        let position = state.next_position;
+        state.next_position += 1;
+        state.waiting.insert(position, Waker::noop().clone());
+        let rejected = std::mem::take(&mut state.rejected);
+        state.unsent.extend(rejected);
+        self.demand.add();
+        drop(state);
+        Waiting {
+            queue: self,
+            position,
+        }
+    }
+
+    /// Hands out the answers that have arrived, and sends the requests that are missing.
+    fn dispatch(&self, state: &mut State) {
+        let waker = Waker::from(Arc::clone(&self.front));
+        while !state.waiting.is_empty() {
+            for (slot, waiter) in self.front.0.iter().zip(state.waiting.values()) {
+                slot.register(waiter);
+            }
+            let mut context = Context::from_waker(&waker);
+            match state.standing.poll_next_unpin(&mut context) {
+                Poll::Ready(Some(answer)) => self.on_answer(state, answer),
+                _ if state.unsent.is_empty() => return,
+                _ => self.send_missing(state),
+            }
+        }
+    }
+
+    fn send_missing(&self, state: &mut State) {
+        let (indices, sent_before) = (std::mem::take(&mut state.unsent), state.next_position);
+        let aim = Aim::Any(Arc::clone(&self.demand));
+        match self.request.send(&indices, Wait::Forever, &aim) {
+            Ok(calls) => {
+                let standing = |(index, call)| Standing {
+                    index,
+                    sent_before,
+                    call,
+                };
+                let calls = indices.into_iter().zip(calls);
+                state.standing.extend(calls.map(standing));
+            }
+            Err(error) => {
+                state.unsent = indices;
+                self.fail_callers(state, Position::MAX, &error);
+            }
+        }
+    }
+
+    fn on_answer(&self, state: &mut State, (index, sent_before, result): Answer) {
+        match result {
+            Ok(won) => {
+                state.unsent.push(index);
+                if let Some((position, waker)) = state.waiting.pop_first() {
+                    state.answered.insert(position, Ok((index, won)));
+                    waker.wake();
+                }
+            }
+            Err(error @ AcquireError::Rejected(_)) => {
+                state.rejected.push(index);
+                if state.rejected.len() == self.request.pool.parts.len() {
+                    self.fail_callers(state, Position::MAX, &error);
+                }
+            }
+            Err(error) => {
+                state.unsent.push(index);
+                if !error.is_retryable() {
+                    self.fail_callers(state, Position::MAX, &error);
+                } else if self.used_all_attempts(index, &error) {
+                    self.fail_callers(state, sent_before, &error);
+                }
+                // Otherwise the engine dropped the request at a moment when no caller needed it.
+            }
+        }
+    }
+
+    fn used_all_attempts(&self, index: usize, error: &AcquireError) -> bool {
+        let retry = &self.request.pool.parts[index].core.settings().retry;
+        let rounds = error.attempt().map_or(0, |attempt| attempt.rounds());
+        retry.attempts.is_some_and(|most| rounds >= most.get())
+    }
+
+    /// Answers the callers that arrived before `before` with `error`.
+    fn fail_callers(&self, state: &mut State, before: Position, error: &AcquireError) {
+        while let Some(first) = state.waiting.first_entry().filter(|it| *it.key() < before) {
+            let (position, waker) = first.remove_entry();
+            self.demand.remove();
+            state.answered.insert(position, Err(error.clone()));
+            waker.wake();
+        }
+    }
+}
+
+/// A caller in the queue. Dropping it leaves the queue, and releases a lock that it did not pick up.
+pub(super) struct Waiting {
+    queue: Arc<Queue>,
+    position: Position,
+}
+
+impl Future for Waiting {
+    type Output = Outcome;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
+        let mut state = lock(&self.queue.state);
+        if let Some(waker) = state.waiting.get_mut(&self.position) {
+            waker.clone_from(context.waker());
+            self.queue.dispatch(&mut state);
+        }
+        let answer = state.answered.remove(&self.position);
+        answer.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        // In a forked child the queue is the parent's, and its mutex may be locked.
+        if !self.queue.engine.is_of_this_process() {
+            return;
+        }
+        let mut state = lock(&self.queue.state);
+        state.answered.remove(&self.position);
+        if state.waiting.remove(&self.position).is_some() {
+            self.queue.demand.remove();
+            // This caller may have been the one that was woken to hand out an answer.
+            self.queue.dispatch(&mut state);
+        }
+    }
+}
+
+/// Wakes the first two callers when an answer arrives, so that the queue keeps moving if the first one is
+/// not polled. It takes no lock, because it runs on the client's thread.
+#[derive(Default)]
+struct Front([AtomicWaker; 2]);
+
+impl Wake for Front {
+    fn wake(self: Arc<Self>) {
+        self.0.iter().for_each(AtomicWaker::wake);
+    }
+}
+
+/// The standing request for one lock.
+struct Standing {
+    index: usize,
+    /// The callers before this position were already waiting when it was sent.
+    sent_before: Position,
+    call: Call,
+}
+
+/// The index and `sent_before` of a standing request, and the engine's answer to it.
+type Answer = (usize, Position, Result<Won, AcquireError>);
+
+impl Future for Standing {
+    type Output = Answer;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+        let result = Pin::new(&mut self.call).poll(context);
+        result.map(|result| (self.index, self.sent_before, result))
+    }
+}

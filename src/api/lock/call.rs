@@ -1,0 +1,290 @@
+//! How a lock asks for itself, and what the spans of `acquire` and `run` say of it.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use thin_vec::ThinVec;
+use tokio::sync::oneshot;
+use tracing::field::{self, Empty};
+use tracing::{Instrument, Span, debug, debug_span};
+
+use super::{Lock, Names, Own, Part, What, all, any};
+use crate::api::guard::{Guard, HeldPart};
+use crate::clock::{Clock, Instant};
+use crate::engine::{Acquire, Aim, Claim, Command, Handle, Secret, Spec, WaiterId, Won};
+use crate::error::{AcquireError, Attempt, Headline, Loss, RunError};
+use crate::quorum::Wait;
+
+impl Lock {
+    pub(super) async fn claim(
+        &self,
+        wait: Wait,
+        adopts: Option<&Secret>,
+    ) -> Result<Guard, AcquireError> {
+        let span = debug_span!(
+            "acquire",
+            resource = %self.names(),
+            outcome = Empty,
+            rounds = Empty,
+            votes = Empty,
+            wait = Empty,
+            validity = Empty,
+        );
+        let mut unanswered = Unanswered(Some(&span));
+        let outcome = match &self.what {
+            What::One(part) => 'one: {
+                let call = match span.in_scope(|| part.ask(&self.own, wait, adopts)) {
+                    Ok(call) => call,
+                    Err(error) => break 'one Err(error),
+                };
+                call.await.map(|won| part.guard(won, &span))
+            }
+            // Boxed, so that the future of a plain lock stays small.
+            What::All(parts) => {
+                Box::pin(all::acquire(parts, &self.own, wait).instrument(span.clone())).await
+            }
+            What::Any(pool) => {
+                Box::pin(any::acquire(pool, &self.own, wait).instrument(span.clone())).await
+            }
+            What::Invalid(error) => Err(error.clone().into()),
+        };
+        // For some subscribers a span ends when it is last left.
+        let _entered = span.enter();
+        let outcome = outcome.and_then(still_held);
+        unanswered.0 = None;
+        match &outcome {
+            Ok(guard) if !span.is_disabled() => {
+                span.record("outcome", "granted");
+                span.record("validity", field::debug(guard.remaining()));
+            }
+            Ok(_) => {}
+            Err(error) => record_error(&span, error),
+        }
+        outcome
+    }
+}
+
+/// A lock may be lost on its way to the caller.
+fn still_held(guard: Guard) -> Result<Guard, AcquireError> {
+    match guard.loss() {
+        None => Ok(guard),
+        Some(Loss::Closed) => Err(AcquireError::Closed),
+        Some(_) => Err(unfinished(&guard.resource().into(), Headline::TooSlow)),
+    }
+}
+
+impl Part {
+    pub(super) fn held(&self, claim: Claim) -> HeldPart {
+        let settings = Arc::clone(self.core.settings());
+        HeldPart { claim, settings }
+    }
+
+    fn guard(&self, won: Won, span: &Span) -> Guard {
+        if !span.is_disabled() {
+            span.record("rounds", won.rounds);
+            span.record("votes", won.votes);
+            span.record("wait", field::debug(won.waited));
+        }
+        Guard::new(self.held(won.claim), ThinVec::new())
+    }
+
+    fn ask(&self, own: &Own, wait: Wait, adopts: Option<&Secret>) -> Result<Call, AcquireError> {
+        let aim = adopts.map_or(Aim::One, |secret| Aim::Adopt(Arc::new(*secret)));
+        let (acquire, call) = self.call(self.spec(own)?, wait, aim)?;
+        call.handle.send(Command::Acquire(acquire));
+        Ok(call)
+    }
+
+    /// A call for the engine, and the caller's end of it.
+    fn call(&self, spec: Spec, wait: Wait, aim: Aim) -> Result<(Acquire, Call), AcquireError> {
+        let handle = self.core.engine()?;
+        let (reply, outcome) = oneshot::channel();
+        let id = handle.new_waiter();
+        let acquire = Acquire {
+            id,
+            spec,
+            wait,
+            aim,
+            handle: handle.downgrade(),
+            reply,
+        };
+        let call = Call {
+            id,
+            handle,
+            outcome,
+            answered: false,
+        };
+        Ok((acquire, call))
+    }
+}
+
+/// Calls for several locks at once: the requests to a node go out in one write.
+pub(super) fn ask_all(
+    wanted: Vec<(&Part, Spec)>,
+    wait: Wait,
+    aim: &Aim,
+) -> Result<Vec<Call>, AcquireError> {
+    let mut calls = Vec::with_capacity(wanted.len());
+    let mut engines: Vec<(Handle, Vec<Acquire>)> = Vec::new();
+    for (part, spec) in wanted {
+        let (acquire, call) = part.call(spec, wait, aim.clone())?;
+        match engines.iter_mut().find(|(it, _)| it.is(&call.handle)) {
+            Some((_, all)) => all.push(acquire),
+            None => engines.push((call.handle.clone(), vec![acquire])),
+        }
+        calls.push(call);
+    }
+    for (handle, all) in engines {
+        handle.send(Command::AcquireAll(all));
+    }
+    Ok(calls)
+}
+
+/// Until when the caller of a set waits.
+pub(super) struct Limit {
+    clock: Clock,
+    started: Instant,
+    until: Instant,
+}
+
+impl Limit {
+    pub(super) fn new(parts: &[Part], wait: Wait) -> Self {
+        let first = parts.first().map(|part| part.core.source().clock.clone());
+        let clock = first.unwrap_or(Clock::Boot);
+        let started = clock.now();
+        let until = match wait {
+            Wait::For(limit) => started.after(limit),
+            Wait::Forever | Wait::InTurn => Instant::FAR,
+        };
+        Limit {
+            clock,
+            started,
+            until,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (self.until < Instant::FAR).then_some(self.until)
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.clock.now().since(self.started)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.clock.now() >= self.until
+    }
+
+    /// One try by itself.
+    pub(super) fn once(&self) -> Wait {
+        match self.is_over() {
+            true => Wait::For(Duration::ZERO),
+            false => Wait::InTurn,
+        }
+    }
+
+    /// What is left of the wait.
+    pub(super) fn left(&self) -> Wait {
+        match self.until < Instant::FAR {
+            true => Wait::For(self.until.since(self.clock.now())),
+            false => Wait::Forever,
+        }
+    }
+}
+
+/// The nodes have granted the lock, and the caller has nothing of it.
+pub(super) fn unfinished(resource: &Arc<[u8]>, headline: Headline) -> AcquireError {
+    AcquireError::TooSlow(Box::new(Attempt {
+        headline,
+        resource: Arc::clone(resource),
+        votes: Vec::new(),
+        needed: 0,
+        rounds: 1,
+        waited: Duration::ZERO,
+        held_here: false,
+    }))
+}
+
+/// A call that waits for the engine's answer. Dropping it takes the call back.
+pub(super) struct Call {
+    id: WaiterId,
+    handle: Handle,
+    outcome: oneshot::Receiver<Result<Box<Won>, AcquireError>>,
+    answered: bool,
+}
+
+impl Future for Call {
+    type Output = Result<Won, AcquireError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let outcome = ready!(Pin::new(&mut self.outcome).poll(context));
+        self.answered = true;
+        // An engine that ends drops what it has not answered.
+        let mut won = outcome.unwrap_or(Err(AcquireError::Closed))?;
+        won.claim.arrived();
+        Poll::Ready(Ok(*won))
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        if !self.answered {
+            self.handle.send(Command::Cancel(self.id));
+        }
+    }
+}
+
+/// Notes in the span of an acquisition that its caller is gone.
+struct Unanswered<'a>(Option<&'a Span>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(span) = self.0 {
+            span.in_scope(|| span.record("outcome", "cancelled"));
+        }
+    }
+}
+
+/// What the span of an acquisition says of its error. To be refused is daily business.
+fn record_error(span: &Span, error: &AcquireError) {
+    if span.is_disabled() {
+        return;
+    }
+    span.record("outcome", word(error));
+    if let Some(attempt) = error.attempt() {
+        span.record("rounds", attempt.rounds());
+        span.record("votes", attempt.granted());
+        span.record("wait", field::debug(attempt.waited()));
+    }
+    debug!(parent: span, %error, "not acquired");
+}
+
+fn word(error: &AcquireError) -> &'static str {
+    match error {
+        AcquireError::Contended(_) => "contended",
+        AcquireError::Unavailable(_) => "unavailable",
+        AcquireError::Rejected(_) => "rejected",
+        AcquireError::TooSlow(_) => "too_slow",
+        AcquireError::Invalid(_) => "invalid",
+        AcquireError::Thread(_) => "no_thread",
+        AcquireError::Closed => "closed",
+    }
+}
+
+pub(super) fn run_span(names: &Names<'_>) -> Span {
+    debug_span!("run", resource = %names, outcome = Empty)
+}
+
+pub(super) fn record_run(span: &Span, error: Option<&RunError>) {
+    if span.is_disabled() {
+        return;
+    }
+    match error {
+        None => span.record("outcome", "done"),
+        Some(RunError::Acquire(error)) => span.record("outcome", word(error)),
+        Some(RunError::Lost(loss)) => span.record("outcome", field::display(loss)),
+    };
+}

@@ -1,0 +1,384 @@
+//! The lock on one resource.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{Instrument, warn};
+
+use crate::api::client::Core;
+use crate::api::guard::{Guard, Held};
+use crate::engine::Secret;
+use crate::error::{AcquireError, ConfigError, Printable, ReleaseError, RunError};
+use crate::quorum::Wait;
+
+mod all;
+mod any;
+mod call;
+mod part;
+mod set;
+
+use any::Pool;
+use part::{Own, Part};
+
+/// The name of what to lock, and settings for it. It holds nothing.
+///
+/// [`Client::lock`](crate::Client::lock) makes one for one resource,
+/// [`Client::lock_all`](crate::Client::lock_all) for several at once, and
+/// [`Client::semaphore`](crate::Client::semaphore) for one of several permits.
+///
+/// ```
+/// # #[cfg(feature = "test-util")] {
+/// # futures::executor::block_on(async {
+/// use std::time::Duration;
+/// use quorumlock::{AcquireError, Client};
+///
+/// let client = Client::in_memory(5);
+/// let lock = client.lock("seat/12a").ttl(Duration::from_secs(5));
+/// let guard = lock.acquire().await?;
+/// assert!(matches!(lock.try_acquire().await, Err(AcquireError::Contended(_))));
+/// guard.release().await?;
+/// assert!(lock.try_acquire().await.is_ok());
+/// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+/// # }
+/// ```
+///
+/// ```
+/// # #[cfg(feature = "test-util")] {
+/// # futures::executor::block_on(async {
+/// use std::time::Duration;
+/// use quorumlock::{Client, Loss};
+///
+/// let lock = Client::in_memory(5).lock("job").ttl(Duration::from_secs(2)).auto_extend(false);
+/// assert_eq!(lock.resource(), b"job");
+/// let patient = lock.clone().wait_forever();
+/// let hasty = lock.wait(Duration::from_millis(500)).max_hold(Duration::from_millis(1500));
+/// let guard = hasty.acquire().await?;
+/// assert!(hasty.acquire().await.is_err());
+/// assert_eq!(guard.lost().await, Loss::MaxHold);
+/// assert!(patient.acquire().await?.is_held());
+/// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Lock {
+    what: What,
+    own: Own,
+}
+
+#[derive(Clone)]
+enum What {
+    One(Part),
+    /// In the order of their keys.
+    All(Arc<[Part]>),
+    Any(Arc<Pool>),
+    /// A set that cannot be.
+    Invalid(ConfigError),
+}
+
+impl Lock {
+    pub(crate) fn new(core: Arc<Core>, resource: &[u8]) -> Self {
+        Lock::of(What::One(Part {
+            core,
+            resource: resource.into(),
+            own: None,
+        }))
+    }
+
+    fn of(what: What) -> Self {
+        let own = Own::default();
+        Lock { what, own }
+    }
+
+    /// How long the lock lasts unless it is extended, instead of the setting `ttl`: whole milliseconds,
+    /// up to `max_ttl`.
+    #[must_use]
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.own.ttl = Some(ttl);
+        self
+    }
+
+    /// How long [`Lock::acquire`] waits: instead of the setting `wait`. Independent of the TTL.
+    /// Zero makes one round, as [`Lock::try_acquire`] does.
+    #[must_use]
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.own.wait = Some(Wait::For(limit));
+        self
+    }
+
+    /// [`Lock::acquire`] waits until it has the lock.
+    #[must_use]
+    pub fn wait_forever(mut self) -> Self {
+        self.own.wait = Some(Wait::Forever);
+        self
+    }
+
+    /// Whether the guard extends itself: instead of the setting `auto_extend`.
+    #[must_use]
+    pub fn auto_extend(mut self, yes: bool) -> Self {
+        self.own.auto_extend = Some(yes);
+        self
+    }
+
+    /// The longest time that the guard may hold: instead of the setting `max_hold`.
+    #[must_use]
+    pub fn max_hold(mut self, limit: Duration) -> Self {
+        self.own.max_hold = Some(limit);
+        self
+    }
+
+    /// Shares the lock: many may hold it at once, as long as all of them share it. A caller without
+    /// `shared` waits until the last of them lets go, and holds it alone.
+    ///
+    /// This is `read` of `tokio::sync::RwLock`, across processes, and a lock without `shared` is `write`.
+    /// Shared holders may also write: use it for whatever many may do at a time, and one must do alone.
+    ///
+    /// While somebody waits to hold the lock alone, no new shared holder gets in. So a task that shares a
+    /// lock must not ask for it again: it may wait for itself until `wait` ends. A shared lock cannot
+    /// become exclusive: release it first. For the other direction see [`Guard::downgrade`].
+    ///
+    /// Nodes of Redis and Valkey can share locks, other stores cannot: there it is
+    /// [`AcquireError::Invalid`].
+    ///
+    /// Shared holders have fencing tokens of their own kind: see [`fence`](crate::fence).
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::{AcquireError, Client};
+    ///
+    /// let client = Client::in_memory(5);
+    /// let schema = client.lock("schema");
+    /// let (one, other) = (schema.clone().shared().acquire().await?, schema.clone().shared().acquire().await?);
+    /// assert!(one.is_held() && other.is_held());
+    /// assert!(matches!(schema.try_acquire().await, Err(AcquireError::Contended(_))));
+    /// drop((one, other));
+    /// let migration = schema.acquire().await?;
+    /// assert!(schema.clone().shared().try_acquire().await.is_err());
+    /// # drop(migration);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn shared(mut self) -> Self {
+        if let What::Any(_) = self.what {
+            self.what = What::Invalid(set::shared_choice());
+        }
+        self.own.shared = true;
+        self
+    }
+
+    /// What it locks; of several locks the first one.
+    #[must_use]
+    pub fn resource(&self) -> &[u8] {
+        let first = self.parts().first();
+        first.map_or(&[], |part| &part.resource)
+    }
+
+    /// The shortest warning before a loss: the validity of a full TTL, less `extend_every` and
+    /// `node_timeout`. Work that needs longer to stop cannot stop in time.
+    /// Without `auto_extend` it is the whole validity; of several locks it is the shortest. Does no I/O.
+    ///
+    /// # Errors
+    /// A setting of this lock that cannot be used.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorumlock::Client;
+    ///
+    /// let client = Client::open(["redis://127.0.0.1:1"])?;
+    /// // 10 s − (1 % + 2 ms) − 3.333 s − 500 ms
+    /// assert!(client.lock("job").notice()? > Duration::from_secs(6));
+    /// # Ok::<(), quorumlock::ConfigError>(())
+    /// ```
+    pub fn notice(&self) -> Result<Duration, ConfigError> {
+        if let What::Invalid(error) = &self.what {
+            return Err(error.clone());
+        }
+        let mut least = Duration::MAX;
+        for part in self.parts() {
+            let terms = part.spec(&part.own_or(&self.own))?.terms;
+            let (timing, every) = (&terms.timing, terms.extend_every);
+            let until_known = every.map_or(Duration::ZERO, |every| every + timing.node_timeout());
+            least = least.min(timing.whole().saturating_sub(until_known));
+        }
+        Ok(least)
+    }
+
+    fn names(&self) -> Names<'_> {
+        Names(self.parts())
+    }
+
+    fn parts(&self) -> &[Part] {
+        match &self.what {
+            What::One(part) => std::slice::from_ref(part),
+            What::All(parts) => parts,
+            What::Any(pool) => &pool.parts,
+            What::Invalid(_) => &[],
+        }
+    }
+
+    /// Waits until the lock is ours, for as long as the setting `wait` says, and returns the guard
+    /// that holds it. Tasks of one client are served in the order in which they came. A task that asks
+    /// again for a lock that it holds waits for itself.
+    ///
+    /// For a single try see [`Lock::try_acquire`]; for work that must stop when the lock is lost see
+    /// [`Lock::run`].
+    ///
+    /// # Errors
+    /// - [`AcquireError::Contended`]: somebody else had the lock all the time.
+    /// - [`AcquireError::Unavailable`]: too few nodes answered.
+    /// - [`AcquireError::Rejected`]: too many nodes refuse to serve us. Returned at once.
+    /// - [`AcquireError::TooSlow`]: the lock was granted too late to be of use.
+    /// - [`AcquireError::Invalid`]: a setting of this lock cannot be used.
+    /// - [`AcquireError::Closed`]: the client was closed.
+    /// - [`AcquireError::Thread`]: the operating system could not start the client's thread.
+    ///
+    /// Nothing is held after an error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the acquisition, and releases what it was granted.
+    ///
+    /// # Tests with a paused clock
+    /// Under tokio's `start_paused = true`, a `tokio::time::timeout` around this call ends at once,
+    /// although the lock is free: tokio moves its clock forward whenever it has nothing to do, and the
+    /// client works on a thread of its own. Limit the time by [`Lock::wait`] instead, which uses the
+    /// real clock.
+    ///
+    /// # Round trips
+    /// One if the lock is free, now and then two. None if another guard of this client hands it over.
+    /// While somebody else holds it, nothing is sent until the nodes tell that it is free.
+    ///
+    /// # Guarantee
+    /// Nobody else holds the lock for as long as [`Guard::remaining`] says, if no clock runs faster
+    /// than the drift allowance covers. A process that is paused may wake up after that: check
+    /// [`Guard::is_held`] before each step that matters.
+    pub async fn acquire(&self) -> Result<Guard, AcquireError> {
+        let usual = || self.parts().first().map(|part| part.core.settings().wait);
+        let wait = self.own.wait.or_else(usual);
+        self.claim(wait.unwrap_or(Wait::Forever), None).await
+    }
+
+    /// Tries once, whatever the setting `wait`, and returns the guard if the lock was free.
+    ///
+    /// If several clients try at the same moment, it can happen that none of them gets the lock: each may have
+    /// it on a few nodes. Where one of them must get it, use [`Lock::acquire`] with a short [`Lock::wait`].
+    ///
+    /// # Errors
+    /// As for [`Lock::acquire`], within `node_timeout`; while the client still connects, within 2 s or twice
+    /// `node_timeout`, whichever is longer.
+    ///
+    /// # Cancel safety
+    /// As for [`Lock::acquire`].
+    ///
+    /// # Round trips
+    /// As for [`Lock::acquire`]; under `fencing = false` two when somebody else holds the lock, to
+    /// learn for how long. Of several locks of which any will do, each try asks for twice as many as the one
+    /// before: for a thousand permits that all are taken that makes twenty.
+    pub async fn try_acquire(&self) -> Result<Guard, AcquireError> {
+        self.claim(Wait::For(Duration::ZERO), None).await
+    }
+
+    /// Takes over the lease that `secret` proves, in one round.
+    pub(crate) async fn adopt(&self, secret: &Secret) -> Result<Guard, AcquireError> {
+        self.claim(Wait::For(Duration::ZERO), Some(secret)).await
+    }
+
+    /// Acquires the lock, runs `work` under it, releases it, and returns what `work` returned.
+    ///
+    /// `work` gets a [`Held`] to look at, and is dropped at its next `await` when the lock is
+    /// lost. Tasks that it has spawned go on, and so does code that blocks. It may return anything. If that is a `Result`, the call ends in `await??`, like that
+    /// of `tokio::time::timeout`: the first `?` is for the lock, the second one for the work.
+    ///
+    /// # Errors
+    /// [`RunError::Acquire`] the lock was not acquired, and the work never began;
+    /// [`RunError::Lost`] the lock was lost while the work ran. What the work returned after that
+    /// is discarded. A release that no quorum confirms is logged, and is no error here: the lock
+    /// was held to the end.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work and releases the lock.
+    ///
+    /// # Round trips
+    /// Those of [`Lock::acquire`], and one for the release.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let lock = Client::in_memory(5).lock("report");
+    /// let pages = lock.run(async |held| {
+    ///     assert!(held.is_held());
+    ///     "12".parse::<u32>()
+    /// });
+    /// assert_eq!(pages.await??, 12);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub async fn run<T, F, W>(&self, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = T>,
+    {
+        let span = call::run_span(&self.names());
+        let outcome = self.run_traced(work).instrument(span.clone()).await;
+        call::record_run(&span, outcome.as_ref().err());
+        outcome
+    }
+
+    async fn run_traced<T, F, W>(&self, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = T>,
+    {
+        let guard = self.acquire().await?;
+        let lost = guard.lost();
+        let work = std::pin::pin!(work(guard.held()));
+        let output = match futures::future::select(lost, work).await {
+            futures::future::Either::Left((loss, _work)) => return Err(RunError::Lost(loss)),
+            futures::future::Either::Right((output, _lost)) => output,
+        };
+        match guard.release().await {
+            Ok(()) => {}
+            Err(ReleaseError::Lost(loss)) => return Err(RunError::Lost(loss)),
+            Err(error @ ReleaseError::Unconfirmed { .. }) => {
+                warn!(resource = %self.names(), %error, "released without a quorum");
+            }
+        }
+        Ok(output)
+    }
+}
+
+/// The resources of a lock, for people: the first ones.
+struct Names<'a>(&'a [Part]);
+
+impl fmt::Display for Names<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MOST: usize = 3;
+        let mut before = "";
+        for part in self.0.iter().take(MOST) {
+            write!(f, "{before}{}", Printable(&part.resource))?;
+            before = ", ";
+        }
+        match self.0.len().saturating_sub(MOST) {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    }
+}
+
+impl fmt::Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match &self.what {
+            What::One(_) => "resource",
+            What::All(_) => "all",
+            What::Any(_) => "any",
+            What::Invalid(error) => return f.debug_tuple("Lock").field(error).finish(),
+        };
+        f.debug_struct("Lock")
+            .field(kind, &format_args!("{}", self.names()))
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,226 @@
+//! A connection without a socket: bytes in, events out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Value;
+
+use super::{Connection, Settings, Transport};
+use crate::clock::Instant;
+use crate::proto::*;
+use crate::store::redis::Script;
+
+mod any;
+mod batches;
+mod failing;
+mod login;
+#[cfg(unix)]
+mod real;
+mod serving;
+
+const TIMEOUT: Duration = Duration::from_millis(500);
+const PREFIX: &[u8] = b"q:";
+const MARKER: &str = "1 abc 1000 1000";
+
+/// A connection, and the moment that it lives in.
+struct Bench {
+    node: Connection,
+    now: Instant,
+    /// When others were last heard.
+    peers: Instant,
+}
+
+impl Bench {
+    fn new(database: i64) -> Self {
+        let now = Instant::from_nanos(1_000_000_000_000);
+        let settings = Settings {
+            prefix: PREFIX.into(),
+            database,
+            node_timeout: TIMEOUT,
+            owed_longer: Duration::ZERO,
+            seed: 7,
+        };
+        Bench {
+            node: Connection::new(settings, now),
+            now,
+            peers: Instant::from_nanos(0),
+        }
+    }
+
+    /// One that has logged in, without a password.
+    fn ready() -> Self {
+        let mut bench = Bench::new(0);
+        bench.connect();
+        bench.events();
+        bench
+    }
+
+    /// Makes the connection that is asked for, to a server that speaks RESP3.
+    fn connect(&mut self) {
+        assert!(self.transport().ends_with(&[connect()]));
+        self.node.connected(Credentials::default(), self.now);
+        assert_eq!(self.commands(), ["HELLO", "EVAL", "TIME"]);
+        self.says(&format!(
+            "%1\r\n+proto\r\n:3\r\n{}{TIME}",
+            introduction(MARKER)
+        ));
+    }
+
+    fn transport(&mut self) -> Vec<Transport> {
+        std::iter::from_fn(|| self.node.poll_transport()).collect()
+    }
+
+    fn events(&mut self) -> Vec<Event> {
+        std::iter::from_fn(|| self.node.poll_event()).collect()
+    }
+
+    /// The answers among the events.
+    fn answers(&mut self) -> Vec<(RequestId, Reply)> {
+        let answer = |event| match event {
+            Event::Answer { id, reply } => Some((id, reply)),
+            _ => None,
+        };
+        self.events().into_iter().filter_map(answer).collect()
+    }
+
+    fn ask(&mut self, id: RequestId, ask: Ask) {
+        self.node.request(Request { id, ask }, self.now);
+    }
+
+    /// The commands that leave now, word by word.
+    fn words(&mut self) -> Vec<Vec<String>> {
+        let bytes = self.node.outgoing().to_vec();
+        self.node.sent(bytes.len());
+        commands(&bytes)
+    }
+
+    /// The same without their arguments.
+    fn commands(&mut self) -> Vec<String> {
+        let words = self.words().into_iter();
+        words.map(|mut words| words.remove(0)).collect()
+    }
+
+    fn says(&mut self, text: &str) {
+        self.says_bytes(text.as_bytes());
+    }
+
+    fn says_bytes(&mut self, mut text: &[u8]) {
+        while !text.is_empty() {
+            let room = self.node.room();
+            let count = text.len().min(room.len());
+            room[..count].copy_from_slice(&text[..count]);
+            self.node.received(count, self.now);
+            text = &text[count..];
+        }
+    }
+
+    /// Lets time pass, and does what is due then.
+    fn wait(&mut self, span: Duration) {
+        self.now = self.now.after(span);
+        self.node.handle_timeout(self.now, self.peers);
+    }
+
+    fn hang_up(&mut self) {
+        self.node
+            .disconnected(FaultKind::ConnectionLost.into(), self.now);
+    }
+}
+
+fn connect() -> Transport {
+    let within = Duration::from_secs(2);
+    Transport::Connect { within }
+}
+
+/// Commands as a server reads them.
+fn commands(mut bytes: &[u8]) -> Vec<Vec<String>> {
+    let mut commands = Vec::new();
+    let line = |bytes: &mut &[u8]| {
+        let end = bytes.windows(2).position(|two| two == b"\r\n").unwrap();
+        let number = std::str::from_utf8(&bytes[1..end])
+            .unwrap()
+            .parse()
+            .unwrap();
+        *bytes = &bytes[end + 2..];
+        number
+    };
+    while !bytes.is_empty() {
+        let count: usize = line(&mut bytes);
+        let mut word = |_| {
+            let length: usize = line(&mut bytes);
+            let word = String::from_utf8_lossy(&bytes[..length]).into_owned();
+            bytes = &bytes[length + 2..];
+            word
+        };
+        commands.push((0..count).map(&mut word).collect());
+    }
+    commands
+}
+
+const TIME: &str = "*2\r\n$4\r\n2000\r\n$2\r\n50\r\n";
+
+fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}\r\n", text.len())
+}
+
+/// What `introduce.lua` returns, at 2,000 s of the node's clock.
+fn introduction(marker: &str) -> String {
+    let (id, marker) = (bulk("abc"), bulk(marker));
+    format!("*7\r\n{id}{marker}:1000\r\n:1000\r\n:2000000\r\n:1\r\n$0\r\n\r\n")
+}
+
+fn key(name: &str) -> Arc<[u8]> {
+    format!("q:{{{name}}}").into_bytes().into()
+}
+
+fn owner(byte: u8) -> OwnerToken {
+    OwnerToken::new([byte; 20])
+}
+
+fn text(owner: OwnerToken) -> String {
+    owner.text()
+}
+
+/// A grant of `job` for owner 1, without fencing.
+fn grant() -> Ask {
+    grant_with(None, false)
+}
+
+fn grant_with(proposal: Option<u64>, wanted: bool) -> Ask {
+    Ask::Grant {
+        slot: slot_of(&key("job")),
+        key: key("job"),
+        owner: owner(1),
+        ttl_millis: 1500,
+        proposal,
+        wanted,
+    }
+}
+
+fn release(until: Instant) -> Ask {
+    release_of("job", until)
+}
+
+fn release_of(name: &str, until: Instant) -> Ask {
+    Ask::Release {
+        key: key(name),
+        owner: owner(1),
+        until,
+    }
+}
+
+fn extend() -> Ask {
+    Ask::Extend {
+        key: key("job"),
+        owner: owner(1),
+        ttl_millis: 1500,
+        restore: true,
+        token: Some(127),
+    }
+}
+
+fn kind(reply: &Reply) -> Option<FaultKind> {
+    match reply {
+        Reply::Failed(fault) | Reply::NotSent(fault) => Some(fault.kind()),
+        _ => None,
+    }
+}

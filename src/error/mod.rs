@@ -1,0 +1,234 @@
+//! What can go wrong: one small enum for each operation.
+//!
+//! Messages include the [`Loss`] that they are about, so it is not a `source` as well.
+
+use std::sync::Arc;
+
+mod attempt;
+mod config;
+
+pub use attempt::{Attempt, NodeVote, Vote};
+pub(crate) use attempt::{Headline, Printable};
+pub use config::{ConfigError, Origin};
+
+/// Why a lock was not acquired.
+///
+/// Nothing is held after any of these errors: nodes that may have granted the lock are told to
+/// release it.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AcquireError {
+    /// Somebody else holds the lock or is trying to get it. Try again later.
+    #[error("{0}")]
+    Contended(Box<Attempt>),
+    /// Too few nodes answered, so nobody knows whether the lock is held. Try again, and check the
+    /// nodes.
+    #[error("{0}")]
+    Unavailable(Box<Attempt>),
+    /// Too many nodes refuse to serve us, because of wrong credentials, missing permissions, or
+    /// because they are replicas. Trying again does not help before somebody changes that. Nodes that have served
+    /// this client before, and now refuse its credentials or have become replicas, are waited for.
+    #[error("{0}")]
+    Rejected(Box<Attempt>),
+    /// The lock was granted, but so late that less than `min_validity` was left. The TTL is too short
+    /// for this network, or the process was paused.
+    #[error("{0}")]
+    TooSlow(Box<Attempt>),
+    /// A setting of this lock cannot be used. Nothing was sent.
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+    /// The operating system could not start the client's thread.
+    #[error("could not start the client's thread")]
+    Thread(#[source] Arc<std::io::Error>),
+    /// The client was closed.
+    #[error("the client is closed")]
+    Closed,
+}
+
+impl AcquireError {
+    /// What each node answered in the last try, if there was one.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// let lock = quorumlock::Client::in_memory(5).lock("");
+    /// let error = lock.acquire().await.unwrap_err();
+    /// assert!(error.attempt().is_none(), "a lock without a name: nothing was sent");
+    /// # });
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn attempt(&self) -> Option<&Attempt> {
+        match self {
+            AcquireError::Contended(attempt)
+            | AcquireError::Unavailable(attempt)
+            | AcquireError::Rejected(attempt)
+            | AcquireError::TooSlow(attempt) => Some(attempt),
+            AcquireError::Invalid(_) | AcquireError::Thread(_) | AcquireError::Closed => None,
+        }
+    }
+
+    /// Whether trying again later can help.
+    ///
+    /// ```
+    /// assert!(!quorumlock::AcquireError::Closed.is_retryable());
+    /// ```
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        matches!(
+            self,
+            AcquireError::Contended(_) | AcquireError::Unavailable(_) | AcquireError::TooSlow(_)
+        )
+    }
+}
+
+/// Why [`Client::attach`](crate::Client::attach) failed. The ticket can be used again, except after
+/// [`AttachError::Lost`].
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AttachError {
+    /// The lock has expired, was released, or belongs to somebody else; or this client holds it already.
+    #[error("{0}")]
+    Lost(Box<Attempt>),
+    /// Too few nodes answered.
+    #[error("{0}")]
+    Unavailable(Box<Attempt>),
+    /// Any other reason for which a lock cannot be acquired.
+    #[error(transparent)]
+    Other(AcquireError),
+}
+
+impl From<AcquireError> for AttachError {
+    fn from(error: AcquireError) -> Self {
+        match error {
+            AcquireError::Contended(mut attempt) => {
+                attempt.headline = Headline::Over;
+                AttachError::Lost(attempt)
+            }
+            AcquireError::Unavailable(attempt) => AttachError::Unavailable(attempt),
+            other => AttachError::Other(other),
+        }
+    }
+}
+
+/// Why a lock is not held any more.
+///
+/// It is an error of its own where there is no other reason to fail, as in [`Guard::detach`], and
+/// part of the error of every operation that finds the lock lost.
+///
+/// [`Guard::detach`]: crate::Guard::detach
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum Loss {
+    /// The lease expired: no quorum extended it in time.
+    #[error("the lease expired before a quorum of nodes extended it")]
+    Expired,
+    /// Somebody deleted the key on so many nodes that no quorum holds it.
+    #[error("the lock's key was deleted on too many nodes")]
+    Deleted,
+    /// Another owner holds the key on so many nodes that no quorum can be ours.
+    #[error("another owner holds the lock's key on too many nodes")]
+    Taken,
+    /// The clocks of a quorum of nodes show that this machine was paused for longer than its own
+    /// clock can tell: a suspended virtual machine. A quorum whose clocks were set forward at the
+    /// same moment looks the same, and ends leases early, too.
+    #[error("this machine was paused")]
+    Frozen,
+    /// The lock was held for the longest time allowed, the setting `max_hold`.
+    #[error("the lock was held for as long as max_hold allows")]
+    MaxHold,
+    /// The holder released it.
+    #[error("the lock was released")]
+    Released,
+    /// The holder detached it: whoever has the ticket may go on.
+    #[error("the lock was detached from its guard")]
+    Detached,
+    /// The client was closed.
+    #[error("the client was closed")]
+    Closed,
+}
+
+impl Loss {
+    pub(crate) const ALL: [Loss; 8] = [
+        Loss::Expired,
+        Loss::Deleted,
+        Loss::Taken,
+        Loss::Frozen,
+        Loss::MaxHold,
+        Loss::Released,
+        Loss::Detached,
+        Loss::Closed,
+    ];
+
+    /// Whether the holder itself, or its client, has let go.
+    pub(crate) fn is_own(self) -> bool {
+        matches!(self, Loss::Released | Loss::Detached | Loss::Closed)
+    }
+}
+
+/// Why [`Guard::release`](crate::Guard::release) failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReleaseError {
+    /// The lock was lost before it was released. Since then another holder may have been at work.
+    #[error("the lock was lost before it was released: {0}")]
+    Lost(Loss),
+    /// The lock was held to the end, but no quorum of nodes confirmed its release. The client keeps
+    /// trying in the background. Until it succeeds, or the TTL is over, others may find the lock held.
+    #[error(
+        "the release is not confirmed: {confirmed} of {nodes} nodes answered, {needed} are needed"
+    )]
+    Unconfirmed {
+        /// How many nodes answered.
+        confirmed: usize,
+        /// How many are needed.
+        needed: usize,
+        /// How many are configured.
+        nodes: usize,
+    },
+}
+
+/// Why [`Guard::extend`](crate::Guard::extend) failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ExtendError {
+    /// No quorum confirmed it. The lock is still held, until its present deadline.
+    #[error("the extension is not confirmed by a quorum; the lock is held until its old deadline")]
+    Unconfirmed,
+    /// The lock is not held any more.
+    #[error("the lock is lost: {0}")]
+    Lost(Loss),
+    /// The new TTL cannot be used. Nothing was sent.
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+}
+
+/// Why [`Guard::detach`](crate::Guard::detach) gave no ticket.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DetachError {
+    /// The lock is not held any more.
+    #[error("the lock is lost: {0}")]
+    Lost(Loss),
+    /// The guard holds several locks. They are released.
+    #[error(transparent)]
+    Invalid(ConfigError),
+}
+
+impl From<Loss> for DetachError {
+    fn from(loss: Loss) -> Self {
+        DetachError::Lost(loss)
+    }
+}
+
+/// Why [`Lock::run`](crate::Lock::run) has no result.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RunError {
+    /// The lock was not acquired, and the work never began.
+    #[error(transparent)]
+    Acquire(#[from] AcquireError),
+    /// The lock was lost while the work ran. The work was stopped, or its result was discarded.
+    #[error("the lock was lost while the work ran: {0}")]
+    Lost(Loss),
+}

@@ -1,0 +1,36 @@
+//! The JSON forms, where they are not those of the fields.
+
+use std::time::Duration;
+
+use serde::ser::SerializeStruct;
+use serde::{Serialize, Serializer};
+
+use super::{Fault, OwnerId};
+
+pub(crate) fn millis<S: Serializer>(span: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    span.map(|span| span.as_millis() as u64).serialize(to)
+}
+
+/// `{"fault": …}`
+pub(crate) fn failed<S: Serializer>(fault: &Fault, to: S) -> Result<S::Ok, S::Error> {
+    let mut out = to.serialize_struct("Failed", 1)?;
+    out.serialize_field("fault", fault)?;
+    out.end()
+}
+
+/// `{"kind": "Timeout", "text": "timed out (no answer for 80 ms)"}`
+impl Serialize for Fault {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut out = to.serialize_struct("Fault", 2)?;
+        out.serialize_field("kind", &format!("{:?}", self.kind()))?;
+        out.serialize_field("text", &self.to_string())?;
+        out.end()
+    }
+}
+
+/// In eight digits.
+impl Serialize for OwnerId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}

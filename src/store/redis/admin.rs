@@ -1,0 +1,240 @@
+//! Operators' requests as Redis commands.
+
+use std::time::Duration;
+
+use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
+
+use super::Script;
+use super::errors::fault;
+use super::requests::read_time;
+use super::words::digits;
+use crate::connection::pipeline::Pipeline;
+use crate::proto::side_keys::{label_key, label_of, readers_key};
+use crate::proto::{Answer, Fault, FaultKind, KeyState, Question, Server, printable};
+
+/// The commands of a lock, each with an argument that no server accepts if it would write. So a node
+/// refuses it for every reason for which it would refuse a lock, and changes nothing.
+const REHEARSAL: [(&str, &[&str]); 7] = [
+    ("set", &["x", "PX", "x"]),
+    ("zadd", &["GT", "CH", "x", "t"]),
+    ("getrange", &["0", "0"]),
+    ("zscore", &["t"]),
+    ("pttl", &[]),
+    ("pexpire", &["x"]),
+    ("del", &[]),
+];
+
+/// Writes the commands of a question, and says how many replies they have.
+pub(crate) fn write(question: &Question, to: &mut Pipeline) -> usize {
+    match question {
+        Question::Read(keys) => {
+            keys.iter().for_each(|key| read_key(key, to));
+            4 * keys.len()
+        }
+        Question::Names { start, from } => {
+            let (from, pattern) = (from.as_deref().unwrap_or(b"0"), pattern(start));
+            // So many keys at a time: a server is busy for less than a millisecond.
+            to.write(&[b"SCAN", from, b"MATCH", &pattern, b"COUNT", b"500"]);
+            1
+        }
+        Question::Free(key) => {
+            to.call(Script::Force, &[Some(key), Some(&label_key(key))], &[]);
+            1
+        }
+        Question::Label {
+            locks,
+            text,
+            lasts,
+            leave,
+        } => {
+            let lasts = digits(lasts.as_millis().max(1) as u64);
+            let leave = digits((*leave).into());
+            for (key, owner) in locks.iter() {
+                let keys = [Some(&**key), Some(&label_key(key))];
+                let arguments = [&owner.hex()[..], text.as_bytes(), &lasts, &leave];
+                to.call(Script::Label, &keys, &arguments);
+            }
+            locks.len()
+        }
+        Question::Look(key) => {
+            to.write(&[b"INFO"]);
+            to.write(&[b"CONFIG", b"GET", b"save"]);
+            to.write(&[b"CONFIG", b"GET", b"appendfsync"]);
+            for (name, rest) in REHEARSAL {
+                let mut words = vec![name.as_bytes(), key];
+                words.extend(rest.iter().map(|word| word.as_bytes()));
+                to.write(&words);
+            }
+            3 + REHEARSAL.len()
+        }
+        Question::Time => {
+            to.write(&[b"TIME"]);
+            1
+        }
+    }
+}
+
+/// Reads the replies to what [`write`] has written.
+///
+/// # Errors
+/// What the server said instead.
+pub(crate) fn answer(
+    question: &Question,
+    prefix: &[u8],
+    replies: &[Value],
+) -> Result<Answer, Fault> {
+    Ok(match (question, replies) {
+        (Question::Read(_), _) => Answer::Keys(replies.chunks(4).map(key_state).collect()),
+        (Question::Free(_), [Value::Array(before)]) => Answer::Keys(vec![key_state(before)]),
+        (Question::Free(_), [error]) => Answer::Keys(vec![unread(fault(error))]),
+        (Question::Names { .. }, [found]) => {
+            let found = parse::<(Vec<u8>, Vec<Vec<u8>>)>(found);
+            let (next, names) = found.map_err(|fault| match fault.kind() {
+                FaultKind::Permission => Fault::new(fault.kind(), "a list needs +scan"),
+                _ => fault,
+            })?;
+            let next = (next != b"0").then_some(next);
+            Answer::Names { names, next }
+        }
+        (Question::Label { .. }, _) => Answer::Done(replies.iter().all(|it| parse(it) == Ok(1))),
+        (Question::Look(_), [info, save, fsync, rehearsal @ ..]) => {
+            let mut server = Server::read(info, save, fsync);
+            server.tried = true;
+            for ((name, _), reply) in REHEARSAL.iter().zip(rehearsal) {
+                server.rehearsed(name, reply, prefix);
+            }
+            Answer::Server(Box::new(server))
+        }
+        (Question::Time, [time]) => Answer::Time(read_time(time)),
+        _ => return Err(FaultKind::Protocol.into()),
+    })
+}
+
+/// A reply as a `T`.
+///
+/// # Errors
+/// What the server said instead.
+fn parse<T: FromRedisValue>(value: &Value) -> Result<T, Fault> {
+    from_redis_value_ref(value).map_err(|_| fault(value))
+}
+
+/// Asks for what [`key_state`] reads. A key may hold a value of any size: of a lock's, 41 bytes tell
+/// all.
+fn read_key(key: &[u8], to: &mut Pipeline) {
+    to.write(&[b"GETRANGE", key, b"0", b"40"]);
+    to.write(&[b"PTTL", key]);
+    to.write(&[b"GETRANGE", &label_key(key), b"0", b"300"]);
+    to.write(&[b"ZCARD", &readers_key(key)]);
+}
+
+/// Reads the replies to [`read_key`]; the last may be missing.
+fn key_state(replies: &[Value]) -> KeyState {
+    let [value, left, label, rest @ ..] = replies else {
+        return KeyState::Failed(FaultKind::Protocol.into());
+    };
+    let both = parse::<Vec<u8>>(value).and_then(|value| Ok((value, parse::<i64>(left)?)));
+    let (value, left) = match both {
+        Ok(both) => both,
+        Err(fault) => return unread(fault),
+    };
+    // It may have come or gone between the two commands.
+    if left == -2 || (value.is_empty() && left >= 0) {
+        return KeyState::Absent;
+    }
+    let left = u64::try_from(left).ok().map(Duration::from_millis);
+    let label = parse::<Vec<u8>>(label).unwrap_or_default();
+    let mut state = KeyState::read(&value, left, label_of(&value, &label));
+    if let KeyState::Shared { holders, .. } = &mut state {
+        *holders = rest.first().and_then(|count| parse(count).ok());
+    }
+    state
+}
+
+/// What an error says of a key.
+fn unread(fault: Fault) -> KeyState {
+    match fault.kind() {
+        FaultKind::NotALock => KeyState::Foreign,
+        _ => KeyState::Failed(fault),
+    }
+}
+
+/// The pattern of SCAN for keys that begin like this and end in `}`.
+fn pattern(start: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::with_capacity(start.len() + 2);
+    for &byte in start {
+        if b"*?[]\\".contains(&byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(byte);
+    }
+    pattern.extend_from_slice(b"*}");
+    pattern
+}
+
+impl Server {
+    /// Reads the replies to INFO, and to CONFIG GET of `save` and `appendfsync`.
+    fn read(info: &Value, save: &Value, fsync: &Value) -> Server {
+        let setting = |value| Some(parse::<(String, String)>(value).ok()?.1);
+        let info = parse::<String>(info).unwrap_or_default();
+        let info = InfoDict::new(&info);
+        let text = |name: &str| {
+            let text = info.get::<String>(name).map(|text| printable(&text));
+            text.filter(|text| !text.is_empty())
+        };
+        let flag = |name: &str| text(name).map(|value| value == "1");
+        let products = [
+            ("garnet_version", "Garnet"),
+            ("valkey_version", "Valkey"),
+            ("redis_version", "Redis"),
+        ];
+        let mut known = products.iter();
+        let known = known.find_map(|(name, product)| Some((product.to_string(), text(name)?)));
+        let (product, version) = known.unzip();
+        let is_replica = text("role").is_some_and(|role| role == "slave");
+        let master = |name| text(name).unwrap_or_else(|| "?".into());
+        Server {
+            product,
+            version,
+            follows: is_replica
+                .then(|| format!("{}:{}", master("master_host"), master("master_port"))),
+            run_id: text("run_id"),
+            // Negative where the clock was set back.
+            uptime: info
+                .get::<i64>("uptime_in_seconds")
+                .map(|seconds| Duration::from_secs(seconds.max(0) as u64)),
+            aof: flag("aof_enabled"),
+            fsync: setting(fsync).map(|fsync| printable(&fsync)),
+            rdb: setting(save).map(|save| !save.trim().is_empty()),
+            max_memory: info.get("maxmemory"),
+            eviction_policy: text("maxmemory_policy"),
+            cluster: flag("cluster_enabled"),
+            ..Server::default()
+        }
+    }
+
+    /// Reads the reply to a command of [`REHEARSAL`].
+    fn rehearsed(&mut self, name: &str, reply: &Value, prefix: &[u8]) {
+        let Value::ServerError(error) = reply else {
+            return;
+        };
+        let fault = fault(reply);
+        match fault.kind() {
+            // What is wrong is the argument.
+            FaultKind::ServerError => {}
+            FaultKind::Permission => {
+                let about_keys = error.details().is_some_and(|text| text.contains(" key"));
+                let rule = match about_keys {
+                    true => format!("~{}*", String::from_utf8_lossy(prefix)),
+                    false => format!("+{name}"),
+                };
+                if !self.missing_permissions.contains(&rule) {
+                    self.missing_permissions.push(rule);
+                }
+            }
+            _ => self.fault = Some(fault),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

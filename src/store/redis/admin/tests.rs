@@ -1,0 +1,172 @@
+//! What Redis answers, read.
+
+use super::*;
+use crate::proto::OwnerId;
+
+const TOKEN: &str = "a7a7a7a1a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7a7";
+
+fn text(text: &str) -> Value {
+    Value::BulkString(text.as_bytes().to_vec())
+}
+
+fn error(text: &str) -> Value {
+    let line = format!("-{text}\r\n");
+    redis::parse_redis_value(line.as_bytes()).expect("an error")
+}
+
+fn state(owner: &str, left: i64, label: &str) -> KeyState {
+    key_state(&[text(owner), Value::Int(left), text(label)])
+}
+
+#[test]
+fn what_is_under_a_key_is_a_lock_or_nothing_or_foreign() {
+    let lock = |left: Option<u64>| KeyState::Lock {
+        owner: OwnerId(0xa7a7_a7a1),
+        left: left.map(Duration::from_millis),
+        label: None,
+    };
+    for (text, left, expected) in [
+        (TOKEN, 900, lock(Some(900))),
+        (TOKEN, 0, lock(Some(0))),
+        (TOKEN, -1, lock(None)),
+        // It ran out, or was granted, between the two commands.
+        (TOKEN, -2, KeyState::Absent),
+        ("", 900, KeyState::Absent),
+        ("", -2, KeyState::Absent),
+        ("", -1, KeyState::Foreign),
+        ("data", -1, KeyState::Foreign),
+        // The first 41 bytes of something longer.
+        (&format!("{TOKEN}a"), 900, KeyState::Foreign),
+    ] {
+        assert_eq!(state(text, left, ""), expected, "{text} {left}");
+    }
+    let refused = |kind: &str| {
+        let error = error(&format!("{kind} as the test says"));
+        key_state(&[error, Value::Int(-1), Value::Nil])
+    };
+    assert_eq!(refused("WRONGTYPE"), KeyState::Foreign);
+    assert!(
+        matches!(refused("LOADING"), KeyState::Failed(fault) if fault.kind() == FaultKind::Loading)
+    );
+    assert!(matches!(key_state(&[Value::Nil]), KeyState::Failed(_)));
+}
+
+#[test]
+fn those_who_share_a_lock_are_counted_where_the_node_tells() {
+    let shared = |count| {
+        let zeros = text(&"0".repeat(40));
+        key_state(&[zeros, Value::Int(5), text(""), count])
+    };
+    for (count, holders) in [(Value::Int(3), Some(3)), (error("NOPERM x"), None)] {
+        let left = Some(Duration::from_millis(5));
+        assert_eq!(shared(count), KeyState::Shared { holders, left });
+    }
+}
+
+#[test]
+fn a_label_says_whose_it_is_or_is_none() {
+    let label = |text: &str| match state(TOKEN, 1, text) {
+        KeyState::Lock { label, .. } => label,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(
+        label(&format!("{TOKEN} by hand")).as_deref(),
+        Some("by hand")
+    );
+    for other in [
+        "",
+        "by hand",
+        TOKEN,
+        &format!("{TOKEN}by hand"),
+        &format!("b{} x", &TOKEN[1..]),
+    ] {
+        assert_eq!(label(other), None, "{other}");
+    }
+}
+
+#[test]
+fn names_come_until_the_cursor_is_back_at_the_start() {
+    let question = Question::Names {
+        start: b"q:{".to_vec(),
+        from: None,
+    };
+    let ask = |reply| answer(&question, b"q:", &[reply]);
+    let page = |cursor| Value::Array(vec![text(cursor), Value::Array(vec![text("q:{a}")])]);
+    for (cursor, next) in [("17", Some(b"17".to_vec())), ("0", None)] {
+        let names = vec![b"q:{a}".to_vec()];
+        assert_eq!(ask(page(cursor)), Ok(Answer::Names { names, next }));
+    }
+    let denied = ask(error("NOPERM x")).expect_err("no names");
+    assert!(denied.to_string().contains("+scan"), "{denied}");
+}
+
+#[test]
+fn the_pattern_means_every_byte_as_it_stands() {
+    assert_eq!(pattern(b"q:{a"), b"q:{a*}");
+    assert_eq!(pattern(b"*[?]\\^-"), b"\\*\\[\\?\\]\\\\^-*}");
+}
+
+fn read(info: &str, save: &str) -> Server {
+    let config = |name, value| Value::Array(vec![text(name), text(value)]);
+    let fsync = config("appendfsync", "always");
+    Server::read(&text(info), &config("save", save), &fsync)
+}
+
+#[test]
+fn info_tells_redis_valkey_and_garnet_apart() {
+    let redis = read(
+        "# Server\r\nredis_version:7.0.15\r\nrun_id:abc\r\nuptime_in_seconds:12\r\n\
+         maxmemory:1048576\r\nmaxmemory_policy:allkeys-lru\r\naof_enabled:1\r\n\
+         role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\ncluster_enabled:0\r\n",
+        "3600 1",
+    );
+    let version = |report: &Server| {
+        let (product, version) = (report.product.clone()?, report.version.clone()?);
+        Some(product + " " + &version)
+    };
+    assert_eq!(version(&redis).as_deref(), Some("Redis 7.0.15"));
+    assert_eq!(redis.follows.as_deref(), Some("10.0.0.1:6379"));
+    assert_eq!(redis.uptime, Some(Duration::from_secs(12)));
+    assert_eq!(
+        (redis.aof, redis.rdb, redis.cluster),
+        (Some(true), Some(true), Some(false))
+    );
+    assert_eq!(redis.fsync.as_deref(), Some("always"));
+    assert_eq!(redis.max_memory, Some(1 << 20));
+
+    let valkey = "redis_version:7.2.4\r\nvalkey_version:9.0.1\r\nrole:master\r\n\
+                  uptime_in_seconds:-5\r\nrun_id:\r\n";
+    let valkey = read(valkey, "");
+    assert_eq!(version(&valkey).as_deref(), Some("Valkey 9.0.1"));
+    assert_eq!((&valkey.run_id, &valkey.follows), (&None, &None));
+    assert_eq!(
+        (valkey.uptime, valkey.rdb),
+        (Some(Duration::ZERO), Some(false))
+    );
+    let garnet = read("redis_version:7.4.3\r\ngarnet_version:2.1.0\r\n", "");
+    assert_eq!(version(&garnet).as_deref(), Some("Garnet 2.1.0"));
+    assert_eq!(version(&read("", "")), None);
+}
+
+#[test]
+fn a_rehearsal_shows_what_a_lock_would_meet() {
+    let mut server = Server::default();
+    for reply in [
+        Value::Nil,
+        error("ERR value is not an integer or out of range"),
+        error("NOPERM User b has no permissions to run the 'set' command"),
+        error("NOPERM No permissions to access a key"),
+        error("NOPERM this user has no permissions to access one of the keys used as arguments"),
+    ] {
+        server.rehearsed("set", &reply, b"locks:");
+    }
+    assert_eq!(server.missing_permissions, ["+set", "~locks:*"]);
+    assert_eq!(server.fault, None);
+    server.rehearsed(
+        "set",
+        &error("OOM command not allowed when used memory > 'maxmemory'."),
+        b"",
+    );
+    let kind = server.fault.map(|fault| fault.kind());
+    assert_eq!(kind, Some(FaultKind::OutOfMemory));
+}

@@ -1,0 +1,81 @@
+//! What a server's errors mean. Their texts may repeat what they were sent, passwords and owner
+//! tokens too, so nothing of them is passed on but words that stand here.
+
+use redis::{ServerError, Value};
+
+use crate::proto::{Fault, FaultKind};
+
+const CODES: [(&str, FaultKind); 18] = [
+    ("NOAUTH", FaultKind::Auth),
+    ("WRONGPASS", FaultKind::Auth),
+    ("DENIED", FaultKind::Auth),
+    ("NOPERM", FaultKind::Permission),
+    ("READONLY", FaultKind::ReadOnly),
+    ("LOADING", FaultKind::Loading),
+    ("MASTERDOWN", FaultKind::NotServing),
+    ("CLUSTERDOWN", FaultKind::NotServing),
+    ("TRYAGAIN", FaultKind::NotServing),
+    ("BUSY", FaultKind::Busy),
+    ("OOM", FaultKind::OutOfMemory),
+    ("MISCONF", FaultKind::Misconfigured),
+    ("NOREPLICAS", FaultKind::Misconfigured),
+    ("WRONGTYPE", FaultKind::NotALock),
+    ("MOVED", FaultKind::WrongSlot),
+    ("ASK", FaultKind::WrongSlot),
+    ("CROSSSLOT", FaultKind::WrongSlot),
+    ("NOPROTO", FaultKind::ServerError),
+];
+
+/// Errors without a code of their own, as of all versions.
+const WORDINGS: [(&str, FaultKind); 5] = [
+    ("can't run this command", FaultKind::Permission),
+    ("ACL failure in script", FaultKind::Permission),
+    ("unknown command", FaultKind::ServerError),
+    ("max number of clients reached", FaultKind::ServerError),
+    ("DB index is out of range", FaultKind::ServerError),
+];
+
+/// The permissions of whoever uses locks. `INFO` is welcome, and not needed.
+const NEEDED: &str = "+eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore +publish, \
+                      ~PREFIX* &PREFIX*; for shared locks +zrem +zrange +zremrangebyscore";
+
+/// What is wrong with a reply that nobody expects.
+pub(crate) fn fault(reply: &Value) -> Fault {
+    match reply {
+        Value::ServerError(error) => server_fault(error),
+        _ => Fault::new(FaultKind::Protocol, "an answer of another shape"),
+    }
+}
+
+/// The code of an error; nothing for any other reply.
+pub(crate) fn code(reply: &Value) -> &str {
+    match reply {
+        Value::ServerError(error) => code_of(error),
+        _ => "",
+    }
+}
+
+/// Before Redis 7.0 a script wraps what a command has said: `ERR Error running script …: WRONGTYPE …`.
+fn code_of(error: &ServerError) -> &str {
+    let wrapped = error
+        .details()
+        .is_some_and(|text| text.contains(": WRONGTYPE "));
+    if wrapped { "WRONGTYPE" } else { error.code() }
+}
+
+fn server_fault(error: &ServerError) -> Fault {
+    let text = error.details().unwrap_or_default();
+    let coded = |word: &str| CODES.into_iter().find(|(code, _)| *code == word);
+    let (words, kind) = coded(code_of(error))
+        // What the server says of a script itself it wraps, too: `ERR Error running script …: -READONLY …`.
+        .or_else(|| {
+            text.split(' ')
+                .find_map(|word| coded(word.strip_prefix('-')?))
+        })
+        .or_else(|| WORDINGS.into_iter().find(|(words, _)| text.contains(words)))
+        .unwrap_or(("", FaultKind::ServerError));
+    match kind {
+        FaultKind::Permission => Fault::new(kind, format!("needed: {NEEDED}")),
+        _ => Fault::new(kind, words),
+    }
+}

@@ -1,0 +1,306 @@
+//! Requests as commands, and their replies as answers (P13).
+
+use std::time::Duration;
+
+use redis::Value;
+
+use super::errors::{code, fault};
+use super::words::digits;
+use super::{Script, admin};
+use crate::connection::pending_releases::Release;
+use crate::connection::pipeline::Pipeline;
+use crate::proto::register::{founders_key, register_of};
+use crate::proto::side_keys::{readers_key, wish_key};
+use crate::proto::{Ask, Fault, FaultKind, OwnerToken, Reply, register_key};
+
+/// Writes the commands of a request, and says how many replies they have. `zadd_gt` says whether plain commands can
+/// carry a proposal.
+pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) -> usize {
+    match ask {
+        Ask::Grant {
+            key,
+            owner,
+            ttl_millis,
+            slot,
+            proposal,
+            wanted,
+        } => {
+            debug_assert_eq!(*slot, crate::proto::slot_of(key));
+            let register = proposal.map(|_| register_of(prefix, *slot));
+            let (register, hex) = (register.as_deref(), owner.hex());
+            let (ttl, token) = (*ttl_millis, proposal.unwrap_or(0));
+            if owner.is_shared() {
+                share(
+                    key,
+                    register,
+                    owner,
+                    &[&digits(ttl), b"join", &digits(token)],
+                    to,
+                );
+            } else if *wanted || proposal.is_some_and(|it| it == 0 || !zadd_gt) {
+                let [ttl, tell, token] = [ttl, (*wanted).into(), token].map(digits);
+                to.call(
+                    Script::Grant,
+                    &[Some(key), register],
+                    &[&hex, &ttl, &tell, &token],
+                );
+            } else {
+                let set = to.command(6).word(b"SET").word(key).word(&hex);
+                set.word(b"NX").word(b"PX").number(ttl);
+                let Some(register) = register else { return 1 };
+                let raise = to.command(6).word(b"ZADD").word(register);
+                raise.word(b"GT").word(b"CH").number(token).word(b"t");
+                // Last, so that it says whose key it was when the register was raised. The range is one byte
+                // longer than an owner token, which tells it from a longer value.
+                let look = to.command(4).word(b"GETRANGE").word(key);
+                look.word(b"0").word(b"40");
+                return 3;
+            }
+        }
+        Ask::Raise {
+            key,
+            owner,
+            to: least,
+            past,
+        } => {
+            let (register, readers) = (register_key(prefix, key), shared(key, owner));
+            let keys = [Some(&**key), Some(&register), readers.as_deref()];
+            let arguments = [&owner.hex()[..], &digits(*least), &digits((*past).into())];
+            to.call(Script::Raise, &keys, &arguments);
+        }
+        Ask::Extend {
+            key,
+            owner,
+            ttl_millis,
+            restore,
+            token,
+        } => {
+            let register = token.map(|_| register_key(prefix, key));
+            let (ttl, token) = (digits(*ttl_millis), digits(token.unwrap_or(0)));
+            match owner.is_shared() {
+                true => {
+                    let what: &[u8] = if *restore { b"back" } else { b"stay" };
+                    share(key, register.as_deref(), owner, &[&ttl, what, &token], to);
+                }
+                false => {
+                    let keys = [Some(&**key), register.as_deref()];
+                    let restore = digits((*restore).into());
+                    let arguments = [&owner.hex()[..], &ttl, &restore, &token];
+                    to.call(Script::Extend, &keys, &arguments);
+                }
+            }
+        }
+        // As leases, so that each client has its own wish: another's is left alone.
+        Ask::Wish {
+            key,
+            owner,
+            ttl_millis,
+        } => {
+            let arguments = [&owner.hex()[..], &digits(*ttl_millis), b"1", b"0"];
+            to.call(Script::Extend, &[Some(&wish_key(key))], &arguments);
+        }
+        Ask::Unwish { key, owner, tell } => {
+            to.call(
+                Script::Release,
+                &[Some(&wish_key(key))],
+                &[&owner.hex()[..]],
+            );
+            if *tell {
+                to.write(&[b"PUBLISH", key, b"1 freed"]);
+                return 2;
+            }
+        }
+        Ask::RecordFounders {
+            markers,
+            complete,
+            ttl_millis,
+        } => {
+            let (key, record) = (founders_key(prefix), markers.join(","));
+            let ttl = digits(*ttl_millis);
+            let words: [&[u8]; 6] = [b"SET", &key, record.as_bytes(), b"PX", &ttl, b"NX"];
+            to.write(&words[..if *complete { 5 } else { 6 }]);
+        }
+        Ask::Question(question) => return admin::write(question, to),
+        // The connection remembers these beyond their answer, and writes them itself.
+        Ask::Release { .. } | Ask::Subscribe { .. } | Ask::Unsubscribe { .. } => return 0,
+    }
+    1
+}
+
+/// Writes a release.
+pub(crate) fn write_release(release: &Release, to: &mut Pipeline) {
+    let readers = shared(&release.key, &release.owner);
+    let script = Script::Release;
+    let command = to.command(5 + usize::from(readers.is_some()));
+    let call = match release.digest {
+        // It costs the server a fifth less.
+        true => command.word(b"EVALSHA").word(script.digest().as_bytes()),
+        false => command.word(b"EVAL").word(script.text().as_bytes()),
+    };
+    let keys = match readers {
+        None => call.word(b"1").word(&release.key),
+        Some(readers) => call.word(b"2").word(&release.key).word(&readers),
+    };
+    keys.word(&release.owner.hex());
+}
+
+/// The key of those who share the lock, if `owner` is one of them.
+fn shared(key: &[u8], owner: &OwnerToken) -> Option<Vec<u8>> {
+    owner.is_shared().then(|| readers_key(key))
+}
+
+/// Writes what an owner who shares the lock asks for instead of a grant or an extension.
+fn share(
+    key: &[u8],
+    register: Option<&[u8]>,
+    owner: &OwnerToken,
+    rest: &[&[u8]; 3],
+    to: &mut Pipeline,
+) {
+    let (readers, wish) = (readers_key(key), wish_key(key));
+    let keys = [Some(key), Some(&readers), Some(&wish), register];
+    let [ttl, what, token] = *rest;
+    to.call(Script::Share, &keys, &[&owner.hex()[..], ttl, what, token]);
+}
+
+/// Reads the replies to what [`write`] has written.
+pub(crate) fn read(ask: &Ask, prefix: &[u8], replies: &[Value]) -> Reply {
+    let answer = match (ask, replies) {
+        (Ask::Question(question), replies) => {
+            let answer = admin::answer(question, prefix, replies);
+            return Reply::Answer(Box::new(answer));
+        }
+        // A wish decides nothing: where it fails, somebody waits for longer.
+        (Ask::Wish { .. } | Ask::Unwish { .. }, _) => return Reply::Done,
+        // Without the record a later client only needs more nodes to answer.
+        (Ask::RecordFounders { .. }, _) => return Reply::Done,
+        (
+            Ask::Grant {
+                owner, proposal, ..
+            },
+            replies,
+        ) => granted(replies, owner, *proposal),
+        (Ask::Raise { .. }, [Value::Int(-1)]) => Ok(Reply::Raised(None)),
+        (Ask::Raise { .. }, [Value::Int(number)]) => stored(*number).map(Reply::Raised),
+        (Ask::Extend { .. }, [Value::Int(1)]) => Ok(Reply::Renewed),
+        (Ask::Extend { .. }, [Value::Int(2)]) => Ok(Reply::Restored),
+        (Ask::Extend { .. }, [Value::Int(0)]) => Ok(Reply::Absent),
+        (Ask::Extend { .. }, [Value::Int(-1)]) => Ok(HELD),
+        (_, replies) => Err(fault(replies.first().unwrap_or(&Value::Nil))),
+    };
+    answer.unwrap_or_else(|why| match (why.kind(), ask) {
+        // One register serves many names, so it has to be named itself.
+        (FaultKind::Register, Ask::Grant { key, .. } | Ask::Raise { key, .. }) => {
+            let (register, what) = (register_key(prefix, key), why.detail().unwrap_or_default());
+            let detail = format!("{}: {what}", register.escape_ascii());
+            Reply::Failed(Fault::new(FaultKind::Register, detail))
+        }
+        _ => Reply::Failed(why),
+    })
+}
+
+/// Refused, and nothing is known of the rival.
+const HELD: Reply = Reply::Held {
+    rival: None,
+    left: None,
+};
+
+/// An error behind a `SET` that succeeded is a fault, never a refusal: the key must be released.
+fn granted(replies: &[Value], owner: &OwnerToken, proposal: Option<u64>) -> Result<Reply, Fault> {
+    let granted = |stored| Ok(Reply::Granted { stored });
+    match replies {
+        // By commands.
+        [Value::Okay] => granted(None),
+        [Value::Nil] => Ok(HELD),
+        [Value::Nil, _, there] => held(there, owner, None),
+        [Value::Okay, Value::Int(raised), Value::BulkString(there)] => {
+            match there[..] == owner.hex() {
+                true => granted(proposal.filter(|_| *raised == 1)),
+                false => Err(Fault::new(FaultKind::Register, "the key was gone by then")),
+            }
+        }
+        [Value::Okay, Value::Int(_), error] => Err(fault(error)),
+        // By the script.
+        [Value::Int(_)] if proposal.is_none() => granted(None),
+        [Value::Int(number)] => granted(stored(*number)?),
+        [Value::Array(refusal)] => match &refusal[..] {
+            [there, Value::Int(left)] => held(there, owner, Some(*left)),
+            _ => Err(fault(&replies[0])),
+        },
+        // By either.
+        [Value::Okay, error, _] | [error, ..] => match code(error) {
+            "WRONGTYPE" if proposal.is_some() => {
+                Err(Fault::new(FaultKind::Register, "not a sorted set"))
+            }
+            _ => Err(fault(error)),
+        },
+        [] => Err(fault(&Value::Nil)),
+    }
+}
+
+/// Reads a number that a register stores. From 2^53 on it is not exact, neither in Lua nor in a
+/// sorted set; the clock gets there in 2242.
+fn stored(number: i64) -> Result<Option<u64>, Fault> {
+    match u64::try_from(number) {
+        Ok(number) if (1..1 << 53).contains(&number) => Ok(Some(number)),
+        _ => Err(Fault::new(
+            FaultKind::Register,
+            "not a number that can be raised",
+        )),
+    }
+}
+
+/// Whose key it is that refused us, and what `PTTL` says where the script has asked.
+fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, Fault> {
+    let Value::BulkString(text) = there else {
+        return Err(fault(there));
+    };
+    match OwnerToken::parse(text) {
+        Some(rival) if !rival.is(owner) => {
+            let millis = pttl.and_then(|pttl| u64::try_from(pttl).ok());
+            let (rival, left) = (Some(rival.head()), millis.map(Duration::from_millis));
+            Ok(Reply::Held { rival, left })
+        }
+        // It has vanished since, and was held all the same.
+        None if text.is_empty() && pttl.is_none() => Ok(HELD),
+        None => Err(FaultKind::NotALock.into()),
+        // A token is set once at a node, so this is a copy of another node's key.
+        Some(_) => Err(Fault::new(FaultKind::ServerError, "our key was there")),
+    }
+}
+
+/// Reads the reply to a release.
+pub(crate) fn read_release(reply: &Value) -> Reply {
+    let released = |number: i64| Reply::Released {
+        deleted: number % 2 == 1,
+        listeners: u32::try_from(number / 2).unwrap_or(0),
+    };
+    match reply {
+        Value::Int(number) => released(*number),
+        // Something else is there now.
+        error if code(error) == "WRONGTYPE" => released(0),
+        error => Reply::Failed(fault(error)),
+    }
+}
+
+/// Reads the reply to `TIME`: seconds and microseconds, as text or, on Dragonfly, as integers.
+pub(crate) fn read_time(reply: &Value) -> Option<Duration> {
+    let (seconds, micros) = redis::from_redis_value_ref::<(u64, u64)>(reply).ok()?;
+    Duration::from_secs(seconds).checked_add(Duration::from_micros(micros))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_read_from_text_and_from_integers() {
+        let text = |text: &str| Value::BulkString(text.as_bytes().to_vec());
+        let second = Some(Duration::from_millis(1_500));
+        let pair = |parts: [Value; 2]| read_time(&Value::Array(parts.into()));
+        assert_eq!(pair([text("1"), text("500000")]), second);
+        assert_eq!(pair([Value::Int(1), Value::Int(500_000)]), second);
+        assert_eq!(pair([text("18446744073709551615"), text("1000000")]), None);
+        assert_eq!(read_time(&Value::Okay), None);
+    }
+}
