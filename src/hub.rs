@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
 use crate::connection::{Connection, Settings};
-use crate::engine::{Command, Engine, Notice, Random, Rules};
+use crate::engine::{Command, Engine, EngineConfig, Notice, Random};
 
 /// The engine and the connections of one client.
 pub(crate) struct Hub {
@@ -26,7 +26,12 @@ pub(crate) struct Hub {
 
 impl Hub {
     /// A client whose nodes are to be connected to at once.
-    pub(crate) fn new(rules: Rules, nodes: Vec<Settings>, clock: Clock, random: Random) -> Self {
+    pub(crate) fn new(
+        rules: EngineConfig,
+        nodes: Vec<Settings>,
+        clock: Clock,
+        random: Random,
+    ) -> Self {
         let now = clock.now();
         let connection = |settings| Connection::new(settings, now);
         Hub {
@@ -55,8 +60,10 @@ impl Hub {
     }
 
     /// Whether no release waits to be sent, nor a command that may bring one.
-    pub(crate) fn has_let_go(&self) -> bool {
-        !self.is_called() && self.engine.has_let_go() && self.nodes.iter().all(Connection::has_sent)
+    pub(crate) fn releases_sent(&self) -> bool {
+        !self.is_called()
+            && self.engine.releases_sent()
+            && self.nodes.iter().all(Connection::has_sent)
     }
 
     /// Whether no node is to answer anything.

@@ -10,7 +10,7 @@ use super::exchange::{Session, rests_on_data};
 use super::pending_releases::Release;
 use super::pipeline::{Heard, Purpose};
 use crate::clock::Instant;
-use crate::proto::{Ask, Event, Fault, FaultKind, Note, OwnerToken, Reply, RequestId};
+use crate::proto::{Event, Fault, FaultKind, Notification, Op, OwnerToken, Reply, RequestId};
 use crate::store::redis::errors::{code, fault};
 use crate::store::redis::requests;
 
@@ -43,7 +43,7 @@ impl Connection {
         let reply = replies.first().unwrap_or(&Value::Nil);
         match purpose {
             Purpose::Login(step) => self.logged_in(step, reply, now),
-            Purpose::Introduction => self.introduced(reply, now),
+            Purpose::NodeIdentity => self.introduced(reply, now),
             Purpose::Time => {
                 if let Some(time) = requests::read_time(reply) {
                     self.events.push_back(Event::Time { sent, time });
@@ -54,9 +54,9 @@ impl Connection {
             // Refused: whoever waits polls.
             Purpose::Subscription(..) => Ok(()),
             Purpose::Release(release) => self.released(release, reply, now),
-            Purpose::Request(id, ask) => {
-                let reply = requests::read(&ask, &self.settings.prefix, replies);
-                self.answered(id, ask, reply, sent, now)
+            Purpose::Request(id, op) => {
+                let reply = requests::read(&op, &self.settings.prefix, replies);
+                self.answered(id, op, reply, sent, now)
             }
         }
     }
@@ -65,28 +65,32 @@ impl Connection {
     pub(super) fn answered(
         &mut self,
         id: RequestId,
-        ask: Ask,
+        op: Op,
         reply: Reply,
         sent: Instant,
         now: Instant,
     ) -> Result<(), Fault> {
-        if let (Ask::Grant { key, owner, .. }, Reply::Held { .. }) = (&ask, &reply)
+        if let (Op::Grant { key, owner, .. }, Reply::Held { .. }) = (&op, &reply)
             && self.is_our_own(key, owner, sent)
         {
-            self.send(id, ask, now);
+            self.send(id, op, now);
             return Ok(());
         }
-        let guarded = rests_on_data(&ask) && !self.pipeline.is_store;
+        let guarded = rests_on_data(&op) && !self.pipeline.is_store;
         self.deliver(Some(id), reply, guarded)
     }
 
     /// Whether a grant for `owner` was refused by another key of ours: the release before it has failed,
     /// and goes again, or has just gone. Not where the grant is released itself by now.
     fn is_our_own(&self, key: &[u8], owner: &OwnerToken, sent: Instant) -> bool {
-        if self.debts.of(key).any(|release| release.owner.is(owner)) {
+        if self
+            .pending_releases
+            .of(key)
+            .any(|release| release.owner.is(owner))
+        {
             return false;
         }
-        let mut failed = self.debts.of(key).any(|release| !release.idle);
+        let mut failed = self.pending_releases.of(key).any(|release| !release.idle);
         // Nobody looks for what has not gone. A batch is sent long after it was asked for.
         let gone = self.session.paid.is_some_and(|paid| paid >= sent) || self.pipeline.is_store;
         if !failed && !gone {
@@ -109,7 +113,7 @@ impl Connection {
         if release.digest && matches!(code(reply), "NOSCRIPT" | "NOPERM" | "ERR") {
             // The text will do.
             self.session.no_digests = true;
-            self.debts.push(release, now);
+            self.pending_releases.push(release, now);
             return Ok(());
         }
         let reply = requests::read_release(reply);
@@ -134,7 +138,7 @@ impl Connection {
         };
         let id = release.id.take();
         if again && release.until > now {
-            self.debts.push(release, now);
+            self.pending_releases.push(release, now);
         }
         self.deliver(id, reply, false)
     }
@@ -149,7 +153,7 @@ impl Connection {
             _ => Ok(()),
         };
         if let Some(id) = id {
-            self.tell(Event::Answer { id, reply }, guarded);
+            self.tell(Event::Reply { id, reply }, guarded);
         }
         verdict
     }
@@ -164,7 +168,7 @@ impl Connection {
     }
 
     pub(super) fn answer(&mut self, id: RequestId, reply: Reply) {
-        self.events.push_back(Event::Answer { id, reply });
+        self.events.push_back(Event::Reply { id, reply });
     }
 
     /// The marker was read behind the answers that wait for it.
@@ -196,7 +200,7 @@ impl Connection {
     fn tell_unchecked(&mut self, doubt: Option<&Fault>) {
         use Reply::{Failed, Held, Released};
         for mut event in self.session.unchecked.drain(..) {
-            if let (Some(why), Event::Answer { reply, .. }) = (doubt, &mut event)
+            if let (Some(why), Event::Reply { reply, .. }) = (doubt, &mut event)
                 && !matches!(reply, Held { .. } | Released { .. } | Failed(_))
             {
                 *reply = Failed(why.clone());
@@ -215,7 +219,7 @@ impl Connection {
                 Purpose::Request(id, _) => Some(id),
                 Purpose::Release(mut release) => {
                     let id = release.id.take();
-                    self.debts.push(release, now);
+                    self.pending_releases.push(release, now);
                     id
                 }
                 _ => None,
@@ -242,8 +246,8 @@ impl Connection {
         match (kind, payload) {
             (PushKind::Subscribe, _) => self.tell(Event::Subscribed(key), false),
             (PushKind::Message, Value::BulkString(text)) => {
-                let note = Note::parse(text);
-                self.tell(Event::Note { key, note }, false);
+                let notification = Notification::parse(text);
+                self.tell(Event::Notification { key, notification }, false);
             }
             _ => {}
         }

@@ -10,29 +10,29 @@
 use super::pipeline::Purpose;
 use super::{Connection, Link};
 use crate::clock::Instant;
-use crate::proto::{Answers, Ask, Event, Fault, FaultKind, Introduction, Note, Reply};
+use crate::proto::{BatchReply, Event, Fault, FaultKind, NodeIdentity, Notification, Op, Reply};
 
 impl Connection {
     /// The transport leads to a store that takes batches, and is ready.
-    pub(crate) fn joined(&mut self, introduction: Introduction, now: Instant) {
+    pub(crate) fn joined(&mut self, identity: NodeIdentity, now: Instant) {
         if let Link::Opening(login) = &mut self.link {
             // It can tell notes.
             login.resp3 = true;
             self.heard = now;
             self.pipeline.is_store = true;
-            self.events.push_back(Event::Ready(introduction));
+            self.events.push_back(Event::Ready(identity));
             self.ready(now);
         }
     }
 
     /// The next requests for the store, `most` at once. No two are about one lock, so it may carry them
     /// out in any order. `None` while it has not answered the last ones, and where there are none.
-    pub(crate) fn batch(&mut self, most: usize, now: Instant) -> Option<Vec<Ask>> {
+    pub(crate) fn batch(&mut self, most: usize, now: Instant) -> Option<Vec<Op>> {
         self.pipeline.batch(most, now)
     }
 
     /// The store has answered the batch.
-    pub(crate) fn served(&mut self, answers: Answers, now: Instant) {
+    pub(crate) fn served(&mut self, answers: BatchReply, now: Instant) {
         self.hear(now, |node| {
             let mut time = answers.time;
             for reply in answers.replies {
@@ -44,7 +44,7 @@ impl Connection {
                     node.events.push_back(Event::Time { sent, time });
                 }
                 match purpose {
-                    Purpose::Request(id, ask) => node.answered(id, ask, reply, sent, now)?,
+                    Purpose::Request(id, op) => node.answered(id, op, reply, sent, now)?,
                     Purpose::Release(release) => node.let_go(release, reply, now)?,
                     Purpose::Subscription(key, true) if reply == Reply::Done => {
                         let wanted = node.subscriptions.get(&key);
@@ -60,14 +60,15 @@ impl Connection {
     /// The store tells that the locks were let go whose keys begin like this.
     pub(crate) fn told(&mut self, start: &[u8]) {
         for key in self.subscriptions.that_begin(start) {
-            let note = Note::Freed;
-            self.events.push_back(Event::Note { key, note });
+            let notification = Notification::Released;
+            self.events
+                .push_back(Event::Notification { key, notification });
         }
     }
 
     /// Whether everything that was asked is carried out although this process ends now, as far as that can be.
     pub(crate) fn has_sent(&self) -> bool {
-        if !self.is_ready() && !self.down && self.debts.are_due() {
+        if !self.is_ready() && !self.down && self.pending_releases.are_due() {
             // The connection is being made.
             return false;
         }

@@ -14,7 +14,7 @@ use super::Connection;
 use super::pending_releases::Release;
 use super::pipeline::Purpose;
 use crate::clock::Instant;
-use crate::proto::{Ask, Event, Fault, FaultKind, Question, Reply, Request, RequestId};
+use crate::proto::{AdminOp, Event, Fault, FaultKind, Op, Reply, Request, RequestId};
 use crate::store::redis::requests;
 
 /// What is known of the server behind the present connection.
@@ -63,26 +63,26 @@ impl Connection {
     /// [`Reply::NotSent`]. Only subscriptions, releases and queries wait for a connection that is
     /// being made; if that fails, so do queries, and the answers to releases.
     pub(crate) fn request(&mut self, request: Request, now: Instant) {
-        let Request { id, ask } = request;
-        match ask {
-            Ask::Release { key, owner, until } => {
+        let Request { id, op } = request;
+        match op {
+            Op::Release { key, owner, until } => {
                 let until = until.after(self.settings.owed_longer);
                 self.release(Release::new(id, key, owner, until), now);
             }
-            Ask::Subscribe { key } => {
+            Op::Subscribe { key } => {
                 self.subscriptions.add(key);
                 self.answer(id, Reply::Done);
                 self.subscribe(now);
             }
-            Ask::Unsubscribe { key } => {
+            Op::Unsubscribe { key } => {
                 self.subscriptions.remove(key);
                 self.answer(id, Reply::Done);
                 self.subscribe(now);
             }
-            ask => match self.refusal() {
-                None => self.send(id, ask, now),
-                Some(_) if ask.key().is_none() && self.keeps_queries() => {
-                    self.queries.push(Request { id, ask });
+            op => match self.refusal() {
+                None => self.send(id, op, now),
+                Some(_) if op.key().is_none() && self.keeps_queries() => {
+                    self.queries.push(Request { id, op });
                 }
                 Some(why) => self.answer(id, Reply::NotSent(why)),
             },
@@ -107,15 +107,15 @@ impl Connection {
         }
     }
 
-    pub(super) fn send(&mut self, id: RequestId, ask: Ask, now: Instant) {
-        if let (true, Some(key)) = (rests_on_data(&ask), ask.key()) {
+    pub(super) fn send(&mut self, id: RequestId, op: Op, now: Instant) {
+        if let (true, Some(key)) = (rests_on_data(&op), op.key()) {
             // What is owed for this key goes first, or it would refuse us, or end what we take over.
-            for release in self.debts.take(key) {
+            for release in self.pending_releases.take(key) {
                 self.send_release(release, now);
             }
         }
         if self.pipeline.is_store {
-            return self.pipeline.awaits(1, Purpose::Request(id, ask), now);
+            return self.pipeline.awaits(1, Purpose::Request(id, op), now);
         }
         if self
             .session
@@ -124,15 +124,13 @@ impl Connection {
         {
             self.ask_time(now);
         }
-        if rests_on_data(&ask) {
+        if rests_on_data(&op) {
             self.session.guarded = Some(now);
         }
         let (prefix, zadd_gt) = (&self.settings.prefix, self.session.takes_proposals);
-        match requests::write(&ask, prefix, zadd_gt, &mut self.pipeline) {
-            0 => self.answer(id, requests::read(&ask, &[], &[])),
-            replies => self
-                .pipeline
-                .awaits(replies, Purpose::Request(id, ask), now),
+        match requests::write(&op, prefix, zadd_gt, &mut self.pipeline) {
+            0 => self.answer(id, requests::read(&op, &[], &[])),
+            replies => self.pipeline.awaits(replies, Purpose::Request(id, op), now),
         }
     }
 
@@ -161,7 +159,7 @@ impl Connection {
         {
             self.answer(id, Reply::Failed(self.why.clone()));
         }
-        self.debts.push(release, now);
+        self.pending_releases.push(release, now);
     }
 
     fn send_release(&mut self, mut release: Release, now: Instant) {
@@ -176,7 +174,7 @@ impl Connection {
     /// When [`Connection::catch_up`] has something to send.
     pub(super) fn debts_due(&self) -> Option<Instant> {
         let room = self.pipeline.unsent() <= UNSENT_DEBTS;
-        self.debts.due().filter(|_| room)
+        self.pending_releases.due().filter(|_| room)
     }
 
     /// Sends what has waited for a connection, for its time or for room.
@@ -185,7 +183,7 @@ impl Connection {
             return;
         }
         while self.pipeline.unsent() <= UNSENT_DEBTS
-            && let Some(releases) = self.debts.next(now)
+            && let Some(releases) = self.pending_releases.next(now)
         {
             self.session.paid = Some(now);
             let useful = |release: &Release| release.until > now || release.id.is_some();
@@ -246,10 +244,10 @@ impl Connection {
 }
 
 /// Whether the answer is worth nothing from a node that has lost its data.
-pub(super) fn rests_on_data(ask: &Ask) -> bool {
-    use Question::{Free, Read};
+pub(super) fn rests_on_data(op: &Op) -> bool {
+    use AdminOp::{ForceRelease, Read};
     matches!(
-        ask,
-        Ask::Grant { .. } | Ask::Extend { .. } | Ask::Question(Read(_) | Free(_))
+        op,
+        Op::Grant { .. } | Op::Extend { .. } | Op::Admin(Read(_) | ForceRelease(_))
     )
 }

@@ -19,7 +19,7 @@ use super::pipeline::{Pipeline, Purpose};
 use super::{Connection, Link};
 use crate::clock::Instant;
 use crate::proto::register::founders_key;
-use crate::proto::{Credentials, Event, Fault, FaultKind, Introduction, Request};
+use crate::proto::{Credentials, Event, Fault, FaultKind, NodeIdentity, Request};
 use crate::store::redis::Script;
 use crate::store::redis::errors::{code, fault};
 
@@ -195,7 +195,7 @@ impl Connection {
         let founders = founders_key(&self.settings.prefix);
         let keys = [Some(&marker[..]), Some(&founders[..])];
         self.pipeline.call(Script::Introduce, &keys, &[]);
-        self.pipeline.awaits(1, Purpose::Introduction, now);
+        self.pipeline.awaits(1, Purpose::NodeIdentity, now);
         self.ask_time(now);
     }
 
@@ -216,7 +216,7 @@ impl Connection {
         let marker_text = Arc::from(String::from_utf8_lossy(&marker));
         self.session.marker = Some(marker);
         self.session.takes_proposals = takes_proposals;
-        self.events.push_back(Event::Ready(Introduction {
+        self.events.push_back(Event::Ready(NodeIdentity {
             run_id: (!run_id.is_empty()).then(|| run_id.into()),
             since: Duration::from_millis(since),
             data_age: Duration::from_millis(time.saturating_sub(since)),
@@ -236,10 +236,10 @@ impl Connection {
             }
             self.link = Link::Ready(now);
             self.down = false;
-            self.debts.start();
+            self.pending_releases.start();
             self.catch_up(now);
-            for Request { id, ask } in mem::take(&mut self.queries) {
-                self.send(id, ask, now);
+            for Request { id, op } in mem::take(&mut self.queries) {
+                self.send(id, op, now);
             }
         }
     }

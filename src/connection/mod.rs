@@ -25,7 +25,7 @@ use rand::{RngExt, SeedableRng};
 
 use self::exchange::Session;
 use self::login::Login;
-use self::pending_releases::Debts;
+use self::pending_releases::PendingReleases;
 use self::pipeline::Pipeline;
 use self::subscriptions::Subscriptions;
 use crate::clock::Instant;
@@ -87,7 +87,7 @@ pub(crate) struct Connection {
     pipeline: Pipeline,
     session: Session,
     /// What outlives it.
-    debts: Debts,
+    pending_releases: PendingReleases,
     subscriptions: Subscriptions,
     /// Queries that wait for the connection that is being made.
     queries: Vec<Request>,
@@ -129,7 +129,7 @@ impl Connection {
             awake: Instant::from_nanos(0),
             pipeline: Pipeline::default(),
             session: Session::default(),
-            debts: Debts::default(),
+            pending_releases: PendingReleases::default(),
             subscriptions: Subscriptions::default(),
             queries: Vec::new(),
             events: VecDeque::new(),
@@ -208,14 +208,14 @@ impl Connection {
     fn failed(&mut self, why: Fault, now: Instant) {
         self.why = why.clone();
         if !mem::replace(&mut self.down, true) {
-            for id in self.debts.waiting() {
+            for id in self.pending_releases.waiting() {
                 self.answer(id, Reply::Failed(why.clone()));
             }
         }
         for Request { id, .. } in mem::take(&mut self.queries) {
             self.answer(id, Reply::NotSent(why.clone()));
         }
-        self.debts.expire(now);
+        self.pending_releases.expire(now);
         self.events.push_back(Event::Down(why));
     }
 

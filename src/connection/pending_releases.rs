@@ -37,9 +37,9 @@ impl Release {
 
 /// What a node is owed, oldest first. Each operation takes constant time, however much it is.
 #[derive(Debug, Default)]
-pub(crate) struct Debts {
+pub(crate) struct PendingReleases {
     by_key: HashMap<Arc<[u8]>, Vec<Release>>,
-    /// The keys and when they came in. Those that were [taken](Debts::take) stay until their turn.
+    /// The keys and when they came in. Those that were [taken](PendingReleases::take) stay until their turn.
     queue: VecDeque<(Instant, Arc<[u8]>)>,
     /// So many of them are older than the connection, and need no pause.
     urgent: usize,
@@ -48,7 +48,7 @@ pub(crate) struct Debts {
 /// The pause before the next try over the same connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl Debts {
+impl PendingReleases {
     pub(crate) fn push(&mut self, release: Release, now: Instant) {
         let releases = self.by_key.entry(Arc::clone(&release.key)).or_default();
         if releases.is_empty() {
@@ -80,7 +80,7 @@ impl Debts {
         self.urgent = self.queue.len();
     }
 
-    /// When [`Debts::next`] has something.
+    /// When [`PendingReleases::next`] has something.
     pub(crate) fn due(&self) -> Option<Instant> {
         let &(since, _) = self.queue.front()?;
         Some(if self.urgent > 0 {

@@ -9,7 +9,7 @@ use redis::Value;
 use super::login::Step;
 use super::pending_releases::Release;
 use crate::clock::Instant;
-use crate::proto::{Ask, Fault, FaultKind, RequestId};
+use crate::proto::{Fault, FaultKind, Op, RequestId};
 use crate::store::redis::Script;
 use crate::store::redis::replies::Replies;
 use crate::store::redis::words::Words;
@@ -20,21 +20,21 @@ pub(crate) enum Purpose {
     /// A step of the login.
     Login(Step),
     /// Who is the node, and since when is its data there?
-    Introduction,
+    NodeIdentity,
     Time,
     /// Is the data still the same?
     Marker,
     /// Notes on a key, wanted or not any more. Confirmed by a push; only an error is a reply.
     Subscription(Arc<[u8]>, bool),
     Release(Release),
-    Request(RequestId, Ask),
+    Request(RequestId, Op),
 }
 
 impl Purpose {
     /// The lock that it is about.
     fn key(&self) -> Option<&Arc<[u8]>> {
         match self {
-            Purpose::Request(_, ask) => ask.key(),
+            Purpose::Request(_, op) => op.key(),
             Purpose::Release(release) => Some(&release.key),
             Purpose::Subscription(key, _) => Some(key),
             _ => None,
@@ -42,10 +42,10 @@ impl Purpose {
     }
 
     /// The request, as another store gets it. What only Redis is asked is none.
-    fn ask(&self) -> Option<Ask> {
+    fn ask(&self) -> Option<Op> {
         Some(match self {
-            Purpose::Request(_, ask) => ask.clone(),
-            Purpose::Release(release) => Ask::Release {
+            Purpose::Request(_, op) => op.clone(),
+            Purpose::Release(release) => Op::Release {
                 key: Arc::clone(&release.key),
                 owner: release.owner,
                 until: release.until,
@@ -53,8 +53,8 @@ impl Purpose {
             Purpose::Subscription(key, wanted) => {
                 let key = Arc::clone(key);
                 match wanted {
-                    true => Ask::Subscribe { key },
-                    false => Ask::Unsubscribe { key },
+                    true => Op::Subscribe { key },
+                    false => Op::Unsubscribe { key },
                 }
             }
             _ => return None,
@@ -191,7 +191,7 @@ impl Pipeline {
         loop {
             let oldest = self.in_flight.front();
             let limit = match oldest.map(|oldest| &oldest.purpose) {
-                Some(Purpose::Request(_, Ask::Question(_))) => QUERY_REPLY,
+                Some(Purpose::Request(_, Op::Admin(_))) => QUERY_REPLY,
                 _ => REPLY,
             };
             let value = match self.replies.next(limit)? {
@@ -221,7 +221,7 @@ impl Pipeline {
     /// The next batch: for each lock the first request that waits. `None` while one is under way.
     ///
     /// Extensions go first: a lease that is held must not end behind those that are only wanted.
-    pub(crate) fn batch(&mut self, most: usize, now: Instant) -> Option<Vec<Ask>> {
+    pub(crate) fn batch(&mut self, most: usize, now: Instant) -> Option<Vec<Op>> {
         if !self.is_store || self.under_way > 0 {
             return None;
         }
@@ -232,7 +232,7 @@ impl Pipeline {
             None => locks.is_empty(),
         };
         let (mut first, others): (Vec<_>, Vec<_>) = self.in_flight.drain(..).partition(first);
-        first.sort_by_key(|it| !matches!(it.purpose, Purpose::Request(_, Ask::Extend { .. })));
+        first.sort_by_key(|it| !matches!(it.purpose, Purpose::Request(_, Op::Extend { .. })));
         let ready = first.len().min(most);
         let mut rest = first.split_off(ready);
         rest.extend(others);
@@ -243,7 +243,7 @@ impl Pipeline {
             it.sent = now;
             it.purpose.ask()
         });
-        let batch: Vec<Ask> = batch.collect();
+        let batch: Vec<Op> = batch.collect();
         self.under_way = batch.len();
         (!batch.is_empty()).then_some(batch)
     }
@@ -252,7 +252,7 @@ impl Pipeline {
     pub(crate) fn withdraw(&mut self, release: &Release) -> Option<RequestId> {
         let waits = self.is_store.then_some(self.under_way)?;
         let undone = |it: &InFlight| match &it.purpose {
-            Purpose::Request(id, Ask::Grant { key, owner, .. }) => {
+            Purpose::Request(id, Op::Grant { key, owner, .. }) => {
                 (*owner == release.owner && *key == release.key).then_some(*id)
             }
             _ => None,

@@ -76,10 +76,10 @@ fn condense(counted: &mut Vec<Meter>) {
     let (mut waiters, mut held, mut states) = (0, 0, FastMap::default());
     for meter in counted.drain(..) {
         match meter {
-            Meter::Asked => waiters += 1,
+            Meter::AcquireStarted => waiters += 1,
             Meter::Answered { .. } | Meter::GaveUp(_) => waiters -= 1,
             Meter::Held => held += 1,
-            Meter::LetGo { .. } => held -= 1,
+            Meter::Released { .. } => held -= 1,
             Meter::Dropped {
                 waiters: waited,
                 held: had,
@@ -259,7 +259,7 @@ impl AllSeries {
 
     fn count(&mut self, meter: Meter) {
         match meter {
-            Meter::Asked => self.one(&table::WAITERS, Value::None),
+            Meter::AcquireStarted => self.one(&table::WAITERS, Value::None),
             Meter::Answered {
                 ended,
                 rounds,
@@ -297,14 +297,14 @@ impl AllSeries {
                 }
             }
             Meter::Held => self.one(&table::HELD_LOCKS, Value::None),
-            Meter::LetGo { held, lost } => {
+            Meter::Released { held, lost } => {
                 self.add(&table::HELD_LOCKS, None, Value::None, -1.0);
                 self.time(&table::HOLD, held);
                 if let Some(loss) = lost {
                     self.one(&table::LOSSES, Value::Loss(loss));
                 }
             }
-            Meter::HandedOn => self.one(&table::HANDOFFS, Value::None),
+            Meter::HandedOver => self.one(&table::HANDOFFS, Value::None),
             Meter::Extending { late } => self.time(&table::EXTENSION_LAG, late),
             Meter::Renewed { left } => {
                 self.one(&table::EXTENSIONS, Value::Word("renewed"));
@@ -368,7 +368,12 @@ mod tests {
     #[test]
     fn what_is_condensed_twice_moves_the_gauges_as_far() {
         let state = |state| Meter::NodeState { node: 1, state };
-        let mut counted = vec![Meter::Asked, Meter::Asked, Meter::Held, state("ready")];
+        let mut counted = vec![
+            Meter::AcquireStarted,
+            Meter::AcquireStarted,
+            Meter::Held,
+            state("ready"),
+        ];
         condense(&mut counted);
         counted.extend([Meter::GaveUp(Ended::Cancelled), Meter::Held, state("down")]);
         condense(&mut counted);

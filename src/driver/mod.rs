@@ -30,7 +30,7 @@ use self::logs::Logs;
 use self::lookout::Lookout;
 use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
-use crate::engine::{Command, Handle, Random, Rules};
+use crate::engine::{Command, EngineConfig, Handle, Random};
 use crate::hub::Hub;
 
 mod alarm;
@@ -47,7 +47,7 @@ pub(crate) use link::Peer;
 /// What a client is made of.
 pub(crate) struct Setup {
     pub(crate) clock: Clock,
-    pub(crate) rules: Rules,
+    pub(crate) rules: EngineConfig,
     pub(crate) nodes: Vec<(Peer, Settings)>,
     pub(crate) random: Random,
 }
@@ -202,7 +202,7 @@ impl Driver {
             self.hub.count_sent(index);
             more |= link.send(self.hub.node(index), now, context);
         }
-        if !self.called && self.hub.has_let_go() {
+        if !self.called && self.hub.releases_sent() {
             self.parting = None;
         }
         while let Some(notice) = self.hub.poll_notice() {

@@ -70,7 +70,7 @@ impl Engine {
             Wait::Forever => Instant::FAR,
             Wait::InTurn => now,
         };
-        let (shared, adopts) = (spec.shared, acquire.aim.adopts().is_some());
+        let (shared, adopts) = (spec.shared, acquire.kind.adopts().is_some());
         let waiter = Waiter {
             lock,
             neighbours: Neighbours::default(),
@@ -78,13 +78,13 @@ impl Engine {
             entered: now,
             deadline,
             acquisition: Acquisition::default(),
-            aim: acquire.aim,
+            kind: acquire.kind,
             handle: acquire.handle,
             reply: acquire.reply,
         };
         self.waiters.insert(id, Box::new(waiter));
         if !adopts {
-            self.meters.count(Meter::Asked);
+            self.meters.count(Meter::AcquireStarted);
         }
         // Whatever becomes of the lock, its caller hears of it in time.
         let look = match now < deadline {
@@ -170,7 +170,7 @@ impl Engine {
             return;
         };
         let lock = waiter.lock;
-        if waiter.aim.adopts().is_none() {
+        if waiter.kind.adopts().is_none() {
             self.meters.count(Meter::GaveUp(Ended::Cancelled));
         }
         if self.first(lock).is_none()
@@ -191,7 +191,7 @@ impl Engine {
     pub(super) fn heir(&mut self, lock: LockId, now: Instant) -> Option<WaiterId> {
         loop {
             let first = self.first(lock)?;
-            if !self.waiters.get(&first)?.aim.is_served() {
+            if !self.waiters.get(&first)?.kind.is_served() {
                 return Some(first);
             }
             self.give_up(first, now);
@@ -272,7 +272,7 @@ impl Engine {
         let Some(waiter) = self.waiters.get(&id) else {
             return;
         };
-        let known = self.known(waiter.lock, waiter.aim.adopts().is_some(), now);
+        let known = self.known(waiter.lock, waiter.kind.adopts().is_some(), now);
         self.refuse(id, known, now);
     }
 
@@ -289,10 +289,10 @@ impl Engine {
         };
         let rounds = waiter.acquisition.rounds();
         let waited = now.since(waiter.entered);
-        if waiter.aim.is_served() {
+        if waiter.kind.is_served() {
             // Another of its calls has brought what it wants.
             self.meters.count(Meter::GaveUp(Ended::Cancelled));
-        } else if waiter.aim.adopts().is_none() {
+        } else if waiter.kind.adopts().is_none() {
             self.count_answer(why.into(), rounds, waited);
         }
         let attempt = Attempt {

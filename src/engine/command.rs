@@ -13,7 +13,7 @@ use super::pools::{Demand, Registry};
 use super::spec::Spec;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
-use crate::proto::{Head, NodeStatus, OwnerToken, Question, Reply};
+use crate::proto::{AdminOp, Head, NodeStatus, OwnerToken, Reply};
 use crate::quorum::{FencingToken, Timing, Wait};
 
 /// Names one call of `acquire`.
@@ -84,7 +84,7 @@ pub(crate) enum Command {
     /// What an operator asks of one node.
     Query {
         node: usize,
-        question: Question,
+        admin_op: AdminOp,
         reply: oneshot::Sender<Reply>,
     },
     /// Release everything, refuse what comes, and end. The reply is the number of releases that no
@@ -97,15 +97,15 @@ pub(crate) struct Acquire {
     pub(crate) id: WaiterId,
     pub(crate) spec: Spec,
     pub(crate) wait: Wait,
-    pub(crate) aim: Aim,
+    pub(crate) kind: AcquireKind,
     pub(crate) handle: WeakHandle,
     pub(crate) reply: AcquireReply,
 }
 
 /// What a call of `acquire` is to bring.
 #[derive(Clone)]
-pub(crate) enum Aim {
-    One,
+pub(crate) enum AcquireKind {
+    Single,
     /// This very lease, which is taken over, instead of a new one.
     Adopt(Arc<Secret>),
     /// A set. Its parts have owner tokens that begin alike, so that a split vote falls to the same
@@ -115,21 +115,21 @@ pub(crate) enum Aim {
     Any(Arc<Demand>),
 }
 
-impl Aim {
+impl AcquireKind {
     pub(super) fn adopts(&self) -> Option<&Secret> {
         match self {
-            Aim::Adopt(secret) => Some(secret),
+            AcquireKind::Adopt(secret) => Some(secret),
             _ => None,
         }
     }
 
     /// Whether the caller has been given what it wants by another call.
     pub(super) fn is_served(&self) -> bool {
-        matches!(self, Aim::Any(demand) if demand.is_met())
+        matches!(self, AcquireKind::Any(demand) if demand.is_met())
     }
 
     pub(super) fn serve(&self) {
-        if let Aim::Any(demand) = self {
+        if let AcquireKind::Any(demand) = self {
             demand.remove();
         }
     }
@@ -148,10 +148,10 @@ pub(crate) struct Join {
 }
 
 /// Boxed, since every call that waits keeps room for its answer.
-pub(crate) type AcquireReply = oneshot::Sender<Result<Box<Won>, AcquireError>>;
+pub(crate) type AcquireReply = oneshot::Sender<Result<Box<Acquired>, AcquireError>>;
 
 /// A lock that was granted, and how.
-pub(crate) struct Won {
+pub(crate) struct Acquired {
     pub(crate) claim: Claim,
     /// How many rounds it took: none where the lock was handed on inside the client.
     pub(crate) rounds: u32,
@@ -289,8 +289,8 @@ impl Claim {
     }
 
     /// For whoever only looks at the hold.
-    pub(crate) fn look(&self) -> Look {
-        Look {
+    pub(crate) fn look(&self) -> WeakClaim {
+        WeakClaim {
             id: self.id,
             hold: Arc::clone(&self.hold),
             handle: self.handle.downgrade(),
@@ -306,7 +306,7 @@ impl Claim {
 
 /// A look at a hold, and a way to its engine. Keeps neither alive.
 #[derive(Clone)]
-pub(crate) struct Look {
+pub(crate) struct WeakClaim {
     pub(crate) id: HoldId,
     pub(crate) hold: Arc<Hold>,
     pub(crate) handle: WeakHandle,

@@ -18,7 +18,7 @@ use super::record::LockId;
 use super::{Engine, Notice, answer, forget};
 use crate::clock::Instant;
 use crate::error::{ExtendError, Loss};
-use crate::proto::{Ask, Reply, RequestId};
+use crate::proto::{Op, Reply, RequestId};
 use crate::quorum::backoff::part;
 use crate::quorum::{Extension, NodeSet, Outcome, Renewal, Timing};
 
@@ -122,7 +122,7 @@ impl Engine {
             lease.presence.asked(node);
             requests.push((
                 node,
-                Ask::Extend {
+                Op::Extend {
                     key: Arc::clone(&lease.hold.spec().key),
                     owner: lease.owner,
                     ttl_millis: timing.ttl_millis(),
@@ -143,8 +143,8 @@ impl Engine {
             decided: false,
             reply,
         }));
-        for (node, ask) in requests {
-            self.request(node, id, ask);
+        for (node, op) in requests {
+            self.request(node, id, op);
         }
         self.judge_extension(lock, now);
     }

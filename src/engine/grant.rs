@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use thin_vec::ThinVec;
 
-use super::command::Won;
+use super::command::Acquired;
 use super::lease::Lease;
 use super::meters::{Ended, Meter};
 use super::record::{LockId, State};
@@ -18,7 +18,7 @@ use super::round::Asking;
 use super::{Engine, Hold, Spec, WaiterId, answer};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
-use crate::proto::{Ask, Fault, FaultKind, Reply};
+use crate::proto::{Fault, FaultKind, Op, Reply};
 use crate::quorum::backoff::part;
 use crate::quorum::{Agreement, BLOCK, NodeSet, Presence, Schedule, Shortfall};
 
@@ -54,7 +54,7 @@ impl Engine {
                         return;
                     };
                     asking.raising.push(id);
-                    let raise = Ask::Raise {
+                    let raise = Op::Raise {
                         key: Arc::clone(&asking.spec.key),
                         owner: asking.owner,
                         to,
@@ -111,7 +111,7 @@ impl Engine {
         let first = self.heir(lock, now);
         let wanted = first.filter(|first| {
             let waiter = &self.waiters[first];
-            let adopts = waiter.aim.adopts().map(|secret| secret.owner);
+            let adopts = waiter.kind.adopts().map(|secret| secret.owner);
             adopts == asking.adopts.then_some(asking.owner)
                 && waiter.spec.shared == asking.spec.shared
                 && waiter.spec.terms == asking.spec.terms
@@ -222,22 +222,22 @@ impl Engine {
         let Some(handle) = waiter.handle.upgrade() else {
             // No caller is left: this client ends, and releases what it holds.
             let hold = lease.id();
-            if waiter.aim.adopts().is_some() {
+            if waiter.kind.adopts().is_some() {
                 self.detach_lease(hold, now);
             }
             return;
         };
         let mut claim = lease.claim(handle);
-        claim.leaves = waiter.aim.adopts().is_some();
-        waiter.aim.serve();
+        claim.leaves = waiter.kind.adopts().is_some();
+        waiter.kind.serve();
         // None where the lock was handed on.
         let last = u32::from(votes > 0);
         let rounds = waiter.acquisition.rounds() + last;
         let waited = now.since(waiter.entered);
-        if waiter.aim.adopts().is_none() {
+        if waiter.kind.adopts().is_none() {
             self.count_answer(Ended::Granted, rounds, waited);
         }
-        let won = Won {
+        let won = Acquired {
             claim,
             rounds,
             votes,

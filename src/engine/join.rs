@@ -15,7 +15,7 @@ use super::record::LockId;
 use super::{Engine, answer, forget};
 use crate::clock::Instant;
 use crate::error::Loss;
-use crate::proto::{Ask, Reply, RequestId};
+use crate::proto::{Op, Reply, RequestId};
 use crate::quorum::{NodeSet, block_end};
 
 /// A lease whose register is being raised.
@@ -51,7 +51,7 @@ impl Engine {
         if known.is_none_or(|known| known == to) {
             return self.finish_joining(lock, joining.join, now);
         }
-        let raise = Ask::Raise {
+        let raise = Op::Raise {
             key: Arc::clone(&joining.join.spec.key),
             owner: lease.owner,
             to,

@@ -253,7 +253,7 @@ impl Engine {
         let now = now.max(clock.now());
         let heir = self.heir(lock, now).and_then(|first| {
             let waiter = self.waiters.get(&first)?;
-            let heir = waiter.aim.adopts().is_none() && !waiter.spec.shared;
+            let heir = waiter.kind.adopts().is_none() && !waiter.spec.shared;
             heir.then(|| (first, waiter.spec.clone()))
         });
         let (Some((first, spec)), Some(lease)) = (heir, self.lease(lock)) else {
@@ -277,8 +277,8 @@ impl Engine {
         lease.token += u64::from(lease.token > 0);
         let held = now.since(std::mem::replace(&mut lease.since, now));
         lease.pass_on(spec, clock, now);
-        self.meters.count(Meter::LetGo { held, lost: None });
-        self.meters.count(Meter::HandedOn);
+        self.meters.count(Meter::Released { held, lost: None });
+        self.meters.count(Meter::HandedOver);
         self.meters.count(Meter::Held);
         self.deliver(lock, first, 0, now);
         self.settle(lock);

@@ -14,7 +14,7 @@ use crate::quorum::Shortfall;
 pub(crate) enum Meter {
     /// An acquisition has begun; [`Meter::Answered`] or [`Meter::GaveUp`] ends it. Not for
     /// attached leases.
-    Asked,
+    AcquireStarted,
     /// An acquisition has its answer. No rounds where the lock was handed on inside the client.
     Answered {
         ended: Ended,
@@ -40,9 +40,9 @@ pub(crate) enum Meter {
     /// Somebody holds a lock from now on.
     Held,
     /// A holder has had its lock for so long. Why, where it was lost.
-    LetGo { held: Duration, lost: Option<Loss> },
-    /// A lock was handed on inside the client. Comes beside `LetGo` and `Held`.
-    HandedOn,
+    Released { held: Duration, lost: Option<Loss> },
+    /// A lock was handed on inside the client. Comes beside `Released` and `Held`.
+    HandedOver,
     /// An extension begins, so long after it was due.
     Extending { late: Duration },
     /// An extension has its quorum, with so much of the old validity left.

@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
 use crate::hash::FastMap;
-use crate::proto::{Ask, Event, OwnerToken, Reply, Request, RequestId};
+use crate::proto::{Event, Op, OwnerToken, Reply, Request, RequestId};
 use crate::quorum::{NodeSet, Proposals, Quorum, Trip};
 
 mod acquire;
@@ -63,7 +63,8 @@ mod waiting;
 use admission::{Admission, Job};
 use alarms::Alarms;
 pub(crate) use command::{
-    Acquire, AcquireReply, Aim, Claim, Command, Handle, Look, Secret, WaiterId, Won,
+    Acquire, AcquireKind, AcquireReply, Acquired, Claim, Command, Handle, Secret, WaiterId,
+    WeakClaim,
 };
 pub(crate) use hold::Hold;
 #[cfg(feature = "metrics")]
@@ -74,7 +75,7 @@ pub(crate) use notice::Notice;
 pub(crate) use pools::Demand;
 use record::{LockId, Locks, Record, State, Waiters};
 use release::Closing;
-pub(crate) use spec::{Rules, Spec, Terms};
+pub(crate) use spec::{EngineConfig, Spec, Terms};
 use timers::Timers;
 
 /// Where chance comes from: the operating system, or a simulation's seed.
@@ -82,7 +83,7 @@ pub(crate) struct Random {
     /// Fresh owner tokens. `None` where there are no random bytes to be had.
     pub(crate) owner: Box<dyn FnMut() -> Option<OwnerToken> + Send>,
     /// Uniform draws over all of `u64`, for jitter.
-    pub(crate) chance: Box<dyn FnMut() -> u64 + Send>,
+    pub(crate) jitter: Box<dyn FnMut() -> u64 + Send>,
 }
 
 /// What falls due at a moment.
@@ -95,7 +96,7 @@ enum Due {
 
 /// The state machine of one client.
 pub(crate) struct Engine {
-    rules: Rules,
+    rules: EngineConfig,
     quorum: Quorum,
     clock: Clock,
     random: Random,
@@ -123,7 +124,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    pub(crate) fn new(rules: Rules, clock: Clock, random: Random) -> Self {
+    pub(crate) fn new(rules: EngineConfig, clock: Clock, random: Random) -> Self {
         let quorum = Quorum::of(rules.names.len());
         Engine {
             nodes: Nodes::new(&rules, quorum, clock.now()),
@@ -179,18 +180,18 @@ impl Engine {
             Command::Nodes(reply) => answer(reply, self.nodes.statuses(now)),
             Command::Query {
                 node,
-                question,
+                admin_op,
                 reply,
             } => {
                 // What was let go of before goes first (P2).
-                while question.is_about_locks()
+                while admin_op.is_about_locks()
                     && let Some(lock) = self.admission.next_release()
                 {
                     self.send_release(lock, now);
                 }
                 let id = self.new_id(LockId::NONE);
                 self.queries.insert(id, reply);
-                self.request(node, id, Ask::Question(question));
+                self.request(node, id, Op::Admin(admin_op));
             }
             Command::Close(reply) => self.close(reply, now),
         }
@@ -199,10 +200,10 @@ impl Engine {
     /// Takes an event of a node.
     pub(crate) fn event(&mut self, node: usize, event: Event, now: Instant) {
         match event {
-            Event::Answer { id, reply } => self.answered(node, id, reply, now),
+            Event::Reply { id, reply } => self.answered(node, id, reply, now),
             Event::Time { sent, time } => self.clock_read(node, time, sent, now),
             Event::Subscribed(key) => self.subscribed(node, &key, now),
-            Event::Note { key, note } => self.noted(node, &key, note, now),
+            Event::Notification { key, notification } => self.noted(node, &key, notification, now),
             change => self.node_changed(node, change, now),
         }
     }
@@ -350,13 +351,13 @@ impl Engine {
         self.notices.pop_front()
     }
 
-    fn request(&mut self, node: usize, id: RequestId, ask: Ask) {
-        self.requests.push_back((node, Request { id, ask }));
+    fn request(&mut self, node: usize, id: RequestId, op: Op) {
+        self.requests.push_back((node, Request { id, op }));
     }
 
-    fn ask_nodes(&mut self, nodes: NodeSet, id: RequestId, ask: &Ask) {
+    fn ask_nodes(&mut self, nodes: NodeSet, id: RequestId, op: &Op) {
         for node in nodes.iter() {
-            self.request(node, id, ask.clone());
+            self.request(node, id, op.clone());
         }
     }
 
@@ -367,7 +368,7 @@ impl Engine {
     }
 
     fn chance(&mut self) -> u64 {
-        (self.random.chance)()
+        (self.random.jitter)()
     }
 
     fn notice(&mut self, notice: Notice) {

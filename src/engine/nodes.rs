@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::acquire::Refusal;
 use super::meters::Meter;
 use super::record::LockId;
-use super::{Engine, Notice, Rules};
+use super::{Engine, EngineConfig, Notice};
 use crate::clock::Instant;
 use crate::error::{NodeVote, Vote as SeenVote};
 use crate::proto::{
-    Answer, Ask, Event, Fault, FaultKind, Introduction, NodeState, NodeStatus, Reply,
+    AdminReply, Event, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, Reply,
 };
 use crate::quorum::{NewSet, NodeSet, Pace, Quorum, Reading, Roster, Shortfall, Standing};
 
@@ -97,12 +97,12 @@ const BRIEF: Duration = Duration::from_secs(2);
 const REMIND: Duration = Duration::from_secs(60);
 
 /// Whether it says that the node would grant a lock.
-fn grants(answer: &Result<Answer, Fault>) -> bool {
-    matches!(answer, Ok(Answer::Server(server)) if server.grants())
+fn grants(answer: &Result<AdminReply, Fault>) -> bool {
+    matches!(answer, Ok(AdminReply::Server(server)) if server.grants())
 }
 
 impl Nodes {
-    pub(super) fn new(rules: &Rules, quorum: Quorum, now: Instant) -> Self {
+    pub(super) fn new(rules: &EngineConfig, quorum: Quorum, now: Instant) -> Self {
         let node = |_| Node {
             contact: Contact::Connecting(None),
             since: now,
@@ -321,14 +321,14 @@ impl Nodes {
                     node.trouble = Some((fault.clone(), since));
                 }
             }
-            Reply::Answer(answer) if grants(answer) => {
+            Reply::Admin(answer) if grants(answer) => {
                 // That is more than was tried.
                 let more = [FaultKind::WrongSlot, FaultKind::ServerError];
                 node.trouble.take_if(|(why, _)| !more.contains(&why.kind()));
             }
             // These pass where a grant does not; what was not sent was not answered.
             Reply::Renewed | Reply::Absent if node.is_full(now) => {}
-            Reply::Released { .. } | Reply::Raised(_) | Reply::Answer(_) => {}
+            Reply::Released { .. } | Reply::Raised(_) | Reply::Admin(_) => {}
             Reply::NotSent(_) | Reply::Done => {}
             _ => node.trouble = None,
         }
@@ -417,8 +417,8 @@ impl Engine {
         let (before, answered) = (self.nodes.outlook(now), self.nodes.quorum_answers());
         let node = &mut self.nodes.nodes[index];
         let contact = match event {
-            Event::Ready(introduction) => {
-                self.meet(index, introduction, now);
+            Event::Ready(identity) => {
+                self.meet(index, identity, now);
                 Contact::Ready
             }
             Event::Wiped => {
@@ -480,7 +480,7 @@ impl Engine {
         let Some(record) = self.nodes.roster.take_record() else {
             return;
         };
-        let ask = Ask::RecordFounders {
+        let op = Op::RecordFounders {
             markers: record.markers,
             complete: record.complete,
             // By then every founder has its vote because of its age.
@@ -488,7 +488,7 @@ impl Engine {
         };
         let id = self.new_id(LockId::NONE);
         for node in record.nodes.iter() {
-            self.request(node, id, ask.clone());
+            self.request(node, id, op.clone());
         }
     }
 
@@ -505,19 +505,17 @@ impl Engine {
     }
 
     /// A connection is ready: whose vote counts may have changed.
-    fn meet(&mut self, index: usize, introduction: Introduction, now: Instant) {
-        if introduction.run_id.is_none()
-            && self.nodes.roster.standing(index, now) == Standing::Unread
-        {
+    fn meet(&mut self, index: usize, identity: NodeIdentity, now: Instant) {
+        if identity.run_id.is_none() && self.nodes.roster.standing(index, now) == Standing::Unread {
             self.notice(Notice::NoInfo { node: index });
         }
         let reading = Reading {
-            run_id: introduction.run_id,
-            since: introduction.since,
-            data_age: introduction.data_age,
-            founded: introduction.founded,
-            marker: introduction.marker,
-            founders: introduction.founders,
+            run_id: identity.run_id,
+            since: identity.since,
+            data_age: identity.data_age,
+            founded: identity.founded,
+            marker: identity.marker,
+            founders: identity.founders,
         };
         // As old as it said it was when that came, perhaps long after the turn had begun.
         if (self.nodes.roster).read(index, reading, now.max(self.clock.now())) {

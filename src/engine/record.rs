@@ -13,7 +13,7 @@ use super::lease::Lease;
 use super::release::Releasing;
 use super::rivals::Rivals;
 use super::round::Asking;
-use super::{AcquireReply, Aim, Spec, WaiterId};
+use super::{AcquireKind, AcquireReply, Spec, WaiterId};
 use crate::clock::Instant;
 use crate::hash::FastMap;
 use crate::proto::RequestId;
@@ -196,8 +196,8 @@ impl Locks {
 
     /// The locks with a round that is on.
     pub(super) fn asking(&self) -> Vec<LockId> {
-        let asks = |(_, record): &(_, &Record)| matches!(record.state, State::Asking(_));
-        let records = self.records.iter().filter(asks);
+        let ops = |(_, record): &(_, &Record)| matches!(record.state, State::Asking(_));
+        let records = self.records.iter().filter(ops);
         records.map(|(place, _)| LockId(place as u32)).collect()
     }
 
@@ -220,7 +220,7 @@ pub(super) struct Waiter {
     /// When its time is up. It still hears how a round ends that is on by then.
     pub(super) deadline: Instant,
     pub(super) acquisition: Acquisition,
-    pub(super) aim: Aim,
+    pub(super) kind: AcquireKind,
     pub(super) handle: WeakHandle,
     pub(super) reply: AcquireReply,
 }

@@ -12,7 +12,7 @@ use super::round::Asking;
 use super::{Engine, answer};
 use crate::clock::Instant;
 use crate::error::{AcquireError, Loss, ReleaseError};
-use crate::proto::{Ask, OwnerToken, Reply, RequestId};
+use crate::proto::{Op, OwnerToken, Reply, RequestId};
 use crate::quorum::NodeSet;
 
 pub(super) type ReleaseReply = oneshot::Sender<Result<(), ReleaseError>>;
@@ -84,7 +84,7 @@ impl Engine {
         };
         let held = now.since(lease.since);
         let lost = lease.hold.loss().filter(|loss| !loss.is_own());
-        self.meters.count(Meter::LetGo { held, lost });
+        self.meters.count(Meter::Released { held, lost });
         // Those that were never asked need not hear of it while they are away.
         let to = lease.presence.touched().or(self.nodes.reachable());
         let releasing = Releasing {
@@ -158,7 +158,7 @@ impl Engine {
         release.job = release.job.map(|_| now);
         let (owner, to, until) = (release.owner, release.to, release.until);
         let key = Arc::clone(&record.key);
-        self.ask_nodes(to, id, &Ask::Release { key, owner, until });
+        self.ask_nodes(to, id, &Op::Release { key, owner, until });
     }
 
     /// A node has answered a release.
@@ -233,7 +233,7 @@ impl Engine {
         let closing = self.closing.get_or_insert_default();
         closing.replies.push(reply);
         for (_, waiter) in self.waiters.drain() {
-            if waiter.aim.adopts().is_none() {
+            if waiter.kind.adopts().is_none() {
                 self.meters.count(Meter::GaveUp(Ended::Closed));
             }
             answer(waiter.reply, Err(AcquireError::Closed));
@@ -261,7 +261,7 @@ impl Engine {
     }
 
     /// Whether no release waits for room at the nodes.
-    pub(crate) fn has_let_go(&self) -> bool {
+    pub(crate) fn releases_sent(&self) -> bool {
         self.admission.has_sent_releases()
     }
 

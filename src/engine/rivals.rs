@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Engine;
 use super::record::LockId;
 use crate::clock::Instant;
-use crate::proto::{RequestId, Rival};
+use crate::proto::{ContenderId, RequestId};
 use crate::quorum::backoff::part;
 use crate::quorum::{Notes, Quorum};
 
@@ -21,7 +21,7 @@ pub(super) struct Rivals {
     pub(super) others: u32,
     told: RequestId,
     /// How the notes call the last grant that this client has asked for.
-    pub(super) mine: Rival,
+    pub(super) mine: ContenderId,
     /// How long the lock was last left to others, and until when.
     pub(super) gap: Duration,
     gap_end: Instant,
@@ -54,7 +54,7 @@ impl Engine {
     }
 
     /// A round begins, and uses up the notes before it. Says whether others may want the lock, too.
-    pub(super) fn begin_attempt(&mut self, lock: LockId, name: Rival) -> bool {
+    pub(super) fn begin_attempt(&mut self, lock: LockId, name: ContenderId) -> bool {
         let Some(rivals) = self.rivals(lock) else {
             return false;
         };

@@ -12,10 +12,10 @@ use smallvec::SmallVec;
 
 use super::meters::Meter;
 use super::record::{LockId, State};
-use super::{Aim, Engine, Spec};
+use super::{AcquireKind, Engine, Spec};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
-use crate::proto::{Ask, FaultKind, OwnerToken, Reply, RequestId};
+use crate::proto::{FaultKind, Op, OwnerToken, Reply, RequestId};
 use crate::quorum::{Contest, Contested, Fence, Round, SECOND, Shortfall, Verdict, Vote};
 
 /// How often nodes that refused are asked once more in one round.
@@ -52,8 +52,8 @@ impl Engine {
         let Some(waiter) = first.and_then(|first| self.waiters.get(&first)) else {
             return self.admission.dropped();
         };
-        let (spec, aim) = (waiter.spec.clone(), waiter.aim.clone());
-        let adopts = aim.adopts();
+        let (spec, kind) = (waiter.spec.clone(), waiter.kind.clone());
+        let adopts = kind.adopts();
         let owner = adopts
             .map(|secret| secret.owner)
             .or_else(&mut self.random.owner);
@@ -61,8 +61,8 @@ impl Engine {
             self.admission.dropped();
             return self.fail_unasked(lock, FaultKind::Randomness, now);
         };
-        let mut owner = match &aim {
-            Aim::All(head) => owner.beginning(head),
+        let mut owner = match &kind {
+            AcquireKind::All(head) => owner.beginning(head),
             _ => owner,
         };
         let mut name = owner.head();
@@ -103,8 +103,8 @@ impl Engine {
                 }
                 None => {
                     asking.round.hand(node);
-                    let ask = self.grant_request(&asking, node, wanted, now);
-                    self.request(node, id, ask);
+                    let op = self.grant_request(&asking, node, wanted, now);
+                    self.request(node, id, op);
                 }
             }
         }
@@ -115,11 +115,11 @@ impl Engine {
     }
 
     /// What one node is asked in a round.
-    fn grant_request(&self, asking: &Asking, node: usize, wanted: bool, now: Instant) -> Ask {
+    fn grant_request(&self, asking: &Asking, node: usize, wanted: bool, now: Instant) -> Op {
         let (key, owner) = (Arc::clone(&asking.spec.key), asking.owner);
         let ttl_millis = asking.spec.terms.timing.ttl_millis();
         if asking.adopts {
-            return Ask::Extend {
+            return Op::Extend {
                 key,
                 owner,
                 ttl_millis,
@@ -132,7 +132,7 @@ impl Engine {
             .fence
             .is_some()
             .then_some(if fits { asking.proposal } else { 0 });
-        Ask::Grant {
+        Op::Grant {
             key,
             owner,
             ttl_millis,
@@ -164,7 +164,13 @@ impl Engine {
         let Some(asking) = self.asking(lock) else {
             return;
         };
-        let nameless = matches!(reply, Reply::Held { rival: None, .. });
+        let nameless = matches!(
+            reply,
+            Reply::Held {
+                contender: None,
+                ..
+            }
+        );
         if nameless && !asking.adopts && self.ask_by_script(lock, node, now) {
             return;
         }
@@ -256,8 +262,8 @@ impl Engine {
         if now >= asking.round.expires() {
             return false;
         }
-        let (id, ask) = (asking.id, self.grant_request(asking, node, true, now));
-        self.request(node, id, ask);
+        let (id, op) = (asking.id, self.grant_request(asking, node, true, now));
+        self.request(node, id, op);
         true
     }
 
@@ -306,13 +312,17 @@ impl Asking {
                 (Vote::Granted, SeenVote::Granted)
             }
             Reply::Renewed => (Vote::Granted, SeenVote::Granted),
-            Reply::Held { rival, left } => {
-                if let Some(rival) = rival {
-                    self.contest.refused(node, rival, left);
+            Reply::Held { contender, left } => {
+                if let Some(contender) = contender {
+                    self.contest.refused(node, contender, left);
                 }
-                let seen = match rival {
-                    Some(rival) if rival == OwnerToken::SHARED.head() => SeenVote::Shared { left },
-                    Some(rival) if rival == OwnerToken::WISH.head() => SeenVote::Reserved { left },
+                let seen = match contender {
+                    Some(contender) if contender == OwnerToken::SHARED.head() => {
+                        SeenVote::Shared { left }
+                    }
+                    Some(contender) if contender == OwnerToken::WISH.head() => {
+                        SeenVote::Reserved { left }
+                    }
                     _ => SeenVote::Held { left },
                 };
                 (Vote::Refused, seen)

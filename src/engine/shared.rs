@@ -22,7 +22,7 @@ use super::record::{LockId, State};
 use super::rivals::Rivals;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
-use crate::proto::{Ask, OwnerToken};
+use crate::proto::{Op, OwnerToken};
 use crate::quorum::{Contested, Failed, Next};
 
 impl Engine {
@@ -47,7 +47,7 @@ impl Engine {
         // The caller that wished to be alone is gone, or behind this one. One with a ticket has only overtaken
         // it, and joins nobody anew.
         let waiter = self.waiters.get(&first);
-        if waiter.is_some_and(|it| it.aim.adopts().is_none()) {
+        if waiter.is_some_and(|it| it.kind.adopts().is_none()) {
             self.end_wish(lock, true);
         }
         let next = self.first(lock);
@@ -174,7 +174,7 @@ impl Engine {
         let rivals = record.rivals.get_or_insert_with(|| Rivals::new(quorum));
         (rivals.wished, rivals.unneeded_since) = (true, Instant::FAR);
         let (key, ttl_millis) = (Arc::clone(&record.key), lasts.as_millis() as u64);
-        let wish = Ask::Wish {
+        let wish = Op::SetWriterIntent {
             key,
             owner,
             ttl_millis,
@@ -189,7 +189,7 @@ impl Engine {
             && std::mem::take(&mut rivals.wished)
         {
             let key = Arc::clone(&record.key);
-            self.tell_nodes(lock, &Ask::Unwish { key, owner, tell });
+            self.tell_nodes(lock, &Op::ClearWriterIntent { key, owner, tell });
         }
     }
 

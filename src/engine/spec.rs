@@ -62,7 +62,7 @@ pub(crate) struct Terms {
 
 /// What holds for all locks of a client.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct EngineConfig {
     /// How the nodes are called, in their order.
     pub(crate) names: Arc<[Arc<str>]>,
     pub(crate) guard: RestartGuard,

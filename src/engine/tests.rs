@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::*;
 use crate::clock::ManualClock;
 use crate::error::{AcquireError, Loss, ReleaseError};
-use crate::proto::{Answer, Fault, FaultKind, Introduction, Note, Question};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeIdentity, Notification};
 use crate::quorum::{Cohort, Drift, Jitter, RestartGuard, Retry, Timing, Wait};
 
 const fn ms(millis: u64) -> Duration {
@@ -28,7 +28,7 @@ mod join;
 mod narrow;
 mod shared;
 
-type Outcome = oneshot::Receiver<Result<Box<Won>, AcquireError>>;
+type Outcome = oneshot::Receiver<Result<Box<Acquired>, AcquireError>>;
 
 fn terms() -> Terms {
     let drift = Drift::new(0.0, ms(0)).expect("no drift");
@@ -59,7 +59,7 @@ impl Scene {
 
     fn unconnected() -> Self {
         let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
-        let rules = Rules {
+        let rules = EngineConfig {
             names: ["a", "b", "c"].map(Arc::from).into(),
             guard: RestartGuard::Off,
             restart_delay: ms(5000),
@@ -75,7 +75,7 @@ impl Scene {
                 last += 1;
                 Some(OwnerToken::new([last; 20]))
             }),
-            chance: Box::new(|| 0),
+            jitter: Box::new(|| 0),
         };
         let (sender, commands) = mpsc::unbounded_channel();
         Scene {
@@ -91,17 +91,17 @@ impl Scene {
     }
 
     fn connect(&mut self, node: usize) {
-        let introduction = Introduction {
+        let identity = NodeIdentity {
             run_id: Some(format!("server {node}").into()),
             since: ms(1),
             data_age: ms(1_000_000),
             founded: ms(1_000_000),
-            ..Introduction::default()
+            ..NodeIdentity::default()
         };
         let sent = self.now();
         let time = Duration::from_secs(1_000);
         self.event(node, Event::Time { sent, time });
-        self.event(node, Event::Ready(introduction));
+        self.event(node, Event::Ready(identity));
     }
 
     fn event(&mut self, node: usize, event: Event) {
@@ -154,7 +154,9 @@ impl Scene {
             id,
             spec: Spec::new("", name.as_bytes(), shared, Arc::new(terms)),
             wait,
-            aim: adopts.map_or(Aim::One, |secret| Aim::Adopt(secret.into())),
+            kind: adopts.map_or(AcquireKind::Single, |secret| {
+                AcquireKind::Adopt(secret.into())
+            }),
             handle: self.handle.downgrade(),
             reply,
         };
@@ -168,15 +170,15 @@ impl Scene {
     }
 
     /// Answers these requests, each by what `reply` says.
-    fn answer(&mut self, requests: &[(usize, Request)], reply: impl Fn(usize, &Ask) -> Reply) {
-        for (node, Request { id, ask }) in requests {
-            let (id, reply) = (*id, reply(*node, ask));
-            self.event(*node, Event::Answer { id, reply });
+    fn answer(&mut self, requests: &[(usize, Request)], reply: impl Fn(usize, &Op) -> Reply) {
+        for (node, Request { id, op }) in requests {
+            let (id, reply) = (*id, reply(*node, op));
+            self.event(*node, Event::Reply { id, reply });
         }
     }
 
     /// A lock that all nodes have granted.
-    fn held(&mut self) -> Won {
+    fn held(&mut self) -> Acquired {
         let mut outcome = self.acquire(Wait::Forever);
         let requests = self.requests();
         assert_eq!(requests.len(), 3);
@@ -186,38 +188,38 @@ impl Scene {
 }
 
 /// The node sets the key and takes the proposal.
-fn took(_: usize, ask: &Ask) -> Reply {
-    match ask {
-        Ask::Grant { proposal, .. } => Reply::Granted { stored: *proposal },
-        Ask::Extend { .. } => Reply::Renewed,
-        Ask::Release { .. } => Reply::Released {
+fn took(_: usize, op: &Op) -> Reply {
+    match op {
+        Op::Grant { proposal, .. } => Reply::Granted { stored: *proposal },
+        Op::Extend { .. } => Reply::Renewed,
+        Op::Release { .. } => Reply::Released {
             deleted: true,
             listeners: 0,
         },
-        Ask::Raise { to, .. } => Reply::Raised(Some(*to)),
+        Op::Raise { to, .. } => Reply::Raised(Some(*to)),
         _ => Reply::Done,
     }
 }
 
 /// Somebody has the key for so long, and every node says so at once, also to plain commands.
-fn held_for(left: Duration) -> impl Fn(usize, &Ask) -> Reply {
-    move |node, ask| match ask {
-        Ask::Grant { .. } => Reply::Held {
-            rival: Some(9),
+fn held_for(left: Duration) -> impl Fn(usize, &Op) -> Reply {
+    move |node, op| match op {
+        Op::Grant { .. } => Reply::Held {
+            contender: Some(9),
             left: Some(left),
         },
         other => took(node, other),
     }
 }
 
-fn held_by_another(_: usize, ask: &Ask) -> Reply {
-    match ask {
-        Ask::Grant { wanted: true, .. } => Reply::Held {
-            rival: Some(9),
+fn held_by_another(_: usize, op: &Op) -> Reply {
+    match op {
+        Op::Grant { wanted: true, .. } => Reply::Held {
+            contender: Some(9),
             left: Some(ms(700)),
         },
-        Ask::Grant { .. } => Reply::Held {
-            rival: None,
+        Op::Grant { .. } => Reply::Held {
+            contender: None,
             left: None,
         },
         other => took(0, other),
@@ -225,19 +227,19 @@ fn held_by_another(_: usize, ask: &Ask) -> Reply {
 }
 
 fn kinds(requests: &[(usize, Request)]) -> String {
-    let kind = |ask: &Ask| match ask {
-        Ask::Grant { .. } => 'G',
-        Ask::Raise { .. } => 'R',
-        Ask::Extend { .. } => 'E',
-        Ask::Release { .. } => 'L',
-        Ask::Subscribe { .. } => 'S',
-        Ask::Unsubscribe { .. } => 'U',
-        Ask::Question(_) => 'Q',
-        Ask::Wish { .. } => 'W',
-        Ask::Unwish { .. } => 'V',
-        Ask::RecordFounders { .. } => 'F',
+    let kind = |op: &Op| match op {
+        Op::Grant { .. } => 'G',
+        Op::Raise { .. } => 'R',
+        Op::Extend { .. } => 'E',
+        Op::Release { .. } => 'L',
+        Op::Subscribe { .. } => 'S',
+        Op::Unsubscribe { .. } => 'U',
+        Op::Admin(_) => 'Q',
+        Op::SetWriterIntent { .. } => 'W',
+        Op::ClearWriterIntent { .. } => 'V',
+        Op::RecordFounders { .. } => 'F',
     };
-    requests.iter().map(|(_, it)| kind(&it.ask)).collect()
+    requests.iter().map(|(_, it)| kind(&it.op)).collect()
 }
 
 #[test]
@@ -252,10 +254,10 @@ fn two_of_three_grants_are_the_lock_and_its_token_is_the_proposal() {
     let won = outcome.try_recv().unwrap().unwrap();
     assert!(won.claim.hold.valid_until().is_some());
     assert_eq!((won.rounds, won.votes), (1, 2));
-    let Ask::Grant {
+    let Op::Grant {
         proposal: Some(proposal),
         ..
-    } = requests[0].1.ask
+    } = requests[0].1.op
     else {
         panic!("{requests:?}");
     };
@@ -271,18 +273,18 @@ fn a_node_that_grants_nothing_is_down_although_it_answers_an_operator() {
     let mut scene = Scene::new();
     let _outcome = scene.acquire(Wait::For(ms(0)));
     let grants = scene.requests();
-    let full = |_: usize, _: &Ask| Reply::Failed(FaultKind::OutOfMemory.into());
+    let full = |_: usize, _: &Op| Reply::Failed(FaultKind::OutOfMemory.into());
     scene.answer(&grants[..1], full);
     let (reply, mut values) = oneshot::channel();
-    let question = Question::Time;
+    let admin_op = AdminOp::Time;
     scene.handle.send(Command::Query {
         node: 0,
-        question,
+        admin_op,
         reply,
     });
     scene.turn();
     let query = scene.requests();
-    let time = || Reply::Answer(Box::new(Ok(Answer::Time(None))));
+    let time = || Reply::Admin(Box::new(Ok(AdminReply::Time(None))));
     scene.answer(&query, |_, _| time());
     assert_eq!(values.try_recv(), Ok(time()));
     let (reply, mut nodes) = oneshot::channel();
@@ -299,10 +301,10 @@ fn a_question_about_locks_follows_the_releases_before_it() {
     let mut scene = Scene::new();
     drop(scene.held());
     let (reply, _answer) = oneshot::channel();
-    let question = Question::Read(vec![b"job".to_vec()]);
+    let admin_op = AdminOp::Read(vec![b"job".to_vec()]);
     scene.handle.send(Command::Query {
         node: 0,
-        question,
+        admin_op,
         reply,
     });
     scene.turn();
@@ -364,8 +366,8 @@ fn whoever_waits_listens_and_asks_when_the_lock_is_free() {
     // What one has not answered is taken back; beyond that nothing is asked meanwhile.
     assert_eq!(kinds(&scene.requests()), "L");
     for node in 0..2 {
-        let (key, note) = (Arc::clone(&key), Note::Freed);
-        scene.event(node, Event::Note { key, note });
+        let (key, notification) = (Arc::clone(&key), Notification::Released);
+        scene.event(node, Event::Notification { key, notification });
     }
     scene.after(ms(0));
     let requests = scene.requests();
@@ -539,9 +541,9 @@ fn a_release_tells_when_a_quorum_has_confirmed_it_and_when_none_can() {
         assert!(claim.end(Command::Release { hold, reply }));
         scene.turn();
         let releases = scene.requests();
-        scene.answer(&releases, |node, ask| match node < lost {
+        scene.answer(&releases, |node, op| match node < lost {
             true => Reply::Failed(FaultKind::Busy.into()),
-            false => took(node, ask),
+            false => took(node, op),
         });
         let outcome = outcome.try_recv().unwrap();
         match expected {

@@ -58,7 +58,7 @@ impl Engine {
         {
             lease.hold.end(Loss::Detached);
             let held = now.since(lease.since);
-            self.meters.count(Meter::LetGo { held, lost: None });
+            self.meters.count(Meter::Released { held, lost: None });
             self.take_turn(lock, now);
             self.settle(lock);
         }
@@ -89,7 +89,7 @@ impl Engine {
         record.last = Some(Box::new(refusal));
         let callers: Vec<_> = record.line.iter(&self.waiters).collect();
         for caller in callers {
-            let secret = self.waiters[&caller].aim.adopts();
+            let secret = self.waiters[&caller].kind.adopts();
             if secret.is_some_and(|secret| secret.owner == owner) {
                 self.give_up(caller, now);
             }

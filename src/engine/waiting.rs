@@ -21,7 +21,7 @@ use super::round::Asking;
 use super::{Engine, WaiterId};
 use crate::clock::Instant;
 use crate::error::Vote as SeenVote;
-use crate::proto::{Ask, Fault, FaultKind, Note};
+use crate::proto::{Fault, FaultKind, Notification, Op};
 use crate::quorum::{Contested, Failed, Fence, Hint, Next, NodeSet, Notes, Shortfall, next_look};
 
 impl Engine {
@@ -45,7 +45,7 @@ impl Engine {
         }
         let open = contended && self.is_open(lock, asking.round.started());
         let first = self.first(lock).and_then(|first| self.waiters.get(&first));
-        if first.is_some_and(|it| it.aim.adopts().is_some() || open && it.is_patient(now)) {
+        if first.is_some_and(|it| it.kind.adopts().is_some() || open && it.is_patient(now)) {
             // The caller takes a lease over, and came while another caller's round was on, which says
             // nothing of that lease. Or others share the lock since this round began.
             return self.queue_round(lock, now);
@@ -211,13 +211,13 @@ impl Engine {
         rivals.gap = Duration::ZERO;
         if !std::mem::replace(&mut rivals.subscribed, true) {
             let key = Arc::clone(&record.key);
-            self.tell_nodes(lock, &Ask::Subscribe { key });
+            self.tell_nodes(lock, &Op::Subscribe { key });
         }
     }
 
-    pub(super) fn tell_nodes(&mut self, lock: LockId, ask: &Ask) {
+    pub(super) fn tell_nodes(&mut self, lock: LockId, op: &Op) {
         let id = self.new_id(lock);
-        self.ask_nodes(self.quorum.all(), id, ask);
+        self.ask_nodes(self.quorum.all(), id, op);
     }
 
     /// Nobody here wants the lock any more.
@@ -252,7 +252,7 @@ impl Engine {
         }
         if subscribed {
             let key = Arc::clone(&record.key);
-            self.tell_nodes(lock, &Ask::Unsubscribe { key });
+            self.tell_nodes(lock, &Op::Unsubscribe { key });
         }
     }
 
@@ -267,22 +267,28 @@ impl Engine {
     }
 
     /// A note of `node` on the lock.
-    pub(super) fn noted(&mut self, node: usize, key: &[u8], note: Note, now: Instant) {
+    pub(super) fn noted(
+        &mut self,
+        node: usize,
+        key: &[u8],
+        notification: Notification,
+        now: Instant,
+    ) {
         let Some(lock) = self.locks.find(key) else {
             return;
         };
         let Some(rivals) = self.rivals(lock) else {
             return;
         };
-        let hint = match note {
-            Note::Freed => rivals.notes.freed(node),
-            Note::Crowd { listeners } => {
+        let hint = match notification {
+            Notification::Released => rivals.notes.freed(node),
+            Notification::Crowd { listeners } => {
                 rivals.others = listeners.saturating_sub(rivals.notes.hears(node).into());
                 None
             }
             // Our own notes may come late, when others are to have their turn.
-            Note::Taken { rival, .. } if rival == rivals.mine => None,
-            Note::Taken { rival, left } => rivals.notes.taken(node, rival, left),
+            Notification::Taken { contender, .. } if contender == rivals.mine => None,
+            Notification::Taken { contender, left } => rivals.notes.taken(node, contender, left),
         };
         self.hint(lock, hint, now);
     }

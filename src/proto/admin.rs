@@ -7,19 +7,19 @@ use super::{Fault, KeyState, OwnerToken};
 
 /// What an operator asks of a node.
 #[derive(Clone, Debug)]
-pub(crate) enum Question {
-    /// What is under each of these keys? [`Answer::Keys`], in their order.
+pub(crate) enum AdminOp {
+    /// What is under each of these keys? [`AdminReply::Keys`], in their order.
     Read(Vec<Vec<u8>>),
-    /// Which keys begin with `start`? [`Answer::Names`], some at a time: `from` is where the last
+    /// Which keys begin with `start`? [`AdminReply::Names`], some at a time: `from` is where the last
     /// answer ended.
-    Names {
+    List {
         start: Vec<u8>,
         from: Option<Vec<u8>>,
     },
-    /// Free the lock, whoever has it. [`Answer::Keys`], with what was there.
-    Free(Vec<u8>),
+    /// Free the lock, whoever has it. [`AdminReply::Keys`], with what was there.
+    ForceRelease(Vec<u8>),
     /// Write `text` beside each lock that is its owner's, or take it away where it is empty.
-    /// [`Answer::Done`].
+    /// [`AdminReply::Done`].
     Label {
         locks: Arc<[(Arc<[u8]>, OwnerToken)]>,
         text: String,
@@ -28,26 +28,26 @@ pub(crate) enum Question {
         /// Whether the lock ends then, too.
         leave: bool,
     },
-    /// How is the server, and would it grant a lock? [`Answer::Server`]. No lock has this key, nor
+    /// How is the server, and would it grant a lock? [`AdminReply::Server`]. No lock has this key, nor
     /// anything else.
-    Look(Vec<u8>),
-    /// What time is it? [`Answer::Time`].
+    Inspect(Vec<u8>),
+    /// What time is it? [`AdminReply::Time`].
     Time,
 }
 
-impl Question {
+impl AdminOp {
     /// Whether the answer says who has a lock.
     pub(crate) fn is_about_locks(&self) -> bool {
         matches!(
             self,
-            Question::Read(_) | Question::Names { .. } | Question::Free(_)
+            AdminOp::Read(_) | AdminOp::List { .. } | AdminOp::ForceRelease(_)
         )
     }
 }
 
 /// What a node answers an operator.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum AdminReply {
     Keys(Vec<KeyState>),
     Names {
         names: Vec<Vec<u8>>,
@@ -56,7 +56,7 @@ pub(crate) enum Answer {
     },
     /// Whether it was done for every lock.
     Done(bool),
-    Server(Box<Server>),
+    Server(Box<ServerInfo>),
     /// Since 1970; `None` from a store that tells no time.
     Time(Option<Duration>),
 }
@@ -64,7 +64,7 @@ pub(crate) enum Answer {
 /// What a server says of itself, and `None` where it does not. [`NodeReport`](crate::NodeReport)
 /// explains each.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Server {
+pub(crate) struct ServerInfo {
     pub(crate) product: Option<String>,
     pub(crate) version: Option<String>,
     pub(crate) follows: Option<String>,
@@ -83,7 +83,7 @@ pub(crate) struct Server {
     pub(crate) tried: bool,
 }
 
-impl Server {
+impl ServerInfo {
     /// Whether it would grant a lock, as far as can be tried.
     pub(crate) fn grants(&self) -> bool {
         self.tried && self.fault.is_none() && self.missing_permissions.is_empty()

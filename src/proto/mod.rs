@@ -11,7 +11,7 @@
 //! module and the names of keys are all that they share.
 //!
 //! **Order (P2).** Requests about one lock reach the server in the order in which they were made,
-//! over one connection, or not at all. **Every request gets exactly one [`Event::Answer`].**
+//! over one connection, or not at all. **Every request gets exactly one [`Event::Reply`].**
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) mod register;
 pub(crate) mod side_keys;
 mod status;
 
-pub(crate) use admin::{Answer, Question, Server, printable};
+pub(crate) use admin::{AdminOp, AdminReply, ServerInfo, printable};
 pub use fault::{Fault, FaultKind};
 pub use key_state::{KeyState, OwnerId};
 pub(crate) use owner::{Head, OwnerToken};
@@ -43,13 +43,13 @@ pub(crate) type RequestId = u64;
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) id: RequestId,
-    pub(crate) ask: Ask,
+    pub(crate) op: Op,
 }
 
 /// What a node can be asked. `key` is the lock's key, `owner` the token that stands in it while the
 /// lock is ours, or among those who share it (P18).
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum Op {
     /// Set the key where it is absent.
     Grant {
         key: Arc<[u8]>,
@@ -91,13 +91,13 @@ pub(crate) enum Ask {
         until: Instant,
     },
     /// Let nobody new share the lock for so long (P20).
-    Wish {
+    SetWriterIntent {
         key: Arc<[u8]>,
         owner: OwnerToken,
         ttl_millis: u64,
     },
-    /// End [`Ask::Wish`], where it is this owner's; with `tell`, whoever waits for the lock hears of it.
-    Unwish {
+    /// End [`Op::SetWriterIntent`], where it is this owner's; with `tell`, whoever waits for the lock hears of it.
+    ClearWriterIntent {
         key: Arc<[u8]>,
         owner: OwnerToken,
         tell: bool,
@@ -105,7 +105,7 @@ pub(crate) enum Ask {
     /// Tell of notes on the key from now on, over this connection and all that follow (P12). The
     /// answer is [`Reply::Done`]; [`Event::Subscribed`] follows when notes begin to arrive.
     Subscribe { key: Arc<[u8]> },
-    /// End [`Ask::Subscribe`].
+    /// End [`Op::Subscribe`].
     Unsubscribe { key: Arc<[u8]> },
     /// Store the founding record of a new set for `ttl_millis` (P27). An incomplete record never replaces
     /// another one. The answer is [`Reply::Done`].
@@ -115,22 +115,22 @@ pub(crate) enum Ask {
         ttl_millis: u64,
     },
     /// What an operator wants to know, or to be done.
-    Question(Question),
+    Admin(AdminOp),
 }
 
-impl Ask {
+impl Op {
     /// The lock that it is about, if it is about one.
     pub(crate) fn key(&self) -> Option<&Arc<[u8]>> {
         match self {
-            Ask::Grant { key, .. }
-            | Ask::Raise { key, .. }
-            | Ask::Extend { key, .. }
-            | Ask::Release { key, .. }
-            | Ask::Wish { key, .. }
-            | Ask::Unwish { key, .. }
-            | Ask::Subscribe { key }
-            | Ask::Unsubscribe { key } => Some(key),
-            Ask::RecordFounders { .. } | Ask::Question(_) => None,
+            Op::Grant { key, .. }
+            | Op::Raise { key, .. }
+            | Op::Extend { key, .. }
+            | Op::Release { key, .. }
+            | Op::SetWriterIntent { key, .. }
+            | Op::ClearWriterIntent { key, .. }
+            | Op::Subscribe { key }
+            | Op::Unsubscribe { key } => Some(key),
+            Op::RecordFounders { .. } | Op::Admin(_) => None,
         }
     }
 }
@@ -144,7 +144,7 @@ pub(crate) enum Reply {
     /// Somebody else's key is there. Asked by commands, the time left is not known, and the rival
     /// with fencing only.
     Held {
-        rival: Option<Rival>,
+        contender: Option<ContenderId>,
         left: Option<Duration>,
     },
     /// The register now stores this number; `None`: the key is not ours any more.
@@ -162,7 +162,7 @@ pub(crate) enum Reply {
     Done,
     /// The answer to an operator, or what went wrong with this question alone: it says nothing of the
     /// node.
-    Answer(Box<Result<Answer, Fault>>),
+    Admin(Box<Result<AdminReply, Fault>>),
     /// The request was not sent, and never will be.
     NotSent(Fault),
     /// No useful answer: what was asked may have been carried out, or may yet be. A release that
@@ -172,39 +172,42 @@ pub(crate) enum Reply {
 }
 
 /// Tells contenders apart: how an owner token begins.
-pub(crate) type Rival = u32;
+pub(crate) type ContenderId = u32;
 
 /// What a node tells all who listen about a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Note {
+pub(crate) enum Notification {
     /// The lock was released.
-    Freed,
+    Released,
     /// So many connections listen.
     Crowd { listeners: u32 },
     /// The owner whose token begins like this has set the key, for so long.
-    Taken { rival: Rival, left: Duration },
+    Taken {
+        contender: ContenderId,
+        left: Duration,
+    },
 }
 
-impl Note {
+impl Notification {
     /// Reads `<version> <what> …`. What is not understood says that something has happened.
-    pub(crate) fn parse(text: &[u8]) -> Note {
+    pub(crate) fn parse(text: &[u8]) -> Notification {
         let text = std::str::from_utf8(text).unwrap_or_default();
         let words: Vec<&str> = text.split(' ').collect();
-        let note = match words[..] {
+        let notification = match words[..] {
             ["1", "crowd", listeners] => {
                 let listeners = listeners.parse().ok();
-                listeners.map(|listeners| Note::Crowd { listeners })
+                listeners.map(|listeners| Notification::Crowd { listeners })
             }
-            ["1", "taken", rival, left] => {
-                let rival = Rival::from_str_radix(rival, 16).ok();
+            ["1", "taken", contender, left] => {
+                let contender = ContenderId::from_str_radix(contender, 16).ok();
                 let left = left.parse().ok().map(Duration::from_millis);
-                rival
+                contender
                     .zip(left)
-                    .map(|(rival, left)| Note::Taken { rival, left })
+                    .map(|(contender, left)| Notification::Taken { contender, left })
             }
             _ => None,
         };
-        note.unwrap_or(Note::Freed)
+        notification.unwrap_or(Notification::Released)
     }
 }
 
@@ -212,17 +215,20 @@ impl Note {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Event {
     /// The answer to one request.
-    Answer { id: RequestId, reply: Reply },
+    Reply { id: RequestId, reply: Reply },
     /// The connection is ready, to a server that says this of itself. Its time follows, as
     /// [`Event::Time`]. Comes again, over the same connection, after [`Event::Wiped`].
-    Ready(Introduction),
+    Ready(NodeIdentity),
     /// The node's clock showed `time` (since 1970) at some moment between `sent` and now. Comes before
     /// the answers that were given together with it.
     Time { sent: Instant, time: Duration },
     /// Notes on the key arrive from now on, for as long as this connection lasts.
     Subscribed(Arc<[u8]>),
     /// A note on a key that is subscribed to.
-    Note { key: Arc<[u8]>, note: Note },
+    Notification {
+        key: Arc<[u8]>,
+        notification: Notification,
+    },
     /// The node has lost its data under a live connection. Comes before the answers that were given
     /// without it.
     Wiped,
@@ -240,7 +246,7 @@ pub(crate) enum Event {
 
 /// What a node says of itself on a new connection (P10).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Introduction {
+pub(crate) struct NodeIdentity {
     /// Random for each process of a server; `None` where `INFO` is forbidden.
     pub(crate) run_id: Option<Arc<str>>,
     /// When the node's data was first known to be there, under this `run_id`, by the node's clock.
@@ -258,7 +264,7 @@ pub(crate) struct Introduction {
 
 /// The answers to a batch.
 #[derive(Clone, Debug)]
-pub(crate) struct Answers {
+pub(crate) struct BatchReply {
     /// What the store's clock showed before it did anything for this batch, since 1970. `None` where
     /// it tells no time.
     pub(crate) time: Option<Duration>,

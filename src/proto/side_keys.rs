@@ -11,7 +11,7 @@ pub(crate) fn label_key(lock_key: &[u8]) -> Vec<u8> {
 }
 
 /// The key that is there while an exclusive caller waits for shared ones.
-pub(crate) fn wish_key(lock_key: &[u8]) -> Vec<u8> {
+pub(crate) fn writer_intent_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":wish"].concat()
 }
 

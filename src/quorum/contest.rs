@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::nodes::{NodeSet, Quorum};
 
 /// Tells one contender from another: the head of its owner token.
-pub(crate) type Rival = u32;
+pub(crate) type ContenderId = u32;
 
 /// How the votes of a contended round are spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,19 +29,19 @@ pub(crate) enum Standing {
 #[derive(Clone, Debug)]
 pub(crate) struct Contest {
     quorum: Quorum,
-    me: Rival,
+    me: ContenderId,
     refusals: SmallVec<[Option<Refusal>; 5]>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Refusal {
-    rival: Rival,
+    contender: ContenderId,
     left: Option<Duration>,
 }
 
 impl Contest {
     /// Nothing is known yet.
-    pub(crate) fn new(quorum: Quorum, me: Rival) -> Self {
+    pub(crate) fn new(quorum: Quorum, me: ContenderId) -> Self {
         Contest {
             quorum,
             me,
@@ -50,9 +50,9 @@ impl Contest {
     }
 
     /// `node` has the key of `rival`, for so long yet.
-    pub(crate) fn refused(&mut self, node: usize, rival: Rival, left: Option<Duration>) {
+    pub(crate) fn refused(&mut self, node: usize, contender: ContenderId, left: Option<Duration>) {
         if let Some(refusal) = self.refusals.get_mut(node) {
-            *refusal = Some(Refusal { rival, left });
+            *refusal = Some(Refusal { contender, left });
         }
     }
 
@@ -63,11 +63,14 @@ impl Contest {
         let refusals: SmallVec<[(usize, Refusal); 5]> = refusals
             .filter(|(node, _)| !granted.contains(*node))
             .collect();
-        let mut rivals: SmallVec<[(usize, Rival); 5]> = SmallVec::new();
+        let mut rivals: SmallVec<[(usize, ContenderId); 5]> = SmallVec::new();
         for (_, refusal) in &refusals {
-            match rivals.iter_mut().find(|(_, rival)| *rival == refusal.rival) {
+            match rivals
+                .iter_mut()
+                .find(|(_, contender)| *contender == refusal.contender)
+            {
                 Some((count, _)) => *count += 1,
-                None => rivals.push((1, refusal.rival)),
+                None => rivals.push((1, refusal.contender)),
             }
         }
         let best = rivals.iter().copied().max().unwrap_or((0, 0));
@@ -98,7 +101,7 @@ impl Contest {
 mod tests {
     use super::*;
 
-    const ME: Rival = 50;
+    const ME: ContenderId = 50;
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -111,10 +114,10 @@ mod tests {
     }
 
     /// What ME sees whose keys are on `ours`, of five; the others are of these rivals.
-    fn standing(ours: &[usize], others: &[(usize, Rival)]) -> Standing {
+    fn standing(ours: &[usize], others: &[(usize, ContenderId)]) -> Standing {
         let mut contest = Contest::new(Quorum::of(5), ME);
-        for &(node, rival) in others {
-            contest.refused(node, rival, Some(ms(100 * node as u64)));
+        for &(node, contender) in others {
+            contest.refused(node, contender, Some(ms(100 * node as u64)));
         }
         contest.standing(set(ours))
     }

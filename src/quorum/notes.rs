@@ -13,7 +13,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use thin_vec::ThinVec;
 
-use super::contest::Rival;
+use super::contest::ContenderId;
 use super::nodes::{NodeSet, Quorum};
 
 /// What a quorum of nodes has told.
@@ -33,7 +33,7 @@ pub(crate) struct Notes {
     live: NodeSet,
     freed: NodeSet,
     /// Which nodes have told of a key, whose it is, and for how long. Allocates only when such a note comes.
-    taken: ThinVec<(usize, Rival, Duration)>,
+    taken: ThinVec<(usize, ContenderId, Duration)>,
     /// It was let go since the last attempt began.
     due: bool,
 }
@@ -101,11 +101,16 @@ impl Notes {
     }
 
     /// A key was set on `node` by `rival`, for `left`.
-    pub(crate) fn taken(&mut self, node: usize, rival: Rival, left: Duration) -> Option<Hint> {
+    pub(crate) fn taken(
+        &mut self,
+        node: usize,
+        contender: ContenderId,
+        left: Duration,
+    ) -> Option<Hint> {
         self.freed.remove(node);
         self.taken.retain(|&(on, ..)| on != node);
-        self.taken.push((node, rival, left));
-        let theirs = self.taken.iter().filter(|&&(_, of, _)| of == rival);
+        self.taken.push((node, contender, left));
+        let theirs = self.taken.iter().filter(|&&(_, of, _)| of == contender);
         let mut lefts: SmallVec<[Duration; 5]> = theirs.map(|&(.., left)| left).collect();
         lefts.sort_unstable();
         // With each key that runs out it comes closer to having no quorum.

@@ -12,7 +12,7 @@ use url::Url;
 use super::address::{Address, Located};
 use crate::error::ConfigError;
 use crate::net::dial::{TlsFiles, reach, socket_fault, tune, unresolved};
-use crate::proto::{Credentials, Fault, FaultKind, Introduction};
+use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
 
 /// Where a cluster is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,12 +79,12 @@ impl Members {
     /// are let go.
     pub(super) async fn meet<'a, C>(
         &'a self,
-        reach: impl AsyncFn(&'a (String, u16)) -> Result<(C, Introduction), Fault>,
-    ) -> Result<(C, Introduction), Fault> {
+        reach: impl AsyncFn(&'a (String, u16)) -> Result<(C, NodeIdentity), Fault>,
+    ) -> Result<(C, NodeIdentity), Fault> {
         let tries = self.all.iter().map(|member| Box::pin(reach(member)));
         let mut tries: FuturesUnordered<_> = tries.collect();
         let (mut why, mut end) = (Fault::from(FaultKind::Unresolved), None);
-        let (connection, introduction) = loop {
+        let (connection, identity) = loop {
             let left = end.map_or(Duration::MAX, |end: Instant| end - Instant::now());
             match timeout(left, tries.next()).await {
                 Ok(Some(Ok(met))) => break met,
@@ -100,12 +100,12 @@ impl Members {
         // Two clusters would both grant one lock.
         let until = Instant::now() + LOOK;
         while let Ok(Some(other)) = timeout_at(until, tries.next()).await {
-            if other.is_ok_and(|(_, other)| other.run_id != introduction.run_id) {
+            if other.is_ok_and(|(_, other)| other.run_id != identity.run_id) {
                 let detail = "the members are of different clusters: name those of one";
                 return Err(Fault::new(FaultKind::NotSetUp, detail));
             }
         }
-        Ok((connection, introduction))
+        Ok((connection, identity))
     }
 }
 
@@ -130,15 +130,15 @@ pub(super) fn account(who: Credentials) -> Result<Option<(String, String)>, Faul
 }
 
 /// What a cluster says of itself. All members are one store, whichever answers.
-pub(super) fn introduction(cluster: String) -> Introduction {
+pub(super) fn introduction(cluster: String) -> NodeIdentity {
     /// The age of a store that never has to wait for its vote.
     const LONG: Duration = Duration::from_secs(1 << 32);
-    Introduction {
+    NodeIdentity {
         run_id: Some(cluster.into()),
         since: Duration::ZERO,
         data_age: LONG,
         founded: LONG,
-        ..Introduction::default()
+        ..NodeIdentity::default()
     }
 }
 

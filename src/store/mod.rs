@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use crate::clock::Instant;
 use crate::connection::Connection;
 use crate::net::dial::{Target, Tries};
-use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction};
+use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op};
 
 mod address;
 #[cfg(feature = "etcd")]
@@ -56,7 +56,7 @@ pub(crate) trait Store: Sized {
         address: Self::Address,
         who: Credentials,
         news: News,
-    ) -> Result<(Self, Introduction), Fault>;
+    ) -> Result<(Self, NodeIdentity), Fault>;
 
     /// Carries out a batch, in any order, and answers each request in its place. An error that
     /// concerns some requests is their answer.
@@ -64,13 +64,13 @@ pub(crate) trait Store: Sized {
     /// # Errors
     /// The connection is of no use any more. It is dropped, and the outcome of the batch is unknown:
     /// its releases come again over the next one.
-    async fn serve(&mut self, batch: &[Ask]) -> Result<Answers, Fault>;
+    async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault>;
 }
 
 /// What a store's thread says.
 enum Said {
-    Ready(Introduction),
-    Answers(Answers),
+    Ready(NodeIdentity),
+    BatchReply(BatchReply),
     Freed(Vec<u8>),
     Ended(Fault),
 }
@@ -93,7 +93,7 @@ impl News {
 
 /// The client's end of a store's thread, which ends when this is dropped.
 pub(crate) struct Wire {
-    batches: UnboundedSender<Vec<Ask>>,
+    batches: UnboundedSender<Vec<Op>>,
     said: UnboundedReceiver<Said>,
     /// The most requests that the store takes at once.
     at_once: usize,
@@ -137,8 +137,8 @@ impl Wire {
     ) -> Result<bool, Fault> {
         for _ in 0..READS {
             match self.said.poll_recv(context) {
-                Poll::Ready(Some(Said::Ready(introduction))) => node.joined(introduction, now),
-                Poll::Ready(Some(Said::Answers(answers))) => node.served(answers, now),
+                Poll::Ready(Some(Said::Ready(identity))) => node.joined(identity, now),
+                Poll::Ready(Some(Said::BatchReply(answers))) => node.served(answers, now),
                 Poll::Ready(Some(Said::Freed(start))) => node.told(&start),
                 Poll::Ready(Some(Said::Ended(why))) => return Err(why),
                 Poll::Ready(None) => {
@@ -163,7 +163,7 @@ impl Wire {
 fn run<S: Store>(
     address: S::Address,
     target: &Target,
-    inbox: UnboundedReceiver<Vec<Ask>>,
+    inbox: UnboundedReceiver<Vec<Op>>,
     outbox: &UnboundedSender<Said>,
 ) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -184,7 +184,7 @@ fn run<S: Store>(
 async fn talk<S: Store>(
     address: S::Address,
     target: &Target,
-    mut inbox: UnboundedReceiver<Vec<Ask>>,
+    mut inbox: UnboundedReceiver<Vec<Op>>,
     outbox: &UnboundedSender<Said>,
 ) -> Fault {
     let connect = async {
@@ -192,8 +192,8 @@ async fn talk<S: Store>(
         S::connect(address, who, News(outbox.clone())).await
     };
     let mut store = match connect.await {
-        Ok((store, introduction)) => {
-            let _ = outbox.send(Said::Ready(introduction));
+        Ok((store, identity)) => {
+            let _ = outbox.send(Said::Ready(identity));
             store
         }
         Err(why) => return why,
@@ -201,7 +201,7 @@ async fn talk<S: Store>(
     while let Some(batch) = inbox.recv().await {
         match store.serve(&batch).await {
             Ok(answers) => {
-                let _ = outbox.send(Said::Answers(answers));
+                let _ = outbox.send(Said::BatchReply(answers));
             }
             Err(why) => return why,
         }

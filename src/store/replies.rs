@@ -6,7 +6,7 @@ use crate::proto::{FaultKind, OwnerToken, Reply};
 
 /// Somebody else has the lock. It is not known for how long: whoever waits is told.
 pub(super) const HELD: Reply = Reply::Held {
-    rival: None,
+    contender: None,
     left: None,
 };
 
@@ -14,7 +14,7 @@ pub(super) const HELD: Reply = Reply::Held {
 pub(super) fn refused(owner: Option<OwnerToken>, left: Option<Duration>) -> Reply {
     match owner {
         Some(owner) => Reply::Held {
-            rival: Some(owner.head()),
+            contender: Some(owner.head()),
             left,
         },
         None => Reply::Failed(FaultKind::NotALock.into()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::pipe::read;
 use crate::clock::Instant;
 use crate::connection::{Connection, Settings};
-use crate::proto::{Ask, Credentials, Event, OwnerToken, Reply, Request};
+use crate::proto::{Credentials, Event, Op, OwnerToken, Reply, Request};
 
 /// What a server sends after its introduction. The first byte says in what pieces it comes, which may
 /// change nothing, and a refusal is never a grant. Panics where that is broken.
@@ -22,7 +22,7 @@ pub fn replies(data: &[u8]) {
     if refused.iter().any(|start| bytes.starts_with(start)) {
         let granted = |event: &Event| {
             let reply = Reply::Granted { stored: None };
-            matches!(event, Event::Answer { id: 0, reply: it } if *it == reply)
+            matches!(event, Event::Reply { id: 0, reply: it } if *it == reply)
         };
         assert!(!whole.iter().any(granted), "{whole:?}");
     }
@@ -47,8 +47,8 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
     let _ = node.poll_transport();
     node.connected(Credentials::default(), now);
     read(&mut node, INTRODUCTION, now);
-    for (id, ask) in (0..).zip(asks()) {
-        node.request(Request { id, ask }, now);
+    for (id, op) in (0..).zip(ops()) {
+        node.request(Request { id, op }, now);
     }
     let count = node.outgoing().len();
     node.sent(count);
@@ -61,9 +61,9 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
     events
 }
 
-fn asks() -> [Ask; 7] {
+fn ops() -> [Op; 7] {
     let (key, owner) = (Arc::from(&b"p:{k}"[..]), OwnerToken::new([0x11; 20]));
-    let grant = |proposal, wanted| Ask::Grant {
+    let grant = |proposal, wanted| Op::Grant {
         slot: crate::proto::slot_of(&key),
         key: Arc::clone(&key),
         owner,
@@ -75,19 +75,19 @@ fn asks() -> [Ask; 7] {
         grant(None, false),
         grant(Some(1_280), false),
         grant(Some(1_280), true),
-        Ask::Extend {
+        Op::Extend {
             key: Arc::clone(&key),
             owner,
             ttl_millis: 1_500,
             restore: true,
             token: Some(1_280),
         },
-        Ask::Release {
+        Op::Release {
             key: Arc::clone(&key),
             owner,
             until: Instant::FAR,
         },
-        Ask::Grant {
+        Op::Grant {
             slot: crate::proto::slot_of(&key),
             key: Arc::clone(&key),
             owner: owner.sharing(),
@@ -95,7 +95,7 @@ fn asks() -> [Ask; 7] {
             proposal: Some(1_280),
             wanted: false,
         },
-        Ask::Unwish {
+        Op::ClearWriterIntent {
             key: Arc::clone(&key),
             owner,
             tell: true,

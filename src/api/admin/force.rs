@@ -6,7 +6,7 @@ use super::verdict::{self, NodeKey};
 use super::{KeyState, OwnerId};
 use crate::api::client::Client;
 use crate::error::{ConfigError, Printable};
-use crate::proto::{Fault, Question};
+use crate::proto::{AdminOp, Fault};
 
 /// What [`Client::force_release`](crate::Client::force_release) found and deleted.
 ///
@@ -93,7 +93,7 @@ impl Client {
         resource: impl AsRef<[u8]>,
     ) -> Result<ForcedRelease, ForceReleaseError> {
         let resource = resource.as_ref();
-        let keys = self.keys(resource, Question::Free).await?;
+        let keys = self.keys(resource, AdminOp::ForceRelease).await?;
         let quorum = self.quorum();
         let silent = keys.iter().filter(|key| matches!(key, KeyState::Failed(_)));
         let owners = verdict::owners(&keys);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::api::client::Client;
 use crate::api::guard::{Guard, whole_millis};
 use crate::error::{ExtendError, Loss};
-use crate::proto::{Answer, OwnerToken, Question};
+use crate::proto::{AdminOp, AdminReply, OwnerToken};
 
 /// The longest text, in bytes; of a longer one this much is written.
 const LONGEST: usize = 256;
@@ -50,15 +50,15 @@ impl Label {
 
     /// On how many nodes it was done for every lock.
     async fn send(&self, text: &str, lasts: Duration, leave: bool) -> usize {
-        let question = Question::Label {
+        let admin_op = AdminOp::Label {
             locks: Arc::clone(&self.locks),
             text: beginning(text).to_owned(),
             lasts,
             leave,
         };
-        let ask = |node| self.client.ask(node, question.clone());
+        let ask = |node| self.client.ask(node, admin_op.clone());
         let answers = self.client.all(ask).await;
-        let done = |answer: &&Result<_, _>| **answer == Ok(Answer::Done(true));
+        let done = |answer: &&Result<_, _>| **answer == Ok(AdminReply::Done(true));
         answers.iter().filter(done).count()
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::KeyState;
 use super::verdict::{self, LockState};
 use crate::api::client::Client;
-use crate::proto::{Answer, Fault, FaultKind, Question, key};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 
 /// The locks whose resource begins with a prefix. Comes from [`Client::list`](crate::Client::list).
 ///
@@ -152,8 +152,8 @@ impl Client {
         let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
         while names.len() <= MOST_LOCKS && bytes <= MOST_BYTES && self.now() < until {
             let start = start.to_vec();
-            let (keys, next) = match self.ask(node, Question::Names { start, from }).await {
-                Ok(Answer::Names { names, next }) => (names, next),
+            let (keys, next) = match self.ask(node, AdminOp::List { start, from }).await {
+                Ok(AdminReply::Names { names, next }) => (names, next),
                 Ok(_) => return (names, Err(FaultKind::Protocol.into())),
                 Err(fault) => return (names, Err(fault)),
             };
@@ -177,13 +177,13 @@ impl Client {
         let mut states = Vec::with_capacity(names.len());
         for batch in names.chunks(BATCH) {
             let key = |name: &Vec<u8>| key::lock_key(&self.core().settings().prefix, name);
-            let question = Question::Read(batch.iter().map(key).collect());
+            let admin_op = AdminOp::Read(batch.iter().map(key).collect());
             let answer = match self.now() < until {
-                true => self.ask(node, question).await,
+                true => self.ask(node, admin_op).await,
                 false => Err(Fault::new(FaultKind::Timeout, "too slow for so many locks")),
             };
             match answer {
-                Ok(Answer::Keys(keys)) if keys.len() == batch.len() => states.extend(keys),
+                Ok(AdminReply::Keys(keys)) if keys.len() == batch.len() => states.extend(keys),
                 other => {
                     let fault = other.err().unwrap_or(FaultKind::Protocol.into());
                     states.resize(names.len(), KeyState::Failed(fault));

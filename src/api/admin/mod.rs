@@ -20,7 +20,7 @@ use crate::clock::Instant;
 use crate::config::check_resource;
 use crate::engine::Command;
 use crate::error::{AcquireError, ConfigError};
-use crate::proto::{Answer, Fault, FaultKind, NodeState, NodeStatus, Question, Reply, key};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, NodeStatus, Reply, key};
 use crate::quorum::Quorum;
 
 mod check;
@@ -78,7 +78,7 @@ impl Client {
     /// ```
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, ConfigError> {
         let resource = resource.as_ref();
-        let keys = self.keys(resource, |key| Question::Read(vec![key])).await?;
+        let keys = self.keys(resource, |key| AdminOp::Read(vec![key])).await?;
         Ok(Status {
             resource: resource.to_vec(),
             state: verdict::judge(&keys),
@@ -89,20 +89,20 @@ impl Client {
         })
     }
 
-    /// What every node says when it is asked `question` about the key of `resource`.
+    /// What every node says when it is asked `admin_op` about the key of `resource`.
     ///
     /// # Errors
     /// There can be no lock of this name.
     async fn keys(
         &self,
         resource: &[u8],
-        question: fn(Vec<u8>) -> Question,
+        admin_op: fn(Vec<u8>) -> AdminOp,
     ) -> Result<Vec<KeyState>, ConfigError> {
         check_resource(resource)?;
-        let question = question(key::lock_key(&self.core().settings().prefix, resource));
-        let answers = self.all(|node| self.ask(node, question.clone())).await;
+        let admin_op = admin_op(key::lock_key(&self.core().settings().prefix, resource));
+        let answers = self.all(|node| self.ask(node, admin_op.clone())).await;
         let key = |answer| match answer {
-            Ok(Answer::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
+            Ok(AdminReply::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
             Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
             Err(fault) => KeyState::Failed(fault),
         };
@@ -132,18 +132,18 @@ impl Client {
     ///
     /// # Errors
     /// It does not, and why.
-    async fn ask(&self, node: usize, question: Question) -> Result<Answer, Fault> {
+    async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
         let (reply, answer) = oneshot::channel();
         let unusable =
             |error: AcquireError| Fault::new(FaultKind::ConnectionLost, error.to_string());
         let engine = self.core().engine().map_err(unusable)?;
         engine.send(Command::Query {
             node,
-            question,
+            admin_op,
             reply,
         });
         match answer.await {
-            Ok(Reply::Answer(answer)) => *answer,
+            Ok(Reply::Admin(answer)) => *answer,
             Ok(Reply::NotSent(fault) | Reply::Failed(fault)) => Err(fault),
             _ => Err(Fault::new(
                 FaultKind::ConnectionLost,

@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::config::Settings;
 use crate::connection;
 use crate::driver::{self, Peer, Setup};
-use crate::engine::{Command, Handle, Random, Rules, Terms};
+use crate::engine::{Command, EngineConfig, Handle, Random, Terms};
 use crate::error::{AcquireError, ConfigError};
 use crate::proto::{OwnerToken, key};
 
@@ -193,7 +193,7 @@ impl Core {
         };
         Setup {
             clock: source.clock.clone(),
-            rules: Rules {
+            rules: EngineConfig {
                 names: Arc::clone(&source.names),
                 guard: settings.restart_guard,
                 restart_delay: settings.restart_delay,
@@ -221,7 +221,7 @@ fn random() -> Random {
             getrandom::fill(&mut bytes).ok()?;
             Some(OwnerToken::new(bytes))
         }),
-        chance: Box::new(move || jitter.random()),
+        jitter: Box::new(move || jitter.random()),
     }
 }
 

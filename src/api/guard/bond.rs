@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use crate::engine::{Command, Look};
+use crate::engine::{Command, WeakClaim};
 use crate::error::Loss;
 
 /// Waits for the end of each hold, as a task would. So it needs none, and nobody has to look at the
 /// guard: whoever ends one hold ends them all, also those of other clients.
 pub(super) struct Bond {
-    holds: Vec<Look>,
+    holds: Vec<WeakClaim>,
     broken: AtomicBool,
 }
 
 impl Bond {
-    pub(super) fn tie(holds: Vec<Look>) {
+    pub(super) fn tie(holds: Vec<WeakClaim>) {
         let bond = Arc::new(Bond {
             holds,
             broken: AtomicBool::new(false),

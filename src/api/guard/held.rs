@@ -8,7 +8,7 @@ use futures::future::select_all;
 use tokio::sync::oneshot;
 
 use super::Lost;
-use crate::engine::{Command, Look};
+use crate::engine::{Command, WeakClaim};
 use crate::error::Printable;
 use crate::quorum::FencingToken;
 
@@ -31,13 +31,13 @@ use crate::quorum::FencingToken;
 /// ```
 #[derive(Clone)]
 pub struct Held {
-    pub(super) first: Look,
-    pub(super) others: Vec<Look>,
+    pub(super) first: WeakClaim,
+    pub(super) others: Vec<WeakClaim>,
     pub(super) token: FencingToken,
 }
 
 impl Held {
-    fn looks(&self) -> impl Iterator<Item = &Look> {
+    fn looks(&self) -> impl Iterator<Item = &WeakClaim> {
         std::iter::once(&self.first).chain(&self.others)
     }
 

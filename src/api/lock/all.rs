@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::call::{Limit, ask_all, unfinished};
 use super::part::{Own, Part};
 use crate::api::guard::Guard;
-use crate::engine::{Aim, Claim, Spec, Terms};
+use crate::engine::{AcquireKind, Claim, Spec, Terms};
 use crate::error::{AcquireError, ConfigError, Headline};
 use crate::quorum::Wait;
 
@@ -36,7 +36,7 @@ pub(super) async fn acquire(parts: &[Part], own: &Own, wait: Wait) -> Result<Gua
     let places = parts.iter().map(|part| Place::new(part, &part.own_or(own)));
     let mut places: Vec<Place<'_>> = places.collect::<Result<_, _>>()?;
     let limit = Limit::new(parts, wait);
-    let set = Aim::All(Arc::default());
+    let set = AcquireKind::All(Arc::default());
     let (mut at_once, mut tries) = (true, 0);
     loop {
         at_once &= gather(&mut places, &limit, &set).await?;
@@ -64,7 +64,11 @@ pub(super) async fn acquire(parts: &[Part], own: &Own, wait: Wait) -> Result<Gua
 }
 
 /// Takes the locks that are missing. Whether all of them were free at once.
-async fn gather(places: &mut [Place<'_>], limit: &Limit, set: &Aim) -> Result<bool, AcquireError> {
+async fn gather(
+    places: &mut [Place<'_>],
+    limit: &Limit,
+    set: &AcquireKind,
+) -> Result<bool, AcquireError> {
     let mut at_once = true;
     loop {
         // When its time is up meanwhile, it asks once more: also for what it has left to others.
@@ -92,7 +96,7 @@ async fn gather(places: &mut [Place<'_>], limit: &Limit, set: &Aim) -> Result<bo
 async fn ask_for_missing(
     places: &mut [Place<'_>],
     limit: &Limit,
-    set: &Aim,
+    set: &AcquireKind,
 ) -> Result<Option<(usize, AcquireError)>, AcquireError> {
     let missing = places.iter_mut().enumerate();
     let missing: Vec<_> = missing.filter(|(_, place)| !place.is_held()).collect();

@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::call::{Call, Limit, ask_all};
 use super::part::Own;
 use crate::api::guard::Guard;
-use crate::engine::{Aim, Command, Demand, Handle, Won};
+use crate::engine::{AcquireKind, Acquired, Command, Demand, Handle};
 use crate::error::{AcquireError, ConfigError};
 use crate::quorum::Wait;
 
@@ -41,7 +41,7 @@ use queue::Queue;
 const MAX_SWEEPS: usize = 16;
 
 /// The index of the lock that was granted, and the grant.
-type Outcome = Result<(usize, Won), AcquireError>;
+type Outcome = Result<(usize, Acquired), AcquireError>;
 
 pub(super) async fn acquire(
     pool: &Arc<Pool>,
@@ -72,19 +72,24 @@ struct Request {
 
 impl Request {
     /// Requests the locks with these indices, in one write to each node.
-    fn send(&self, indices: &[usize], wait: Wait, aim: &Aim) -> Result<Vec<Call>, AcquireError> {
+    fn send(
+        &self,
+        indices: &[usize],
+        wait: Wait,
+        kind: &AcquireKind,
+    ) -> Result<Vec<Call>, AcquireError> {
         let wanted = indices.iter().map(|&index| {
             let part = &self.pool.parts[index];
             Ok((part, part.spec(&part.own_or(&self.own))?))
         });
-        ask_all(wanted.collect::<Result<_, ConfigError>>()?, wait, aim)
+        ask_all(wanted.collect::<Result<_, ConfigError>>()?, wait, kind)
     }
 
     /// Tries each of these locks once, and keeps the first grant. The others are given back.
     async fn try_any(&self, indices: &[usize], wait: Wait) -> Outcome {
-        let aim = Aim::Any(Arc::new(Demand::new(1)));
+        let kind = AcquireKind::Any(Arc::new(Demand::new(1)));
         let mut refusal = Refusal::default();
-        let calls = indices.iter().zip(self.send(indices, wait, &aim)?);
+        let calls = indices.iter().zip(self.send(indices, wait, &kind)?);
         let calls = calls.map(|(&index, call)| call.map(move |result| (index, result)));
         let mut answers: FuturesUnordered<_> = calls.collect();
         while let Some((index, result)) = answers.next().await {
@@ -198,7 +203,7 @@ impl Search {
         is_try: bool,
         tried: Option<usize>,
         refusal: &mut Refusal,
-    ) -> Result<Option<(usize, Won)>, AcquireError> {
+    ) -> Result<Option<(usize, Acquired)>, AcquireError> {
         let pool = &self.request.pool;
         let mut is_last = is_try;
         let (mut order, mut count) = (pool.candidates(tried), 2);

@@ -14,7 +14,9 @@ use tracing::{Instrument, Span, debug, debug_span};
 use super::{Lock, Names, Own, Part, What, all, any};
 use crate::api::guard::{Guard, HeldPart};
 use crate::clock::{Clock, Instant};
-use crate::engine::{Acquire, Aim, Claim, Command, Handle, Secret, Spec, WaiterId, Won};
+use crate::engine::{
+    Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, Spec, WaiterId,
+};
 use crate::error::{AcquireError, Attempt, Headline, Loss, RunError};
 use crate::quorum::Wait;
 
@@ -82,7 +84,7 @@ impl Part {
         HeldPart { claim, settings }
     }
 
-    fn guard(&self, won: Won, span: &Span) -> Guard {
+    fn guard(&self, won: Acquired, span: &Span) -> Guard {
         if !span.is_disabled() {
             span.record("rounds", won.rounds);
             span.record("votes", won.votes);
@@ -92,14 +94,21 @@ impl Part {
     }
 
     fn ask(&self, own: &Own, wait: Wait, adopts: Option<&Secret>) -> Result<Call, AcquireError> {
-        let aim = adopts.map_or(Aim::One, |secret| Aim::Adopt(Arc::new(*secret)));
-        let (acquire, call) = self.call(self.spec(own)?, wait, aim)?;
+        let kind = adopts.map_or(AcquireKind::Single, |secret| {
+            AcquireKind::Adopt(Arc::new(*secret))
+        });
+        let (acquire, call) = self.call(self.spec(own)?, wait, kind)?;
         call.handle.send(Command::Acquire(acquire));
         Ok(call)
     }
 
     /// A call for the engine, and the caller's end of it.
-    fn call(&self, spec: Spec, wait: Wait, aim: Aim) -> Result<(Acquire, Call), AcquireError> {
+    fn call(
+        &self,
+        spec: Spec,
+        wait: Wait,
+        kind: AcquireKind,
+    ) -> Result<(Acquire, Call), AcquireError> {
         let handle = self.core.engine()?;
         let (reply, outcome) = oneshot::channel();
         let id = handle.new_waiter();
@@ -107,7 +116,7 @@ impl Part {
             id,
             spec,
             wait,
-            aim,
+            kind,
             handle: handle.downgrade(),
             reply,
         };
@@ -125,12 +134,12 @@ impl Part {
 pub(super) fn ask_all(
     wanted: Vec<(&Part, Spec)>,
     wait: Wait,
-    aim: &Aim,
+    kind: &AcquireKind,
 ) -> Result<Vec<Call>, AcquireError> {
     let mut calls = Vec::with_capacity(wanted.len());
     let mut engines: Vec<(Handle, Vec<Acquire>)> = Vec::new();
     for (part, spec) in wanted {
-        let (acquire, call) = part.call(spec, wait, aim.clone())?;
+        let (acquire, call) = part.call(spec, wait, kind.clone())?;
         match engines.iter_mut().find(|(it, _)| it.is(&call.handle)) {
             Some((_, all)) => all.push(acquire),
             None => engines.push((call.handle.clone(), vec![acquire])),
@@ -212,12 +221,12 @@ pub(super) fn unfinished(resource: &Arc<[u8]>, headline: Headline) -> AcquireErr
 pub(super) struct Call {
     id: WaiterId,
     handle: Handle,
-    outcome: oneshot::Receiver<Result<Box<Won>, AcquireError>>,
+    outcome: oneshot::Receiver<Result<Box<Acquired>, AcquireError>>,
     answered: bool,
 }
 
 impl Future for Call {
-    type Output = Result<Won, AcquireError>;
+    type Output = Result<Acquired, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = ready!(Pin::new(&mut self.outcome).poll(context));

@@ -7,7 +7,7 @@ use super::*;
 /// What can happen to a connection.
 #[derive(Clone, Debug)]
 enum Step {
-    Ask(Vec<u8>),
+    Op(Vec<u8>),
     /// The server answers all it has got, in pieces of this size; with this error every so often.
     Serve {
         piece: usize,
@@ -40,7 +40,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let word = word.prop_map(|word| word.as_bytes().to_vec());
     let noise = prop::collection::vec(any::<u8>(), 1..20);
     let step = prop_oneof![
-        6 => prop::collection::vec(any::<u8>(), 1..12).prop_map(Step::Ask),
+        6 => prop::collection::vec(any::<u8>(), 1..12).prop_map(Step::Op),
         6 => (1..200_usize, 0..12_usize).prop_map(|(piece, error)| Step::Serve { piece, error }),
         1 => prop_oneof![word, noise].prop_map(Step::Say),
         2 => (0..1500_u64).prop_map(Step::Wait),
@@ -50,7 +50,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-fn some(number: u8, now: Instant) -> Ask {
+fn some(number: u8, now: Instant) -> Op {
     let name = ["job", "a", "b"][usize::from(number % 3)];
     let (key, mut owner) = (key(name), owner(number % 5));
     if number % 7 < 2 {
@@ -58,7 +58,7 @@ fn some(number: u8, now: Instant) -> Ask {
     }
     let ttl_millis = 1000;
     match number / 16 {
-        0..4 => Ask::Grant {
+        0..4 => Op::Grant {
             slot: slot_of(&key),
             key,
             owner,
@@ -66,33 +66,33 @@ fn some(number: u8, now: Instant) -> Ask {
             proposal: [None, Some(0), Some(1280)][usize::from(number % 3)],
             wanted: number % 2 == 1,
         },
-        4..9 => Ask::Release {
+        4..9 => Op::Release {
             key,
             owner,
             until: now.after(Duration::from_millis(u64::from(number))),
         },
         9..11 => extend(),
-        11 => Ask::Raise {
+        11 => Op::Raise {
             key,
             owner,
             to: 128,
             past: true,
         },
-        12 => Ask::Subscribe { key },
-        13 => Ask::Unsubscribe { key },
-        14 if number.is_multiple_of(2) => Ask::Wish {
+        12 => Op::Subscribe { key },
+        13 => Op::Unsubscribe { key },
+        14 if number.is_multiple_of(2) => Op::SetWriterIntent {
             key,
             owner,
             ttl_millis,
         },
-        14 => Ask::Unwish {
+        14 => Op::ClearWriterIntent {
             key,
             owner,
             tell: true,
         },
         _ => {
             let keys = vec![key.to_vec(); usize::from(number % 3)];
-            Ask::Question(Question::Read(keys))
+            Op::Admin(AdminOp::Read(keys))
         }
     }
 }
@@ -130,10 +130,10 @@ impl Chaos {
     fn step(&mut self, step: Step) {
         let bench = &mut self.bench;
         match step {
-            Step::Ask(numbers) => {
+            Step::Op(numbers) => {
                 for number in numbers {
-                    let ask = some(number, bench.now);
-                    bench.ask(self.asked, ask);
+                    let op = some(number, bench.now);
+                    bench.ask(self.asked, op);
                     self.asked += 1;
                 }
             }
@@ -173,7 +173,7 @@ impl Chaos {
     /// What the transport does in each turn.
     fn look(&mut self) {
         while let Some(event) = self.bench.node.poll_event() {
-            if let Event::Answer { id, .. } = event {
+            if let Event::Reply { id, .. } = event {
                 self.answers.push(id);
             }
         }
@@ -228,8 +228,8 @@ proptest! {
         let run = |piece| {
             let mut bench = Bench::ready();
             for (id, number) in (0..).zip(&numbers) {
-                let ask = some(*number, bench.now);
-                bench.ask(id, ask);
+                let op = some(*number, bench.now);
+                bench.ask(id, op);
             }
             let replies: String = bench.words().iter().map(|words| reply(words)).collect();
             replies.as_bytes().chunks(piece).for_each(|piece| bench.says_bytes(piece));

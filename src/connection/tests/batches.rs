@@ -14,33 +14,33 @@ fn store() -> Bench {
 
 fn join(bench: &mut Bench) {
     assert!(bench.transport().ends_with(&[connect()]));
-    let introduction = Introduction {
+    let identity = NodeIdentity {
         run_id: Some("abc".into()),
         since: SECOND,
         data_age: SECOND,
         founded: SECOND,
-        ..Introduction::default()
+        ..NodeIdentity::default()
     };
-    bench.node.joined(introduction, bench.now);
+    bench.node.joined(identity, bench.now);
 }
 
 fn serve(bench: &mut Bench, replies: Vec<Reply>) {
     let time = Some(2000 * SECOND);
-    bench.node.served(Answers { time, replies }, bench.now);
+    bench.node.served(BatchReply { time, replies }, bench.now);
 }
 
 /// What the next batch asks, in a letter each, and of which lock.
 fn batch(bench: &mut Bench) -> Vec<String> {
     assert!(bench.node.outgoing().is_empty(), "bytes for a store");
-    let asks = bench.node.batch(3, bench.now).unwrap_or_default();
-    let name = |ask: &Ask| {
-        let letter = format!("{ask:?}").remove(0);
-        let key = ask
+    let ops = bench.node.batch(3, bench.now).unwrap_or_default();
+    let name = |op: &Op| {
+        let letter = format!("{op:?}").remove(0);
+        let key = op
             .key()
             .map(|key| String::from_utf8_lossy(key).into_owned());
         format!("{letter} {}", key.unwrap_or_default())
     };
-    asks.iter().map(name).collect()
+    ops.iter().map(name).collect()
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn one_batch_is_under_way_and_no_lock_is_in_it_twice() {
     serve(&mut bench, vec![released.clone(); 2]);
     let events = bench.events();
     assert!(matches!(events[0], Event::Time { .. }), "{events:?}");
-    let answer = |id| Event::Answer {
+    let answer = |id| Event::Reply {
         id,
         reply: released.clone(),
     };
@@ -110,7 +110,7 @@ fn a_question_waits_for_what_was_asked_before_it_and_for_nothing_else() {
         bench.ask(number, release_of(&format!("{number}"), bench.now));
     };
     (0..4).for_each(|number| release(&mut bench, number));
-    bench.ask(4, Ask::Question(Question::Read(vec![b"q:{3}".to_vec()])));
+    bench.ask(4, Op::Admin(AdminOp::Read(vec![b"q:{3}".to_vec()])));
     (5..9).for_each(|number| release(&mut bench, number));
     assert_eq!(batch(&mut bench), ["R q:{0}", "R q:{1}", "R q:{2}"]);
     (9..12).for_each(|number| release(&mut bench, number));
@@ -200,7 +200,7 @@ fn a_store_that_says_nothing_is_silent_and_then_given_up() {
     let events = bench.events();
     assert!(matches!(
         events[..],
-        [Event::Answer { id: 1, .. }, Event::Disconnected(_)]
+        [Event::Reply { id: 1, .. }, Event::Disconnected(_)]
     ));
     assert_eq!(bench.transport()[0], Transport::Close);
 }
@@ -209,7 +209,7 @@ fn a_store_that_says_nothing_is_silent_and_then_given_up() {
 fn waiters_are_told_by_the_beginning_of_a_key() {
     let mut bench = store();
     for name in ["a", "ab", "b"] {
-        bench.ask(1, Ask::Subscribe { key: key(name) });
+        bench.ask(1, Op::Subscribe { key: key(name) });
     }
     assert_eq!(batch(&mut bench), ["S q:{a}", "S q:{ab}", "S q:{b}"]);
     bench.events();
@@ -218,12 +218,12 @@ fn waiters_are_told_by_the_beginning_of_a_key() {
     let names = ["a", "ab", "b"].map(|name| Event::Subscribed(key(name)));
     assert!(subscribed.eq(names));
     bench.node.told(b"q:{a}");
-    let note = Note::Freed;
+    let notification = Notification::Released;
     assert_eq!(
         bench.events(),
-        [Event::Note {
+        [Event::Notification {
             key: key("a"),
-            note
+            notification
         }]
     );
     bench.node.told(b"q:{a");

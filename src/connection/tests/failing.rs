@@ -22,7 +22,7 @@ fn lost_data_is_told_before_the_answers_that_were_given_without_it() {
         assert_eq!(events[0], Event::Wiped, "{marker}");
         assert_eq!(
             events[1],
-            Event::Answer {
+            Event::Reply {
                 id: 1,
                 reply: Reply::Restored
             }
@@ -37,7 +37,7 @@ fn lost_data_is_told_before_the_answers_that_were_given_without_it() {
         assert!(matches!(events[0], Event::Ready(_)), "{events:?}");
         let stored = None;
         let reply = Reply::Granted { stored };
-        assert_eq!(events[2..], [Event::Answer { id: 3, reply }]);
+        assert_eq!(events[2..], [Event::Reply { id: 3, reply }]);
     }
 }
 
@@ -77,8 +77,7 @@ fn what_was_in_flight_fails_and_releases_are_owed() {
     let lost = Some(FaultKind::ConnectionLost);
     let events = bench.events();
     assert!(matches!(events[3], Event::Disconnected(_)), "{events:?}");
-    let failed =
-        |event: &Event| matches!(event, Event::Answer { reply, .. } if kind(reply) == lost);
+    let failed = |event: &Event| matches!(event, Event::Reply { reply, .. } if kind(reply) == lost);
     assert!(events[..3].iter().all(failed));
     bench.ask(4, grant());
     assert_eq!(kinds(&bench.answers()), [(4, lost)]);
@@ -217,7 +216,7 @@ fn a_grant_behind_a_release_that_failed_goes_again_behind_the_release() {
     for error in ["NOSCRIPT", "NOPERM", "ERR", "BUSY"] {
         let mut bench = Bench::ready();
         let until = bench.now.after(10 * TIMEOUT);
-        let release = |until| Ask::Release {
+        let release = |until| Op::Release {
             key: key("job"),
             owner: owner(2),
             until,
@@ -247,7 +246,7 @@ fn a_grant_behind_a_release_that_failed_goes_again_behind_the_release() {
 fn a_grant_goes_again_behind_a_release_that_was_sent_again_before_its_answer() {
     let mut bench = Bench::ready();
     let until = bench.now.after(10 * TIMEOUT);
-    let other = Ask::Release {
+    let other = Op::Release {
         key: key("job"),
         owner: owner(2),
         until,
@@ -272,7 +271,7 @@ fn a_grant_whose_own_release_is_on_its_way_is_not_sent_again() {
     for own in [owner(1), owner(1).sharing()] {
         let mut bench = Bench::ready();
         let until = bench.now.after(10 * TIMEOUT);
-        let release = |owner| Ask::Release {
+        let release = |owner| Op::Release {
             key: key("job"),
             owner,
             until,
@@ -415,7 +414,7 @@ fn a_release_that_ends_its_connection_is_sent_over_the_next_one() {
 fn as_many_shared_locks_as_are_asked_for_at_once_fit() {
     let mut bench = Bench::ready();
     for id in 0..1024 {
-        let ask = Ask::Grant {
+        let op = Op::Grant {
             slot: slot_of(&key(&format!("{id:0100}"))),
             key: key(&format!("{id:0100}")),
             owner: owner(1).sharing(),
@@ -423,7 +422,7 @@ fn as_many_shared_locks_as_are_asked_for_at_once_fit() {
             proposal: Some(128),
             wanted: false,
         };
-        bench.ask(id, ask);
+        bench.ask(id, op);
     }
     assert!(bench.answers().is_empty());
 }
@@ -436,9 +435,9 @@ fn no_more_than_a_few_mebibytes_wait_to_be_sent() {
     let until = bench.now.after(TIMEOUT);
     for id in 0..1000 {
         let key = key(&name);
-        let ask = match id % 2 {
+        let op = match id % 2 {
             0 => release_of(&name, until),
-            _ => Ask::Grant {
+            _ => Op::Grant {
                 slot: slot_of(&key),
                 key,
                 owner: owner(2),
@@ -447,7 +446,7 @@ fn no_more_than_a_few_mebibytes_wait_to_be_sent() {
                 wanted: false,
             },
         };
-        bench.ask(id, ask);
+        bench.ask(id, op);
     }
     assert!(bench.node.outgoing().len() < (4 << 20) + 130_000);
     let answers = bench.answers();

@@ -24,7 +24,7 @@ fn without_a_password_everything_goes_out_at_once() {
     assert_eq!(words[2][1], Script::Introduce.text());
     assert_eq!(words[2][2..4], ["2", "q:since"]);
     bench.says(&format!("%0\r\n+OK\r\n{}{TIME}", introduction(MARKER)));
-    let introduction = Introduction {
+    let identity = NodeIdentity {
         run_id: Some("abc".into()),
         since: Duration::from_secs(1),
         data_age: Duration::from_secs(1999),
@@ -36,7 +36,7 @@ fn without_a_password_everything_goes_out_at_once() {
         sent: bench.now,
         time: Duration::from_micros(2_000_000_050),
     };
-    assert_eq!(bench.events(), [Event::Ready(introduction), time]);
+    assert_eq!(bench.events(), [Event::Ready(identity), time]);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn old_servers_are_asked_as_they_know_it() {
     bench.says(&introduction(MARKER));
     assert!(introduced(&mut bench));
     // Over RESP2 a connection that subscribes can do nothing else.
-    bench.ask(1, Ask::Subscribe { key: key("job") });
+    bench.ask(1, Op::Subscribe { key: key("job") });
     assert_eq!(bench.answers(), [(1, Reply::Done)]);
     assert_eq!(bench.commands().len(), 0);
 }

@@ -77,14 +77,14 @@ impl Bench {
     /// The answers among the events.
     fn answers(&mut self) -> Vec<(RequestId, Reply)> {
         let answer = |event| match event {
-            Event::Answer { id, reply } => Some((id, reply)),
+            Event::Reply { id, reply } => Some((id, reply)),
             _ => None,
         };
         self.events().into_iter().filter_map(answer).collect()
     }
 
-    fn ask(&mut self, id: RequestId, ask: Ask) {
-        self.node.request(Request { id, ask }, self.now);
+    fn ask(&mut self, id: RequestId, op: Op) {
+        self.node.request(Request { id, op }, self.now);
     }
 
     /// The commands that leave now, word by word.
@@ -181,12 +181,12 @@ fn text(owner: OwnerToken) -> String {
 }
 
 /// A grant of `job` for owner 1, without fencing.
-fn grant() -> Ask {
+fn grant() -> Op {
     grant_with(None, false)
 }
 
-fn grant_with(proposal: Option<u64>, wanted: bool) -> Ask {
-    Ask::Grant {
+fn grant_with(proposal: Option<u64>, wanted: bool) -> Op {
+    Op::Grant {
         slot: slot_of(&key("job")),
         key: key("job"),
         owner: owner(1),
@@ -196,20 +196,20 @@ fn grant_with(proposal: Option<u64>, wanted: bool) -> Ask {
     }
 }
 
-fn release(until: Instant) -> Ask {
+fn release(until: Instant) -> Op {
     release_of("job", until)
 }
 
-fn release_of(name: &str, until: Instant) -> Ask {
-    Ask::Release {
+fn release_of(name: &str, until: Instant) -> Op {
+    Op::Release {
         key: key(name),
         owner: owner(1),
         until,
     }
 }
 
-fn extend() -> Ask {
-    Ask::Extend {
+fn extend() -> Op {
+    Op::Extend {
         key: key("job"),
         owner: owner(1),
         ttl_millis: 1500,

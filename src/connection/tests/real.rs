@@ -120,12 +120,12 @@ impl Live {
         self.node.handle_timeout(now, Instant::from_nanos(0));
     }
 
-    fn ask(&mut self, ask: Ask) -> Reply {
+    fn ask(&mut self, op: Op) -> Reply {
         self.last += 1;
         let id = self.last;
-        self.node.request(Request { id, ask }, Clock::Boot.now());
-        match self.until(|event| matches!(event, Event::Answer { id: of, .. } if *of == id)) {
-            Event::Answer { reply, .. } => reply,
+        self.node.request(Request { id, op }, Clock::Boot.now());
+        match self.until(|event| matches!(event, Event::Reply { id: of, .. } if *of == id)) {
+            Event::Reply { reply, .. } => reply,
             _ => unreachable!(),
         }
     }
@@ -162,10 +162,10 @@ impl Live {
     }
 }
 
-fn grant_of(byte: u8, proposal: Option<u64>, wanted: bool) -> Ask {
+fn grant_of(byte: u8, proposal: Option<u64>, wanted: bool) -> Op {
     let (key, owner) = (key("job"), owner(byte));
     let ttl_millis = 60_000;
-    Ask::Grant {
+    Op::Grant {
         slot: slot_of(&key),
         key,
         owner,
@@ -175,10 +175,10 @@ fn grant_of(byte: u8, proposal: Option<u64>, wanted: bool) -> Ask {
     }
 }
 
-fn release_by(byte: u8) -> Ask {
+fn release_by(byte: u8) -> Op {
     let (key, owner) = (key("job"), owner(byte));
     let until = Instant::from_nanos(0);
-    Ask::Release { key, owner, until }
+    Op::Release { key, owner, until }
 }
 
 const RELEASED: Reply = Reply::Released {
@@ -199,10 +199,10 @@ fn both_ways_of_asking_grant_refuse_and_move_the_register() {
         assert_eq!(live.ask(grant_of(1, Some(first), wanted)), granted(first));
         assert_eq!(live.register(), first);
         let refused = live.ask(grant_of(2, Some(first + 128), wanted));
-        let Reply::Held { rival, left } = refused else {
+        let Reply::Held { contender, left } = refused else {
             panic!("{refused:?}")
         };
-        assert_eq!(rival, Some(0x0101_0101));
+        assert_eq!(contender, Some(0x0101_0101));
         assert_eq!(left.is_some(), wanted);
         assert!(left.is_none_or(|left| left <= Duration::from_secs(60)));
         assert_eq!(
@@ -239,7 +239,7 @@ fn only_the_owner_raises_extends_and_releases() {
     let mut live = Live::start(&[]);
     let raise = |byte, to, past| {
         let (key, owner) = (key("job"), owner(byte));
-        Ask::Raise {
+        Op::Raise {
             key,
             owner,
             to,
@@ -249,7 +249,7 @@ fn only_the_owner_raises_extends_and_releases() {
     let extend = |byte, ttl_millis, restore| {
         let (key, owner) = (key("job"), owner(byte));
         let token = Some(2047);
-        Ask::Extend {
+        Op::Extend {
             key,
             owner,
             ttl_millis,
@@ -272,7 +272,7 @@ fn only_the_owner_raises_extends_and_releases() {
     assert_eq!(live.ask(extend(1, 1000, false)), Reply::Renewed);
     assert!(ttl(&mut live) > 60_000, "never shortened");
     let held = Reply::Held {
-        rival: None,
+        contender: None,
         left: None,
     };
     assert_eq!(live.ask(extend(2, 1000, true)), held);
@@ -336,7 +336,7 @@ fn what_others_have_put_there_is_left_alone() {
 #[test]
 fn whoever_waits_hears_of_releases_and_grants() {
     let mut live = Live::start(&[]);
-    live.ask(Ask::Subscribe { key: key("job") });
+    live.ask(Op::Subscribe { key: key("job") });
     live.until(|event| *event == Event::Subscribed(key("job")));
     live.ask(grant_of(1, Some(1280), true));
     let told = Reply::Released {
@@ -345,32 +345,39 @@ fn whoever_waits_hears_of_releases_and_grants() {
     };
     assert_eq!(live.ask(release_by(1)), told);
     // Whoever releases hears of it after the answer, or before.
-    live.ask(Ask::Question(Question::Time));
+    live.ask(Op::Admin(AdminOp::Time));
     let note = |event: &Event| match event {
-        Event::Note { note, .. } => Some(*note),
+        Event::Notification { notification, .. } => Some(*notification),
         _ => None,
     };
-    let notes: Vec<Note> = live.events.iter().filter_map(note).collect();
+    let notes: Vec<Notification> = live.events.iter().filter_map(note).collect();
     let left = Duration::from_secs(60);
-    let taken = Note::Taken {
-        rival: 0x0101_0101,
+    let taken = Notification::Taken {
+        contender: 0x0101_0101,
         left,
     };
-    assert_eq!(notes, [taken, Note::Freed, Note::Crowd { listeners: 1 }]);
+    assert_eq!(
+        notes,
+        [
+            taken,
+            Notification::Released,
+            Notification::Crowd { listeners: 1 }
+        ]
+    );
 }
 
 #[test]
 fn a_node_says_how_old_its_data_is() {
     let mut live = Live::start(&[]);
-    let introduction = |event: &Event| match event {
-        Event::Ready(introduction) => Some(introduction.clone()),
+    let identity = |event: &Event| match event {
+        Event::Ready(identity) => Some(identity.clone()),
         _ => None,
     };
     // The server closes the connection, and the data stays.
     let ready = |live: &mut Live| {
         live.run(cmd("CLIENT").arg("KILL").arg("SKIPME").arg("no"));
         let event = live.until(|event| matches!(event, Event::Ready(_)));
-        introduction(&event).unwrap()
+        identity(&event).unwrap()
     };
     let first = ready(&mut live);
     assert!(first.run_id.is_some());
@@ -395,7 +402,7 @@ fn a_node_says_how_old_its_data_is() {
     assert_eq!(live.ask(grant_of(1, None, true)), granted(0));
     assert!(live.events.contains(&Event::Wiped));
     let event = live.until(|event| matches!(event, Event::Ready(_)));
-    let third = introduction(&event).unwrap();
+    let third = identity(&event).unwrap();
     assert!(third.since > first.since);
     assert_ne!(live.get(b"q:since"), since);
 }
@@ -423,12 +430,12 @@ fn a_forgotten_script_turns_no_release_and_grant_around() {
         live.ask(grant_of(1, Some(1280), false));
         live.run(cmd("SCRIPT").arg("FLUSH"));
         let now = Clock::Boot.now();
-        let Ask::Release { key, owner, .. } = release_by(1) else {
+        let Op::Release { key, owner, .. } = release_by(1) else {
             unreachable!()
         };
         let until = now.after(Duration::from_secs(60));
-        let ask = Ask::Release { key, owner, until };
-        live.node.request(Request { id: 0, ask }, now);
+        let op = Op::Release { key, owner, until };
+        live.node.request(Request { id: 0, op }, now);
         let granted = live.ask(grant_of(2, Some(1280), false));
         assert!(matches!(granted, Reply::Granted { .. }), "{granted:?}");
         live.ask(release_by(2));
@@ -476,10 +483,10 @@ fn a_node_out_of_memory_still_extends() {
     for shared in [false, true] {
         let (mut grant, mut extend) = (grant_of(1, Some(1280), true), extend());
         let (
-            Ask::Grant {
+            Op::Grant {
                 owner, key, slot, ..
             },
-            Ask::Extend {
+            Op::Extend {
                 owner: same,
                 key: there,
                 ..

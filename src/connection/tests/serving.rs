@@ -5,9 +5,9 @@ fn register(name: &str) -> String {
 }
 
 /// Asks, and answers with `replies` and the marker as it was.
-fn answer(ask: Ask, replies: &str) -> Reply {
+fn answer(op: Op, replies: &str) -> Reply {
     let mut bench = Bench::ready();
-    bench.ask(7, ask);
+    bench.ask(7, op);
     bench.commands();
     bench.says(replies);
     bench.says(&bulk(MARKER));
@@ -68,7 +68,10 @@ fn what_a_grant_by_commands_comes_to() {
     let granted = |stored| Reply::Granted { stored };
     assert_eq!(fenced(&format!("+OK\r\n:1\r\n{ours}")), granted(PROPOSAL));
     assert_eq!(fenced(&format!("+OK\r\n:0\r\n{ours}")), granted(None));
-    let held = |rival| Reply::Held { rival, left: None };
+    let held = |contender| Reply::Held {
+        contender,
+        left: None,
+    };
     assert_eq!(
         fenced(&format!("$-1\r\n:1\r\n{theirs}")),
         held(Some(0xabab_abab))
@@ -110,7 +113,7 @@ fn what_a_grant_by_script_comes_to() {
     let fenced = |replies: &str| answer(grant_with(PROPOSAL, true), replies);
     let theirs = bulk(&text(owner(0xab)));
     let left = Some(Duration::from_millis(1200));
-    let rival = Some(0xabab_abab);
+    let contender = Some(0xabab_abab);
     assert_eq!(fenced(":1408\r\n"), Reply::Granted { stored: Some(1408) });
     assert_eq!(
         answer(grant_with(None, true), ":0\r\n"),
@@ -118,9 +121,12 @@ fn what_a_grant_by_script_comes_to() {
     );
     assert_eq!(
         fenced(&format!("*2\r\n{theirs}:1200\r\n")),
-        Reply::Held { rival, left }
+        Reply::Held { contender, left }
     );
-    let everlasting = Reply::Held { rival, left: None };
+    let everlasting = Reply::Held {
+        contender,
+        left: None,
+    };
     assert_eq!(fenced(&format!("*2\r\n{theirs}:-1\r\n")), everlasting);
     for (replies, expected) in [
         ("-WRONGTYPE x\r\n", FaultKind::Register),
@@ -136,15 +142,15 @@ fn what_a_grant_by_script_comes_to() {
 /// `ZADD … inf` is accepted, so a register can be driven there.
 #[test]
 fn a_number_that_is_not_exact_is_a_fault_that_names_the_register() {
-    let raise = Ask::Raise {
+    let raise = Op::Raise {
         key: key("job"),
         owner: owner(1),
         to: 1280,
         past: false,
     };
-    for ask in [raise.clone(), grant_with(PROPOSAL, true)] {
+    for op in [raise.clone(), grant_with(PROPOSAL, true)] {
         for number in [1 << 53, i64::MAX, i64::MIN, 0] {
-            let Reply::Failed(fault) = answer(ask.clone(), &format!(":{number}\r\n")) else {
+            let Reply::Failed(fault) = answer(op.clone(), &format!(":{number}\r\n")) else {
                 panic!("{number} was taken")
             };
             assert_eq!(fault.kind(), FaultKind::Register);
@@ -165,7 +171,7 @@ fn a_number_that_is_not_exact_is_a_fault_that_names_the_register() {
 #[test]
 fn what_an_extension_and_a_release_come_to() {
     let held = Reply::Held {
-        rival: None,
+        contender: None,
         left: None,
     };
     for (number, reply) in [
@@ -221,35 +227,35 @@ fn notes_arrive_for_keys_that_are_subscribed_to() {
         let (kind, channel) = (bulk(kind), bulk(&format!("q:{{{name}}}")));
         format!(">3\r\n{kind}{channel}{last}")
     };
-    bench.ask(1, Ask::Subscribe { key: key("job") });
+    bench.ask(1, Op::Subscribe { key: key("job") });
     assert_eq!(bench.words(), [["SUBSCRIBE", "q:{job}"]]);
     assert_eq!(bench.answers(), [(1, Reply::Done)]);
     bench.says(&push("subscribe", "job", ":1\r\n"));
     assert_eq!(bench.events(), [Event::Subscribed(key("job"))]);
-    for (payload, note) in [
-        ("1 freed", Note::Freed),
-        ("1 crowd 12", Note::Crowd { listeners: 12 }),
+    for (payload, notification) in [
+        ("1 freed", Notification::Released),
+        ("1 crowd 12", Notification::Crowd { listeners: 12 }),
         (
             "1 taken abababab 1500",
-            Note::Taken {
-                rival: 0xabab_abab,
+            Notification::Taken {
+                contender: 0xabab_abab,
                 left: Duration::from_millis(1500),
             },
         ),
-        ("2 something new", Note::Freed),
+        ("2 something new", Notification::Released),
     ] {
         bench.says(&push("message", "job", &bulk(payload)));
         let key = key("job");
-        assert_eq!(bench.events(), [Event::Note { key, note }]);
+        assert_eq!(bench.events(), [Event::Notification { key, notification }]);
     }
     bench.says(&push("message", "another", &bulk("1 freed")));
-    bench.ask(2, Ask::Unsubscribe { key: key("job") });
+    bench.ask(2, Op::Unsubscribe { key: key("job") });
     assert_eq!(bench.words(), [["UNSUBSCRIBE", "q:{job}"]]);
     bench.says(&push("message", "job", &bulk("1 freed")));
     bench.says(&push("unsubscribe", "job", ":0\r\n"));
     assert_eq!(
         bench.events(),
-        [Event::Answer {
+        [Event::Reply {
             id: 2,
             reply: Reply::Done
         }]
@@ -263,13 +269,13 @@ fn notes_arrive_for_keys_that_are_subscribed_to() {
 #[test]
 fn a_new_connection_is_told_of_all_subscriptions() {
     let mut bench = Bench::ready();
-    bench.ask(1, Ask::Subscribe { key: key("b") });
-    bench.ask(2, Ask::Subscribe { key: key("a") });
-    bench.ask(3, Ask::Subscribe { key: key("c") });
+    bench.ask(1, Op::Subscribe { key: key("b") });
+    bench.ask(2, Op::Subscribe { key: key("a") });
+    bench.ask(3, Op::Subscribe { key: key("c") });
     bench.commands();
     bench.wait(Duration::from_secs(1));
     bench.hang_up();
-    bench.ask(4, Ask::Unsubscribe { key: key("c") });
+    bench.ask(4, Op::Unsubscribe { key: key("c") });
     bench.connect();
     assert_eq!(
         bench.words(),
@@ -297,11 +303,11 @@ fn questions_wait_for_the_connection_and_a_refusal_is_an_answer() {
     let mut bench = Bench::new(0);
     let read = |keys: &[&str]| {
         let keys = keys.iter().map(|name| key(name).to_vec());
-        Ask::Question(Question::Read(keys.collect()))
+        Op::Admin(AdminOp::Read(keys.collect()))
     };
     bench.ask(1, read(&["a", "b"]));
     bench.ask(2, read(&[]));
-    bench.ask(3, Ask::Question(Question::Time));
+    bench.ask(3, Op::Admin(AdminOp::Time));
     assert_eq!(bench.events(), []);
     bench.connect();
     let one = ["GETRANGE", "PTTL", "GETRANGE", "ZCARD"];
@@ -315,11 +321,11 @@ fn questions_wait_for_the_connection_and_a_refusal_is_an_answer() {
     bench.says(&bulk(MARKER));
     let refused = KeyState::Failed(Fault::new(FaultKind::ReadOnly, "READONLY"));
     let expected = [
-        (2, Answer::Keys(vec![])),
-        (1, Answer::Keys(vec![KeyState::Absent, refused])),
-        (3, Answer::Time(None)),
+        (2, AdminReply::Keys(vec![])),
+        (1, AdminReply::Keys(vec![KeyState::Absent, refused])),
+        (3, AdminReply::Time(None)),
     ];
-    let expected = expected.map(|(id, answer)| (id, Reply::Answer(Box::new(Ok(answer)))));
+    let expected = expected.map(|(id, answer)| (id, Reply::Admin(Box::new(Ok(answer)))));
     assert_eq!(bench.answers(), expected);
     assert_eq!(bench.events(), []);
 }

@@ -23,11 +23,11 @@ struct Node {
     register: u64,
     queue: VecDeque<Request>,
     /// Releases that wait for a connection, or for their second try.
-    debts: Vec<Ask>,
+    pending_releases: Vec<Op>,
 }
 
 impl Node {
-    fn serve(&mut self, ask: &Ask, now: Instant) -> Reply {
+    fn serve(&mut self, op: &Op, now: Instant) -> Reply {
         self.keys.retain(|_, (_, until)| now < *until);
         let sharing = |key: &Key, keys: &HashMap<_, (OwnerToken, _)>| {
             keys.get(key)
@@ -35,8 +35,8 @@ impl Node {
         };
         self.shared
             .retain(|(key, _), until| now < *until && sharing(key, &self.keys));
-        match ask {
-            Ask::Grant {
+        match op {
+            Op::Grant {
                 key,
                 owner,
                 ttl_millis,
@@ -47,9 +47,9 @@ impl Node {
                 let refused = refused.filter(|(owner, _)| *owner != OwnerToken::SHARED);
                 let wish = self.wishes.get(key).filter(|(_, until)| now < *until);
                 let refused = refused.or(wish.copied());
-                if let Some((rival, until)) = refused {
+                if let Some((contender, until)) = refused {
                     return Reply::Held {
-                        rival: Some(rival.head()),
+                        contender: Some(contender.head()),
                         left: Some(until.since(now)),
                     };
                 }
@@ -61,7 +61,7 @@ impl Node {
                     stored: Some(self.register),
                 }
             }
-            Ask::Extend {
+            Op::Extend {
                 key,
                 owner,
                 ttl_millis,
@@ -72,7 +72,7 @@ impl Node {
                 let alone = present.is_some_and(|it| it.is(owner));
                 if !alone && present.is_some_and(|it| it != OwnerToken::SHARED) {
                     return Reply::Held {
-                        rival: None,
+                        contender: None,
                         left: None,
                     };
                 }
@@ -86,7 +86,7 @@ impl Node {
                     _ => Reply::Absent,
                 }
             }
-            Ask::Wish {
+            Op::SetWriterIntent {
                 key,
                 owner,
                 ttl_millis,
@@ -98,22 +98,22 @@ impl Node {
                 }
                 Reply::Done
             }
-            Ask::Unwish { key, owner, .. } => {
+            Op::ClearWriterIntent { key, owner, .. } => {
                 if self.wishes.get(key).is_some_and(|wish| wish.0 == *owner) {
                     self.wishes.remove(key);
                 }
                 Reply::Done
             }
-            Ask::Grant {
+            Op::Grant {
                 key,
                 owner,
                 ttl_millis,
                 proposal,
                 ..
             } => {
-                if let Some((rival, until)) = self.keys.get(key) {
+                if let Some((contender, until)) = self.keys.get(key) {
                     return Reply::Held {
-                        rival: Some(rival.head()),
+                        contender: Some(contender.head()),
                         left: Some(until.since(now)),
                     };
                 }
@@ -126,7 +126,7 @@ impl Node {
                     stored: took.then_some(proposal),
                 }
             }
-            Ask::Raise {
+            Op::Raise {
                 key,
                 owner,
                 to,
@@ -142,7 +142,7 @@ impl Node {
                 }
                 Reply::Raised(Some(self.register))
             }
-            Ask::Extend {
+            Op::Extend {
                 key,
                 owner,
                 ttl_millis,
@@ -156,7 +156,7 @@ impl Node {
                         Reply::Renewed
                     }
                     Some(_) => Reply::Held {
-                        rival: None,
+                        contender: None,
                         left: None,
                     },
                     None if *restore => {
@@ -166,7 +166,7 @@ impl Node {
                     None => Reply::Absent,
                 }
             }
-            Ask::Release { key, owner, .. } => {
+            Op::Release { key, owner, .. } => {
                 let deleted = self.holds(key, *owner);
                 self.shared.remove(&(Arc::clone(key), *owner));
                 let alone = self
@@ -210,7 +210,7 @@ struct Play {
     nodes: [Node; 3],
     chance: StdRng,
     waiting: Vec<(WaiterId, Outcome)>,
-    held: Vec<Won>,
+    held: Vec<Acquired>,
     downgraded: Vec<HoldId>,
     extending: Vec<oneshot::Receiver<Result<(), crate::error::ExtendError>>>,
     releasing: Vec<oneshot::Receiver<Result<(), ReleaseError>>>,
@@ -220,7 +220,7 @@ impl Play {
     fn new(seed: u64) -> Self {
         let mut scene = Scene::new();
         let mut draws = StdRng::seed_from_u64(!seed);
-        scene.engine.random.chance = Box::new(move || draws.random());
+        scene.engine.random.jitter = Box::new(move || draws.random());
         let node = || Node {
             connected: true,
             ..Node::default()
@@ -251,16 +251,16 @@ impl Play {
                 continue;
             }
             let fault = FaultKind::ConnectionRefused.into();
-            let reply = match request.ask {
-                Ask::Release { .. } => {
-                    node.debts.push(request.ask);
+            let reply = match request.op {
+                Op::Release { .. } => {
+                    node.pending_releases.push(request.op);
                     Reply::Failed(fault)
                 }
-                Ask::Subscribe { .. } | Ask::Unsubscribe { .. } => Reply::Done,
+                Op::Subscribe { .. } | Op::Unsubscribe { .. } => Reply::Done,
                 _ => Reply::NotSent(fault),
             };
             let id = request.id;
-            self.scene.event(index, Event::Answer { id, reply });
+            self.scene.event(index, Event::Reply { id, reply });
         }
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.retain_mut(|(_, outcome)| match outcome.try_recv() {
@@ -277,15 +277,15 @@ impl Play {
     /// A node answers its oldest request, or is too busy to.
     fn serve(&mut self, index: usize, busy: bool) {
         let (now, node) = (self.scene.now(), &mut self.nodes[index]);
-        if let Some(Request { id, ask }) = node.queue.pop_front() {
+        if let Some(Request { id, op }) = node.queue.pop_front() {
             let reply = match busy {
                 true => Reply::Failed(FaultKind::Busy.into()),
-                false => node.serve(&ask, now),
+                false => node.serve(&op, now),
             };
-            if busy && matches!(ask, Ask::Release { .. }) {
-                node.debts.push(ask);
+            if busy && matches!(op, Op::Release { .. }) {
+                node.pending_releases.push(op);
             }
-            self.scene.event(index, Event::Answer { id, reply });
+            self.scene.event(index, Event::Reply { id, reply });
         }
     }
 
@@ -295,15 +295,15 @@ impl Play {
         if !std::mem::take(&mut node.connected) {
             return;
         }
-        for Request { id, ask } in std::mem::take(&mut node.queue) {
+        for Request { id, op } in std::mem::take(&mut node.queue) {
             if self.chance.random() {
-                node.serve(&ask, now);
+                node.serve(&op, now);
             }
-            if matches!(ask, Ask::Release { .. }) {
-                node.debts.push(ask);
+            if matches!(op, Op::Release { .. }) {
+                node.pending_releases.push(op);
             }
             let reply = Reply::Failed(FaultKind::ConnectionLost.into());
-            self.scene.event(index, Event::Answer { id, reply });
+            self.scene.event(index, Event::Reply { id, reply });
         }
         let why: Fault = FaultKind::ConnectionLost.into();
         self.scene.event(index, Event::Disconnected(why.clone()));
@@ -314,18 +314,18 @@ impl Play {
 
     fn connect(&mut self, index: usize) {
         let (now, node) = (self.scene.now(), &mut self.nodes[index]);
-        for ask in std::mem::take(&mut node.debts) {
-            node.serve(&ask, now);
+        for op in std::mem::take(&mut node.pending_releases) {
+            node.serve(&op, now);
         }
         if !std::mem::replace(&mut node.connected, true) {
-            let introduction = Introduction {
+            let identity = NodeIdentity {
                 run_id: Some(format!("server {index}").into()),
                 since: ms(1),
                 data_age: ms(1_000_000),
                 founded: ms(1_000_000),
-                ..Introduction::default()
+                ..NodeIdentity::default()
             };
-            self.scene.event(index, Event::Ready(introduction));
+            self.scene.event(index, Event::Ready(identity));
         }
     }
 
@@ -413,8 +413,8 @@ impl Play {
 
     /// Whoever holds a lock alone is alone.
     fn look(&self) {
-        let valid = |won: &&Won| won.claim.hold.valid_until().is_some();
-        let held: Vec<&Won> = self.held.iter().filter(valid).collect();
+        let valid = |won: &&Acquired| won.claim.hold.valid_until().is_some();
+        let held: Vec<&Acquired> = self.held.iter().filter(valid).collect();
         for (place, one) in held.iter().enumerate() {
             let others = held.iter().enumerate().filter(|(other, _)| *other != place);
             let spec = one.claim.hold.spec();

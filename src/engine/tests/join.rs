@@ -4,7 +4,7 @@ use super::*;
 use crate::quorum::{BLOCK, FencingToken};
 
 /// Joins a set whose token is so much larger than the lock's own.
-fn join(scene: &mut Scene, won: Won, more: u64) -> oneshot::Receiver<Claim> {
+fn join(scene: &mut Scene, won: Acquired, more: u64) -> oneshot::Receiver<Claim> {
     let token = FencingToken::from_u64(u64::from(won.claim.token) + more);
     let spec = won.claim.hold.spec().clone();
     let joined = won.claim.join(spec, token);
@@ -22,7 +22,7 @@ fn a_larger_token_is_shown_when_a_quorum_of_registers_has_it() {
     assert_eq!(kinds(&raises), "RRR");
     for (_, raise) in &raises {
         let to = last + BLOCK;
-        assert!(matches!(raise.ask, Ask::Raise { to: it, past: false, .. } if it == to));
+        assert!(matches!(raise.op, Op::Raise { to: it, past: false, .. } if it == to));
     }
     scene.answer(&raises[..1], took);
     // There the key is somebody else's, and so is what is done to the register.

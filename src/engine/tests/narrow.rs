@@ -8,12 +8,12 @@ fn refused() -> Fault {
     FaultKind::ConnectionRefused.into()
 }
 
-fn lost(_: usize, _: &Ask) -> Reply {
+fn lost(_: usize, _: &Op) -> Reply {
     Reply::Failed(FaultKind::ConnectionLost.into())
 }
 
 impl Scene {
-    fn extend(&mut self, won: &Won, timing: Option<Timing>) -> oneshot::Receiver<Extended> {
+    fn extend(&mut self, won: &Acquired, timing: Option<Timing>) -> oneshot::Receiver<Extended> {
         let (reply, outcome) = oneshot::channel();
         let hold = won.claim.id;
         won.claim.send(Command::Extend {
@@ -75,8 +75,8 @@ fn secret(byte: u8) -> Option<Secret> {
 }
 
 fn ttls(requests: &[(usize, Request)]) -> Vec<u64> {
-    let ttl = |(_, request): &(usize, Request)| match request.ask {
-        Ask::Extend { ttl_millis, .. } => ttl_millis,
+    let ttl = |(_, request): &(usize, Request)| match request.op {
+        Op::Extend { ttl_millis, .. } => ttl_millis,
         _ => 0,
     };
     requests.iter().map(ttl).collect()
@@ -194,7 +194,7 @@ fn a_caller_whose_round_cannot_begin_any_more_hears_so_when_its_time_is_up() {
 #[test]
 fn a_caller_in_a_crowd_waits_no_longer_than_it_said() {
     let mut scene = Scene::new();
-    scene.engine.random.chance = Box::new(|| u64::MAX);
+    scene.engine.random.jitter = Box::new(|| u64::MAX);
     scene.crowd();
     let _outcome = scene.acquire(Wait::For(ms(1)));
     assert_eq!(kinds(&scene.requests()), "", "others may be first");
@@ -219,12 +219,12 @@ fn a_caller_whose_time_is_up_right_after_a_release_is_asked_for_once_more() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(1000)));
     scene.wait_for_the_holder();
-    scene.engine.random.chance = Box::new(|| u64::MAX);
+    scene.engine.random.jitter = Box::new(|| u64::MAX);
     scene.after(ms(895));
     scene.engine.trip.took(ms(80));
     for node in 0..2 {
-        let (key, note) = (Arc::from(&b"{job}"[..]), Note::Freed);
-        scene.event(node, Event::Note { key, note });
+        let (key, notification) = (Arc::from(&b"{job}"[..]), Notification::Released);
+        scene.event(node, Event::Notification { key, notification });
     }
     assert_eq!(kinds(&scene.requests()), "", "it leaves others a moment");
     scene.after(ms(5));
@@ -370,7 +370,7 @@ fn a_ticket_takes_over_no_lease_but_its_own() {
     assert!(other.try_recv().is_err());
     let own = scene.requests();
     assert!(
-        matches!(own[0].1.ask, Ask::Extend { owner, .. } if owner == OwnerToken::new([88; 20])),
+        matches!(own[0].1.op, Op::Extend { owner, .. } if owner == OwnerToken::new([88; 20])),
         "{own:?}"
     );
 }
@@ -438,12 +438,12 @@ fn a_single_try_hears_at_once_that_the_last_node_to_come_has_no_vote() {
     let mut scene = Scene::unconnected();
     scene.guard();
     scene.connect(0);
-    let restarted = |node: usize| Introduction {
+    let restarted = |node: usize| NodeIdentity {
         run_id: Some(format!("later {node}").into()),
         since: ms(2),
         data_age: ms(0),
         founded: ms(1_000_000),
-        ..Introduction::default()
+        ..NodeIdentity::default()
     };
     scene.event(1, Event::Ready(restarted(1)));
     let mut outcome = scene.acquire(Wait::For(ms(0)));
@@ -460,15 +460,15 @@ fn a_lease_outlives_a_quorum_of_restarts_while_its_keys_stand() {
     (0..3).for_each(|node| scene.connect(node));
     let won = scene.held();
     for node in 0..2 {
-        let introduction = Introduction {
+        let identity = NodeIdentity {
             run_id: Some(format!("later {node}").into()),
             since: ms(2),
             data_age: ms(0),
             founded: ms(1_000_000),
-            ..Introduction::default()
+            ..NodeIdentity::default()
         };
         scene.event(node, Event::Disconnected(refused()));
-        scene.event(node, Event::Ready(introduction));
+        scene.event(node, Event::Ready(identity));
     }
     scene.after(ms(300));
     let extensions = scene.requests();
@@ -517,7 +517,7 @@ fn a_lease_that_is_extended_after_its_end_is_not_handed_on() {
     drop(won);
     for (node, Request { id, .. }) in extensions {
         let reply = Reply::Renewed;
-        scene.engine.event(node, Event::Answer { id, reply }, turn);
+        scene.engine.event(node, Event::Reply { id, reply }, turn);
     }
     while let Ok(command) = scene.commands.try_recv() {
         scene.engine.command(command, turn);
@@ -534,15 +534,15 @@ fn a_standstill_shows_although_the_nodes_restarted_meanwhile() {
     scene.after(ms(100));
     let (sent, time) = (scene.now(), Duration::from_secs(4_600));
     for node in 0..2 {
-        let introduction = Introduction {
+        let identity = NodeIdentity {
             run_id: Some(format!("later {node}").into()),
             since: ms(2),
             data_age: ms(1_000_000),
             founded: ms(1_000_000),
-            ..Introduction::default()
+            ..NodeIdentity::default()
         };
         scene.event(node, Event::Disconnected(refused()));
-        scene.event(node, Event::Ready(introduction));
+        scene.event(node, Event::Ready(identity));
         scene.event(node, Event::Time { sent, time });
     }
     assert_eq!(won.claim.hold.loss(), Some(Loss::Frozen));
@@ -669,7 +669,7 @@ fn a_node_that_was_not_asked_again_may_still_say_that_the_lock_was_deleted() {
     let third = scene.requests();
     let restores = third
         .iter()
-        .any(|(_, request)| matches!(request.ask, Ask::Extend { restore, .. } if restore));
+        .any(|(_, request)| matches!(request.op, Op::Extend { restore, .. } if restore));
     assert!(!restores, "{third:?}");
     scene.answer(&third[..2], |_, _| Reply::Absent);
     assert_eq!(won.claim.hold.loss(), Some(Loss::Deleted));
@@ -723,14 +723,14 @@ fn a_grant_counts_as_soon_as_its_node_has_a_vote() {
     for node in 0..3 {
         // The guard waits for five seconds.
         let age = if node == 1 { 4990 } else { 1_000_000 };
-        let introduction = Introduction {
+        let identity = NodeIdentity {
             run_id: Some(format!("server {node}").into()),
             since: ms(1),
             data_age: ms(age),
             founded: ms(1_000_000),
-            ..Introduction::default()
+            ..NodeIdentity::default()
         };
-        scene.event(node, Event::Ready(introduction));
+        scene.event(node, Event::Ready(identity));
     }
     let mut outcome = scene.acquire(Wait::Forever);
     let requests = scene.requests();
@@ -752,14 +752,14 @@ fn a_node_that_is_heard_of_in_a_late_turn_has_no_vote_too_early() {
     let turn = scene.now();
     // The thread stood still between the clock and the socket.
     scene.clock.set(turn.after(ms(1000)));
-    let introduction = Introduction {
+    let identity = NodeIdentity {
         run_id: Some("server".into()),
         since: ms(1),
         data_age: ms(4990),
         founded: ms(1_000_000),
-        ..Introduction::default()
+        ..NodeIdentity::default()
     };
-    scene.engine.event(1, Event::Ready(introduction), turn);
+    scene.engine.event(1, Event::Ready(identity), turn);
     let nodes = &mut scene.engine.nodes;
     assert!(!nodes.counted(turn.after(ms(1009))).contains(1));
     assert!(nodes.counted(turn.after(ms(1010))).contains(1));
@@ -809,8 +809,8 @@ fn whoever_takes_a_lease_over_is_not_refused_by_another_callers_round() {
     let by_script = scene.requests();
     scene.answer(&by_script, held_by_another);
     let requests = scene.requests();
-    let own = |(_, request): &(usize, Request)| match request.ask {
-        Ask::Extend { owner, .. } => owner == secret.owner,
+    let own = |(_, request): &(usize, Request)| match request.op {
+        Op::Extend { owner, .. } => owner == secret.owner,
         _ => false,
     };
     let own: Vec<_> = requests.into_iter().filter(own).collect();

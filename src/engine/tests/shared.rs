@@ -9,17 +9,17 @@ impl Scene {
 }
 
 /// Those who share the lock have it; nobody gets it alone.
-fn shared_by_others(node: usize, ask: &Ask) -> Reply {
-    match ask {
-        Ask::Grant { owner, .. } if !owner.is_shared() => Reply::Held {
-            rival: Some(OwnerToken::SHARED.head()),
+fn shared_by_others(node: usize, op: &Op) -> Reply {
+    match op {
+        Op::Grant { owner, .. } if !owner.is_shared() => Reply::Held {
+            contender: Some(OwnerToken::SHARED.head()),
             left: Some(ms(700)),
         },
         other => took(node, other),
     }
 }
 
-fn won(outcome: &mut Outcome) -> Won {
+fn won(outcome: &mut Outcome) -> Acquired {
     *outcome.try_recv().expect("an answer").expect("the lock")
 }
 
@@ -31,7 +31,7 @@ fn shared_callers_ask_side_by_side_and_hold_together() {
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "GGGGGGGGG");
     scene.answer(&requests, took);
-    let holds: Vec<Won> = outcomes.iter_mut().map(won).collect();
+    let holds: Vec<Acquired> = outcomes.iter_mut().map(won).collect();
     assert!(holds.iter().all(|won| won.claim.token.is_shared()));
     // Each lets go for itself.
     drop(holds);
@@ -90,8 +90,8 @@ fn who_waits_for_shared_holders_keeps_new_ones_out_until_it_has_the_lock_or_give
         // Until the key runs out, and a node timeout.
         let lasting = |it: &&(usize, Request)| {
             matches!(
-                it.1.ask,
-                Ask::Wish {
+                it.1.op,
+                Op::SetWriterIntent {
                     ttl_millis: 751,
                     ..
                 }
@@ -103,7 +103,7 @@ fn who_waits_for_shared_holders_keeps_new_ones_out_until_it_has_the_lock_or_give
                 return outcome;
             }
             scene.answer(&requests, shared_by_others);
-            let subscribes = |it: &(usize, Request)| matches!(it.1.ask, Ask::Subscribe { .. });
+            let subscribes = |it: &(usize, Request)| matches!(it.1.op, Op::Subscribe { .. });
             if requests.iter().any(subscribes) {
                 for node in 0..3 {
                     scene.event(node, Event::Subscribed(Arc::from(&b"{job}"[..])));
@@ -135,7 +135,10 @@ fn who_waits_for_shared_holders_keeps_new_ones_out_until_it_has_the_lock_or_give
         "VVVGGG",
         "it gives up, and the next one may join"
     );
-    assert!(matches!(requests[0].1.ask, Ask::Unwish { tell: true, .. }));
+    assert!(matches!(
+        requests[0].1.op,
+        Op::ClearWriterIntent { tell: true, .. }
+    ));
     scene.answer(&requests, took);
     won(&mut shared);
 }
@@ -166,7 +169,7 @@ fn a_downgrade_lets_in_who_waited_and_keeps_the_block_of_numbers() {
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "EEEGGG");
     let sharing =
-        |it: &(usize, Request)| matches!(it.1.ask, Ask::Extend { owner, .. } if owner.is_shared());
+        |it: &(usize, Request)| matches!(it.1.op, Op::Extend { owner, .. } if owner.is_shared());
     assert!(requests[..3].iter().all(sharing));
     scene.answer(&requests, took);
     assert!(outcome.try_recv().unwrap().is_ok());
@@ -188,10 +191,10 @@ fn a_downgrade_lets_in_who_waited_and_keeps_the_block_of_numbers() {
     assert_eq!(kinds(&scene.requests()), "LLL", "of the one who was alone");
 }
 
-fn refused_by_one(node: usize, ask: &Ask) -> Reply {
-    match ask {
-        Ask::Grant { .. } => Reply::Held {
-            rival: Some(9),
+fn refused_by_one(node: usize, op: &Op) -> Reply {
+    match op {
+        Op::Grant { .. } => Reply::Held {
+            contender: Some(9),
             left: Some(ms(700)),
         },
         other => took(node, other),
@@ -199,7 +202,7 @@ fn refused_by_one(node: usize, ask: &Ask) -> Reply {
 }
 
 /// Answers with `reply` and lets time pass until `seen` is among the requests, which are not answered.
-fn until(scene: &mut Scene, reply: fn(usize, &Ask) -> Reply, seen: char) -> Vec<(usize, Request)> {
+fn until(scene: &mut Scene, reply: fn(usize, &Op) -> Reply, seen: char) -> Vec<(usize, Request)> {
     for _ in 0..9 {
         let requests = scene.requests();
         if kinds(&requests).contains(seen) {
@@ -392,7 +395,7 @@ impl Scene {
         for _ in 0..20 {
             self.after(ms(10));
             let requests = self.requests();
-            let subscribes = |it: &(usize, Request)| matches!(it.1.ask, Ask::Subscribe { .. });
+            let subscribes = |it: &(usize, Request)| matches!(it.1.op, Op::Subscribe { .. });
             let nodes = if requests.iter().any(subscribes) {
                 3
             } else {
@@ -413,7 +416,7 @@ fn a_late_refusal_keeps_nobody_from_those_who_were_let_in_since() {
     scene.subscribed();
     let grants = |scene: &mut Scene| {
         let mut requests = scene.requests();
-        requests.retain(|it| matches!(it.1.ask, Ask::Grant { .. }));
+        requests.retain(|it| matches!(it.1.op, Op::Grant { .. }));
         requests
     };
     let mut second = scene.share(Wait::Forever);
@@ -422,8 +425,8 @@ fn a_late_refusal_keeps_nobody_from_those_who_were_let_in_since() {
     scene.answer(&asked[..1], took);
     scene.answer(&asked[1..2], held_for(ms(700)));
     for node in 0..2 {
-        let (key, note) = (Arc::from(&b"{job}"[..]), Note::Freed);
-        scene.event(node, Event::Note { key, note });
+        let (key, notification) = (Arc::from(&b"{job}"[..]), Notification::Released);
+        scene.event(node, Event::Notification { key, notification });
     }
     scene.after(ms(1));
     let mut third = scene.share(Wait::Forever);
@@ -452,7 +455,7 @@ fn a_subscription_ends_although_the_lock_is_let_go_at_that_moment() {
     drop(won(&mut tried));
     scene.turn();
     let requests = scene.requests();
-    let ends = |it: &&(usize, Request)| matches!(it.1.ask, Ask::Unsubscribe { .. });
+    let ends = |it: &&(usize, Request)| matches!(it.1.op, Op::Unsubscribe { .. });
     assert_eq!(requests.iter().filter(ends).count(), 3);
 }
 

@@ -21,7 +21,7 @@ use super::address::Address;
 use super::members::{self, Form, Members};
 use super::{News, Store};
 use crate::net::tls;
-use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction, Reply};
+use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
 
 mod forms;
 mod grpc;
@@ -50,10 +50,10 @@ impl Store for Session {
         members: Members,
         who: Credentials,
         news: News,
-    ) -> Result<(Session, Introduction), Fault> {
+    ) -> Result<(Session, NodeIdentity), Fault> {
         let account = members::account(who)?;
         let reach = async |member| reach(&members, member, account.as_ref()).await;
-        let (channel, introduction) = members.meet(reach).await?;
+        let (channel, identity) = members.meet(reach).await?;
         let watch = Watch::open(&channel, news).await;
         let watch = watch.map_err(Status::fault)?;
         let session = Session {
@@ -61,29 +61,29 @@ impl Store for Session {
             watch,
             began: OnceLock::new(),
         };
-        Ok((session, introduction))
+        Ok((session, identity))
     }
 
-    async fn serve(&mut self, batch: &[Ask]) -> Result<Answers, Fault> {
+    async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
         // All at once: one after the other, many would take as long as a connection may be silent.
-        for ask in batch {
-            let sent = match ask {
-                Ask::Subscribe { key } => self.watch.add(key),
-                Ask::Unsubscribe { key } => self.watch.remove(key),
+        for op in batch {
+            let sent = match op {
+                Op::Subscribe { key } => self.watch.add(key),
+                Op::Unsubscribe { key } => self.watch.remove(key),
                 _ => Ok(()),
             };
             sent.map_err(Status::fault)?;
         }
         let mut deaf = Vec::new();
-        for (place, ask) in batch.iter().enumerate() {
-            if let Ask::Subscribe { key } = ask
+        for (place, op) in batch.iter().enumerate() {
+            if let Op::Subscribe { key } = op
                 && !self.watch.confirmed(key).await.map_err(Status::fault)?
             {
                 deaf.push(place);
             }
         }
         let this = &*self;
-        let answers = batch.iter().map(async |ask| match this.answer(ask).await {
+        let answers = batch.iter().map(async |op| match this.answer(op).await {
             Ok(reply) => Ok(reply),
             Err(status) if status.is_end() => Err(status.fault()),
             Err(status) => Ok(Reply::Failed(status.fault())),
@@ -94,7 +94,7 @@ impl Store for Session {
         }
         // etcd tells no time.
         let time = None;
-        Ok(Answers { time, replies })
+        Ok(BatchReply { time, replies })
     }
 }
 
@@ -111,7 +111,7 @@ async fn reach(
     members: &Members,
     member: &(String, u16),
     account: Option<&(String, String)>,
-) -> Result<(Channel, Introduction), Fault> {
+) -> Result<(Channel, NodeIdentity), Fault> {
     let (host, port) = member;
     let tcp = members::connect(member).await?;
     let (scheme, requests) = match &members.tls {
@@ -139,8 +139,8 @@ async fn reach(
         let detail = "several members are named, and this one is a cluster by itself";
         return Err(Fault::new(FaultKind::NotSetUp, detail));
     }
-    let introduction = members::introduction(format!("{:x}", cluster as u64));
-    Ok((channel, introduction))
+    let identity = members::introduction(format!("{:x}", cluster as u64));
+    Ok((channel, identity))
 }
 
 /// The HTTP/2 flow-control window of the connection. It is a limit, and reserves no memory.

@@ -9,21 +9,21 @@ use super::grpc::Status;
 use super::proto::{Message, Reader};
 use super::session::{Session, TRIES};
 use crate::proto::side_keys::{label_key, label_of};
-use crate::proto::{Answer, FaultKind, KeyState, OwnerToken, Question, Server, printable};
+use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, OwnerToken, ServerInfo, printable};
 
 /// The most names in one answer.
 const STEP: i64 = 500;
 
 impl Session {
-    pub(super) async fn question(&self, question: &Question) -> Result<Answer, Status> {
-        Ok(match question {
-            Question::Read(keys) => {
+    pub(super) async fn question(&self, admin_op: &AdminOp) -> Result<AdminReply, Status> {
+        Ok(match admin_op {
+            AdminOp::Read(keys) => {
                 let locks = keys.iter().map(|key| self.lock(key));
-                Answer::Keys(try_join_all(locks).await?)
+                AdminReply::Keys(try_join_all(locks).await?)
             }
-            Question::Names { start, from } => self.names(start, from.as_ref()).await?,
-            Question::Free(key) => Answer::Keys(vec![self.free(key).await?]),
-            Question::Label {
+            AdminOp::List { start, from } => self.names(start, from.as_ref()).await?,
+            AdminOp::ForceRelease(key) => AdminReply::Keys(vec![self.free(key).await?]),
+            AdminOp::Label {
                 locks,
                 text,
                 lasts,
@@ -34,9 +34,9 @@ impl Session {
                     .iter()
                     .map(|(key, owner)| self.label(key, owner, text, lasts));
                 let done = try_join_all(labels).await?;
-                Answer::Done(done.into_iter().all(|done| done))
+                AdminReply::Done(done.into_iter().all(|done| done))
             }
-            Question::Look(key) => {
+            AdminOp::Inspect(key) => {
                 // Nothing was created by revision 1, so this changes nothing; but it is refused wherever a
                 // lock would be.
                 let never = compare(EQUAL, CREATED, key).number(5, 1);
@@ -49,20 +49,20 @@ impl Session {
                 let status = self.channel.call("Maintenance/Status", Message::new());
                 let version = status.await?;
                 let version = String::from_utf8_lossy(Reader(&version).bytes(2)).into_owned();
-                Answer::Server(Box::new(Server {
+                AdminReply::Server(Box::new(ServerInfo {
                     product: Some("etcd".into()),
                     version: Some(printable(&version)),
                     fault,
                     tried: true,
-                    ..Server::default()
+                    ..ServerInfo::default()
                 }))
             }
             // It tells none; the trip is what is measured.
-            Question::Time => {
+            AdminOp::Time => {
                 match self.read(b"\0quorumlock").await {
                     // Nor need it be allowed to read this.
                     Err(status) if !status.says("permission denied") => return Err(status),
-                    _ => Answer::Time(None),
+                    _ => AdminReply::Time(None),
                 }
             }
         })
@@ -81,7 +81,7 @@ impl Session {
         Ok(KeyState::read(&held.owner, Some(left), label))
     }
 
-    async fn names(&self, start: &[u8], from: Option<&Vec<u8>>) -> Result<Answer, Status> {
+    async fn names(&self, start: &[u8], from: Option<&Vec<u8>>) -> Result<AdminReply, Status> {
         let range = Message::new().bytes(1, from.map_or(start, |from| from));
         let range = range.bytes(2, &end_of(start)).number(3, STEP);
         // Names alone.
@@ -91,7 +91,7 @@ impl Session {
         // The first name behind the last one.
         let next = names.last().map(|last| [&last[..], b"\0"].concat());
         let next = next.filter(|_| Reader(&answer).number(3) != 0);
-        Ok(Answer::Names { names, next })
+        Ok(AdminReply::Names { names, next })
     }
 
     /// Deletes the lock that it tells of, and no other. What is not a lock is left alone.

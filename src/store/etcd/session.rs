@@ -13,7 +13,7 @@ use super::grpc::{self, Channel, Status};
 use super::proto::{Message, Reader};
 use super::watch::Watch;
 use crate::proto::side_keys::label_key;
-use crate::proto::{Ask, FaultKind, OwnerToken, Reply};
+use crate::proto::{FaultKind, Op, OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
@@ -55,9 +55,9 @@ enum Taken {
 pub(super) const TRIES: usize = 8;
 
 impl Session {
-    pub(super) async fn answer(&self, ask: &Ask) -> Result<Reply, Status> {
-        match ask {
-            Ask::Grant {
+    pub(super) async fn answer(&self, op: &Op) -> Result<Reply, Status> {
+        match op {
+            Op::Grant {
                 key,
                 owner,
                 ttl_millis,
@@ -70,32 +70,32 @@ impl Session {
                 }
                 self.grant(key, owner, *ttl_millis, *proposal).await
             }
-            Ask::Extend {
+            Op::Extend {
                 key,
                 owner,
                 ttl_millis,
                 ..
             } => self.extend(key, owner, seconds(*ttl_millis)).await,
-            Ask::Raise {
+            Op::Raise {
                 key,
                 owner,
                 to,
                 past,
             } => self.raise(key, owner, *to, *past).await,
-            Ask::Release { key, owner, .. } => self.release(key, owner).await,
-            Ask::Question(question) => {
-                let answer = match self.question(question).await {
+            Op::Release { key, owner, .. } => self.release(key, owner).await,
+            Op::Admin(admin_op) => {
+                let answer = match self.question(admin_op).await {
                     Err(status) if status.is_end() => return Err(status),
                     answer => answer.map_err(Status::fault),
                 };
-                Ok(Reply::Answer(Box::new(answer)))
+                Ok(Reply::Admin(Box::new(answer)))
             }
             // Nobody shares a lock here, and nobody wishes that they did not.
-            Ask::Subscribe { .. }
-            | Ask::Unsubscribe { .. }
-            | Ask::Wish { .. }
-            | Ask::Unwish { .. }
-            | Ask::RecordFounders { .. } => Ok(Reply::Done),
+            Op::Subscribe { .. }
+            | Op::Unsubscribe { .. }
+            | Op::SetWriterIntent { .. }
+            | Op::ClearWriterIntent { .. }
+            | Op::RecordFounders { .. } => Ok(Reply::Done),
         }
     }
 
@@ -380,8 +380,8 @@ impl Session {
         self.ask("KV/Txn", transaction).await
     }
 
-    async fn ask(&self, what: &str, question: Message) -> Result<Bytes, Status> {
-        let answer = self.channel.call(what, question).await?;
+    async fn ask(&self, what: &str, admin_op: Message) -> Result<Bytes, Status> {
+        let answer = self.channel.call(what, admin_op).await?;
         let revision = || Reader(&answer).message(1).number(3);
         self.began.get_or_init(revision);
         Ok(answer)

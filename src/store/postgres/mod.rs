@@ -20,7 +20,7 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 
 use super::{News, Store};
-use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction};
+use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op};
 
 mod address;
 mod errors;
@@ -59,7 +59,7 @@ impl Store for Session {
         mut address: Address,
         who: Credentials,
         news: News,
-    ) -> Result<(Session, Introduction), Fault> {
+    ) -> Result<(Session, NodeIdentity), Fault> {
         if let Some(username) = who.username {
             address.config.user(username);
         }
@@ -69,7 +69,7 @@ impl Store for Session {
         Session::begin(dial(&address, news).await?).await
     }
 
-    async fn serve(&mut self, batch: &[Ask]) -> Result<Answers, Fault> {
+    async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
         self.carry_out(batch).await
     }
 }
@@ -112,8 +112,8 @@ where
 {
     let why = loop {
         match poll_fn(|context| connection.poll_message(context)).await {
-            Some(Ok(AsyncMessage::Notification(note))) => {
-                if let Some(start) = from_hex(note.payload()) {
+            Some(Ok(AsyncMessage::Notification(notification))) => {
+                if let Some(start) = from_hex(notification.payload()) {
                     news.freed(start);
                 }
             }

@@ -8,7 +8,7 @@ use tokio_postgres::{Error, Row};
 use super::errors::{self, fault};
 use super::session::{LOCK_TIMEOUT, Session};
 use super::statements::Sql;
-use crate::proto::{Answer, Fault, KeyState, Question, Reply, Server, printable};
+use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Reply, ServerInfo, printable};
 
 static READ: Sql = Sql::new(
     "
@@ -70,13 +70,13 @@ impl Session {
     ///
     /// # Errors
     /// The connection is of no use any more.
-    pub(super) async fn answer(&self, question: &Question) -> Result<Reply, Fault> {
+    pub(super) async fn answer(&self, admin_op: &AdminOp) -> Result<Reply, Fault> {
         let (lasts, bytes): (Option<f64>, Vec<&[u8]>);
-        let queries = match question {
-            Question::Read(keys) => vec![READ.with(&[keys])],
-            Question::Names { start, .. } => vec![NAMES.with(&[start])],
-            Question::Free(key) => vec![FREE.with(&[key])],
-            Question::Label {
+        let queries = match admin_op {
+            AdminOp::Read(keys) => vec![READ.with(&[keys])],
+            AdminOp::List { start, .. } => vec![NAMES.with(&[start])],
+            AdminOp::ForceRelease(key) => vec![FREE.with(&[key])],
+            AdminOp::Label {
                 locks,
                 text,
                 lasts: duration,
@@ -89,21 +89,21 @@ impl Session {
                     .map(|(key, (_, owner))| LABEL.with(&[key, owner, text, &lasts]))
                     .collect()
             }
-            Question::Look(_) => vec![LOOK.with(&[])],
-            Question::Time => Vec::new(),
+            AdminOp::Inspect(_) => vec![LOOK.with(&[])],
+            AdminOp::Time => Vec::new(),
         };
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
-        let answer = results.and_then(|results| read(question, &results, committed.time));
-        if let (Question::Free(key), Ok(_)) = (question, &answer) {
+        let answer = results.and_then(|results| read(admin_op, &results, committed.time));
+        if let (AdminOp::ForceRelease(key), Ok(_)) = (admin_op, &answer) {
             self.tell(&[&key[..]]).await?;
         }
-        Ok(Reply::Answer(Box::new(answer)))
+        Ok(Reply::Admin(Box::new(answer)))
     }
 }
 
 /// Makes the answer from the rows of the question's statements.
-fn read(question: &Question, results: &[Vec<Row>], time: Duration) -> Result<Answer, Fault> {
+fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<AdminReply, Fault> {
     let rows = results.first().map_or(&[][..], Vec::as_slice);
     let leases = || {
         rows.iter()
@@ -111,32 +111,32 @@ fn read(question: &Question, results: &[Vec<Row>], time: Duration) -> Result<Ans
             .collect::<Result<_, _>>()
             .map_err(fault)
     };
-    Ok(match question {
-        Question::Free(_) if rows.is_empty() => Answer::Keys(vec![KeyState::Absent]),
-        Question::Read(_) | Question::Free(_) => Answer::Keys(leases()?),
-        Question::Names { .. } => {
+    Ok(match admin_op {
+        AdminOp::ForceRelease(_) if rows.is_empty() => AdminReply::Keys(vec![KeyState::Absent]),
+        AdminOp::Read(_) | AdminOp::ForceRelease(_) => AdminReply::Keys(leases()?),
+        AdminOp::List { .. } => {
             let names = rows.iter().map(|row| row.try_get(0));
-            Answer::Names {
+            AdminReply::Names {
                 names: names.collect::<Result<_, _>>().map_err(fault)?,
                 next: None,
             }
         }
-        Question::Label { .. } => Answer::Done(results.iter().all(|rows| !rows.is_empty())),
-        Question::Look(_) => {
+        AdminOp::Label { .. } => AdminReply::Done(results.iter().all(|rows| !rows.is_empty())),
+        AdminOp::Inspect(_) => {
             let row = rows.first().ok_or_else(errors::unreadable)?;
             if !row.try_get::<_, bool>(0).map_err(fault)? {
                 return Err(errors::denied());
             }
-            Answer::Server(Box::new(server(row).map_err(fault)?))
+            AdminReply::Server(Box::new(server(row).map_err(fault)?))
         }
-        Question::Time => Answer::Time(Some(time)),
+        AdminOp::Time => AdminReply::Time(Some(time)),
     })
 }
 
 /// Reads the row of [`LOOK`].
-fn server(row: &Row) -> Result<Server, Error> {
+fn server(row: &Row) -> Result<ServerInfo, Error> {
     let uptime: i64 = row.try_get(4)?;
-    Ok(Server {
+    Ok(ServerInfo {
         product: Some("PostgreSQL".into()),
         version: Some(printable(row.try_get(1)?)),
         fsync: row.try_get(2)?,
@@ -145,7 +145,7 @@ fn server(row: &Row) -> Result<Server, Error> {
         fault: row.try_get::<_, bool>(5)?.then(errors::read_only),
         // Nothing was written: the disk may be full.
         tried: false,
-        ..Server::default()
+        ..ServerInfo::default()
     })
 }
 

@@ -10,7 +10,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use super::errors::{self, fault};
 use super::session::{LOCK_TIMEOUT, Rows, Session};
 use super::statements::{FREE, GRANT, KEEP, Query, Sql, TELL, WANT};
-use crate::proto::{Answers, Ask, Fault, FaultKind, OwnerToken, Reply};
+use crate::proto::{BatchReply, Fault, FaultKind, Op, OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 
 /// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.
@@ -65,7 +65,7 @@ impl<'a> Group<'a> {
     }
 
     /// Writes the reply to each request into its place.
-    fn reply(&self, rows: Rows, batch: &[Ask], replies: &mut [Reply]) {
+    fn reply(&self, rows: Rows, batch: &[Op], replies: &mut [Reply]) {
         for (index, &place) in self.places.iter().enumerate() {
             let rows = rows.as_ref().map_err(Fault::clone);
             let row = rows.and_then(|rows| rows.get(index).ok_or_else(errors::unreadable));
@@ -102,14 +102,14 @@ impl Session {
     ///
     /// # Errors
     /// The connection is of no use any more.
-    pub(super) async fn carry_out(&mut self, batch: &[Ask]) -> Result<Answers, Fault> {
+    pub(super) async fn carry_out(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
         let mut groups = [&FREE, &KEEP, &GRANT].map(Group::new);
         let [frees, keeps, grants] = &mut groups;
         let mut wanted = Group::new(&WANT);
         let mut replies = vec![Reply::Done; batch.len()];
-        for (place, ask) in batch.iter().enumerate() {
-            match ask {
-                Ask::Grant {
+        for (place, op) in batch.iter().enumerate() {
+            match op {
+                Op::Grant {
                     key,
                     owner,
                     ttl_millis,
@@ -123,13 +123,13 @@ impl Session {
                         wanted.push(place, key, owner, [0; 3]);
                     }
                 }
-                Ask::Extend {
+                Op::Extend {
                     key,
                     owner,
                     ttl_millis,
                     ..
                 } => keeps.push(place, key, owner, [*ttl_millis, 0, 0]),
-                Ask::Raise {
+                Op::Raise {
                     key,
                     owner,
                     to,
@@ -138,18 +138,18 @@ impl Session {
                     let numbers = [0, *to, u64::from(*past) * 128];
                     keeps.push(place, key, owner, numbers);
                 }
-                Ask::Release { key, owner, .. } => frees.push(place, key, owner, [0; 3]),
-                Ask::Question(question) => replies[place] = self.answer(question).await?,
-                Ask::Subscribe { .. } => {
+                Op::Release { key, owner, .. } => frees.push(place, key, owner, [0; 3]),
+                Op::Admin(admin_op) => replies[place] = self.answer(admin_op).await?,
+                Op::Subscribe { .. } => {
                     if !self.listen().await? {
                         replies[place] = Reply::Failed(FaultKind::NotServing.into());
                     }
                 }
                 // Nobody shares a lock here, and nobody wishes that they did not.
-                Ask::Unsubscribe { .. }
-                | Ask::Wish { .. }
-                | Ask::Unwish { .. }
-                | Ask::RecordFounders { .. } => {}
+                Op::Unsubscribe { .. }
+                | Op::SetWriterIntent { .. }
+                | Op::ClearWriterIntent { .. }
+                | Op::RecordFounders { .. } => {}
             }
         }
         let groups = groups.iter().chain([&wanted]);
@@ -182,13 +182,13 @@ impl Session {
             }
         }
         let awaited = batch.iter().zip(&replies).filter_map(|pair| match pair {
-            (Ask::Release { key, .. }, Reply::Released { listeners: 1.., .. }) => Some(&key[..]),
+            (Op::Release { key, .. }, Reply::Released { listeners: 1.., .. }) => Some(&key[..]),
             _ => None,
         });
         // The answers wait for this: for 50 ms at most, by `lock_timeout`.
         self.tell(&awaited.collect::<Vec<_>>()).await?;
         let time = Some(committed.time);
-        Ok(Answers { time, replies })
+        Ok(BatchReply { time, replies })
     }
 
     /// Tells that these locks were let go. Where that fails, those who wait look again by themselves.
@@ -201,8 +201,8 @@ impl Session {
 }
 
 /// What a row says to its request.
-fn read(ask: &Ask, row: &Row) -> Result<Reply, Fault> {
-    if let Ask::Release { .. } = ask {
+fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
+    if let Op::Release { .. } = op {
         let (deleted, wanted): (bool, bool) = (
             row.try_get(0).map_err(fault)?,
             row.try_get(1).map_err(fault)?,
@@ -213,14 +213,14 @@ fn read(ask: &Ask, row: &Row) -> Result<Reply, Fault> {
     }
     let token: Option<i64> = row.try_get(0).map_err(fault)?;
     let token = token.map(i64::unsigned_abs);
-    Ok(match ask {
-        Ask::Raise { .. } => Reply::Raised(token),
-        Ask::Extend { .. } if token.is_some() => Reply::Renewed,
-        Ask::Extend { .. } => match row.try_get(1).map_err(fault)? {
+    Ok(match op {
+        Op::Raise { .. } => Reply::Raised(token),
+        Op::Extend { .. } if token.is_some() => Reply::Renewed,
+        Op::Extend { .. } => match row.try_get(1).map_err(fault)? {
             true => HELD,
             false => Reply::Absent,
         },
-        Ask::Grant { proposal, .. } if token.is_some() => Reply::Granted {
+        Op::Grant { proposal, .. } if token.is_some() => Reply::Granted {
             stored: token.filter(|_| proposal.is_some()),
         },
         _ => rival(row)?,

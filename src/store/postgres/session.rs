@@ -13,7 +13,7 @@ use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement};
 use super::errors::{self, fault};
 use super::pooler;
 use super::statements::{PREPARED, Query, Sql};
-use crate::proto::{Fault, FaultKind, Introduction};
+use crate::proto::{Fault, FaultKind, NodeIdentity};
 
 /// Opens a transaction.
 ///
@@ -71,7 +71,7 @@ pub(super) struct Committed {
 
 impl Session {
     /// Makes a new connection ready for locks.
-    pub(super) async fn begin(client: Client) -> Result<(Session, Introduction), Fault> {
+    pub(super) async fn begin(client: Client) -> Result<(Session, NodeIdentity), Fault> {
         let row = client.query_typed_one(include_str!("begin.sql"), &[]).await;
         let row = row.map_err(fault)?;
         if row.try_get(0).map_err(fault)? {
@@ -90,20 +90,20 @@ impl Session {
         };
         let since = Duration::from_micros(started.unsigned_abs());
         let age = Duration::from_micros(now.unsigned_abs()).saturating_sub(since);
-        let introduction = Introduction {
+        let identity = NodeIdentity {
             // Another server, or another process, has another clock.
             run_id: Some(started.to_string().into()),
             since,
             data_age: age,
             founded: age,
-            ..Introduction::default()
+            ..NodeIdentity::default()
         };
         let session = Session {
             client,
             started,
             direct,
         };
-        Ok((session, introduction))
+        Ok((session, identity))
     }
 
     /// Subscribes to releases. Returns `false` behind a pooler, where the subscription would stay

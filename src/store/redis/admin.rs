@@ -10,7 +10,7 @@ use super::requests::read_time;
 use super::words::digits;
 use crate::connection::pipeline::Pipeline;
 use crate::proto::side_keys::{label_key, label_of, readers_key};
-use crate::proto::{Answer, Fault, FaultKind, KeyState, Question, Server, printable};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
 
 /// The commands of a lock, each with an argument that no server accepts if it would write. So a node
 /// refuses it for every reason for which it would refuse a lock, and changes nothing.
@@ -25,23 +25,23 @@ const REHEARSAL: [(&str, &[&str]); 7] = [
 ];
 
 /// Writes the commands of a question, and says how many replies they have.
-pub(crate) fn write(question: &Question, to: &mut Pipeline) -> usize {
-    match question {
-        Question::Read(keys) => {
+pub(crate) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
+    match admin_op {
+        AdminOp::Read(keys) => {
             keys.iter().for_each(|key| read_key(key, to));
             4 * keys.len()
         }
-        Question::Names { start, from } => {
+        AdminOp::List { start, from } => {
             let (from, pattern) = (from.as_deref().unwrap_or(b"0"), pattern(start));
             // So many keys at a time: a server is busy for less than a millisecond.
             to.write(&[b"SCAN", from, b"MATCH", &pattern, b"COUNT", b"500"]);
             1
         }
-        Question::Free(key) => {
+        AdminOp::ForceRelease(key) => {
             to.call(Script::Force, &[Some(key), Some(&label_key(key))], &[]);
             1
         }
-        Question::Label {
+        AdminOp::Label {
             locks,
             text,
             lasts,
@@ -56,7 +56,7 @@ pub(crate) fn write(question: &Question, to: &mut Pipeline) -> usize {
             }
             locks.len()
         }
-        Question::Look(key) => {
+        AdminOp::Inspect(key) => {
             to.write(&[b"INFO"]);
             to.write(&[b"CONFIG", b"GET", b"save"]);
             to.write(&[b"CONFIG", b"GET", b"appendfsync"]);
@@ -67,7 +67,7 @@ pub(crate) fn write(question: &Question, to: &mut Pipeline) -> usize {
             }
             3 + REHEARSAL.len()
         }
-        Question::Time => {
+        AdminOp::Time => {
             to.write(&[b"TIME"]);
             1
         }
@@ -79,33 +79,35 @@ pub(crate) fn write(question: &Question, to: &mut Pipeline) -> usize {
 /// # Errors
 /// What the server said instead.
 pub(crate) fn answer(
-    question: &Question,
+    admin_op: &AdminOp,
     prefix: &[u8],
     replies: &[Value],
-) -> Result<Answer, Fault> {
-    Ok(match (question, replies) {
-        (Question::Read(_), _) => Answer::Keys(replies.chunks(4).map(key_state).collect()),
-        (Question::Free(_), [Value::Array(before)]) => Answer::Keys(vec![key_state(before)]),
-        (Question::Free(_), [error]) => Answer::Keys(vec![unread(fault(error))]),
-        (Question::Names { .. }, [found]) => {
+) -> Result<AdminReply, Fault> {
+    Ok(match (admin_op, replies) {
+        (AdminOp::Read(_), _) => AdminReply::Keys(replies.chunks(4).map(key_state).collect()),
+        (AdminOp::ForceRelease(_), [Value::Array(before)]) => {
+            AdminReply::Keys(vec![key_state(before)])
+        }
+        (AdminOp::ForceRelease(_), [error]) => AdminReply::Keys(vec![unread(fault(error))]),
+        (AdminOp::List { .. }, [found]) => {
             let found = parse::<(Vec<u8>, Vec<Vec<u8>>)>(found);
             let (next, names) = found.map_err(|fault| match fault.kind() {
                 FaultKind::Permission => Fault::new(fault.kind(), "a list needs +scan"),
                 _ => fault,
             })?;
             let next = (next != b"0").then_some(next);
-            Answer::Names { names, next }
+            AdminReply::Names { names, next }
         }
-        (Question::Label { .. }, _) => Answer::Done(replies.iter().all(|it| parse(it) == Ok(1))),
-        (Question::Look(_), [info, save, fsync, rehearsal @ ..]) => {
-            let mut server = Server::read(info, save, fsync);
+        (AdminOp::Label { .. }, _) => AdminReply::Done(replies.iter().all(|it| parse(it) == Ok(1))),
+        (AdminOp::Inspect(_), [info, save, fsync, rehearsal @ ..]) => {
+            let mut server = ServerInfo::read(info, save, fsync);
             server.tried = true;
             for ((name, _), reply) in REHEARSAL.iter().zip(rehearsal) {
                 server.rehearsed(name, reply, prefix);
             }
-            Answer::Server(Box::new(server))
+            AdminReply::Server(Box::new(server))
         }
-        (Question::Time, [time]) => Answer::Time(read_time(time)),
+        (AdminOp::Time, [time]) => AdminReply::Time(read_time(time)),
         _ => return Err(FaultKind::Protocol.into()),
     })
 }
@@ -171,9 +173,9 @@ fn pattern(start: &[u8]) -> Vec<u8> {
     pattern
 }
 
-impl Server {
+impl ServerInfo {
     /// Reads the replies to INFO, and to CONFIG GET of `save` and `appendfsync`.
-    fn read(info: &Value, save: &Value, fsync: &Value) -> Server {
+    fn read(info: &Value, save: &Value, fsync: &Value) -> ServerInfo {
         let setting = |value| Some(parse::<(String, String)>(value).ok()?.1);
         let info = parse::<String>(info).unwrap_or_default();
         let info = InfoDict::new(&info);
@@ -192,7 +194,7 @@ impl Server {
         let (product, version) = known.unzip();
         let is_replica = text("role").is_some_and(|role| role == "slave");
         let master = |name| text(name).unwrap_or_else(|| "?".into());
-        Server {
+        ServerInfo {
             product,
             version,
             follows: is_replica
@@ -208,7 +210,7 @@ impl Server {
             max_memory: info.get("maxmemory"),
             eviction_policy: text("maxmemory_policy"),
             cluster: flag("cluster_enabled"),
-            ..Server::default()
+            ..ServerInfo::default()
         }
     }
 

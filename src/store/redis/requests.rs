@@ -10,14 +10,14 @@ use super::{Script, admin};
 use crate::connection::pending_releases::Release;
 use crate::connection::pipeline::Pipeline;
 use crate::proto::register::{founders_key, register_of};
-use crate::proto::side_keys::{readers_key, wish_key};
-use crate::proto::{Ask, Fault, FaultKind, OwnerToken, Reply, register_key};
+use crate::proto::side_keys::{readers_key, writer_intent_key};
+use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply, register_key};
 
 /// Writes the commands of a request, and says how many replies they have. `zadd_gt` says whether plain commands can
 /// carry a proposal.
-pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) -> usize {
-    match ask {
-        Ask::Grant {
+pub(crate) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) -> usize {
+    match op {
+        Op::Grant {
             key,
             owner,
             ttl_millis,
@@ -57,7 +57,7 @@ pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
                 return 3;
             }
         }
-        Ask::Raise {
+        Op::Raise {
             key,
             owner,
             to: least,
@@ -68,7 +68,7 @@ pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
             let arguments = [&owner.hex()[..], &digits(*least), &digits((*past).into())];
             to.call(Script::Raise, &keys, &arguments);
         }
-        Ask::Extend {
+        Op::Extend {
             key,
             owner,
             ttl_millis,
@@ -91,18 +91,18 @@ pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
             }
         }
         // As leases, so that each client has its own wish: another's is left alone.
-        Ask::Wish {
+        Op::SetWriterIntent {
             key,
             owner,
             ttl_millis,
         } => {
             let arguments = [&owner.hex()[..], &digits(*ttl_millis), b"1", b"0"];
-            to.call(Script::Extend, &[Some(&wish_key(key))], &arguments);
+            to.call(Script::Extend, &[Some(&writer_intent_key(key))], &arguments);
         }
-        Ask::Unwish { key, owner, tell } => {
+        Op::ClearWriterIntent { key, owner, tell } => {
             to.call(
                 Script::Release,
-                &[Some(&wish_key(key))],
+                &[Some(&writer_intent_key(key))],
                 &[&owner.hex()[..]],
             );
             if *tell {
@@ -110,7 +110,7 @@ pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
                 return 2;
             }
         }
-        Ask::RecordFounders {
+        Op::RecordFounders {
             markers,
             complete,
             ttl_millis,
@@ -120,9 +120,9 @@ pub(crate) fn write(ask: &Ask, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) 
             let words: [&[u8]; 6] = [b"SET", &key, record.as_bytes(), b"PX", &ttl, b"NX"];
             to.write(&words[..if *complete { 5 } else { 6 }]);
         }
-        Ask::Question(question) => return admin::write(question, to),
+        Op::Admin(admin_op) => return admin::write(admin_op, to),
         // The connection remembers these beyond their answer, and writes them itself.
-        Ask::Release { .. } | Ask::Subscribe { .. } | Ask::Unsubscribe { .. } => return 0,
+        Op::Release { .. } | Op::Subscribe { .. } | Op::Unsubscribe { .. } => return 0,
     }
     1
 }
@@ -157,40 +157,40 @@ fn share(
     rest: &[&[u8]; 3],
     to: &mut Pipeline,
 ) {
-    let (readers, wish) = (readers_key(key), wish_key(key));
+    let (readers, wish) = (readers_key(key), writer_intent_key(key));
     let keys = [Some(key), Some(&readers), Some(&wish), register];
     let [ttl, what, token] = *rest;
     to.call(Script::Share, &keys, &[&owner.hex()[..], ttl, what, token]);
 }
 
 /// Reads the replies to what [`write`] has written.
-pub(crate) fn read(ask: &Ask, prefix: &[u8], replies: &[Value]) -> Reply {
-    let answer = match (ask, replies) {
-        (Ask::Question(question), replies) => {
-            let answer = admin::answer(question, prefix, replies);
-            return Reply::Answer(Box::new(answer));
+pub(crate) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
+    let answer = match (op, replies) {
+        (Op::Admin(admin_op), replies) => {
+            let answer = admin::answer(admin_op, prefix, replies);
+            return Reply::Admin(Box::new(answer));
         }
         // A wish decides nothing: where it fails, somebody waits for longer.
-        (Ask::Wish { .. } | Ask::Unwish { .. }, _) => return Reply::Done,
+        (Op::SetWriterIntent { .. } | Op::ClearWriterIntent { .. }, _) => return Reply::Done,
         // Without the record a later client only needs more nodes to answer.
-        (Ask::RecordFounders { .. }, _) => return Reply::Done,
+        (Op::RecordFounders { .. }, _) => return Reply::Done,
         (
-            Ask::Grant {
+            Op::Grant {
                 owner, proposal, ..
             },
             replies,
         ) => granted(replies, owner, *proposal),
-        (Ask::Raise { .. }, [Value::Int(-1)]) => Ok(Reply::Raised(None)),
-        (Ask::Raise { .. }, [Value::Int(number)]) => stored(*number).map(Reply::Raised),
-        (Ask::Extend { .. }, [Value::Int(1)]) => Ok(Reply::Renewed),
-        (Ask::Extend { .. }, [Value::Int(2)]) => Ok(Reply::Restored),
-        (Ask::Extend { .. }, [Value::Int(0)]) => Ok(Reply::Absent),
-        (Ask::Extend { .. }, [Value::Int(-1)]) => Ok(HELD),
+        (Op::Raise { .. }, [Value::Int(-1)]) => Ok(Reply::Raised(None)),
+        (Op::Raise { .. }, [Value::Int(number)]) => stored(*number).map(Reply::Raised),
+        (Op::Extend { .. }, [Value::Int(1)]) => Ok(Reply::Renewed),
+        (Op::Extend { .. }, [Value::Int(2)]) => Ok(Reply::Restored),
+        (Op::Extend { .. }, [Value::Int(0)]) => Ok(Reply::Absent),
+        (Op::Extend { .. }, [Value::Int(-1)]) => Ok(HELD),
         (_, replies) => Err(fault(replies.first().unwrap_or(&Value::Nil))),
     };
-    answer.unwrap_or_else(|why| match (why.kind(), ask) {
+    answer.unwrap_or_else(|why| match (why.kind(), op) {
         // One register serves many names, so it has to be named itself.
-        (FaultKind::Register, Ask::Grant { key, .. } | Ask::Raise { key, .. }) => {
+        (FaultKind::Register, Op::Grant { key, .. } | Op::Raise { key, .. }) => {
             let (register, what) = (register_key(prefix, key), why.detail().unwrap_or_default());
             let detail = format!("{}: {what}", register.escape_ascii());
             Reply::Failed(Fault::new(FaultKind::Register, detail))
@@ -201,7 +201,7 @@ pub(crate) fn read(ask: &Ask, prefix: &[u8], replies: &[Value]) -> Reply {
 
 /// Refused, and nothing is known of the rival.
 const HELD: Reply = Reply::Held {
-    rival: None,
+    contender: None,
     left: None,
 };
 
@@ -256,10 +256,10 @@ fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, F
         return Err(fault(there));
     };
     match OwnerToken::parse(text) {
-        Some(rival) if !rival.is(owner) => {
+        Some(contender) if !contender.is(owner) => {
             let millis = pttl.and_then(|pttl| u64::try_from(pttl).ok());
-            let (rival, left) = (Some(rival.head()), millis.map(Duration::from_millis));
-            Ok(Reply::Held { rival, left })
+            let (contender, left) = (Some(contender.head()), millis.map(Duration::from_millis));
+            Ok(Reply::Held { contender, left })
         }
         // It has vanished since, and was held all the same.
         None if text.is_empty() && pttl.is_none() => Ok(HELD),

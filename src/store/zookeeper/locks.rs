@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::connection::*;
 use super::jute::Record;
 use super::tree::{Changes, Held, Node, ROOT, Stays, data, path};
-use crate::proto::{Ask, Fault, FaultKind, OwnerToken, Reply};
+use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply};
 use crate::store::News;
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
@@ -36,48 +36,50 @@ pub(super) struct Seen {
 const TRIES: usize = 8;
 
 impl Locks {
-    pub(super) async fn answer(&self, ask: &Ask) -> Reply {
+    pub(super) async fn answer(&self, op: &Op) -> Reply {
         for _ in 0..TRIES {
-            match self.attempt(ask).await {
+            match self.attempt(op).await {
                 // Somebody has changed it meanwhile.
                 Err(Failure::Refused(NO_NODE | NODE_EXISTS | BAD_VERSION)) => {}
-                Err(why) => return failed(ask, why.fault()),
+                Err(why) => return failed(op, why.fault()),
                 Ok(reply) => return reply,
             }
         }
-        failed(ask, FaultKind::Busy.into())
+        failed(op, FaultKind::Busy.into())
     }
 
-    async fn attempt(&self, ask: &Ask) -> Result<Reply, Failure> {
-        match ask {
-            Ask::Grant {
+    async fn attempt(&self, op: &Op) -> Result<Reply, Failure> {
+        match op {
+            Op::Grant {
                 key,
                 owner,
                 ttl_millis,
                 proposal,
                 ..
             } => self.grant(key, owner, *ttl_millis, *proposal).await,
-            Ask::Extend {
+            Op::Extend {
                 key,
                 owner,
                 ttl_millis,
                 ..
             } => self.extend(key, owner, *ttl_millis).await,
-            Ask::Raise {
+            Op::Raise {
                 key,
                 owner,
                 to,
                 past,
             } => self.raise(key, owner, *to, *past).await,
-            Ask::Release { key, owner, .. } => self.release(key, owner).await,
-            Ask::Subscribe { key } => self.subscribe(key).await,
-            Ask::Unsubscribe { key } => self.unsubscribe(key).await,
-            Ask::Question(question) => {
-                let answer = self.question(question).await?;
-                Ok(Reply::Answer(Box::new(Ok(answer))))
+            Op::Release { key, owner, .. } => self.release(key, owner).await,
+            Op::Subscribe { key } => self.subscribe(key).await,
+            Op::Unsubscribe { key } => self.unsubscribe(key).await,
+            Op::Admin(admin_op) => {
+                let answer = self.question(admin_op).await?;
+                Ok(Reply::Admin(Box::new(Ok(answer))))
             }
             // Nobody shares a lock here, and nobody wishes that they did not.
-            Ask::Wish { .. } | Ask::Unwish { .. } | Ask::RecordFounders { .. } => Ok(Reply::Done),
+            Op::SetWriterIntent { .. }
+            | Op::ClearWriterIntent { .. }
+            | Op::RecordFounders { .. } => Ok(Reply::Done),
         }
     }
 
@@ -292,9 +294,9 @@ impl Seen {
 }
 
 /// What goes wrong with an operator's question says nothing of the store.
-fn failed(ask: &Ask, why: Fault) -> Reply {
-    match ask {
-        Ask::Question(_) => Reply::Answer(Box::new(Err(why))),
+fn failed(op: &Op, why: Fault) -> Reply {
+    match op {
+        Op::Admin(_) => Reply::Admin(Box::new(Err(why))),
         _ => Reply::Failed(why),
     }
 }

@@ -22,7 +22,7 @@ use futures::future::join_all;
 use super::address::Address;
 use super::members::{self, Form, Members};
 use super::{News, Store};
-use crate::proto::{Answers, Ask, Credentials, Fault, FaultKind, Introduction, Reply};
+use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
 
 mod connection;
 mod jute;
@@ -55,23 +55,23 @@ impl Store for Locks {
         members: Members,
         who: Credentials,
         news: News,
-    ) -> Result<(Locks, Introduction), Fault> {
+    ) -> Result<(Locks, NodeIdentity), Fault> {
         let account = members::account(who)?;
         let reach = async |place: &(String, u16)| {
             let (place, account) = (place.clone(), account.clone());
             reach(Member { place, account }).await
         };
-        let (mut locks, introduction) = members.meet(reach).await?;
+        let (mut locks, identity) = members.meet(reach).await?;
         // Only now, since the end of any other connection is no news.
         let session = Some(&locks.connection.session);
         locks.news = Some(news.clone());
         let connection = Connection::open(&locks.member, LASTS, session, Some(news)).await?;
         locks.connection = connection.ok_or(Fault::from(FaultKind::ConnectionLost))?;
-        Ok((locks, introduction))
+        Ok((locks, identity))
     }
 
-    async fn serve(&mut self, batch: &[Ask]) -> Result<Answers, Fault> {
-        let replies = join_all(batch.iter().map(|ask| self.answer(ask))).await;
+    async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
+        let replies = join_all(batch.iter().map(|op| self.answer(op))).await;
         let away = |reply: &Reply| match reply {
             Reply::Failed(why)
                 if why.is_silence() || why.kind() == FaultKind::ConnectionRefused =>
@@ -94,7 +94,7 @@ impl Store for Locks {
             // It may have as many connections as it takes, and another server may have fewer. The answers go first.
             tokio::spawn(async move { news.ended(why) });
         }
-        Ok(Answers {
+        Ok(BatchReply {
             // It tells none.
             time: None,
             replies,
@@ -103,7 +103,7 @@ impl Store for Locks {
 }
 
 /// Begins a session, for which a majority is needed.
-async fn reach(mut member: Member) -> Result<(Locks, Introduction), Fault> {
+async fn reach(mut member: Member) -> Result<(Locks, NodeIdentity), Fault> {
     let connection = Connection::open(&member, LASTS, None, None).await?;
     let connection = connection.ok_or(Fault::from(FaultKind::NotServing))?;
     // An old server hangs up on this, and so on whoever waits for a lock.
@@ -122,8 +122,8 @@ async fn reach(mut member: Member) -> Result<(Locks, Introduction), Fault> {
     let root = locks.root().await.map_err(Failure::fault)?;
     // The same on all members, and on no other cluster.
     let (created, since) = root.born;
-    let introduction = members::introduction(format!("{created:x}-{since:x}"));
-    Ok((locks, introduction))
+    let identity = members::introduction(format!("{created:x}-{since:x}"));
+    Ok((locks, identity))
 }
 
 #[cfg(test)]

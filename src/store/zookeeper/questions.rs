@@ -10,29 +10,29 @@ use super::jute::{Fields, Record};
 use super::locks::Locks;
 use super::tree::{Held, ROOT, data, key_of, path};
 use crate::net::dial::socket_fault;
-use crate::proto::{Answer, Fault, KeyState, OwnerToken, Question, Server, printable};
+use crate::proto::{AdminOp, AdminReply, Fault, KeyState, OwnerToken, ServerInfo, printable};
 use crate::store::members;
 
 impl Locks {
-    pub(super) async fn question(&self, question: &Question) -> Result<Answer, Failure> {
-        Ok(match question {
-            Question::Read(keys) => {
+    pub(super) async fn question(&self, admin_op: &AdminOp) -> Result<AdminReply, Failure> {
+        Ok(match admin_op {
+            AdminOp::Read(keys) => {
                 let locks = keys.iter().map(|key| self.state(key));
-                Answer::Keys(try_join_all(locks).await?)
+                AdminReply::Keys(try_join_all(locks).await?)
             }
-            Question::Names { start, .. } => {
+            AdminOp::List { start, .. } => {
                 self.root().await?;
                 let children = Record::new().text(ROOT).flag(false);
                 let answer = self.connection.call(GET_CHILDREN, children).await?;
                 let mut answer = Fields(&answer);
                 let names = (0..answer.int()?).map(|_| Ok(key_of(answer.text()?)));
                 let names = names.collect::<Result<Vec<_>, Fault>>()?.into_iter();
-                Answer::Names {
+                AdminReply::Names {
                     names: names.filter(|name| name.starts_with(start)).collect(),
                     next: None,
                 }
             }
-            Question::Free(key) => {
+            AdminOp::ForceRelease(key) => {
                 let seen = self.look(key).await?;
                 let before = seen.held.as_ref().map_or(KeyState::Absent, Held::state);
                 // This lock and no other. What is not a lock is left alone.
@@ -40,9 +40,9 @@ impl Locks {
                     let delete = seen.raise(seen.token).delete(&seen.lock);
                     self.connection.commit(delete).await?;
                 }
-                Answer::Keys(vec![before])
+                AdminReply::Keys(vec![before])
             }
-            Question::Label {
+            AdminOp::Label {
                 locks,
                 text,
                 lasts,
@@ -52,17 +52,17 @@ impl Locks {
                 let labels = locks.iter();
                 let labels = labels.map(|(key, owner)| self.label(key, owner, text, lasts));
                 let done = try_join_all(labels).await?;
-                Answer::Done(done.into_iter().all(|done| done))
+                AdminReply::Done(done.into_iter().all(|done| done))
             }
-            Question::Look(_) => Answer::Server(Box::new(Server {
+            AdminOp::Inspect(_) => AdminReply::Server(Box::new(ServerInfo {
                 product: Some("ZooKeeper".into()),
                 version: self.version().await?,
-                ..Server::default()
+                ..ServerInfo::default()
             })),
             // It tells none; the trip is what is measured.
-            Question::Time => {
+            AdminOp::Time => {
                 self.connection.read(ROOT).await?;
-                Answer::Time(None)
+                AdminReply::Time(None)
             }
         })
     }

@@ -177,6 +177,6 @@ fn random(chance: &mut Chance) -> Random {
     };
     Random {
         owner: Box::new(owner),
-        chance: Box::new(move || draws.draw()),
+        jitter: Box::new(move || draws.draw()),
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::NodeReport;
 use crate::api::client::Client;
 use crate::clock::Instant;
-use crate::proto::{Answer, Fault, NodeState, Question, Server, key};
+use crate::proto::{AdminOp, AdminReply, Fault, NodeState, ServerInfo, key};
 
 /// What was found out about one node.
 #[derive(Clone, Debug)]
@@ -38,19 +38,19 @@ impl Client {
 
     async fn examine(&self, node: usize, look: &mut Look) -> Result<(), Fault> {
         let key = key::lock_key(&self.core().settings().prefix, b"");
-        let question = Question::Look([&key[..], b":check"].concat());
-        if let Answer::Server(server) = self.ask(node, question).await? {
+        let admin_op = AdminOp::Inspect([&key[..], b":check"].concat());
+        if let AdminReply::Server(server) = self.ask(node, admin_op).await? {
             look.report.tells(*server);
         }
         let begin = self.now();
         while look.samples.len() < TRIPS && self.now().since(begin) < SPAN {
             let sent = self.now();
-            let answer = self.ask(node, Question::Time).await?;
+            let answer = self.ask(node, AdminOp::Time).await?;
             look.samples.push(Sample {
                 sent,
                 trip: self.now().since(sent),
                 time: match answer {
-                    Answer::Time(time) => time,
+                    AdminReply::Time(time) => time,
                     _ => None,
                 },
             });
@@ -82,8 +82,8 @@ impl Sample {
 
 impl NodeReport {
     /// What the server says of itself.
-    pub(super) fn tells(&mut self, server: Server) {
-        Server {
+    pub(super) fn tells(&mut self, server: ServerInfo) {
+        ServerInfo {
             product: self.product,
             version: self.version,
             follows: self.follows,

@@ -17,7 +17,7 @@ use futures::task::AtomicWaker;
 
 use super::{Outcome, Request, lock};
 use crate::api::lock::call::Call;
-use crate::engine::{Aim, Demand, Handle, Won};
+use crate::engine::{AcquireKind, Acquired, Demand, Handle};
 use crate::error::AcquireError;
 use crate::quorum::Wait;
 
@@ -99,8 +99,8 @@ impl Queue {
 
     fn send_missing(&self, state: &mut State) {
         let (indices, sent_before) = (std::mem::take(&mut state.unsent), state.next_position);
-        let aim = Aim::Any(Arc::clone(&self.demand));
-        match self.request.send(&indices, Wait::Forever, &aim) {
+        let kind = AcquireKind::Any(Arc::clone(&self.demand));
+        match self.request.send(&indices, Wait::Forever, &kind) {
             Ok(calls) => {
                 let standing = |(index, call)| Standing {
                     index,
@@ -217,7 +217,7 @@ struct Standing {
 }
 
 /// The index and `sent_before` of a standing request, and the engine's answer to it.
-type Answer = (usize, Position, Result<Won, AcquireError>);
+type Answer = (usize, Position, Result<Acquired, AcquireError>);
 
 impl Future for Standing {
     type Output = Answer;

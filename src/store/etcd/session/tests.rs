@@ -82,8 +82,8 @@ impl Live {
     }
 }
 
-fn grant(lock: u8, owner: u8) -> Ask {
-    Ask::Grant {
+fn grant(lock: u8, owner: u8) -> Op {
+    Op::Grant {
         slot: crate::proto::slot_of(&key(lock)),
         key: key(lock),
         owner: token(lock, owner),
@@ -94,12 +94,12 @@ fn grant(lock: u8, owner: u8) -> Ask {
 }
 
 /// A grant that leaves a wish where the lock is held.
-fn wanted(lock: u8, owner: u8) -> Ask {
-    let mut ask = grant(lock, owner);
-    if let Ask::Grant { wanted, .. } = &mut ask {
+fn wanted(lock: u8, owner: u8) -> Op {
+    let mut op = grant(lock, owner);
+    if let Op::Grant { wanted, .. } = &mut op {
         *wanted = true;
     }
-    ask
+    op
 }
 
 fn key(lock: u8) -> Arc<[u8]> {
@@ -127,8 +127,16 @@ async fn a_refused_grant_leaves_no_lease_behind() {
     let granted = |reply: &Reply| matches!(reply, Reply::Granted { stored: Some(_) });
     assert!(first.iter().all(granted), "{first:?}");
     let second = session.serve(&grants(2)).await.unwrap().replies;
-    let rival = |reply: &Reply| matches!(reply, Reply::Held { rival: Some(_), .. });
-    assert!(second.iter().all(rival), "{second:?}");
+    let contender = |reply: &Reply| {
+        matches!(
+            reply,
+            Reply::Held {
+                contender: Some(_),
+                ..
+            }
+        )
+    };
+    assert!(second.iter().all(contender), "{second:?}");
     let leases = session
         .channel
         .call("Lease/LeaseLeases", Message::new())
@@ -171,7 +179,7 @@ async fn a_longer_lease_has_all_that_the_one_before_had() {
     let label = Message::new().bytes(1, &label_key(&key)).bytes(2, b"here");
     let label = label.number(3, lease_of(&owner));
     session.channel.call("KV/Put", label).await.ok().unwrap();
-    let longer = |ttl_millis| Ask::Extend {
+    let longer = |ttl_millis| Op::Extend {
         key: Arc::clone(&key),
         owner,
         ttl_millis,
@@ -193,7 +201,7 @@ async fn a_longer_lease_has_all_that_the_one_before_had() {
     assert!(Reader(&lasts.ok().unwrap()).number(3) > 170);
     assert!(session.read(&label_key(&key)).await.ok().unwrap().is_some());
     let until = crate::clock::Instant::FAR;
-    let release = || Ask::Release {
+    let release = || Op::Release {
         key: Arc::clone(&key),
         owner,
         until,
@@ -253,11 +261,11 @@ async fn a_proposal_that_is_too_low_is_raised() {
     let mut session = live.session().await;
     let mut last = 0;
     for (round, proposal) in (1..).zip([1280, 1280, 128, 12_800, 0]) {
-        let (owner, mut ask) = (token(1, round), grant(1, round));
-        if let Ask::Grant { proposal: it, .. } = &mut ask {
+        let (owner, mut op) = (token(1, round), grant(1, round));
+        if let Op::Grant { proposal: it, .. } = &mut op {
             *it = Some(proposal);
         }
-        let replies = session.serve(&[ask]).await.unwrap().replies;
+        let replies = session.serve(&[op]).await.unwrap().replies;
         let [
             Reply::Granted {
                 stored: Some(token),
@@ -271,7 +279,7 @@ async fn a_proposal_that_is_too_low_is_raised() {
             "{token}"
         );
         last = token;
-        let raise = Ask::Raise {
+        let raise = Op::Raise {
             key: key(1),
             owner,
             to: last + 128,
@@ -281,7 +289,7 @@ async fn a_proposal_that_is_too_low_is_raised() {
         assert_eq!(replies, [Reply::Raised(Some(last + 128))]);
         last += 128;
         let until = crate::clock::Instant::FAR;
-        let release = Ask::Release {
+        let release = Op::Release {
             key: key(1),
             owner,
             until,

@@ -86,15 +86,15 @@ fn a_label_says_whose_it_is_or_is_none() {
 
 #[test]
 fn names_come_until_the_cursor_is_back_at_the_start() {
-    let question = Question::Names {
+    let admin_op = AdminOp::List {
         start: b"q:{".to_vec(),
         from: None,
     };
-    let ask = |reply| answer(&question, b"q:", &[reply]);
+    let ask = |reply| answer(&admin_op, b"q:", &[reply]);
     let page = |cursor| Value::Array(vec![text(cursor), Value::Array(vec![text("q:{a}")])]);
     for (cursor, next) in [("17", Some(b"17".to_vec())), ("0", None)] {
         let names = vec![b"q:{a}".to_vec()];
-        assert_eq!(ask(page(cursor)), Ok(Answer::Names { names, next }));
+        assert_eq!(ask(page(cursor)), Ok(AdminReply::Names { names, next }));
     }
     let denied = ask(error("NOPERM x")).expect_err("no names");
     assert!(denied.to_string().contains("+scan"), "{denied}");
@@ -106,10 +106,10 @@ fn the_pattern_means_every_byte_as_it_stands() {
     assert_eq!(pattern(b"*[?]\\^-"), b"\\*\\[\\?\\]\\\\^-*}");
 }
 
-fn read(info: &str, save: &str) -> Server {
+fn read(info: &str, save: &str) -> ServerInfo {
     let config = |name, value| Value::Array(vec![text(name), text(value)]);
     let fsync = config("appendfsync", "always");
-    Server::read(&text(info), &config("save", save), &fsync)
+    ServerInfo::read(&text(info), &config("save", save), &fsync)
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn info_tells_redis_valkey_and_garnet_apart() {
          role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\ncluster_enabled:0\r\n",
         "3600 1",
     );
-    let version = |report: &Server| {
+    let version = |report: &ServerInfo| {
         let (product, version) = (report.product.clone()?, report.version.clone()?);
         Some(product + " " + &version)
     };
@@ -150,7 +150,7 @@ fn info_tells_redis_valkey_and_garnet_apart() {
 
 #[test]
 fn a_rehearsal_shows_what_a_lock_would_meet() {
-    let mut server = Server::default();
+    let mut server = ServerInfo::default();
     for reply in [
         Value::Nil,
         error("ERR value is not an integer or out of range"),
