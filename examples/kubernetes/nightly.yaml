@@ -1,5 +1,5 @@
 # A nightly job under a lock, and five nodes for that lock, in one cluster. For jobs in several clusters, apply
-# the nodes in one of them, and list addresses of them that all clusters can reach. The Dockerfile of this
+# the nodes in one of them, and list addresses of them that all clusters can reach. crates/cli/Dockerfile in this
 # repository makes the image: push it to a registry. To have the command in your own image, add
 #
 #     COPY --from=registry.example/quorumlock:1 /usr/local/bin/quorumlock /usr/local/bin/

@@ -1,4 +1,4 @@
-//! What reads the bytes of servers, for `fuzz/` and `tests/fuzz_corpus` and nobody else.
+//! What reads the bytes of servers, for `tests/fuzz/` and `tests/api/fuzz.rs` and nobody else.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -268,7 +268,7 @@ mod toml {
 
     #[test]
     fn the_example_has_every_setting_with_its_default() {
-        let example = include_str!("../../quorumlock.example.toml");
+        let example = include_str!("../../examples/quorumlock.example.toml");
         let uncommented = example.replace("\n# node_timeout", "\nnode_timeout");
         let uncommented = uncommented.replace("\n# extend_every", "\nextend_every");
         let uncommented = uncommented.replace("\n# restart_delay", "\nrestart_delay");

@@ -1,7 +1,7 @@
-//! The corpora of `fuzz/`, and what becomes of them by chance, through the same functions as under
+//! The corpora of `tests/fuzz/`, and what becomes of them by chance, through the same functions as under
 //! cargo-fuzz: for everybody, without a nightly toolchain.
 //!
-//! A failure leaves its input below `target/fuzz/`; put it into `fuzz/corpus/` with the mend, so
+//! A failure leaves its input below `target/fuzz/`; put it into `tests/fuzz/corpus/` with the fix, so
 //! that it is tried for good. Tier: some thousands of inputs for each kind in everyday runs, a
 //! million under QUORUMLOCK_FULL=1; QUORUMLOCK_FUZZ_INPUTS names another number, and
 //! QUORUMLOCK_FUZZ_SEED other chances.

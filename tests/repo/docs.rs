@@ -122,7 +122,11 @@ fn every_link_leads_to_a_file() {
         ["b.md"]
     );
     let mut all = pages();
-    for name in ["README.md", "CONTRIBUTING.md", "SECURITY.md"] {
+    for name in [
+        "README.md",
+        ".github/CONTRIBUTING.md",
+        ".github/SECURITY.md",
+    ] {
         let path = root().join(name);
         all.push((path.clone(), fs::read_to_string(path).unwrap()));
     }

@@ -15,7 +15,7 @@ fn root() -> &'static Path {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut above = here.ancestors();
     above
-        .find(|path| path.join("fuzz/corpus").is_dir())
+        .find(|path| path.join("tests/fuzz/corpus").is_dir())
         .expect("a checkout")
 }
 
@@ -56,7 +56,7 @@ pub fn once(kind: &str, target: fn(&[u8]), input: &[u8], name: &str) {
 
 /// The inputs that are kept, in the order of their names.
 fn corpus(kind: &str) -> Vec<(PathBuf, Vec<u8>)> {
-    let dir = root().join("fuzz/corpus").join(kind);
+    let dir = root().join("tests/fuzz/corpus").join(kind);
     let entries = fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();

@@ -1,5 +1,5 @@
 //! What reads the settings of others: one function for each kind. Each takes any bytes at all, and
-//! panics where a promise is broken. `fuzz/` has it, too.
+//! panics where a promise is broken. `tests/fuzz/` has it, too.
 
 use quorumlock::{Client, Config, ConfigError};
 

@@ -1,17 +1,17 @@
 //! The arguments of the command.
 #![no_main]
 
-#[path = "../../crates/cli/src/args.rs"]
+#[path = "../../../crates/cli/src/args.rs"]
 #[allow(dead_code)]
 mod args;
-#[path = "../../crates/cli/src/exit.rs"]
+#[path = "../../../crates/cli/src/exit.rs"]
 #[allow(dead_code)]
 mod exit;
-#[path = "../../crates/cli/src/fuzz.rs"]
+#[path = "../../../crates/cli/src/fuzz.rs"]
 mod fuzz;
-#[path = "../../crates/cli/src/help.rs"]
+#[path = "../../../crates/cli/src/help.rs"]
 mod help;
-#[path = "../../crates/cli/src/settings.rs"]
+#[path = "../../../crates/cli/src/settings.rs"]
 #[allow(dead_code)]
 mod settings;
 

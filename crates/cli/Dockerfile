@@ -1,6 +1,6 @@
 # The command quorumlock, as a static program on Alpine:
 #
-#     docker build -t quorumlock .
+#     docker build -f crates/cli/Dockerfile -t quorumlock .
 #     docker run --rm quorumlock --help
 #
 # It passes signals on to its child, so the container needs no other init. To have the command in an image
