@@ -286,6 +286,10 @@ impl Config {
     /// # Errors
     /// A value that cannot be read, or no setting of this name.
     fn set(&mut self, name: &str, text: &str, origin: &Origin) -> Result<(), ConfigError> {
+        // The first release spelled it this way. For `wait` the word would be ambiguous.
+        if name == "max_hold" && text.trim() == "none" {
+            return self.values.set(name, "forever", origin);
+        }
         if name != NODES {
             return self.values.set(name, text, origin);
         }
