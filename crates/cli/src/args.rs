@@ -17,7 +17,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) common: Common,
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) action: Action,
 }
 
 #[derive(Args)]
@@ -25,9 +25,8 @@ pub(crate) struct Common {
     /// The configuration file
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// A node's URL, instead of the configured ones; once for each, all before the subcommand or all
-    /// behind it. Put no password there: everybody
-    /// on the machine can read it
+    /// A node's URL, instead of the configured ones. Repeat it for each node, all before or all
+    /// after the subcommand. Passwords are refused, since other users can read the command line
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// Print JSON
@@ -36,9 +35,9 @@ pub(crate) struct Common {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum Action {
     Run(Run),
-    /// Who holds a lock, by quorum and on each node
+    /// Show who holds a lock, by quorum and on each node
     Status {
         resource: OsString,
     },
@@ -47,21 +46,21 @@ pub(crate) enum Verb {
         #[arg(default_value = "")]
         prefix: OsString,
     },
-    /// Free a lock whoever holds it
+    /// Release a lock that another client holds
     ///
-    /// The holder may be at work. It hears of the loss at its next extension, and does not set its
-    /// key again; until then somebody else may be granted the lock. Says whose lock it took.
+    /// The holder may still be running. It learns of the loss at its next extension, and until then
+    /// another client can be granted the lock. Prints the previous holder.
     Release {
         resource: OsString,
-        /// Yes, take it away from its holder
+        /// Confirm that the lock is taken from its holder
         #[arg(long)]
         force: bool,
     },
     /// Check the nodes and the settings
     Check,
-    /// Every setting as it will be used, and where it comes from
+    /// Print every effective setting, and where it comes from
     Config,
-    /// Print the SQL that makes the table for locks in PostgreSQL: quorumlock sql | psql
+    /// Print the SQL that creates the table for locks in PostgreSQL: quorumlock sql | psql
     Sql {
         /// Print the table that refuses stale fencing tokens instead. It belongs in the database of
         /// the data that it protects
@@ -86,7 +85,7 @@ pub(crate) enum Verb {
 ///
 /// Signals are passed on: TERM, INT, HUP, QUIT, USR1, USR2, WINCH, TSTP and CONT. One that comes while
 /// waiting for the lock ends the wait. After a Ctrl-C this command ends by that signal itself, so that a
-/// script around it ends, too. Ctrl-Z also stops the extension of the lock: a command that stands still for
+/// script around it ends, too. Ctrl-Z also stops the extension of the lock: a command that is stopped for
 /// longer than the TTL is killed.
 ///
 /// The command gets its arguments as they are, without a shell in between.
@@ -100,9 +99,8 @@ pub(crate) struct Run {
     /// with --if-held skip and with --at-least]
     #[arg(long, value_name = "DURATION")]
     pub(crate) wait: Option<String>,
-    /// Share the lock with others who use --shared (Redis and Valkey only). Without it the command
-    /// holds the lock alone, and
-    /// waits for that
+    /// Take the lock as a reader, together with other users of --shared (Redis and Valkey only).
+    /// Without it the lock is exclusive
     #[arg(long)]
     pub(crate) shared: bool,
     /// How long the command has between TERM and KILL when the lock is being lost [default: half of
@@ -120,7 +118,7 @@ pub(crate) struct Run {
     /// RESOURCE/1 and so on
     #[arg(long, value_name = "NUMBER")]
     pub(crate) permits: Option<usize>,
-    /// A few words for people, which status and list show beside host, process and time
+    /// A description, which status and list show beside host, process and time
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
     /// What to do if the lock is held elsewhere
@@ -141,7 +139,7 @@ pub(crate) struct Run {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum IfHeld {
-    /// Exit status 0, and not a word
+    /// Exit status 0, without a message
     Skip,
     /// Exit status 75
     Fail,

@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
 use super::out::Out;
-use super::settings::Found;
+use super::settings::Loaded;
 use super::table::columns;
 
-pub(crate) fn config(found: &Found, out: Out) -> Result<u8, Failure> {
+pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     let rows = found.config.effective()?;
     let file = found.file.as_deref().map(|file| file.display().to_string());
     let settings = rows.iter().map(|row| {

@@ -1,36 +1,36 @@
-//! What the command ends with.
+//! Exit statuses.
 
 use std::fmt::Display;
 use std::io;
 
 use quorumlock::ConfigError;
 
-/// All went well; of `status`, the lock is held.
+/// Success; for `status`, the lock is held.
 pub(crate) const OK: u8 = 0;
 /// A question was answered with no: `status` found the lock free, `release` found nothing to
-/// free, `check` has something to say. Never the end of `run`, but for a child's own.
+/// free, `check` has something to say. `run` returns it only as its child's status.
 pub(crate) const NO: u8 = 1;
 /// The arguments or the configuration cannot be used; nothing was sent. EX_USAGE.
 pub(crate) const USAGE: u8 = 64;
 /// No quorum of nodes answered, or they refuse to serve. EX_UNAVAILABLE.
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// A mistake of the command or the machine. EX_SOFTWARE.
+/// An internal or operating system error. EX_SOFTWARE.
 pub(crate) const INTERNAL: u8 = 70;
-/// Somebody else holds the lock. EX_TEMPFAIL.
+/// Another client holds the lock. EX_TEMPFAIL.
 pub(crate) const HELD: u8 = 75;
 /// The lock was lost while the child ran, however the child ended. EX_PROTOCOL.
 pub(crate) const LOST: u8 = 76;
-/// The program is there and cannot be run, as of shells.
+/// The program exists but cannot be run, as in shells.
 pub(crate) const CANNOT_RUN: u8 = 126;
-/// The program is not there, as of shells.
+/// The program was not found, as in shells.
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// The end of a process that a signal has ended, as of shells.
+/// The status of a process that a signal has ended, as in shells.
 pub(crate) fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(INTERNAL)
 }
 
-/// Why the command does not do what it was told.
+/// An error message with its exit status.
 pub(crate) struct Failure {
     pub(crate) code: u8,
     pub(crate) text: String,
@@ -42,7 +42,7 @@ impl Failure {
         Failure { code, text }
     }
 
-    /// For programs.
+    /// The `event` field in JSON output.
     pub(crate) fn kind(&self) -> &'static str {
         match self.code {
             USAGE => "usage",
@@ -58,7 +58,7 @@ impl From<ConfigError> for Failure {
     }
 }
 
-/// Of the system, which gives no thread, process or signal.
+/// The operating system refused a thread, a process or a signal handler.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Failure::new(INTERNAL, error)

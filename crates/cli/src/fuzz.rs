@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use clap::Parser;
 
-use crate::args::{Cli, Verb};
+use crate::args::{Action, Cli};
 use crate::settings::{effective, find};
 
 const PASSWORD: &str = "hunter2";
@@ -31,7 +31,7 @@ pub(crate) fn arguments(data: &[u8]) {
         cli.common.node.push("redis://127.0.0.1:1".to_owned());
     }
     let mut flags = Vec::new();
-    if let Verb::Run(run) = &cli.verb {
+    if let Action::Run(run) = &cli.action {
         assert!(!run.command.is_empty(), "run what?");
         flags.push(("ttl", run.ttl.as_deref()));
         flags.push(("wait", run.wait.as_deref()));

@@ -1,9 +1,9 @@
-//! What stands below the options, in the help and in the manual page.
+//! The sections after the options, in the help and in the manual page.
 
 /// Titles and texts, in lines of at most 78 columns.
 pub(crate) type Sections = &'static [(&'static str, &'static str)];
 
-/// Of the whole command.
+/// The sections of the top-level help.
 pub(crate) const COMMAND: Sections = &[
     (
         "Examples",
@@ -35,18 +35,18 @@ pub(crate) const COMMAND: Sections = &[
   69  too few nodes answered to tell
   70  internal error
   75  split: several clients compete for the lock
-  That of `run` is another: see `quorumlock run --help`.",
+  `run` has its own statuses: see `quorumlock run --help`.",
     ),
 ];
 
-/// Of `run`.
+/// The sections of `run`.
 pub(crate) const RUN: Sections = &[
     (
         "Examples",
         "  quorumlock run --if-held skip nightly /usr/local/bin/nightly
       run the job, unless another host runs it
   quorumlock run --wait 10m --label \"by cron\" rebuild ./rebuild-index
-      wait for up to ten minutes, and tell others who is at work
+      wait for up to ten minutes, and label the lock for others
   quorumlock run --if-held skip --at-least 50s feeds ./fetch-feeds
       every host starts this short job each minute: one of them runs it
   quorumlock run --also stock orders ./move-orders
@@ -65,7 +65,7 @@ pub(crate) const RUN: Sections = &[
    64  wrong usage or configuration; nothing was sent
    69  the nodes did not grant the lock in time, or refuse to
    70  internal error
-   75  somebody else holds the lock (0 with --if-held skip)
+   75  another client holds the lock (0 with --if-held skip)
    76  the lock was lost while the command ran, however it ended
   126  the command cannot be run
   127  the command was not found

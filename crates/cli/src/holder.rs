@@ -7,10 +7,10 @@ use humantime::{format_duration, format_rfc3339_seconds, parse_rfc3339};
 use quorumlock::{LockState, Status};
 use serde::Serialize;
 
-/// Longer words are cut: a label has room for 256 bytes.
-const WORDS: usize = 120;
+/// Longer `--label` texts are truncated: a label has room for 256 bytes.
+const MAX_LABEL_CHARS: usize = 120;
 
-/// What a label says. One that `run` did not write is all words.
+/// A parsed label. One that `run` did not write has only the `label` field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Holder {
     /// The words of `--label`.
@@ -28,7 +28,7 @@ impl Holder {
     pub(crate) fn here(label: Option<&str>) -> Self {
         let host = nix::unistd::gethostname().unwrap_or_default();
         Holder {
-            label: label.map(|words| words.chars().take(WORDS).collect()),
+            label: label.map(|words| words.chars().take(MAX_LABEL_CHARS).collect()),
             host: Some(host.to_string_lossy().into_owned()),
             process: Some(std::process::id()),
             since: Some(format_rfc3339_seconds(SystemTime::now()).to_string()),
@@ -92,7 +92,7 @@ impl Holder {
     }
 }
 
-/// "weekly report (web-3, process 4711), for 12m 3s". It is anybody's text, and must not steer a
+/// "weekly report (web-3, process 4711), for 12m 3s". Any client can write a label, so it is escaped for the
 /// terminal.
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -114,19 +114,19 @@ impl fmt::Display for Holder {
 }
 
 /// Who has the lock, in a few words: "held by …".
-pub(crate) fn whose(status: &Status) -> String {
+pub(crate) fn describe_holder(status: &Status) -> String {
     match (&status.state, status.label.as_deref()) {
         (LockState::Held { .. }, Some(label)) => format!("held by {}", Holder::of_label(label)),
         (LockState::Held { owner, .. }, None) => format!("held by owner {owner}…"),
         (LockState::Shared { holders, .. }, _) => match holders {
-            Some(1) => "held by one who shares it".to_owned(),
-            Some(holders) => format!("held by {holders} who share it"),
-            None => "held by several who share it".to_owned(),
+            Some(1) => "held by 1 reader".to_owned(),
+            Some(holders) => format!("held by {holders} readers"),
+            None => "held by readers".to_owned(),
         },
         (LockState::Free, _) => {
             "nobody holds it (does `quorumlock check` see enough votes?)".to_owned()
         }
-        (LockState::Split, _) => "several contend for it".to_owned(),
+        (LockState::Split, _) => "several clients contend for it".to_owned(),
         _ => "too few nodes answer".to_owned(),
     }
 }
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn another_programs_label_is_all_words() {
+    fn another_programs_label_is_kept_as_plain_text() {
         for text in [
             "web-3",
             "a, process b, since c",

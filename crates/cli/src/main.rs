@@ -1,10 +1,10 @@
-//! The command: work under a lock from a crontab or a script, and an operator's looks at locks.
+//! The command: runs a job under a lock, and lets operators inspect locks and nodes.
 //!
 //! ```text
-//!   args ─► settings (file ◄ environment ◄ arguments) ─► Client ─► run | look | release | config
+//!   args ─► settings (file ◄ environment ◄ arguments) ─► Client ─► run | inspect | release | config
 //! ```
 //!
-//! It stands on the library's public calls alone.
+//! It uses only the library's public API.
 #![deny(unsafe_code)]
 #![warn(unreachable_pub)]
 #![cfg_attr(
@@ -22,7 +22,7 @@ mod exit;
 mod fuzz;
 mod help;
 mod holder;
-mod look;
+mod inspect;
 mod out;
 mod pages;
 mod release;
@@ -35,12 +35,12 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorumlock::Client;
 
-use args::{Cli, Verb};
+use args::{Action, Cli};
 use exit::Failure;
 use out::Out;
 
 fn main() -> ExitCode {
-    if run::watchdog::is_meant() {
+    if run::watchdog::is_requested() {
         run::watchdog::watch();
         return ExitCode::SUCCESS;
     }
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         json: cli.common.json,
     };
     let code = act(cli, out).unwrap_or_else(|error| {
-        out.complain(error.kind(), &error.text);
+        out.report(error.kind(), &error.text);
         error.code
     });
     out::flush();
@@ -72,25 +72,27 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
     let common = &cli.common;
     let settings = || settings::find(common, &[], out.warner());
     let client = || Ok::<_, Failure>(Client::with_config(settings()?.config)?);
-    match cli.verb {
-        Verb::Run(run) => run::run(common, &run, out),
-        Verb::Status { resource } => runtime()?.block_on(look::status(&client()?, &resource, out)),
-        Verb::List { prefix } => runtime()?.block_on(look::list(&client()?, &prefix, out)),
-        Verb::Release { resource, force } => {
+    match cli.action {
+        Action::Run(run) => run::run(common, &run, out),
+        Action::Status { resource } => {
+            runtime()?.block_on(inspect::status(&client()?, &resource, out))
+        }
+        Action::List { prefix } => runtime()?.block_on(inspect::list(&client()?, &prefix, out)),
+        Action::Release { resource, force } => {
             runtime()?.block_on(release::release(&client()?, &resource, force, out))
         }
-        Verb::Check => runtime()?.block_on(look::check(&client()?, out)),
-        Verb::Config => config::config(&settings()?, out),
-        Verb::Sql { fence: false } => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),
-        Verb::Sql { fence: true } => {
+        Action::Check => runtime()?.block_on(inspect::check(&client()?, out)),
+        Action::Config => config::config(&settings()?, out),
+        Action::Sql { fence: false } => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),
+        Action::Sql { fence: true } => {
             Ok(pages::put(quorumlock::fence::sql::CREATE_TABLE.as_bytes()))
         }
-        Verb::Completions { shell } => Ok(pages::completions(shell)),
-        Verb::Man { subcommand } => pages::man(subcommand.as_deref()),
+        Action::Completions { shell } => Ok(pages::completions(shell)),
+        Action::Man { subcommand } => pages::man(subcommand.as_deref()),
     }
 }
 
-/// One thread does: the library has its own.
+/// A single thread is enough, because the client has a thread of its own.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

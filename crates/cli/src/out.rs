@@ -1,7 +1,7 @@
 //! What is printed: text or JSON, colour on a terminal only.
 //!
 //! Messages are written by a thread of their own. A write to a full pipe or a stopped terminal
-//! blocks, and whoever watches a child must never wait for that.
+//! blocks, and the task that supervises the child must never wait for that.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ impl Out {
     /// first line.
     ///
     /// # Errors
-    /// It cannot be written. A reader that is gone is none.
+    /// It cannot be written. A closed pipe is not an error.
     pub(crate) fn result(
         self,
         value: &Value,
@@ -47,12 +47,12 @@ impl Out {
 
     /// Something that went wrong, or that is worth a line, on standard error. `kind` is its name
     /// for programs.
-    pub(crate) fn complain(self, kind: &str, text: impl Display) {
-        self.complain_with(kind, text, json!({}));
+    pub(crate) fn report(self, kind: &str, text: impl Display) {
+        self.report_with(kind, text, json!({}));
     }
 
     /// The same, with `more` fields in JSON.
-    pub(crate) fn complain_with(self, kind: &str, text: impl Display, mut more: Value) {
+    pub(crate) fn report_with(self, kind: &str, text: impl Display, mut more: Value) {
         if self.json {
             more["event"] = kind.into();
             more["text"] = text.to_string().into();
@@ -62,9 +62,9 @@ impl Out {
         queue(format!("{red}quorumlock:{red:#} {text}\n"));
     }
 
-    /// What is done with a setting that is odd, and no reason to stop.
+    /// Prints a configuration warning.
     pub(crate) fn warner(self) -> impl Fn(&ConfigError) {
-        move |warning| self.complain("warning", warning)
+        move |warning| self.report("warning", warning)
     }
 
     /// From now on, what the client logs of its nodes is written, too. Not in JSON.
@@ -89,7 +89,7 @@ static WRITER: OnceLock<SyncSender<Job>> = OnceLock::new();
 const QUEUE: usize = 64;
 
 /// How long the end of the command waits for a reader of its messages.
-const PATIENCE: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The log, which comes a line at a time.
 struct Lines;
@@ -126,19 +126,19 @@ fn queue(text: String) {
         sender
     });
     let write = move || {
-        // Where nobody reads it, there is nothing else to do.
+        // A failed write to standard error cannot be reported anywhere.
         let _ = write(anstream::stderr(), &text);
     };
     let _ = writer.try_send(Box::new(write));
 }
 
-/// Waits until the messages are written, but only for a moment: perhaps nobody reads them.
+/// Waits until the messages are written, but only for a moment: the reader may be blocked.
 pub(crate) fn flush() {
     let (done, written) = sync_channel(1);
     let marker = move || {
         let _ = done.send(());
     };
     if let Some(Ok(())) = WRITER.get().map(|writer| writer.try_send(Box::new(marker))) {
-        let _ = written.recv_timeout(PATIENCE);
+        let _ = written.recv_timeout(FLUSH_TIMEOUT);
     }
 }

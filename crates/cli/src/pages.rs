@@ -43,14 +43,14 @@ pub(crate) fn man(subcommand: Option<&str>) -> Result<u8, Failure> {
 
 /// clap's generator puts all that stands below the options into one section, "EXTRA".
 fn render(command: Command, sections: Sections, to: &mut Vec<u8>) -> io::Result<()> {
-    let has_verbs = command.has_subcommands();
+    let has_subcommands = command.has_subcommands();
     let man = clap_mangen::Man::new(command);
     man.render_title(to)?;
     man.render_name_section(to)?;
     man.render_synopsis_section(to)?;
     man.render_description_section(to)?;
     man.render_options_section(to)?;
-    if has_verbs {
+    if has_subcommands {
         man.render_subcommands_section(to)?;
     }
     let mut rest = Roff::new();

@@ -1,4 +1,4 @@
-//! `release --force`: a lock is taken away from whoever holds it.
+//! `release --force`: takes a lock from its holder.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -25,7 +25,7 @@ pub(crate) async fn release(
         Ok(freed) => freed,
         Err(ForceReleaseError::Invalid(error)) => return Err(error.into()),
         Err(error) => {
-            out.complain("unconfirmed", &error);
+            out.report("unconfirmed", &error);
             return Ok(exit::UNAVAILABLE);
         }
     };
@@ -35,7 +35,7 @@ pub(crate) async fn release(
         text.push_str(&format!("the holder was {holder}\n"));
     }
     if freed.deleted > 0 {
-        text.push_str("The holder, if it lives, works on until its next extension.\n");
+        text.push_str("A live holder keeps working until its next extension.\n");
     }
     let mut value = serde_json::to_value(&freed).unwrap_or_default();
     value["holder"] = json!(holder);

@@ -6,9 +6,9 @@
 //!                        a signal ends it ┘                  └ loss: TERM, KILL, and no release
 //! ```
 
+mod acquire;
 mod child;
-mod claim;
-mod family;
+mod descendants;
 mod finish;
 mod plan;
 mod signals;
@@ -21,9 +21,9 @@ use std::time::Instant;
 use nix::sys::signal::Signal;
 use quorumlock::{AcquireError, Guard};
 
+use self::acquire::{Outcome, wait_for_lock};
 use self::child::Child;
-use self::claim::{Claim, claim};
-use self::finish::Badge;
+use self::finish::RunLabel;
 use self::plan::Plan;
 use self::signals::Signals;
 use self::terminal::Interrupt;
@@ -43,7 +43,7 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
         let signals = Signals::waiting()?;
         Ok::<_, Failure>(under_lock(&plan, signals, out).await)
     })?;
-    // What the runtime may still do is of no interest to anybody.
+    // The remaining tasks only write labels, so they are not awaited.
     runtime.shutdown_background();
     Ok(end.unwrap_or_else(|interrupt| {
         // The last handle on the client waits until its releases are sent.
@@ -57,52 +57,52 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
 /// The exit status, unless an interrupt has ended the run.
 async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u8, Interrupt> {
     let begun = Instant::now();
-    let guard = match claim(plan, &mut signals, out).await {
-        Claim::Held(guard) => guard,
-        Claim::Signal(signal) => {
-            finish::hurry(&plan.client).await;
+    let guard = match wait_for_lock(plan, &mut signals, out).await {
+        Outcome::Held(guard) => guard,
+        Outcome::Signal(signal) => {
+            finish::close_after_signal(&plan.client).await;
             return match signal == Signal::SIGINT as i32 {
                 true => Err(Interrupt { of_child: false }),
                 false => Ok(exit::by_signal(signal)),
             };
         }
-        Claim::Failed(error) => return Ok(failed(plan, &error, out).await),
+        Outcome::Failed(error) => return Ok(failed(plan, &error, out).await),
     };
     let started = Instant::now();
     let resource = plan.name();
     if plan.args.verbose {
         let (waited, token) = (started - begun, guard.fencing_token());
         let text = format!("lock {resource} taken after {waited:.1?}, fencing token {token}");
-        out.complain("taken", text);
+        out.report("taken", text);
     }
     let signalled = signals.all().map_err(Failure::from);
     let child = match signalled.and_then(|()| Child::start(plan, &guard)) {
         Ok(child) => child,
         Err(failure) => {
-            // Nobody ran: nothing is kept, whatever --at-least says.
+            // The command never ran, so the lock is released even with --at-least.
             finish::release(&plan.client, guard, out).await;
-            out.complain(failure.kind(), failure.text);
+            out.report(failure.kind(), failure.text);
             return Ok(failure.code);
         }
     };
-    let badge = Badge::pin(plan, &guard).await;
+    let run_label = RunLabel::start(plan, &guard).await;
     let end = watch::watch(plan, &guard, child, &mut signals, out).await;
-    badge.stop();
+    run_label.stop();
     signals.interrupted = false;
     if let Some(loss) = end.loss.or(guard.loss()) {
-        out.complain("lost", format!("lock {resource} was lost: {loss}"));
-        finish::close(&plan.client, guard, &badge).await;
+        out.report("lost", format!("lock {resource} was lost: {loss}"));
+        finish::close(&plan.client, guard, &run_label).await;
         return Ok(exit::LOST);
     }
-    match finish::let_go(plan, guard, started.elapsed(), &badge, out).await {
+    match finish::release_or_leave(plan, guard, started.elapsed(), &run_label, out).await {
         Some(loss) => {
-            out.complain("lost", format!("lock {resource} was lost: {loss}"));
+            out.report("lost", format!("lock {resource} was lost: {loss}"));
             Ok(exit::LOST)
         }
         None => {
             if plan.args.verbose {
                 let took = started.elapsed();
-                out.complain("done", format!("lock {resource} was held for {took:.1?}"));
+                out.report("done", format!("lock {resource} was held for {took:.1?}"));
             }
             // Ctrl-C after the end of the child is for the loop or the script around.
             tokio::task::yield_now().await;
@@ -119,21 +119,21 @@ async fn failed(plan: &Plan<'_>, error: &AcquireError, out: Out) -> u8 {
         AcquireError::Contended(_) => {
             if !plan.args.quiet {
                 let name = plan.name();
-                let text = |whose: &str| format!("did not get lock {name}: {whose}");
-                claim::tell(plan, out, "held", text).await;
+                let text = |holder: &str| format!("did not get lock {name}: {holder}");
+                acquire::report_holder(plan, out, "held", text).await;
             }
             exit::HELD
         }
         AcquireError::Unavailable(_) | AcquireError::Rejected(_) | AcquireError::TooSlow(_) => {
-            out.complain("unavailable", error);
+            out.report("unavailable", error);
             exit::UNAVAILABLE
         }
         AcquireError::Invalid(_) => {
-            out.complain("usage", error);
+            out.report("usage", error);
             exit::USAGE
         }
         _ => {
-            out.complain("internal", error);
+            out.report("internal", error);
             exit::INTERNAL
         }
     }

@@ -14,7 +14,7 @@ use super::exit::{self, Failure};
 const VARIABLE: &str = "QUORUMLOCK_CONFIG";
 
 /// Settings and where they were looked for.
-pub(crate) struct Found {
+pub(crate) struct Loaded {
     pub(crate) config: Config,
     pub(crate) file: Option<PathBuf>,
 }
@@ -24,7 +24,7 @@ pub(crate) fn find(
     common: &Common,
     flags: &[(&str, Option<&str>)],
     warn: impl Fn(&ConfigError),
-) -> Result<Found, Failure> {
+) -> Result<Loaded, Failure> {
     let file = file(common);
     let mut config = match &file {
         Some(path) => Config::from_file(path)?,
@@ -35,8 +35,8 @@ pub(crate) fn find(
         // One argument may have several, and a password a comma.
         let parts = common.node.iter().flat_map(|urls| urls.split(','));
         if (common.node.iter().map(String::as_str).chain(parts)).any(has_password) {
-            let text = "--node: a password on the command line is read by everybody on the \
-                        machine; put it into the configuration file, or into QUORUMLOCK_NODES";
+            let text = "--node: a password on the command line can be read by other users of \
+                        this machine; put it into the configuration file, or into QUORUMLOCK_NODES";
             return Err(Failure::new(exit::USAGE, text));
         }
         config = config.with_flag("--node", "nodes", &common.node.join(","))?;
@@ -61,7 +61,7 @@ pub(crate) fn find(
         }
         return Err(error.into());
     }
-    Ok(Found { config, file })
+    Ok(Loaded { config, file })
 }
 
 /// The file to read. One that was named must be there.
@@ -71,7 +71,7 @@ fn file(common: &Common) -> Option<PathBuf> {
             .filter(|name| !name.is_empty())
             .map(PathBuf::from)
     };
-    // A folder that we may not enter, or that is none, has no file for us.
+    // An inaccessible directory, as under `sudo -u`, counts as having no file.
     let out_of_reach = |error: io::Error| {
         let kind = error.kind();
         matches!(kind, ErrorKind::PermissionDenied | ErrorKind::NotADirectory)
@@ -87,7 +87,7 @@ fn file(common: &Common) -> Option<PathBuf> {
         .or_else(|| places().into_iter().find(there))
 }
 
-/// Where a file is looked for that nobody has named.
+/// Where a file is looked for if none was named.
 fn places() -> Vec<PathBuf> {
     let mut places = vec![PathBuf::from("quorumlock.toml")];
     let absolute = |name| {
@@ -112,7 +112,7 @@ fn has_password(url: &str) -> bool {
     !password.is_empty() || query.split('&').any(|pair| pair.starts_with("pass"))
 }
 
-/// The effective value of a setting that is a span.
+/// The effective value of a setting that is a duration.
 pub(crate) fn effective(config: &Config, name: &str) -> Result<Duration, Failure> {
     let rows = config.effective()?;
     let row = rows.iter().find(|row| row.name() == name);

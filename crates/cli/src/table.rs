@@ -5,13 +5,13 @@ use std::time::Duration;
 use humantime::format_duration;
 use quorumlock::{KeyState, Listing, LockState, Status};
 
-use super::holder::{Holder, whose};
+use super::holder::{Holder, describe_holder};
 
 pub(crate) fn status(status: &Status) -> String {
     let (all, needed) = (status.nodes.len(), status.needed);
     let state = match &status.state {
         LockState::Free => "free".to_owned(),
-        _ => whose(status),
+        _ => describe_holder(status),
     };
     let mut text = format!("lock {}: {state}\n", name(&status.resource));
     if let LockState::Held { owner, nodes, left } = &status.state {

@@ -1,4 +1,4 @@
-//! The child, and whomever it starts.
+//! The child process and its descendants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -14,7 +14,7 @@ use quorumlock::Guard;
 use rustix::process::{WaitOptions, wait};
 
 use super::super::exit::{self, Failure};
-use super::family;
+use super::descendants;
 use super::plan::Plan;
 use super::token;
 use super::watchdog::Watchdog;
@@ -23,19 +23,19 @@ use super::watchdog::Watchdog;
 const RESOURCE: &str = "QUORUMLOCK_RESOURCE";
 const TOKEN: &str = "QUORUMLOCK_FENCING_TOKEN";
 
-/// The leader of a group of its own: it and whatever it starts can be told to end together, and
-/// nobody else with them.
+/// The child leads its own process group, so that it and its descendants can be signalled together
+/// without affecting other processes.
 pub(super) struct Child {
     leader: Pid,
     code: Option<u8>,
     /// It has died by SIGINT.
     pub(super) interrupted: bool,
-    /// Nobody of its group is left. The number may be somebody else's next.
+    /// Its process group is empty, so the id may be reused and must not be signalled.
     gone: bool,
     /// The orphans that are stopped: by what, and their groups.
     stopped: BTreeMap<Pid, (Signal, Pid)>,
     /// The process groups that are not the child's.
-    strangers: BTreeSet<Pid>,
+    foreign_groups: BTreeSet<Pid>,
     pub(super) watchdog: Watchdog,
 }
 
@@ -43,7 +43,7 @@ impl Child {
     /// # Errors
     /// The program cannot be started; with the exit status for that.
     pub(super) fn start(plan: &Plan<'_>, guard: &Guard) -> Result<Self, Failure> {
-        let mut strangers = family::strangers();
+        let mut foreign_groups = descendants::foreign_groups();
         adopt_orphans();
         let mut words = plan.args.command.iter();
         let program = words.next().map_or(OsStr::new(""), |name| name.as_os_str());
@@ -60,9 +60,9 @@ impl Child {
             None => command.env_remove(TOKEN),
         };
         let unguarded = |error| Failure::new(exit::INTERNAL, format!("no watchdog: {error}"));
-        let watchdog = Watchdog::of(&mut command, &strangers).map_err(unguarded)?;
-        strangers.insert(watchdog.pid);
-        watchdog.allow(guard.remaining().saturating_sub(plan.lead));
+        let watchdog = Watchdog::of(&mut command, &foreign_groups).map_err(unguarded)?;
+        foreign_groups.insert(watchdog.pid);
+        watchdog.allow(guard.remaining().saturating_sub(plan.kill_margin));
         let child = command.process_group(0).spawn().map_err(|error| {
             watchdog.dismiss();
             refused(program, &error)
@@ -74,7 +74,7 @@ impl Child {
             interrupted: false,
             gone: false,
             stopped: BTreeMap::new(),
-            strangers,
+            foreign_groups,
             watchdog,
         })
     }
@@ -88,15 +88,15 @@ impl Child {
         self.code
     }
 
-    /// Sends a signal to everybody. Nobody there is no error; a member that belongs to another user is
+    /// Signals the whole job. An empty group is not an error; a member that belongs to another user is
     /// left out by the kernel.
     pub(super) fn signal(&mut self, signal: Signal) {
         if signal == Signal::SIGCONT {
-            // Whoever stops again is told of again.
+            // A process that stops again is reported again.
             self.stopped.clear();
         }
         let mut groups = match signal {
-            // They mean what the child says, and end a program that does not know them.
+            // These have a meaning only for the child, and would kill other programs.
             Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => BTreeSet::new(),
             _ => self.others(),
         };
@@ -106,15 +106,15 @@ impl Child {
         }
     }
 
-    /// The groups of whomever the child has started, if they are not its own. Orphans are our children.
+    /// The other process groups of the child's descendants. Orphans are our children.
     fn others(&self) -> BTreeSet<Pid> {
-        let members = family::members(family::children(getpid()), &self.strangers);
+        let members = descendants::members(descendants::children(getpid()), &self.foreign_groups);
         let groups = members.into_values();
         groups.filter(|group| *group != self.leader).collect()
     }
 
-    /// Takes in what the children have to tell. The signal that has stopped the leader, and its group; or where
-    /// the leader has ended, whoever is left.
+    /// Reaps children. Returns the signal that stopped the leader, with its group, or after the
+    /// leader's exit the same for a stopped orphan.
     pub(super) fn stopped(&mut self) -> Option<(Signal, Pid)> {
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED) {
@@ -143,7 +143,7 @@ impl Child {
                     }
                 }
                 Err(rustix::io::Errno::INTR) => {}
-                // All live; or nobody is left.
+                // No child has changed state, or none is left.
                 Ok(None) | Err(_) => {
                     self.code?;
                     return self.stopped.pop_first().map(|(_, stop)| stop);
@@ -152,7 +152,7 @@ impl Child {
         }
     }
 
-    /// Whether nobody is left.
+    /// Whether all processes of the job have exited.
     pub(super) fn is_gone(&mut self) -> bool {
         let left = || killpg(self.leader, None) != Err(Errno::ESRCH);
         if !self.gone && self.code.is_some() && !left() {
@@ -173,9 +173,9 @@ fn refused(program: &OsStr, error: &io::Error) -> Failure {
     Failure::new(code, format!("{program:?} cannot be run: {error}"))
 }
 
-/// Whoever of the group loses its parent becomes our child, so that its end is told to us.
+/// Becomes a subreaper, so that orphans of the job become our children and their exit raises SIGCHLD.
 fn adopt_orphans() {
     #[cfg(target_os = "linux")]
-    // Without it the end of a group is found by looking, a little later.
+    // Without it the end of a group is found by polling, a little later.
     let _ = nix::sys::prctl::set_child_subreaper(true);
 }

@@ -13,32 +13,32 @@ use super::plan::Plan;
 
 /// How long a command that has done its work waits for slow nodes. What they have runs out with
 /// its TTL.
-const TIDYING: Duration = Duration::from_millis(300);
+const CLEANUP_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The same after a signal, which wants an end soon.
-const HURRY: Duration = Duration::from_millis(150);
+/// The same after a signal, when the user expects a quick exit.
+const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Shorter runs have no label: their end would wait until it is deleted.
-const BRIEF: Duration = Duration::from_millis(100);
+const LABEL_DELAY: Duration = Duration::from_millis(100);
 
 /// The label of this run, written again before it runs out.
-pub(super) struct Badge {
+pub(super) struct RunLabel {
     /// Once it was written.
     label: Arc<OnceLock<Label>>,
     writer: Option<JoinHandle<()>>,
     holder: Holder,
 }
 
-impl Badge {
-    /// Nobody waits for a node here: it is written beside the child's work.
-    pub(super) async fn pin(plan: &Plan<'_>, guard: &Guard) -> Self {
+impl RunLabel {
+    /// The label is written in the background, so that the child does not wait for the nodes.
+    pub(super) async fn start(plan: &Plan<'_>, guard: &Guard) -> Self {
         let holder = Holder::here(plan.args.label.as_deref());
         let label = Arc::new(OnceLock::new());
         let writer = plan.client.label(guard).await.ok().map(|new| {
             let (text, every) = (holder.to_label(), plan.max_ttl);
             let label = Arc::clone(&label);
             tokio::spawn(async move {
-                tokio::time::sleep(BRIEF).await;
+                tokio::time::sleep(LABEL_DELAY).await;
                 let label = label.get_or_init(|| new);
                 loop {
                     label.write(&text).await;
@@ -46,7 +46,7 @@ impl Badge {
                 }
             })
         });
-        Badge {
+        RunLabel {
             label,
             writer,
             holder,
@@ -67,36 +67,39 @@ impl Badge {
 }
 
 /// Releases the lock, or leaves it to run out; says why it was lost, if that shows only now.
-pub(super) async fn let_go(
+pub(super) async fn release_or_leave(
     plan: &Plan<'_>,
     guard: Guard,
     took: Duration,
-    badge: &Badge,
+    run_label: &RunLabel,
     out: Out,
 ) -> Option<Loss> {
     let left = plan.args.at_least.map(|least| least.saturating_sub(took));
     if let Some(left) = left.filter(|left| *left > Duration::ZERO) {
-        let holder = badge.holder.clone().done_until(SystemTime::now() + left);
+        let holder = run_label
+            .holder
+            .clone()
+            .done_until(SystemTime::now() + left);
         let outcome = plan.client.leave(guard, left, &holder.to_label()).await;
         return match outcome {
             Ok(_) => None,
             Err(quorumlock::ExtendError::Lost(loss)) => Some(loss),
             Err(error) => {
                 let text = format!("lock {} may be free before its time: {error}", plan.name());
-                out.complain("unconfirmed", text);
+                out.report("unconfirmed", text);
                 None
             }
         };
     }
     let loss = released(guard, out).await;
-    tidy(&plan.client, badge).await;
+    clean_up(&plan.client, run_label).await;
     loss
 }
 
 /// Releases a lock under which nothing ran.
 pub(super) async fn release(client: &Client, guard: Guard, out: Out) {
     released(guard, out).await;
-    let _ = timeout(TIDYING, client.close()).await;
+    let _ = timeout(CLEANUP_TIMEOUT, client.close()).await;
 }
 
 async fn released(guard: Guard, out: Out) -> Option<Loss> {
@@ -104,28 +107,28 @@ async fn released(guard: Guard, out: Out) -> Option<Loss> {
         Ok(()) => None,
         Err(ReleaseError::Lost(loss)) => Some(loss),
         Err(error) => {
-            out.complain("unconfirmed", error);
+            out.report("unconfirmed", error);
             None
         }
     }
 }
 
 /// After a loss: what is left of the lock is deleted.
-pub(super) async fn close(client: &Client, guard: Guard, badge: &Badge) {
+pub(super) async fn close(client: &Client, guard: Guard, run_label: &RunLabel) {
     drop(guard);
-    tidy(client, badge).await;
+    clean_up(client, run_label).await;
 }
 
-async fn tidy(client: &Client, badge: &Badge) {
-    // One after the other: a closed client takes nothing away.
+async fn clean_up(client: &Client, run_label: &RunLabel) {
+    // One after the other: a closed client cannot remove the label.
     let both = async {
-        badge.remove().await;
+        run_label.remove().await;
         client.close().await
     };
-    let _ = timeout(TIDYING, both).await;
+    let _ = timeout(CLEANUP_TIMEOUT, both).await;
 }
 
 /// After a signal while waiting: what the wait has set is deleted.
-pub(super) async fn hurry(client: &Client) {
-    let _ = timeout(HURRY, client.close()).await;
+pub(super) async fn close_after_signal(client: &Client) {
+    let _ = timeout(SIGNAL_CLEANUP_TIMEOUT, client.close()).await;
 }

@@ -11,9 +11,9 @@ use super::super::out::Out;
 use super::super::settings::{effective, find};
 
 /// The longest default of `--grace`.
-const USUAL_GRACE: Duration = Duration::from_secs(10);
+const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
-/// What a run stands on.
+/// The validated inputs of a run.
 pub(super) struct Plan<'a> {
     pub(super) args: &'a Run,
     pub(super) client: Client,
@@ -28,7 +28,7 @@ pub(super) struct Plan<'a> {
     /// From TERM to KILL.
     pub(super) grace: Duration,
     /// KILL comes so long before the end of validity.
-    pub(super) lead: Duration,
+    pub(super) kill_margin: Duration,
     /// For how long a label is good.
     pub(super) max_ttl: Duration,
 }
@@ -38,16 +38,17 @@ impl<'a> Plan<'a> {
     /// A setting or an argument that cannot be used.
     pub(super) fn of(common: &Common, args: &'a Run, out: Out) -> Result<Self, Failure> {
         let flags = [("ttl", args.ttl.as_deref()), ("wait", args.wait.as_deref())];
-        // A command has no hands: it holds the lock for as long as the child lives.
+        // The child cannot extend the lock itself, so extension is always automatic.
         let config = find(common, &flags, out.warner())?.config.auto_extend(true);
         let client = Client::with_config(config.clone())?;
         let lock = lock(&client, args);
         let notice = lock.notice()?;
-        let lead = (notice / 50).clamp(Duration::from_millis(20), Duration::from_millis(200));
-        let longest = notice.saturating_sub(lead);
+        let kill_margin =
+            (notice / 50).clamp(Duration::from_millis(20), Duration::from_millis(200));
+        let longest = notice.saturating_sub(kill_margin);
         let max_hold = effective(&config, "max_hold").ok();
-        let half = max_hold.map_or(USUAL_GRACE, |most| most / 2);
-        let usual = || (longest / 2).min(USUAL_GRACE).min(half);
+        let half = max_hold.map_or(MAX_DEFAULT_GRACE, |most| most / 2);
+        let usual = || (longest / 2).min(MAX_DEFAULT_GRACE).min(half);
         let grace = args.grace.unwrap_or_else(usual);
         if grace > longest {
             let whole = |span: Duration| Duration::from_millis(span.as_millis() as u64);
@@ -55,7 +56,7 @@ impl<'a> Plan<'a> {
                 "--grace = {grace:?}: does not fit: a failed extension shows {:?} before the lock ends, \
                  and KILL needs {:?} of that; lower --grace, or raise ttl",
                 whole(notice),
-                whole(lead)
+                whole(kill_margin)
             );
             return Err(Failure::new(exit::USAGE, text));
         }
@@ -67,16 +68,16 @@ impl<'a> Plan<'a> {
             );
             return Err(Failure::new(exit::USAGE, text));
         }
-        if let Some(most) = max_hold.filter(|most| *most <= grace + lead) {
+        if let Some(most) = max_hold.filter(|most| *most <= grace + kill_margin) {
             let text = format!(
                 "max_hold = {most:?}: leaves a command no time, since it is told to end {:?} before that; \
                  raise max_hold, or lower --grace",
-                grace + lead
+                grace + kill_margin
             );
             return Err(Failure::new(exit::USAGE, text));
         }
         let patient = args.if_held == IfHeld::Fail && args.at_least.is_none();
-        // "forever" is no span.
+        // "forever" is not a duration.
         let wait = effective(&config, "wait").ok();
         let at_once = wait.is_some_and(|wait| wait.is_zero());
         Ok(Plan {
@@ -87,7 +88,7 @@ impl<'a> Plan<'a> {
             wait,
             max_hold,
             grace,
-            lead,
+            kill_margin,
             max_ttl,
         })
     }
@@ -103,7 +104,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The resources for people.
+    /// The resource names, for messages.
     pub(super) fn name(&self) -> String {
         let also = self.args.also.iter().map(|name| format!(", {name:?}"));
         format!("{:?}{}", self.args.resource, also.collect::<String>())

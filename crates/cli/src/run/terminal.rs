@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, kill, killpg, sigaction};
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getppid, getsid, tcgetpgrp, tcsetpgrp};
 
-use super::family;
+use super::descendants;
 
 /// Never by its number: that may be 1 in a container, and `killpg(1, …)` reaches every process.
 const OUR_GROUP: Pid = Pid::from_raw(0);
@@ -26,8 +26,8 @@ pub(super) struct Terminal {
     child: Pid,
 }
 
-/// Our controlling terminal, if there is one. Open for a moment only: whoever has closed the connection behind
-/// it waits until nobody has it open any more.
+/// Our controlling terminal, if there is one. Open for a moment only: `ssh` waits at logout until no
+/// process has it open.
 fn device() -> Option<File> {
     let device = OpenOptions::new().read(true).write(true).open("/dev/tty");
     device.ok()
@@ -36,7 +36,7 @@ fn device() -> Option<File> {
 /// What a stop of the child comes to.
 pub(super) enum Stop {
     /// It may go on: it has the terminal that it asked for, or there is no shell to stop for.
-    GoOn,
+    Resume,
     /// It wants a terminal that it can never have.
     Never,
     /// It wants one that another command of our group has for now.
@@ -80,7 +80,7 @@ impl Terminal {
         holder == Some(self.child) && self.set(getpgrp())
     }
 
-    /// `signal` has stopped the child, or whoever is left of it in this `group`.
+    /// `signal` has stopped the child, or its remaining descendants in this `group`.
     pub(super) fn stopped(&mut self, signal: Signal, group: Pid) -> Stop {
         let Some(holder) = self.holder() else {
             return Stop::Child;
@@ -91,21 +91,21 @@ impl Terminal {
             self.child = group;
         }
         if wants && self.give() {
-            return Stop::GoOn;
+            return Stop::Resume;
         }
         if !can_stop() && (wants || signal == Signal::SIGTSTP) {
-            // Nobody could go on after Ctrl-Z, nor ever give it the terminal.
-            let beside = || match family::parent(holder) {
+            // No shell could resume the job after Ctrl-Z, or give it the terminal.
+            let beside = || match descendants::parent(holder) {
                 // It has just ended: the terminal comes back soon.
                 None => cfg!(target_os = "linux"),
-                first => std::iter::successors(first, |it| family::parent(*it))
+                first => std::iter::successors(first, |it| descendants::parent(*it))
                     .take_while(|it| *it >= FIRST)
                     .any(|it| getpgid(Some(it)) == Ok(getpgrp())),
             };
             return match wants {
                 true if beside() => Stop::Later,
                 true => Stop::Never,
-                false => Stop::GoOn,
+                false => Stop::Resume,
             };
         }
         match wants || holder == self.child || holder == getpgrp() {
@@ -145,7 +145,7 @@ impl Terminal {
         let Some(device) = device() else {
             return false;
         };
-        // Whoever does this from the background gets SIGTTOU for it, unless that is blocked.
+        // A background process gets SIGTTOU for this call, unless the signal is blocked.
         let mut set = SigSet::empty();
         set.add(Signal::SIGTTOU);
         let before = set.thread_swap_mask(nix::sys::signal::SigmaskHow::SIG_BLOCK);
@@ -181,7 +181,7 @@ impl Interrupt {
 fn can_stop() -> bool {
     let (mut around, ours) = (getppid(), getpgrp());
     while around > FIRST && getpgid(Some(around)) == Ok(ours) {
-        match family::parent(around) {
+        match descendants::parent(around) {
             Some(parent) => around = parent,
             None => return has_shell(),
         }

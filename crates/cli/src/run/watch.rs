@@ -1,13 +1,13 @@
 //! While the child runs: signals, its end, and the loss of the lock.
 //!
 //! ```text
-//!            remaining ≤ grace + lead              grace over, or remaining ≤ lead
+//!            remaining ≤ grace + margin          grace over, or remaining ≤ margin
 //!   running ──────── TERM ────────► ending ──────────────── KILL ──────────► killed
 //!      │                                                                       │
-//!      └── lost without notice (deleted, taken, a standstill): KILL ───────────┘
+//!      └── lost without notice (deleted, taken, a pause): KILL ───────────┘
 //! ```
 //!
-//! It ends when nobody is left whom the child has started.
+//! Supervision ends when the child and all its descendants have exited.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -23,12 +23,12 @@ use super::signals::Signals;
 use super::terminal::{Interrupt, Stop, Terminal};
 use super::watchdog;
 
-/// How often the group is looked at once its leader is gone: the end of a member that is not our
-/// child is not told.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often the group is polled after its leader has exited, since the exit of a member that is not
+/// our child raises no SIGCHLD.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long killed processes may take to vanish: one that hangs in the kernel may never do.
-const VANISHING: Duration = Duration::from_secs(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How it ended.
 pub(super) struct End {
@@ -92,9 +92,9 @@ pub(super) async fn watch(
     if !watch.child.is_gone() {
         let name = plan.name();
         let text = format!(
-            "processes work on without lock {name}: they cannot be ended by this user, or hang in the system"
+            "processes keep running without lock {name}: they cannot be ended by this user, or hang in the system"
         );
-        out.complain("alive", text);
+        out.report("alive", text);
     }
     let of_child = watch.terminal.take_back();
     watch.child.watchdog.dismiss();
@@ -114,7 +114,7 @@ impl Watch<'_> {
     fn over(&mut self) -> bool {
         let stuck = match self.phase {
             // A lock that is held all the same goes on excluding others.
-            Phase::Killed { since } => since.elapsed() >= VANISHING && !self.guard.is_held(),
+            Phase::Killed { since } => since.elapsed() >= KILL_TIMEOUT && !self.guard.is_held(),
             _ => false,
         };
         self.child.is_gone() || stuck
@@ -124,17 +124,17 @@ impl Watch<'_> {
     fn pause(&self) -> Duration {
         let (left, plan) = (self.guard.remaining(), self.plan);
         // After a sleep of the machine the watchdog judges by what it was told before.
-        let tell = watchdog::TURN.min(left / 8);
+        let tell = watchdog::TICK.min(left / 8);
         let due = match self.phase {
-            Phase::Running => left.saturating_sub(plan.grace + plan.lead).min(tell),
+            Phase::Running => left.saturating_sub(plan.grace + plan.kill_margin).min(tell),
             Phase::Ending { since } => {
                 let over = plan.grace.saturating_sub(since.elapsed());
-                over.min(left.saturating_sub(plan.lead)).min(tell)
+                over.min(left.saturating_sub(plan.kill_margin)).min(tell)
             }
-            Phase::Killed { .. } => LOOK,
+            Phase::Killed { .. } => POLL_INTERVAL,
         };
         match self.child.code() {
-            Some(_) => due.min(LOOK),
+            Some(_) => due.min(POLL_INTERVAL),
             None => due,
         }
     }
@@ -142,14 +142,18 @@ impl Watch<'_> {
     /// Does what is due.
     fn check(&mut self) {
         let (left, plan) = (self.guard.remaining(), self.plan);
-        self.child.watchdog.allow(left.saturating_sub(plan.lead));
+        self.child
+            .watchdog
+            .allow(left.saturating_sub(plan.kill_margin));
         match self.phase {
-            Phase::Running if left <= plan.lead => self.kill(),
-            Phase::Running if left <= plan.grace + plan.lead => self.terminate(left),
-            Phase::Ending { since } if left <= plan.lead || since.elapsed() >= plan.grace => {
+            Phase::Running if left <= plan.kill_margin => self.kill(),
+            Phase::Running if left <= plan.grace + plan.kill_margin => self.terminate(left),
+            Phase::Ending { since }
+                if left <= plan.kill_margin || since.elapsed() >= plan.grace =>
+            {
                 self.kill();
             }
-            // Somebody may have been started meanwhile.
+            // A process may have been forked since the last KILL.
             Phase::Killed { .. } => self.child.signal(Signal::SIGKILL),
             _ => {}
         }
@@ -180,7 +184,7 @@ impl Watch<'_> {
         let text = format!(
             "lock {name} is about to be lost: {left:.1?} left, and {why}; the child is told to end"
         );
-        self.out.complain("losing", text);
+        self.out.report("losing", text);
     }
 
     fn kill(&mut self) {
@@ -195,7 +199,7 @@ impl Watch<'_> {
     fn signal(&mut self, signal: i32) {
         match Signal::try_from(signal) {
             Ok(Signal::SIGCHLD) | Err(_) => {}
-            Ok(Signal::SIGCONT) => self.go_on(),
+            Ok(Signal::SIGCONT) => self.resume(),
             Ok(signal) => self.child.signal(signal),
         }
     }
@@ -203,7 +207,7 @@ impl Watch<'_> {
     fn reap(&mut self) {
         while let Some((signal, group)) = self.child.stopped() {
             match self.terminal.stopped(signal, group) {
-                Stop::GoOn => self.child.signal(Signal::SIGCONT),
+                Stop::Resume => self.child.signal(Signal::SIGCONT),
                 Stop::Never => {
                     // As the system does to a group without a shell.
                     let end = [Signal::SIGHUP, Signal::SIGTERM, Signal::SIGKILL];
@@ -212,25 +216,25 @@ impl Watch<'_> {
                     self.refused += 1;
                 }
                 Stop::Later => {
-                    std::thread::sleep(LOOK);
+                    std::thread::sleep(POLL_INTERVAL);
                     self.child.signal(Signal::SIGCONT);
                     // It may ask again at once, and there is more to look at.
                     return;
                 }
                 Stop::Child => {}
                 Stop::Job => {
-                    // Members that ignore Ctrl-Z must not work on while nobody extends.
+                    // Members that ignore Ctrl-Z must not keep running while the lock is not extended.
                     self.child.signal(Signal::SIGSTOP);
                     self.terminal.stop_job(signal);
-                    self.go_on();
+                    self.resume();
                 }
             }
         }
     }
 
-    /// After a stop: the lock first.
-    fn go_on(&mut self) {
-        if self.guard.remaining() <= self.plan.lead {
+    /// Resumes the job after a stop, but only if the lock is still valid.
+    fn resume(&mut self) {
+        if self.guard.remaining() <= self.plan.kill_margin {
             self.kill();
             return;
         }

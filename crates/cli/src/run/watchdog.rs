@@ -1,10 +1,10 @@
 //! Ends the child when this command cannot: it was killed, or has been stopped until the lock is over.
 //!
-//! A second process reads from a pipe whom to kill, and when at the latest. It does so at that moment, or
-//! when the pipe closes. The child itself tells it the group, between fork and exec. So however early the
-//! command dies, no child runs that the watchdog does not know. Whom the child starts in other groups it
-//! sees for itself, at each of its turns: once the command is dead, nothing tells whose they were. So it can
-//! miss who was left behind in a group of their own less than a turn before.
+//! A second process reads the child's process group and a deadline from a pipe. It kills the job at the
+//! deadline, or when the pipe closes. The child itself sends the group between fork and exec, so no child
+//! runs unknown to the watchdog, however early the command dies. The watchdog scans for descendants in
+//! other groups at each tick, because they cannot be attributed once the command is dead. It can
+//! therefore miss a process that was orphaned in another group less than a tick before.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -23,23 +23,23 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, getpgrp, getpid, getppid};
 
-use super::family;
+use super::descendants;
 
-/// The name by which this program knows that it is a watchdog. Whoever kills processes by the
-/// command's name kills the watchdog last.
+/// The name by which this program knows that it is a watchdog. It differs from the command's, so
+/// that killing the command by name spares the watchdog.
 const NAME: &str = "lock-watchdog";
 
-/// What is told: the child's process group, which is zero when nobody is left in it; a moment, in
+/// The messages: the child's process group, or zero once it is empty; a deadline, in
 /// nanoseconds; or that the work is over.
 const GROUP: u64 = 0;
 const UNTIL: u64 = 1;
 const OVER: u64 = 2;
 
 /// How often, at least, it looks at the clock and is told of extensions.
-pub(super) const TURN: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 
 /// The counterpart of [`read`]. Allocates nothing.
-fn tell(mut pipe: &PipeWriter, what: u64, value: u64) -> io::Result<()> {
+fn send(mut pipe: &PipeWriter, what: u64, value: u64) -> io::Result<()> {
     pipe.write_all([what, value].map(u64::to_ne_bytes).as_flattened())
 }
 
@@ -50,11 +50,11 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     /// Starts a watchdog for the process group that `command` is going to lead, and for whatever else
-    /// this process gets below it. The groups of `strangers` are left alone.
+    /// this process gets below it. `foreign_groups` are left alone.
     ///
     /// # Errors
     /// The system gives no pipe or process.
-    pub(super) fn of(command: &mut Command, strangers: &BTreeSet<Pid>) -> io::Result<Self> {
+    pub(super) fn of(command: &mut Command, foreign_groups: &BTreeSet<Pid>) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         // There also after the program's file was replaced.
         let running = Path::new("/proc/self/exe");
@@ -66,17 +66,17 @@ impl Watchdog {
         // A group of its own: a signal to ours is not meant for it.
         watchdog.arg0(NAME).process_group(0).stdin(reader);
         watchdog.arg(getpid().to_string());
-        watchdog.args(strangers.iter().map(Pid::to_string));
+        watchdog.args(foreign_groups.iter().map(Pid::to_string));
         let watchdog = watchdog
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
         let pipe = writer.try_clone()?;
-        let tell_group = move || tell(&pipe, GROUP, std::process::id().into());
+        let send_group = move || send(&pipe, GROUP, std::process::id().into());
         // SAFETY: between fork and exec the closure makes two system calls, and allocates nothing.
         #[allow(unsafe_code)]
         unsafe {
-            command.pre_exec(tell_group)
+            command.pre_exec(send_group)
         };
         Ok(Watchdog {
             pipe: writer,
@@ -84,27 +84,27 @@ impl Watchdog {
         })
     }
 
-    /// The child may work for so long, unless more is told before.
+    /// Sets the deadline to `left` from now.
     pub(super) fn allow(&self, left: Duration) {
         let until = u64::try_from((now() + left).as_nanos()).unwrap_or(u64::MAX);
         // A watchdog that is stopped reads nothing, and must not hold us up.
         let mut room = [PollFd::new(self.pipe.as_fd(), PollFlags::POLLOUT)];
         if poll(&mut room, PollTimeout::ZERO) == Ok(1) {
-            let _ = tell(&self.pipe, UNTIL, until);
+            let _ = send(&self.pipe, UNTIL, until);
         }
     }
 
-    /// Nobody is left in the child's group: its number may be somebody else's next.
+    /// The child's group is empty, so its id may be reused and must not be signalled.
     pub(super) fn forget_group(&self) {
-        let _ = tell(&self.pipe, GROUP, 0);
+        let _ = send(&self.pipe, GROUP, 0);
     }
 
-    /// Nobody is left to be killed.
+    /// Ends the watchdog after the job has exited.
     ///
     /// Its end is waited for, unless it is stopped: else it would stay as a zombie where the first process of a
     /// container looks after its own children alone.
     pub(super) fn dismiss(&self) {
-        let _ = tell(&self.pipe, OVER, 0);
+        let _ = send(&self.pipe, OVER, 0);
         for _ in 0..250 {
             if waitpid(self.pid, Some(WaitPidFlag::WNOHANG)) != Ok(WaitStatus::StillAlive) {
                 return;
@@ -124,11 +124,11 @@ fn now() -> Duration {
 }
 
 /// Whether this process was started as a watchdog.
-pub(crate) fn is_meant() -> bool {
+pub(crate) fn is_requested() -> bool {
     env::args_os().next().is_some_and(|name| name == NAME)
 }
 
-/// Waits until the child must end, and kills it and whomever it has started.
+/// Waits until the child must end, and kills it and its descendants.
 pub(crate) fn watch() {
     // Whatever ends the command in good order must not end the watchdog before it.
     let _ = SigSet::all().thread_block();
@@ -136,32 +136,32 @@ pub(crate) fn watch() {
         return;
     };
     let (mut pipe, mut until) = (File::from(pipe), Duration::MAX);
-    let Some(mut family) = Family::given() else {
+    let Some(mut job) = Job::given() else {
         return;
     };
     loop {
-        // First whatever is there: after a standstill, it may tell of a later moment.
-        if is_told(&pipe, Duration::ZERO) {
+        // Read pending messages first: after a pause they may contain a later deadline.
+        if is_readable(&pipe, Duration::ZERO) {
             match read(&mut pipe) {
                 Some((OVER, _)) => return,
-                Some((GROUP, 0)) => family.leader = None,
-                Some((GROUP, pid)) => family.leader = Some(Pid::from_raw(pid as i32)),
+                Some((GROUP, 0)) => job.leader = None,
+                Some((GROUP, pid)) => job.leader = Some(Pid::from_raw(pid as i32)),
                 Some((_, moment)) => until = Duration::from_nanos(moment),
                 None => break,
             }
         } else if until <= now() {
             break;
         } else {
-            family.look();
+            job.scan();
             // A machine that sleeps stops this clock: it is looked at again from time to time.
-            is_told(&pipe, until.saturating_sub(now()).min(TURN));
+            is_readable(&pipe, until.saturating_sub(now()).min(TICK));
         }
     }
-    family.kill();
+    job.kill();
 }
 
 /// Waits until there is something to read, the end included.
-fn is_told(pipe: &File, within: Duration) -> bool {
+fn is_readable(pipe: &File, within: Duration) -> bool {
     let pause = within.as_nanos().div_ceil(1_000_000) as u16;
     let mut told = [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)];
     poll(&mut told, PollTimeout::from(pause)) == Ok(1)
@@ -175,32 +175,32 @@ fn read(pipe: &mut File) -> Option<(u64, u64)> {
     Some((what, value))
 }
 
-/// Whom to kill.
-struct Family {
+/// The processes to kill.
+struct Job {
     /// The process that runs the command.
     main: Pid,
-    /// The child, while anybody is left in its group.
+    /// The child, while its group is not empty.
     leader: Option<Pid>,
-    /// All below the main process, as of the last look.
+    /// All below the main process, as of the last scan.
     members: Vec<Pid>,
-    strangers: BTreeSet<Pid>,
+    foreign_groups: BTreeSet<Pid>,
 }
 
-impl Family {
-    /// As [`Watchdog::of`] has told.
+impl Job {
+    /// From the arguments that [`Watchdog::of`] has passed.
     fn given() -> Option<Self> {
         let numbers = env::args().skip(1).filter_map(|number| number.parse().ok());
         let mut numbers = numbers.map(Pid::from_raw);
-        Some(Family {
+        Some(Job {
             main: numbers.next()?,
             leader: None,
             members: Vec::new(),
-            strangers: numbers.chain([getpgrp()]).collect(),
+            foreign_groups: numbers.chain([getpgrp()]).collect(),
         })
     }
 
-    fn look(&mut self) {
-        let members = family::members(family::children(self.main), &self.strangers);
+    fn scan(&mut self) {
+        let members = descendants::members(descendants::children(self.main), &self.foreign_groups);
         // Once the main process is dead, its children have another parent, and so has this one.
         if getppid() == self.main {
             self.members = members.into_keys().collect();
@@ -208,10 +208,10 @@ impl Family {
     }
 
     fn kill(mut self) {
-        self.look();
-        // Where they are now, and whom they have started since the last look.
+        self.scan();
+        // Their current groups, and their descendants since the last scan.
         self.members.extend(self.leader);
-        let members = family::members(self.members, &self.strangers);
+        let members = descendants::members(self.members, &self.foreign_groups);
         let groups: BTreeSet<_> = members.into_values().chain(self.leader).collect();
         for group in groups {
             let _ = killpg(group, Signal::SIGKILL);
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watchdog_that_reads_nothing_holds_nobody_up() {
+    fn a_stopped_watchdog_does_not_block_the_command() {
         let (_unread, pipe) = io::pipe().unwrap();
         let pid = getpid();
         let watchdog = Watchdog { pipe, pid };

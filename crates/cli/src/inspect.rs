@@ -1,4 +1,4 @@
-//! `status`, `list` and `check`: looks that change nothing.
+//! `status`, `list` and `check`: the read-only subcommands.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -21,13 +21,13 @@ pub(crate) async fn status(client: &Client, resource: &OsStr, out: Out) -> Resul
         _ => (AnsiColor::Red, exit::UNAVAILABLE),
     };
     let mut value = serde_json::to_value(&status).unwrap_or_default();
-    spread_label(&mut value);
+    expand_label(&mut value);
     out.result(&value, &table::status(&status), Some(colour))?;
     Ok(code)
 }
 
-/// Gives what a label says fields of their own.
-fn spread_label(lock: &mut Value) {
+/// Adds the parts of a label (host, process, times) as separate JSON fields.
+fn expand_label(lock: &mut Value) {
     let holder = lock["label"].as_str().map(Holder::of_label);
     let fields = serde_json::to_value(holder.unwrap_or_default());
     if let (Some(lock), Ok(Value::Object(fields))) = (lock.as_object_mut(), fields) {
@@ -39,7 +39,7 @@ pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8
     let listing = client.list(prefix.as_bytes()).await;
     let mut value = serde_json::to_value(&listing).unwrap_or_default();
     if let Some(locks) = value["locks"].as_array_mut() {
-        locks.iter_mut().for_each(spread_label);
+        locks.iter_mut().for_each(expand_label);
     }
     out.result(&value, &table::list(&listing), None)?;
     Ok(match listing.complete {

@@ -7,36 +7,36 @@ use std::time::Duration;
 use quorumlock::{AcquireError, Client, Guard, NodeState, Status};
 
 use super::super::args::IfHeld;
-use super::super::holder::{Holder, whose};
+use super::super::holder::{Holder, describe_holder};
 use super::super::out::Out;
 use super::plan::Plan;
 use super::signals::Signals;
 
-/// How often a single try is made again while nobody has the lock: several that start at one
-/// moment may all miss the quorum, and then it was not held elsewhere.
-const SPLITS: u32 = 12;
+/// How often a single try is repeated while the lock has no holder. Clients that start at the same
+/// moment can split the vote, and that must not count as "held elsewhere".
+const SPLIT_VOTE_RETRIES: u32 = 12;
 
-/// How long it takes to give back a part of a set, and for a vote to begin.
-const SETTLED: Duration = Duration::from_millis(50);
+/// Time for the partial grants of a set to be released, or for a node to regain its vote.
+const SETTLE_TIME: Duration = Duration::from_millis(50);
 
 /// The longest wait for votes. By default a restarted node has its own again after 62 s.
-const SOON: Duration = Duration::from_secs(600);
+const MAX_VOTE_WAIT: Duration = Duration::from_secs(600);
 
-/// After so long a wait it is worth a line.
-const SILENCE: Duration = Duration::from_secs(2);
+/// A longer wait is reported on standard error.
+const REPORT_WAIT_AFTER: Duration = Duration::from_secs(2);
 
-/// What came of the wait.
-pub(super) enum Claim {
+/// The result of waiting for the lock.
+pub(super) enum Outcome {
     Held(Guard),
     /// This signal came first. The lock is not held.
     Signal(i32),
     Failed(AcquireError),
 }
 
-pub(super) async fn claim(plan: &Plan<'_>, signals: &mut Signals, out: Out) -> Claim {
+pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: Out) -> Outcome {
     let outcome = tokio::select! {
         biased;
-        signal = signals.next() => return Claim::Signal(signal),
+        signal = signals.next() => return Outcome::Signal(signal),
         outcome = acquire(plan) => outcome,
         never = explain(plan, out) => match never {},
     };
@@ -46,30 +46,30 @@ pub(super) async fn claim(plan: &Plan<'_>, signals: &mut Signals, out: Out) -> C
     match (signals.pending(), outcome) {
         (Some(signal), outcome) => {
             drop(outcome);
-            Claim::Signal(signal)
+            Outcome::Signal(signal)
         }
-        (None, Ok(guard)) => Claim::Held(guard),
-        (None, Err(error)) => Claim::Failed(error),
+        (None, Ok(guard)) => Outcome::Held(guard),
+        (None, Err(error)) => Outcome::Failed(error),
     }
 }
 
-/// Says once for whom we wait, and for how long at most.
+/// Reports once who holds the lock, and how long the wait may last.
 async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
-    tokio::time::sleep(SILENCE).await;
+    tokio::time::sleep(REPORT_WAIT_AFTER).await;
     if !plan.args.quiet && !plan.once && plan.args.if_held == IfHeld::Fail {
         let end = match plan.wait {
-            Some(wait) => format!("gives up in {:.0?}", wait.saturating_sub(SILENCE)),
+            Some(wait) => format!("gives up in {:.0?}", wait.saturating_sub(REPORT_WAIT_AFTER)),
             None => "waits for as long as it takes".to_owned(),
         };
-        tell(plan, out, "waiting", |whose| {
-            format!("waiting for lock {}: {whose}; {end}", plan.name())
+        report_holder(plan, out, "waiting", |holder| {
+            format!("waiting for lock {}: {holder}; {end}", plan.name())
         })
         .await;
     }
     pending().await
 }
 
-/// Whether somebody else has what the command needs: one lock of several, or all permits.
+/// Whether another client holds what the command needs: one lock of several, or all permits.
 async fn is_taken(plan: &Plan<'_>) -> Result<bool, AcquireError> {
     for part in plan.parts() {
         let held = plan.client.status(&part).await?.state.is_held();
@@ -80,8 +80,8 @@ async fn is_taken(plan: &Plan<'_>) -> Result<bool, AcquireError> {
     Ok(plan.args.permits.is_some())
 }
 
-/// The first lock that is in the way, or else the last one.
-async fn in_the_way(plan: &Plan<'_>) -> Option<Status> {
+/// The first lock that is held, or else the last one.
+async fn blocking_lock(plan: &Plan<'_>) -> Option<Status> {
     let mut last = None;
     for part in plan.parts() {
         let status = plan.client.status(&part).await.ok()?;
@@ -94,20 +94,25 @@ async fn in_the_way(plan: &Plan<'_>) -> Option<Status> {
     last
 }
 
-/// Says something with the holder in it.
-pub(super) async fn tell(plan: &Plan<'_>, out: Out, kind: &str, text: impl FnOnce(&str) -> String) {
-    let Some(status) = in_the_way(plan).await else {
+/// Prints a message that names the holder.
+pub(super) async fn report_holder(
+    plan: &Plan<'_>,
+    out: Out,
+    kind: &str,
+    text: impl FnOnce(&str) -> String,
+) {
+    let Some(status) = blocking_lock(plan).await else {
         return;
     };
     let holder = status.label.as_deref().map(Holder::of_label);
     let more = serde_json::json!({"holder": holder});
-    out.complain_with(kind, text(&whose(&status)), more);
+    out.report_with(kind, text(&describe_holder(&status)), more);
 }
 
-/// Nodes that have restarted must wait for their votes, and the wait begins when somebody asks them: that may be
+/// Nodes that have restarted must wait for their votes, and the wait begins when a client first connects: that may be
 /// this command, hours later. Returns when a quorum has them; `false` if that is not soon, or if another host
 /// could have had a quorum, and done the work, without them.
-async fn votes_come(client: &Client) -> bool {
+async fn wait_for_votes(client: &Client) -> bool {
     let nodes = client.nodes().await;
     let a_quorum_votes_after = |silent: Duration| {
         let left = nodes.iter().map(|node| match node.state() {
@@ -120,10 +125,10 @@ async fn votes_come(client: &Client) -> bool {
         left.get(left.len() / 2).copied().unwrap_or_default()
     };
     let left = a_quorum_votes_after(Duration::MAX);
-    if a_quorum_votes_after(Duration::ZERO).is_zero() || left > SOON {
+    if a_quorum_votes_after(Duration::ZERO).is_zero() || left > MAX_VOTE_WAIT {
         return false;
     }
-    tokio::time::sleep(left + SETTLED).await;
+    tokio::time::sleep(left + SETTLE_TIME).await;
     true
 }
 
@@ -133,13 +138,13 @@ async fn acquire(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
         lock = lock.wait(Duration::ZERO);
     }
     let mut tries = 0;
-    // Nobody asked for a single try.
+    // Wait for votes only if the user did not ask for a single try explicitly.
     let mut for_votes = plan.once && plan.wait != Some(Duration::ZERO);
     loop {
         let outcome = lock.acquire().await;
         if let Err(AcquireError::Unavailable(_)) = outcome
             && std::mem::take(&mut for_votes)
-            && votes_come(&plan.client).await
+            && wait_for_votes(&plan.client).await
         {
             continue;
         }
@@ -152,16 +157,16 @@ async fn acquire(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
             outcome => return outcome,
         };
         if !plan.args.also.is_empty() {
-            // What this try got of the set, or another's, is given back by then.
-            tokio::time::sleep(SETTLED).await;
+            // Partial grants of this or a competing set are released by then.
+            tokio::time::sleep(SETTLE_TIME).await;
             // The client has sent the releases before it answers.
             plan.client.nodes().await;
         }
         if is_taken(plan).await? {
             return Err(error);
         }
-        if tries == SPLITS {
-            // It is not to be had, but nobody is seen to have it: no reason to leave the work out.
+        if tries == SPLIT_VOTE_RETRIES {
+            // The lock cannot be acquired but has no holder, so the job must not be skipped.
             return Err(match error {
                 AcquireError::Contended(attempt) => AcquireError::Unavailable(attempt),
                 error => error,
@@ -171,7 +176,7 @@ async fn acquire(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
         // The wait is over.
         lock = lock.wait(Duration::ZERO);
         let most = 20_u64 << tries.min(5);
-        let chance = getrandom::u64().unwrap_or(most / 2);
-        tokio::time::sleep(Duration::from_millis(chance % most)).await;
+        let random = getrandom::u64().unwrap_or(most / 2);
+        tokio::time::sleep(Duration::from_millis(random % most)).await;
     }
 }

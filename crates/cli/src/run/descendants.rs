@@ -1,8 +1,8 @@
-//! Whom the child has started.
+//! Finds the child's descendants.
 //!
 //! `timeout`, and shells with job control, give what they run a process group of its own, which no signal
-//! to the child's group reaches. It works under the lock all the same. Whoever begins a session of its own
-//! wants to outlive the command, and may.
+//! to the child's group reaches. It works under the lock all the same. A process that starts a new
+//! session is meant to outlive the command, and is left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,21 +12,21 @@ use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 /// The process groups that are not the child's: ours, and those of the children that this process had
 /// before it started that one. A shell that becomes this program by `exec` leaves its own to it. One that
 /// leads no group may do so later: then the group has its number.
-pub(super) fn strangers() -> BTreeSet<Pid> {
+pub(super) fn foreign_groups() -> BTreeSet<Pid> {
     let before = members(children(getpid()), &BTreeSet::new());
     let both = before.into_iter().flat_map(|(pid, group)| [pid, group]);
     both.chain([getpgrp()]).collect()
 }
 
-/// Those of `open` and of their descendants who are in our session, each with its group. Members of
-/// `strangers` are left out, with whomever they have started. Empty where the system does not tell.
-pub(super) fn members(mut open: Vec<Pid>, strangers: &BTreeSet<Pid>) -> BTreeMap<Pid, Pid> {
+/// The processes in `open` and their descendants that are in our session, each with its group.
+/// Members of `foreign_groups` and their descendants are left out. Needs `/proc`.
+pub(super) fn members(mut open: Vec<Pid>, foreign_groups: &BTreeSet<Pid>) -> BTreeMap<Pid, Pid> {
     let mut members = BTreeMap::new();
     while let Some(pid) = open.pop() {
         let Ok(group) = getpgid(Some(pid)) else {
             continue;
         };
-        let ours = getsid(Some(pid)) == getsid(None) && !strangers.contains(&group);
+        let ours = getsid(Some(pid)) == getsid(None) && !foreign_groups.contains(&group);
         if ours && members.insert(pid, group).is_none() {
             open.extend(children(pid));
         }
@@ -34,7 +34,7 @@ pub(super) fn members(mut open: Vec<Pid>, strangers: &BTreeSet<Pid>) -> BTreeMap
     members
 }
 
-/// Where the system tells it.
+/// The parent process. Needs `/proc`.
 pub(super) fn parent(of: Pid) -> Option<Pid> {
     let stat = fs::read_to_string(format!("/proc/{of}/stat")).ok()?;
     // Behind the name, which may contain anything, and the state.
