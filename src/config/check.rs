@@ -1,4 +1,4 @@
-//! The checks: from settings as they were given to settings that cannot be wrong.
+//! Validation: turns a [`Config`] into [`Settings`] that need no further checks.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::proto::key;
 use crate::quorum::nodes::MOST_NODES;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Wait};
 
-const LONGEST_PREFIX: usize = 1024;
+const MAX_PREFIX_LEN: usize = 1024;
 
 /// A grant reserves 127 tokens for exclusive holders: one for the first, and one for each hand-over.
-const MOST_HANDOFFS: u32 = 126;
+const MAX_HANDOFFS: u32 = 126;
 
 impl Config {
-    /// Checks everything that can be checked without asking anybody.
+    /// Checks everything that can be checked without I/O.
     ///
     /// # Errors
     /// The first setting that cannot be used.
@@ -27,14 +27,14 @@ impl Config {
         let nodes = self.addresses()?;
         let given = &self.values;
         let drift = given.check()?;
-        let alone = nodes.iter().any(NodeAddress::is_store);
-        let (restart_guard, restart_delay) = given.restart(nodes.len(), alone, drift)?;
+        let single_store = nodes.iter().any(NodeAddress::is_store);
+        let (restart_guard, restart_delay) = given.restart(nodes.len(), single_store, drift)?;
         let max_ttl = given.max_ttl;
         let settings = Settings {
             nodes,
             hooks: self.hooks.clone(),
             prefix: given.prefix.clone(),
-            // One that nobody set follows `max_ttl`.
+            // The default TTL is capped by `max_ttl`.
             ttl: match given.origin("ttl") {
                 Origin::Default => given.ttl.min(max_ttl),
                 _ => given.ttl,
@@ -101,7 +101,7 @@ impl Config {
                 if first.join(&address) {
                     continue;
                 }
-                let problem = "has another store beside it, which decides by itself".into();
+                let problem = "cannot be mixed with another store, since each decides by itself who holds a lock".into();
                 return wrong(problem, "name one store only");
             }
             if address.is_store() && self.hooks.connect.is_some() {
@@ -120,11 +120,11 @@ impl Config {
 impl Values {
     /// Checks each setting by itself, and those that have to fit whatever the TTL.
     fn check(&self) -> Result<Drift, ConfigError> {
-        self.check_spans()?;
+        self.check_durations()?;
         let wrong = |names: &str, problem: &str, remedy: &str| {
-            Err(self.blame(names, ConfigError::new(problem, remedy)))
+            Err(self.attribute(names, ConfigError::new(problem, remedy)))
         };
-        if self.prefix.len() > LONGEST_PREFIX {
+        if self.prefix.len() > MAX_PREFIX_LEN {
             return wrong("prefix", "is longer than 1 KiB", "use a shorter one");
         }
         // A program may choose any prefix, and gets a warning instead. That is also how it stays
@@ -132,7 +132,7 @@ impl Values {
         if self.origin("prefix") != Origin::Code
             && let Some(error) = super::prefix::stray_characters(&self.prefix)
         {
-            return Err(self.blame("prefix", error));
+            return Err(self.attribute("prefix", error));
         }
         if self.retry_attempts == Some(0) {
             let problem = "an acquire makes at least one attempt";
@@ -142,7 +142,7 @@ impl Values {
             let problem = "retry.delay is longer than retry.max_delay";
             return wrong("retry.delay retry.max_delay", problem, "change one of them");
         }
-        if self.fencing && self.cohort_max_handoffs > MOST_HANDOFFS {
+        if self.fencing && self.cohort_max_handoffs > MAX_HANDOFFS {
             let problem = "is more than 126, the most that fencing has tokens for";
             let remedy = "lower it, or set fencing to false";
             return wrong("cohort.max_handoffs", problem, remedy);
@@ -161,12 +161,12 @@ impl Values {
     fn restart(
         &self,
         nodes: usize,
-        alone: bool,
+        single_store: bool,
         drift: Drift,
     ) -> Result<(RestartGuard, Duration), ConfigError> {
         let guard = match self.restart_guard {
-            // Such a store keeps its data, or has lost all locks.
-            _ if alone => RestartGuard::Off,
+            // A database or consensus store is durable, and has no peers to outvote it.
+            _ if single_store => RestartGuard::Off,
             RestartGuard::Auto if nodes == 1 => RestartGuard::Off,
             guard => guard,
         };
@@ -188,11 +188,11 @@ impl Values {
         );
         let remedy = "raise it, lower max_ttl on every client of these nodes, or set restart_guard \
                       to \"off\"";
-        Err(self.blame("restart_delay", ConfigError::new(problem, remedy)))
+        Err(self.attribute("restart_delay", ConfigError::new(problem, remedy)))
     }
 
-    /// Completes an error with the first of `names` that somebody set, or the first of all.
-    pub(super) fn blame(&self, names: &str, error: ConfigError) -> ConfigError {
+    /// Attributes an error to the first of `names` that was set, or else to the first of them.
+    pub(super) fn attribute(&self, names: &str, error: ConfigError) -> ConfigError {
         let rows = self.rows();
         let mut rows = names
             .split(' ')
@@ -222,7 +222,7 @@ pub(crate) fn check_resource(resource: &[u8]) -> Result<(), ConfigError> {
 /// Whether locks on these nodes can be shared.
 ///
 /// # Errors
-/// They are no Redis or Valkey.
+/// The store is not Redis or Valkey.
 pub(crate) fn check_shared(settings: &Settings) -> Result<(), ConfigError> {
     if !settings.is_store() {
         return Ok(());

@@ -9,8 +9,8 @@ use crate::error::{ConfigError, Origin};
 
 const PREFIX: &str = "QUORUMLOCK_";
 
-/// What else begins like this: variables of the command, and of this project's own scripts.
-const OTHERS: &str = "BENCH CLUSTER CONFIG DEMO FENCING_TOKEN FIRST_SEED FULL INSTALL POSTGRES \
+/// Other variables with this prefix, which belong to the command and to this project's scripts.
+const NON_SETTINGS: &str = "BENCH CLUSTER CONFIG DEMO FENCING_TOKEN FIRST_SEED FULL INSTALL POSTGRES \
                       RESOURCE SEEDS SERVER SOAK TIMELINES";
 
 /// The variable of a setting, without the prefix.
@@ -97,9 +97,9 @@ impl Config {
                 self.ignore_retired(&variable, &origin);
                 continue;
             }
-            let mut others = OTHERS.split(' ');
+            let mut others = NON_SETTINGS.split(' ');
             let is_other = others.any(|other| format!("{tail}_").starts_with(&format!("{other}_")));
-            // Kubernetes tells each pod of a service that is called like us. No setting has these words.
+            // Kubernetes sets such variables in every pod if a service is named `quorumlock`.
             let is_service = tail
                 .split('_')
                 .any(|word| matches!(word, "SERVICE" | "PORT"));

@@ -38,8 +38,8 @@ pub use node::Node;
 pub(crate) use settings::Settings;
 pub(crate) use value::show;
 
-/// What only sets of several nodes need.
-const FOR_SETS: [&str; 2] = ["restart_guard", "restart_delay"];
+/// Settings that only apply to Redis and Valkey.
+const REDIS_ONLY: [&str; 2] = ["restart_guard", "restart_delay"];
 
 /// The one setting that is a list.
 const NODES: &str = "nodes";
@@ -119,7 +119,7 @@ impl Config {
     /// which nothing was sent yet. With `rediss://`, TLS is added here and checks the certificate
     /// against the host of the URL. Other kinds of streams do not fit, since the client reads and
     /// writes the socket itself; let the tunnel listen on a local port instead. Connections from a
-    /// pool do not fit either: the client needs the first and the last word on each connection.
+    /// pool do not fit either: the client must own each connection from its start to its end.
     ///
     /// The function runs on a thread of its own, and may block. Its tokio runtime ends when the connection
     /// is made, and with it what was spawned there. It is called for every new connection, and has two seconds or two node
@@ -209,7 +209,7 @@ impl Config {
         self.check().map(drop)
     }
 
-    /// What is odd but no reason to stop: variables of the environment that begin with `QUORUMLOCK_`
+    /// Problems that do not stop a client: variables of the environment that begin with `QUORUMLOCK_`
     /// and are no settings, and settings that have no effect with this store. They are logged when a
     /// client is made.
     #[must_use]
@@ -217,15 +217,16 @@ impl Config {
         let mut warnings = self.warnings.clone();
         if self.values.origin("prefix") == Origin::Code {
             let stray = prefix::stray_characters(&self.values.prefix);
-            warnings.extend(stray.map(|warning| self.values.blame("prefix", warning)));
+            warnings.extend(stray.map(|warning| self.values.attribute("prefix", warning)));
         }
         if self.nodes.iter().any(Node::is_store) {
             let usual = Values::default().rows();
             let given = self.values.rows().into_iter().zip(usual);
-            let idle = given
-                .filter(|(row, usual)| row.value != usual.value && FOR_SETS.contains(&&*row.name));
+            let idle = given.filter(|(row, usual)| {
+                row.value != usual.value && REDIS_ONLY.contains(&&*row.name)
+            });
             warnings.extend(idle.map(|(row, _)| {
-                let problem = "has no effect with a store that decides by itself";
+                let problem = "has no effect with PostgreSQL, etcd or ZooKeeper";
                 ConfigError::new(problem, "").of(&row.name, &row.value, &row.origin)
             }));
         }

@@ -1,4 +1,4 @@
-//! Names that are no settings, and what was most likely meant.
+//! Unknown setting names, and suggestions for them.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ impl Config {
     }
 }
 
-/// The error of a name that is no setting. Its value is not shown: nobody knows what it is.
+/// The error for an unknown name. Its value is not shown, because it may be a secret.
 pub(super) fn unknown(name: &str, origin: &Origin, near: Option<impl fmt::Display>) -> ConfigError {
     let remedy = near.map_or(String::new(), |near| format!("did you mean {near}?"));
     ConfigError::new("is not a setting of quorumlock", remedy).of(name, "", origin)
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slips_and_other_names_find_what_was_meant() {
+    fn typos_and_aliases_suggest_the_right_setting() {
         for (name, aliases) in NAMES {
             for alias in *aliases {
                 assert_eq!(nearest(alias), Some(*name), "{alias}");

@@ -44,7 +44,7 @@ impl Settings {
     pub(crate) fn timing(&self, own: Option<Duration>) -> Result<Timing, ConfigError> {
         let ttl = own.unwrap_or(self.ttl);
         let in_range = Range::Stored.check(ttl);
-        in_range.map_err(|error| self.blame(own, "ttl", error))?;
+        in_range.map_err(|error| self.attribute(own, "ttl", error))?;
         let allowance = self.drift.allowance(ttl);
         let validity = ttl.saturating_sub(allowance);
         let node_timeout = self.node_timeout;
@@ -76,7 +76,7 @@ impl Settings {
                 ("ttl drift.margin drift.factor", problem, remedy)
             }
         };
-        Err(self.blame(own, names, ConfigError::new(problem, remedy)))
+        Err(self.attribute(own, names, ConfigError::new(problem, remedy)))
     }
 
     /// The times of a lock, and how long after each grant or extension the next one is due: `None`
@@ -113,14 +113,14 @@ impl Settings {
             Some(_) => "node_timeout ttl",
             None => "extend_every node_timeout ttl",
         };
-        Err(self.blame(own, names, error))
+        Err(self.attribute(own, names, error))
     }
 
-    /// As [`Values::blame`]; a lock's own TTL was set in code.
-    fn blame(&self, own: Option<Duration>, names: &str, error: ConfigError) -> ConfigError {
+    /// As [`Values::attribute`]; a lock's own TTL was set in code.
+    fn attribute(&self, own: Option<Duration>, names: &str, error: ConfigError) -> ConfigError {
         match own.filter(|_| names.starts_with("ttl")) {
             Some(ttl) => error.of("ttl", &ttl.show(), &Origin::Code),
-            None => self.given.blame(names, error),
+            None => self.given.attribute(names, error),
         }
     }
 

@@ -10,7 +10,7 @@ use crate::error::{ConfigError, Origin};
 use crate::quorum::{Jitter, RestartGuard};
 
 /// Each row has the documentation, the name in files, the method of [`Config`] with its argument,
-/// the type, the default, the durations that it takes, and what others call it.
+/// the type, the default, the durations that it takes, and its names in other libraries, for suggestions.
 macro_rules! settings {
     ($(
         $(#[$doc:meta])*
@@ -32,7 +32,7 @@ macro_rules! settings {
             }
         }
 
-        /// The full name of each setting, and what others call it.
+        /// The full name of each setting, and its names in other libraries.
         pub(super) const NAMES: &[(&str, &[&str])] = &[
             $(($name, &[$($alias),*]),)*
             (NODES, &["urls", "servers", "hosts", "instances", "addresses"]),
@@ -80,10 +80,10 @@ macro_rules! settings {
             }
 
             /// Checks every duration by itself.
-            pub(super) fn check_spans(&self) -> Result<(), ConfigError> {
-                $(if let Some(span) = self.$field.span() {
-                    let in_range = Range::$range.check(span);
-                    in_range.map_err(|error| self.blame($name, error))?;
+            pub(super) fn check_durations(&self) -> Result<(), ConfigError> {
+                $(if let Some(duration) = self.$field.duration() {
+                    let in_range = Range::$range.check(duration);
+                    in_range.map_err(|error| self.attribute($name, error))?;
                 })*
                 Ok(())
             }
@@ -136,7 +136,7 @@ settings! {
     /// What is added to the drift allowance whatever the TTL. Default: 2 ms.
     "drift.margin" drift_margin(Duration): Duration = ms(2), OrZero, [];
 
-    /// The shortest validity worth having: a lock that is granted with less is given back. Default: 0.
+    /// The shortest validity worth having: a lock that is granted with less is released again. Default: 0.
     "min_validity" min_validity(Duration): Duration = ms(0), OrZero, [];
 
     /// The first delay between two rounds, before jitter; it doubles with each round. Default: 20 ms.
@@ -168,7 +168,7 @@ settings! {
     "max_hold" max_hold(Duration): Limit = Limit(None), Positive, [];
 
     /// How often in a row a released lock goes directly to the next caller of the same client, without
-    /// a round trip, before other clients get their chance; 0 for never. Default: 64. At most 126 with
+    /// a round trip, before other clients get their turn; 0 for never. Default: 64. At most 126 with
     /// `fencing`.
     ///
     /// Each holder has a guard, a loss signal and a fencing token of its own. Locks without

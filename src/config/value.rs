@@ -17,7 +17,7 @@ pub(super) trait Value: Sized {
     fn show(&self) -> String;
 
     /// The duration, for settings that are one.
-    fn span(&self) -> Option<Duration> {
+    fn duration(&self) -> Option<Duration> {
         None
     }
 }
@@ -32,12 +32,12 @@ pub(super) enum Range {
 }
 
 impl Range {
-    pub(super) fn check(self, span: Duration) -> Result<(), ConfigError> {
-        let problem = if span.is_zero() && self != Range::OrZero {
+    pub(super) fn check(self, duration: Duration) -> Result<(), ConfigError> {
+        let problem = if duration.is_zero() && self != Range::OrZero {
             "must be longer than zero"
-        } else if span > Timing::LONGEST_TTL {
+        } else if duration > Timing::LONGEST_TTL {
             "is longer than ten years"
-        } else if self == Range::Stored && !is_whole(span) {
+        } else if self == Range::Stored && !is_whole(duration) {
             "is finer than a millisecond"
         } else {
             return Ok(());
@@ -48,8 +48,8 @@ impl Range {
 
 const DURATION: &str = "write a number and a unit, like \"1500ms\", \"30s\", \"5m\" or \"2h\"";
 
-fn is_whole(span: Duration) -> bool {
-    span.subsec_nanos().is_multiple_of(1_000_000)
+fn is_whole(duration: Duration) -> bool {
+    duration.subsec_nanos().is_multiple_of(1_000_000)
 }
 
 /// The shortest exact text of a duration: `90s`, `1500ms`, `250us`, `7ns`.
@@ -90,7 +90,7 @@ impl Value for Duration {
             ));
         }
         match humantime::parse_duration(text) {
-            Ok(span) if is_whole(span) => Ok(span),
+            Ok(duration) if is_whole(duration) => Ok(duration),
             Ok(_) => wrong("is finer than a millisecond"),
             Err(_) => wrong("is not a duration"),
         }
@@ -100,7 +100,7 @@ impl Value for Duration {
         format!("\"{}\"", show(*self))
     }
 
-    fn span(&self) -> Option<Duration> {
+    fn duration(&self) -> Option<Duration> {
         Some(*self)
     }
 }
@@ -112,10 +112,10 @@ impl Value for Option<Duration> {
     }
 
     fn show(&self) -> String {
-        self.map_or(String::new(), |span| span.show())
+        self.map_or(String::new(), |duration| duration.show())
     }
 
-    fn span(&self) -> Option<Duration> {
+    fn duration(&self) -> Option<Duration> {
         *self
     }
 }
@@ -139,10 +139,11 @@ impl Value for Limit {
     }
 
     fn show(&self) -> String {
-        self.0.map_or("\"forever\"".to_owned(), |span| span.show())
+        self.0
+            .map_or("\"forever\"".to_owned(), |duration| duration.show())
     }
 
-    fn span(&self) -> Option<Duration> {
+    fn duration(&self) -> Option<Duration> {
         self.0
     }
 }
@@ -275,8 +276,8 @@ mod tests {
 
         #[test]
         fn what_is_shown_reads_back(millis in 0..=999_999_999_u64) {
-            let span = Duration::from_millis(millis);
-            prop_assert_eq!(Duration::read(&show(span)).unwrap(), span);
+            let duration = Duration::from_millis(millis);
+            prop_assert_eq!(Duration::read(&show(duration)).unwrap(), duration);
         }
     }
 }

@@ -220,10 +220,7 @@ fn commands_that_share_a_lock_run_side_by_side_and_one_without_is_alone() {
     let alone = site.run(&["run", "--wait", "0s", "job", "--", "touch", "alone"]);
     assert_eq!(alone.code(), 75, "{alone:?}");
     let status = site.run(&["status", "job"]);
-    assert!(
-        format!("{status:?}").contains("by 1 reader"),
-        "{status:?}"
-    );
+    assert!(format!("{status:?}").contains("by 1 reader"), "{status:?}");
     let two = each("two", "one");
     for run in [one, two] {
         let done = run.finish();
