@@ -10,7 +10,7 @@ use super::url;
 use crate::error::{ConfigError, Origin};
 use crate::net::dial::{Endpoint, Target, TlsFiles};
 use crate::net::hook::Hooks;
-use crate::store::Located;
+use crate::store::ParsedUrl;
 
 /// One node: its URL, and what should not be in a URL.
 ///
@@ -240,13 +240,13 @@ impl NodeAddress {
     }
 
     /// The address of a store other than Redis.
-    pub(super) fn of_store(located: Located) -> Self {
+    pub(super) fn of_store(parsed: ParsedUrl) -> Self {
         NodeAddress {
-            name: located.name,
-            endpoint: Endpoint::Store(located.address),
+            name: parsed.name,
+            endpoint: Endpoint::Store(parsed.address),
             database: 0,
-            username: located.username,
-            password: located.password.map(Password::Given),
+            username: parsed.username,
+            password: parsed.password.map(Password::Given),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::connection::{Connection, Transport};
 use crate::net::dial::{Dialling, Endpoint, Target, Tries, dial, socket_fault};
 use crate::net::socket::Socket;
 use crate::proto::{Credentials, Fault, FaultKind};
-use crate::store::Wire;
+use crate::store::{StoreEvent, Worker};
 
 /// Where a node is.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ enum State {
     Opening(Box<dyn Socket>, Credentials),
     Open(Box<dyn Socket>),
     /// Another store than Redis, on a thread of its own.
-    Store(Wire),
+    Store(Worker),
 }
 
 /// What blocks for ever keeps its thread for ever. With so many of them no more is begun.
@@ -106,7 +106,7 @@ impl Link {
         }
         let socket = match &mut self.state {
             State::Open(socket) => socket,
-            State::Store(wire) => return wire.receive(node, now, context),
+            State::Store(worker) => return receive_from_store(worker, node, now, context),
             _ => return Ok(false),
         };
         for _ in 0..READS {
@@ -145,8 +145,10 @@ impl Link {
         }
         let socket = match &mut self.state {
             State::Open(socket) => socket,
-            State::Store(wire) => {
-                wire.send(node, now);
+            State::Store(worker) => {
+                if let Some(batch) = node.batch(worker.max_batch(), now) {
+                    worker.send(batch);
+                }
                 return news;
             }
             _ => return news,
@@ -187,6 +189,30 @@ impl Link {
             State::Opening(socket, _) | State::Open(socket) => socket.next_arrival(),
         }
     }
+}
+
+/// Passes the events of a store's thread on to its connection. Returns `true` if there may be more.
+///
+/// # Errors
+/// The connection has ended, or could not be made.
+fn receive_from_store(
+    worker: &mut Worker,
+    node: &mut Connection,
+    now: Instant,
+    context: &mut Context<'_>,
+) -> Result<bool, Fault> {
+    /// The most events in a row, after which the engine has its turn.
+    const MAX_EVENTS: usize = 256;
+    for _ in 0..MAX_EVENTS {
+        match worker.poll_event(context) {
+            Poll::Ready(StoreEvent::Ready(identity)) => node.joined(identity, now),
+            Poll::Ready(StoreEvent::Replies(replies)) => node.served(replies, now),
+            Poll::Ready(StoreEvent::Released(prefix)) => node.told(&prefix),
+            Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
+            Poll::Pending => return Ok(false),
+        }
+    }
+    Ok(true)
 }
 
 /// Writes what waits to be sent, as far as the socket takes it.

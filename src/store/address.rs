@@ -1,7 +1,8 @@
-//! Where a store is: the part of the settings that differs from store to store.
+//! The addresses of the stores other than Redis, and the dispatch from an address to its store.
 
 use std::sync::Arc;
 
+use super::Worker;
 #[cfg(feature = "etcd")]
 use super::etcd;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
@@ -10,9 +11,8 @@ use super::members::Members;
 use super::postgres;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
-use super::{Target, Wire};
 use crate::error::ConfigError;
-use crate::net::dial::{TlsFiles, Tries};
+use crate::net::dial::{Target, TlsFiles, Tries};
 
 /// The address of a store other than Redis.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,9 +25,9 @@ pub(crate) enum Address {
     Zookeeper(Members),
 }
 
-/// What the URL of a store says.
-pub(crate) struct Located {
-    /// For people to read: no secret is in it.
+/// A store's URL, taken apart.
+pub(crate) struct ParsedUrl {
+    /// The name in errors and logs. It contains no secret.
     pub(crate) name: String,
     pub(crate) address: Address,
     pub(crate) username: Option<String>,
@@ -35,8 +35,8 @@ pub(crate) struct Located {
 }
 
 impl Address {
-    /// Reads a URL. `None` where its scheme is that of Redis, or of nothing.
-    pub(crate) fn read(url: &str) -> Option<Result<Located, ConfigError>> {
+    /// Parses a URL. Returns `None` if its scheme is Redis's or unknown.
+    pub(crate) fn read(url: &str) -> Option<Result<ParsedUrl, ConfigError>> {
         match url.split_once("://")?.0.to_ascii_lowercase().as_str() {
             #[cfg(feature = "postgres")]
             "postgres" | "postgresql" => Some(postgres::Address::read(url)),
@@ -63,8 +63,8 @@ impl Address {
         }
     }
 
-    /// Takes in the address of another member of the same cluster. `false` where there is no such
-    /// thing.
+    /// Adds another member of the same cluster. Returns `false` if the two addresses cannot belong
+    /// to one cluster.
     pub(crate) fn join(&mut self, other: &Address) -> bool {
         match (self, other) {
             #[cfg(feature = "etcd")]
@@ -76,7 +76,7 @@ impl Address {
         }
     }
 
-    /// The files for TLS, where the URL asks for that.
+    /// The TLS files, if the URL asks for TLS.
     pub(crate) fn tls(&mut self) -> Option<&mut TlsFiles> {
         match *self {
             #[cfg(feature = "postgres")]
@@ -88,22 +88,22 @@ impl Address {
         }
     }
 
-    /// Begins to connect.
+    /// Starts a thread that connects to this store.
     #[cfg_attr(
         not(any(feature = "etcd", feature = "postgres", feature = "zookeeper")),
         expect(unused_variables)
     )]
-    pub(crate) fn open(&self, target: &Target, a_try: Arc<Tries>) -> Wire {
+    pub(crate) fn open(&self, target: &Target, attempt: Arc<Tries>) -> Worker {
         match *self {
             #[cfg(feature = "postgres")]
             Address::Postgres(ref address) => {
-                Wire::open::<postgres::Session>(address, target, a_try)
+                Worker::spawn::<postgres::Session>(address, target, attempt)
             }
             #[cfg(feature = "etcd")]
-            Address::Etcd(ref members) => Wire::open::<etcd::Session>(members, target, a_try),
+            Address::Etcd(ref members) => Worker::spawn::<etcd::Session>(members, target, attempt),
             #[cfg(feature = "zookeeper")]
             Address::Zookeeper(ref members) => {
-                Wire::open::<zookeeper::Locks>(members, target, a_try)
+                Worker::spawn::<zookeeper::Locks>(members, target, attempt)
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
-use super::address::{Address, Located};
+use super::address::{Address, ParsedUrl};
 use crate::error::ConfigError;
 use crate::net::dial::{TlsFiles, reach, socket_fault, tune, unresolved};
 use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
@@ -38,7 +38,7 @@ impl Members {
     ///
     /// # Errors
     /// What is wrong, without any of its text.
-    pub(super) fn read(url: &str, form: &Form) -> Result<Located, ConfigError> {
+    pub(super) fn read(url: &str, form: &Form) -> Result<ParsedUrl, ConfigError> {
         let wrong = |problem: &str| ConfigError::new(problem, form.remedy);
         let url = Url::parse(url).map_err(|_| wrong("the URL cannot be read"))?;
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.[]:".contains(c);
@@ -56,7 +56,7 @@ impl Members {
             all: vec![(bare.to_owned(), port)],
             tls: (form.secure == Some(url.scheme())).then(TlsFiles::default),
         };
-        Ok(Located {
+        Ok(ParsedUrl {
             name: format!("{host}:{port}"),
             address: (form.address)(members),
             username: Some(decoded(url.username())).filter(|name| !name.is_empty()),
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_url_names_a_member_and_an_error_no_secret() {
-        fn read(url: &str) -> Result<Located, String> {
+        fn read(url: &str) -> Result<ParsedUrl, String> {
             let read = Address::read(url).expect("the URL of a store");
             read.map_err(|error| error.to_string())
         }
@@ -178,8 +178,8 @@ mod tests {
             true => "etcd",
             false => "zookeeper",
         };
-        let located = read(&format!("{scheme}://ada:se%40cret@a")).ok().unwrap();
-        assert_eq!(located.password.as_deref(), Some("se@cret"));
+        let parsed = read(&format!("{scheme}://ada:se%40cret@a")).ok().unwrap();
+        assert_eq!(parsed.password.as_deref(), Some("se@cret"));
         for rest in ["", "a/secret", "a?secret=1", "a b:secret"] {
             let error = read(&format!("{scheme}://{rest}")).err().unwrap();
             let remedy = format!("write {scheme}://");

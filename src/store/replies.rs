@@ -1,16 +1,17 @@
-//! Answers that the stores have in common.
+//! Replies that the stores have in common.
 
 use std::time::Duration;
 
 use crate::proto::{FaultKind, OwnerToken, Reply};
 
-/// Somebody else has the lock. It is not known for how long: whoever waits is told.
+/// Another client holds the lock, but its owner token and remaining time are unknown.
 pub(super) const HELD: Reply = Reply::Held {
     contender: None,
     left: None,
 };
 
-/// This owner has the lock that was to be granted. Without one, it is no lock that stands there.
+/// The reply to a grant that `owner` stands in the way of. `None` means that the stored value is
+/// not an owner token, so something other than a lock has the key.
 pub(super) fn refused(owner: Option<OwnerToken>, left: Option<Duration>) -> Reply {
     match owner {
         Some(owner) => Reply::Held {

@@ -1,16 +1,16 @@
-//! Fencing registers of stores that have one beside the locks, as Redis does (P9).
+//! Fencing registers of the stores that keep them apart from the locks, as Redis does (P9).
 
 use std::time::{Duration, SystemTime};
 
 use crate::proto::register_key;
 
-/// The register of a lock: the prefix ends at the first brace.
+/// The key of a lock's register. The configured prefix is what precedes the first brace.
 pub(super) fn register(key: &[u8]) -> Vec<u8> {
     let prefix = key.split(|&byte| byte == b'{').next();
     register_key(prefix.unwrap_or_default(), key)
 }
 
-/// The least token for a grant. A client that has no proposal gets one by this machine's clock.
+/// The least token for a grant. Without a proposal it follows this machine's clock (P26).
 pub(super) fn proposed(proposal: Option<u64>) -> u64 {
     if let Some(token @ 1..) = proposal {
         return token;

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::address::Address;
 use super::members::{self, Form, Members};
-use super::{News, Store};
+use super::{Notifier, Store};
 use crate::net::tls;
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
 
@@ -49,12 +49,12 @@ impl Store for Session {
     async fn connect(
         members: Members,
         who: Credentials,
-        news: News,
+        notifier: Notifier,
     ) -> Result<(Session, NodeIdentity), Fault> {
         let account = members::account(who)?;
         let reach = async |member| reach(&members, member, account.as_ref()).await;
         let (channel, identity) = members.meet(reach).await?;
-        let watch = Watch::open(&channel, news).await;
+        let watch = Watch::open(&channel, notifier).await;
         let watch = watch.map_err(Status::fault)?;
         let session = Session {
             channel,

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use super::grpc::{Answers, Channel, Status, UNAVAILABLE, framed};
 use super::proto::{Message, Reader};
 use crate::proto::{Fault, FaultKind};
-use crate::store::News;
+use crate::store::Notifier;
 
 /// A call that lasts as long as the connection, and tells of its end.
 pub(super) struct Watch {
@@ -28,16 +28,16 @@ pub(super) struct Watch {
 const NO_PUTS: i64 = 0;
 
 impl Watch {
-    pub(super) async fn open(channel: &Channel, news: News) -> Result<Self, Status> {
+    pub(super) async fn open(channel: &Channel, notifier: Notifier) -> Result<Self, Status> {
         let token = channel.token().await;
         let (response, requests) = channel.open("Watch/Watch", token.as_deref()).await?;
         let (confirm, created) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let why = match listen(response, &news, &confirm).await {
+            let why = match listen(response, &notifier, &confirm).await {
                 Ok(()) => FaultKind::ConnectionLost.into(),
                 Err(status) => Fault::new(FaultKind::ConnectionLost, status.fault().to_string()),
             };
-            news.ended(why);
+            notifier.disconnected(why);
         });
         Ok(Watch {
             channel: channel.clone(),
@@ -90,7 +90,7 @@ impl Watch {
 
 async fn listen(
     response: ResponseFuture,
-    news: &News,
+    notifier: &Notifier,
     confirm: &UnboundedSender<bool>,
 ) -> Result<(), Status> {
     const DELETED: i64 = 1;
@@ -105,7 +105,7 @@ async fn listen(
             return Err(Status::new(UNAVAILABLE, "a watch was compacted away"));
         }
         for event in answer.all(11).filter(|event| event.number(1) == DELETED) {
-            news.freed(event.message(2).bytes(1).to_vec());
+            notifier.released(event.message(2).bytes(1).to_vec());
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use crate::error::ConfigError;
 use crate::net::dial::TlsFiles;
-use crate::store::address::{self, Located};
+use crate::store::address::{self, ParsedUrl};
 
 /// Where the server is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Address {
     ///
     /// # Errors
     /// What is wrong, without any of its text.
-    pub(crate) fn read(url: &str) -> Result<Located, ConfigError> {
+    pub(crate) fn read(url: &str) -> Result<ParsedUrl, ConfigError> {
         let wrong = |problem: &str| ConfigError::new(problem, FORM);
         let mut config: Config = url
             .parse()
@@ -88,7 +88,7 @@ impl Address {
         }
         let tls = (config.get_ssl_mode() == SslMode::Require).then(TlsFiles::default);
         let address = Address { config, tls };
-        Ok(Located {
+        Ok(ParsedUrl {
             name,
             address: address::Address::Postgres(Box::new(address)),
             username,
@@ -143,12 +143,12 @@ mod tests {
             "postgres://ada:p%40ss@h",
             "postgres://h?user=ada&password=p%40ss",
         ] {
-            let located = Address::read(url).unwrap();
-            assert_eq!(located.username.as_deref(), Some("ada"));
-            assert_eq!(located.password.as_deref(), Some("p@ss"));
+            let parsed = Address::read(url).unwrap();
+            assert_eq!(parsed.username.as_deref(), Some("ada"));
+            assert_eq!(parsed.password.as_deref(), Some("p@ss"));
         }
-        let located = Address::read("postgres://a%2Fb%3F:%C3%B6%2F%25@h/c%26d%3De").unwrap();
-        assert_eq!(located.username.as_deref(), Some("a/b?"));
-        assert_eq!(located.password.as_deref(), Some("ö/%"));
+        let parsed = Address::read("postgres://a%2Fb%3F:%C3%B6%2F%25@h/c%26d%3De").unwrap();
+        assert_eq!(parsed.username.as_deref(), Some("a/b?"));
+        assert_eq!(parsed.password.as_deref(), Some("ö/%"));
     }
 }

@@ -19,7 +19,7 @@ use tokio_postgres::config::LoadBalanceHosts;
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, Socket};
 
-use super::{News, Store};
+use super::{Notifier, Store};
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op};
 
 mod address;
@@ -58,7 +58,7 @@ impl Store for Session {
     async fn connect(
         mut address: Address,
         who: Credentials,
-        news: News,
+        notifier: Notifier,
     ) -> Result<(Session, NodeIdentity), Fault> {
         if let Some(username) = who.username {
             address.config.user(username);
@@ -66,7 +66,7 @@ impl Store for Session {
         if let Some(password) = who.password {
             address.config.password(password);
         }
-        Session::begin(dial(&address, news).await?).await
+        Session::begin(dial(&address, notifier).await?).await
     }
 
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
@@ -74,15 +74,15 @@ impl Store for Session {
     }
 }
 
-async fn dial(address: &Address, news: News) -> Result<Client, Fault> {
+async fn dial(address: &Address, notifier: Notifier) -> Result<Client, Fault> {
     match &address.tls {
         #[cfg(feature = "tls")]
-        Some(files) => dial_by(tls::Tls::new(files)?, &address.config, news).await,
-        _ => dial_by(NoTls, &address.config, news).await,
+        Some(files) => dial_by(tls::Tls::new(files)?, &address.config, notifier).await,
+        _ => dial_by(NoTls, &address.config, notifier).await,
     }
 }
 
-async fn dial_by<T>(tls: T, config: &Config, news: News) -> Result<Client, Fault>
+async fn dial_by<T>(tls: T, config: &Config, notifier: Notifier) -> Result<Client, Fault>
 where
     T: MakeTlsConnect<Socket> + Clone,
     T::Stream: Send + 'static,
@@ -100,12 +100,12 @@ where
         },
     };
     let (client, connection) = made.map_err(fault)?;
-    tokio::spawn(listen(connection, news));
+    tokio::spawn(listen(connection, notifier));
     Ok(client)
 }
 
 /// Carries the connection's bytes, and passes on what the server says unasked.
-async fn listen<S, T>(mut connection: Connection<S, T>, news: News)
+async fn listen<S, T>(mut connection: Connection<S, T>, notifier: Notifier)
 where
     S: AsyncRead + AsyncWrite + Unpin,
     T: AsyncRead + AsyncWrite + Unpin,
@@ -114,7 +114,7 @@ where
         match poll_fn(|context| connection.poll_message(context)).await {
             Some(Ok(AsyncMessage::Notification(notification))) => {
                 if let Some(start) = from_hex(notification.payload()) {
-                    news.freed(start);
+                    notifier.released(start);
                 }
             }
             Some(Ok(_)) => {}
@@ -122,7 +122,7 @@ where
             None => break FaultKind::ConnectionLost.into(),
         }
     };
-    news.ended(why);
+    notifier.disconnected(why);
 }
 
 /// The bytes that `encode(…, 'hex')` has written.

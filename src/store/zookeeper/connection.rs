@@ -13,7 +13,7 @@ use super::jute::{Fields, Record};
 use super::tree::{Changes, Node, key_of, made};
 use crate::net::dial::socket_fault;
 use crate::proto::{Fault, FaultKind};
-use crate::store::{News, members};
+use crate::store::{Notifier, members};
 
 /// A member, and who we are there.
 #[derive(Clone)]
@@ -94,7 +94,7 @@ impl Connection {
         member: &Member,
         lasts: Duration,
         old: Option<&Session>,
-        news: Option<News>,
+        notifier: Option<Notifier>,
     ) -> Result<Option<Connection>, Fault> {
         let mut tcp = members::connect(&member.place).await?;
         let there = tcp.peer_addr().map_err(socket_fault)?;
@@ -118,7 +118,7 @@ impl Connection {
             return Ok(None);
         }
         let (calls, queue) = mpsc::unbounded_channel();
-        tokio::spawn(run(tcp, queue, lasts / 3, news));
+        tokio::spawn(run(tcp, queue, lasts / 3, notifier));
         let session = Session {
             id,
             password: password.try_into().unwrap_or_default(),
@@ -180,15 +180,20 @@ impl Connection {
 }
 
 /// Carries requests and answers until one side ends it.
-async fn run(tcp: TcpStream, queue: UnboundedReceiver<Call>, pause: Duration, news: Option<News>) {
+async fn run(
+    tcp: TcpStream,
+    queue: UnboundedReceiver<Call>,
+    pause: Duration,
+    notifier: Option<Notifier>,
+) {
     let (input, output) = tcp.into_split();
     let (asked, waiting) = mpsc::unbounded_channel();
     let ended = tokio::select! {
         ended = send(output, queue, pause, asked) => ended,
-        ended = receive(input, waiting, news.as_ref()) => ended,
+        ended = receive(input, waiting, notifier.as_ref()) => ended,
     };
-    if let (Err(why), Some(news)) = (ended, news) {
-        news.ended(why);
+    if let (Err(why), Some(notifier)) = (ended, notifier) {
+        notifier.disconnected(why);
     }
 }
 
@@ -222,7 +227,7 @@ async fn send(
 async fn receive(
     mut input: OwnedReadHalf,
     mut waiting: UnboundedReceiver<Asked>,
-    news: Option<&News>,
+    notifier: Option<&Notifier>,
 ) -> Result<(), Fault> {
     loop {
         let answer = frame(&mut input).await?;
@@ -230,12 +235,12 @@ async fn receive(
         let number = fields.int()?;
         fields.long()?;
         let code = fields.int()?;
-        match (number, news) {
+        match (number, notifier) {
             (PONG, _) | (EVENT, None) => {}
-            (EVENT, Some(news)) => {
+            (EVENT, Some(notifier)) => {
                 let (what, _, path) = (fields.int()?, fields.int()?, fields.text()?);
                 if what == DELETED {
-                    news.freed(key_of(path));
+                    notifier.released(key_of(path));
                 }
             }
             _ => match waiting.recv().await {

@@ -11,7 +11,7 @@ use super::connection::*;
 use super::jute::Record;
 use super::tree::{Changes, Held, Node, ROOT, Stays, data, path};
 use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply};
-use crate::store::News;
+use crate::store::Notifier;
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
@@ -19,7 +19,7 @@ pub(crate) struct Locks {
     pub(super) member: Member,
     pub(super) connection: Connection,
     /// Who is told when this server is of no use.
-    pub(super) news: Option<News>,
+    pub(super) notifier: Option<Notifier>,
 }
 
 /// A lock and its register, as they were at one moment.

@@ -21,7 +21,7 @@ use futures::future::join_all;
 
 use super::address::Address;
 use super::members::{self, Form, Members};
-use super::{News, Store};
+use super::{Notifier, Store};
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
 
 mod connection;
@@ -49,12 +49,12 @@ impl Store for Locks {
     type Address = Members;
 
     /// Each may need a connection, and a server has 60 for one address as a rule.
-    const AT_ONCE: usize = 16;
+    const MAX_BATCH: usize = 16;
 
     async fn connect(
         members: Members,
         who: Credentials,
-        news: News,
+        notifier: Notifier,
     ) -> Result<(Locks, NodeIdentity), Fault> {
         let account = members::account(who)?;
         let reach = async |place: &(String, u16)| {
@@ -64,8 +64,8 @@ impl Store for Locks {
         let (mut locks, identity) = members.meet(reach).await?;
         // Only now, since the end of any other connection is no news.
         let session = Some(&locks.connection.session);
-        locks.news = Some(news.clone());
-        let connection = Connection::open(&locks.member, LASTS, session, Some(news)).await?;
+        locks.notifier = Some(notifier.clone());
+        let connection = Connection::open(&locks.member, LASTS, session, Some(notifier)).await?;
         locks.connection = connection.ok_or(Fault::from(FaultKind::ConnectionLost))?;
         Ok((locks, identity))
     }
@@ -89,10 +89,10 @@ impl Store for Locks {
         };
         if !replies.iter().any(reached)
             && let Some(why) = replies.iter().find_map(away)
-            && let Some(news) = self.news.clone()
+            && let Some(notifier) = self.notifier.clone()
         {
             // It may have as many connections as it takes, and another server may have fewer. The answers go first.
-            tokio::spawn(async move { news.ended(why) });
+            tokio::spawn(async move { notifier.disconnected(why) });
         }
         Ok(BatchReply {
             // It tells none.
@@ -117,7 +117,7 @@ async fn reach(mut member: Member) -> Result<(Locks, NodeIdentity), Fault> {
     let locks = Locks {
         member,
         connection,
-        news: None,
+        notifier: None,
     };
     let root = locks.root().await.map_err(Failure::fault)?;
     // The same on all members, and on no other cluster.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::proto::Credentials;
 use crate::store::members::Members;
-use crate::store::{Address, Located, News, Store};
+use crate::store::{Address, Notifier, ParsedUrl, Store};
 
 /// A server process of its own.
 struct Live {
@@ -55,7 +55,7 @@ impl Live {
         server.args(["--listen-peer-urls", &urls[1], "--unsafe-no-fsync"]);
         let server = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let url = format!("etcd://127.0.0.1:{clients}");
-        let Some(Ok(Located { address, .. })) = Address::read(&url) else {
+        let Some(Ok(ParsedUrl { address, .. })) = Address::read(&url) else {
             panic!("{url}");
         };
         let Address::Etcd(members) = address else {
@@ -72,9 +72,9 @@ impl Live {
     async fn session(&self) -> Session {
         loop {
             // What is said unasked is of no interest here.
-            let news = News(mpsc::unbounded_channel().0);
+            let notifier = Notifier(mpsc::unbounded_channel().0);
             let members = self.members.clone();
-            match Session::connect(members, Credentials::default(), news).await {
+            match Session::connect(members, Credentials::default(), notifier).await {
                 Ok((session, _)) => return session,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }

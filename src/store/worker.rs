@@ -1,0 +1,117 @@
+//! The thread on which one connection to a [`Store`] lives.
+//!
+//! A store's client library, name lookups and password files may all block. On a thread of its own
+//! they cannot delay the engine, which has to report a lost lease on time.
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::thread;
+
+use tokio::runtime::Builder;
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+
+use super::{Notifier, Store, StoreEvent};
+use crate::net::dial::{Target, Tries};
+use crate::proto::{Fault, FaultKind, Op};
+
+/// The driver's handle on a store's thread. Dropping it ends the connection and the thread.
+pub(crate) struct Worker {
+    batches: UnboundedSender<Vec<Op>>,
+    events: UnboundedReceiver<StoreEvent>,
+    max_batch: usize,
+}
+
+impl Worker {
+    /// Starts a thread that connects to a store. It holds `attempt` until it ends, so that the
+    /// driver can limit the number of threads that are stuck.
+    pub(super) fn spawn<S: Store>(
+        address: &S::Address,
+        target: &Target,
+        attempt: Arc<Tries>,
+    ) -> Worker {
+        let (batches, inbox) = mpsc::unbounded_channel();
+        let (outbox, events) = mpsc::unbounded_channel();
+        let (address, target, notifier) = (address.clone(), target.clone(), Notifier(outbox));
+        let run = move || {
+            let _attempt = attempt;
+            if let Err(error) = run::<S>(address, &target, inbox, &notifier) {
+                notifier.disconnected(Fault::new(FaultKind::Unreachable, error.to_string()));
+            }
+        };
+        // If no thread can be started, the channels close, and `poll_event` reports that.
+        let thread = thread::Builder::new().name("quorumlock-store".into());
+        let _ = thread.spawn(run);
+        Worker {
+            batches,
+            events,
+            max_batch: S::MAX_BATCH,
+        }
+    }
+
+    /// See [`Store::MAX_BATCH`].
+    pub(crate) fn max_batch(&self) -> usize {
+        self.max_batch
+    }
+
+    /// Queues a batch. If the thread has ended, `poll_event` reports that.
+    pub(crate) fn send(&self, batch: Vec<Op>) {
+        let _ = self.batches.send(batch);
+    }
+
+    /// The next event. [`StoreEvent::Disconnected`] is the last one.
+    pub(crate) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<StoreEvent> {
+        let ended = || Fault::new(FaultKind::Unreachable, "the store's thread has ended");
+        let event = self.events.poll_recv(context);
+        event.map(|event| event.unwrap_or_else(|| StoreEvent::Disconnected(ended())))
+    }
+}
+
+/// Runs one connection, from the attempt to make it to its end.
+fn run<S: Store>(
+    address: S::Address,
+    target: &Target,
+    inbox: UnboundedReceiver<Vec<Op>>,
+    notifier: &Notifier,
+) -> io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            // The driver has given the connection up.
+            () = notifier.0.closed() => {}
+            why = serve::<S>(address, target, inbox, notifier) => notifier.disconnected(why),
+        }
+    });
+    // A name lookup cannot be cancelled. Dropping the runtime waits for it, so that this thread
+    // counts as an attempt until then.
+    drop(runtime);
+    Ok(())
+}
+
+/// Serves batches until the connection ends, and returns why it did.
+async fn serve<S: Store>(
+    address: S::Address,
+    target: &Target,
+    mut inbox: UnboundedReceiver<Vec<Op>>,
+    notifier: &Notifier,
+) -> Fault {
+    let connect = async {
+        let credentials = target.credentials().await?;
+        S::connect(address, credentials, notifier.clone()).await
+    };
+    let mut store = match connect.await {
+        Ok((store, identity)) => {
+            notifier.send(StoreEvent::Ready(identity));
+            store
+        }
+        Err(why) => return why,
+    };
+    while let Some(batch) = inbox.recv().await {
+        match store.serve(&batch).await {
+            Ok(replies) => notifier.send(StoreEvent::Replies(replies)),
+            Err(why) => return why,
+        }
+    }
+    Fault::new(FaultKind::ConnectionLost, "the client has ended")
+}
