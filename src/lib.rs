@@ -28,7 +28,7 @@
 //! # When a lock is lost
 //!
 //! A lock has a time limit, so that it does not outlive a holder that dies. It is lost when too few
-//! nodes could extend it in time, when somebody deletes it, or when this process was paused for too
+//! nodes could extend it in time, when its key is deleted, or when this process was paused for too
 //! long. [`Guard::lost`] resolves then, no later than the time limit.
 //!
 //! [`Lock::run`] stops the work at its next `await` when the lock is lost. It returns what the work
@@ -50,8 +50,8 @@
 //!
 //! # When a lock is not free
 //!
-//! [`Lock::acquire`] waits for 30 seconds unless told otherwise. [`Lock::try_acquire`] does not wait.
-//! The error says whether somebody has the lock or the nodes are in trouble, with the answer of every
+//! [`Lock::acquire`] waits for 30 seconds unless told otherwise. [`Lock::try_acquire`] does not
+//! wait. The error says whether the lock is held or the nodes are failing, with the answer of every
 //! node:
 //!
 //! ```
@@ -73,10 +73,10 @@
 //!
 //! # Fencing tokens
 //!
-//! A process that is paused between a check and a write may write after somebody else got the lock.
-//! To prevent that, give the resource the lock's fencing token with each write. Tokens grow from
-//! holder to holder, so the resource can refuse a token that is smaller than the largest it has seen.
-//! The module [`fence`] has resources that do so.
+//! A process that is paused between a check and a write may write after another client has acquired
+//! the lock. To prevent that, give the resource the lock's fencing token with each write. Tokens
+//! grow from holder to holder, so the resource can refuse a token that is smaller than the largest
+//! it has seen. The module [`fence`] has resources that do so.
 //!
 //! ```
 //! # #[cfg(feature = "test-util")] {
@@ -110,9 +110,13 @@
 //!
 //! # Guarantees
 //!
-//! While [`Guard::is_held`] is true, no other client holds the lock, as long as no clock jumps or runs
-//! faster than the drift allowance covers, and no majority of nodes forgets the lock. Every future may be dropped at any point, and what it was
-//! granted is released. Guards may be dropped anywhere, with or without a runtime.
+//! While [`Guard::is_held`] is true, no other client holds the lock, apart from the cases under
+//! "Exceptions to mutual exclusion" in `docs/guarantees.md`, which is [part of the
+//! package](https://docs.rs/crate/quorumlock/latest/source/docs/guarantees.md). [Fencing
+//! tokens](#fencing-tokens) protect data from a holder that has outlived its lease.
+//!
+//! Every future may be dropped at any point, and what it was granted is released. Guards may be
+//! dropped anywhere, with or without a runtime.
 //!
 //! # Features
 //!
@@ -141,6 +145,16 @@
     warn(clippy::unwrap_used, clippy::expect_used, clippy::panic)
 )]
 
+pub mod admin {
+    //! The results of the calls for operators: [`Client::status`], [`Client::list`],
+    //! [`Client::force_release`] and [`Client::check`]. The crate's root exports them too.
+    #[cfg(doc)]
+    use crate::Client;
+    pub use crate::api::admin::{
+        ClockReading, Finding, ForceReleaseError, ForcedRelease, KeyState, Label, Listed, Listing,
+        LockState, NodeKey, NodeReport, OwnerId, Report, Severity, Status,
+    };
+}
 mod api;
 mod clock;
 mod compat;
@@ -165,7 +179,8 @@ mod store;
 #[cfg(feature = "test-util")]
 pub mod testing;
 
-pub use api::admin::{
+#[doc(no_inline)]
+pub use admin::{
     ClockReading, Finding, ForceReleaseError, ForcedRelease, KeyState, Label, Listed, Listing,
     LockState, NodeKey, NodeReport, OwnerId, Report, Severity, Status,
 };
@@ -200,3 +215,8 @@ compile_error!("quorumlock needs sockets and threads: it runs on Unix and Window
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// The same for the recipes.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/recipes.md")]
+struct Recipes;

@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub mod blocking;
 pub(crate) mod client;
+pub(crate) mod core;
 pub(crate) mod guard;
 pub(crate) mod lock;
 pub(crate) mod ticket;

@@ -12,8 +12,8 @@ use crate::quorum::FencingToken;
 /// A lease that was detached from its guard: the seat that stays held while its buyer pays.
 ///
 /// It is text ([`LeaseTicket::reveal`], [`FromStr`], and `serde` with that feature), so that it can
-/// travel in a session, a message or a row. **It is a secret**: whoever has it can hold, extend
-/// and release the lock. Its `Debug` shows neither owner nor end.
+/// travel in a session, a message or a row. **It is a secret**: its owner can hold, extend and
+/// release the lock. Its `Debug` shows neither owner nor end.
 ///
 /// The ticket says how to prove the lease, and nothing of how long it lasts: that depends on when
 /// it was extended last, and is asked of the nodes by [`Client::attach`](crate::Client::attach).
@@ -41,7 +41,7 @@ pub struct LeaseTicket {
     pub(crate) ttl: Duration,
 }
 
-/// How its text begins: the version of its form, for a lock that is held alone, and for a shared one.
+/// The format version that starts the text, for an exclusive and for a shared lock.
 const VERSIONS: [&str; 2] = ["ql1", "ql1s"];
 
 impl LeaseTicket {
@@ -101,7 +101,7 @@ fn read(text: &str) -> Option<LeaseTicket> {
         let hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         u8::from_str_radix(digits, 16).ok().filter(|_| hex)
     };
-    // What stands in the key of every shared lock proves nothing.
+    // The placeholder in the key of every shared lock does not prove ownership.
     let owner = OwnerToken::parse(owner.as_bytes()).filter(|it| !it.is(&OwnerToken::SHARED))?;
     // A register stores no larger one.
     let fence = fence.parse().ok().filter(|fence| *fence < 1 << 53)?;

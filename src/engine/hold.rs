@@ -222,7 +222,7 @@ mod tests {
         /// A hold without an engine, which lasts until a test ends it.
         pub(crate) fn endless() -> Arc<Hold> {
             let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
-            let terms = crate::api::client::terms(&settings, None, None, None).unwrap();
+            let terms = crate::api::core::terms(&settings, None, None, None).unwrap();
             let schedule = Schedule::granted(Clock::Boot.now(), Instant::FAR, None, None);
             let spec = Spec::new("", b"job", false, terms);
             Arc::new(Hold::new(spec, Clock::Boot, &schedule))

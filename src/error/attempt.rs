@@ -79,7 +79,7 @@ impl Attempt {
         self.waited
     }
 
-    /// Whether a guard of this very client holds the lock: a task that waits for itself.
+    /// Whether a guard of this client holds the lock, as when a task waits for itself.
     #[must_use]
     pub fn is_held_here(&self) -> bool {
         self.held_here
@@ -100,16 +100,17 @@ impl fmt::Display for Attempt {
         let name = Printable(&self.resource);
         match self.headline {
             Headline::Contended | Headline::Over if self.held_here => {
-                write!(f, "lock {name} is held by this very client")?;
+                write!(f, "lock {name} is already held by this client")?;
             }
             Headline::Contended => write!(f, "lock {name} is held or contended")?,
             Headline::Unavailable => write!(f, "no quorum for lock {name}")?,
             Headline::Rejected => write!(f, "the nodes reject lock {name}")?,
-            Headline::Over => write!(f, "the lease on {name} is over")?,
+            Headline::Over => write!(f, "the lease on {name} has ended")?,
             Headline::TooSlow => write!(f, "lock {name} was granted too late to be of use")?,
             Headline::NotJoined => {
-                write!(f, "lock {name} was lost while others were taken with it")?;
-                return f.write_str(": it ran out, or its nodes did not take their fencing token");
+                write!(f, "lock {name} was lost before its set was complete")?;
+                return f
+                    .write_str(": it expired, or its nodes did not store the set's fencing token");
             }
         }
         if self.votes.is_empty() {
@@ -125,8 +126,8 @@ impl fmt::Display for Attempt {
         write!(f, ": of {all} nodes (quorum {needed}) {granted} granted, ")?;
         let by = match self.held_here {
             true => "",
-            false if reserved > 0 => " by others who share it, and kept for somebody who waits",
-            false if shared > 0 => " by others who share it",
+            false if reserved > 0 => " by shared holders, and reserved for a waiting writer",
+            false if shared > 0 => " by shared holders",
             false => " by another owner",
         };
         write!(f, "{held} held{by}, {failed} failed")?;
@@ -180,7 +181,7 @@ impl fmt::Debug for Attempt {
 pub struct NodeVote {
     /// Host and port, or the socket's path: never with a secret.
     pub node: Arc<str>,
-    /// What it said.
+    /// Its answer.
     pub vote: Vote,
 }
 
@@ -194,26 +195,26 @@ pub struct NodeVote {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Vote {
-    /// It set the key for us. If no quorum did, this has been taken back.
+    /// It set the key. Without a quorum the grant has been rolled back.
     Granted,
     /// Another owner's key is there.
     Held {
-        /// For how long yet, by the node's clock, where it said so.
+        /// The remaining time by the node's clock, where it said so.
         left: Option<Duration>,
     },
-    /// Others share the lock, and it was asked for alone.
+    /// The lock has shared holders, and the request was exclusive.
     Shared {
-        /// For how long yet, by the node's clock.
+        /// The remaining time by the node's clock.
         left: Option<Duration>,
     },
-    /// Others share the lock, and somebody waits to have it alone: nobody new may join them.
+    /// The lock has shared holders, and a waiting writer blocks new ones.
     Reserved {
-        /// For how long yet, by the node's clock, unless whoever waits looks again.
+        /// The remaining time by the node's clock, unless the writer renews its intent.
         left: Option<Duration>,
     },
     /// The key that was to be taken over is not there any more.
     Absent,
-    /// It gave no answer of use.
+    /// It did not answer, or answered with an error.
     Failed(Fault),
     /// The outcome was certain without it.
     NotWaitedFor,

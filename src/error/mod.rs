@@ -18,16 +18,17 @@ pub use config::{ConfigError, Origin};
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Somebody else holds the lock or is trying to get it. Try again later.
+    /// Another client holds the lock or is trying to get it. Try again later.
     #[error("{0}")]
     Contended(Box<Attempt>),
-    /// Too few nodes answered, so nobody knows whether the lock is held. Try again, and check the
+    /// Too few nodes answered, so it is unknown whether the lock is held. Try again, and check the
     /// nodes.
     #[error("{0}")]
     Unavailable(Box<Attempt>),
-    /// Too many nodes refuse to serve us, because of wrong credentials, missing permissions, or
-    /// because they are replicas. Trying again does not help before somebody changes that. Nodes that have served
-    /// this client before, and now refuse its credentials or have become replicas, are waited for.
+    /// Too many nodes refuse this client, because of wrong credentials, missing permissions, or
+    /// because they are replicas. Trying again does not help until that is fixed. Nodes that have
+    /// served this client before, and now refuse its credentials or have become replicas, are
+    /// waited for.
     #[error("{0}")]
     Rejected(Box<Attempt>),
     /// The lock was granted, but so late that less than `min_validity` was left. The TTL is too short
@@ -87,7 +88,8 @@ impl AcquireError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AttachError {
-    /// The lock has expired, was released, or belongs to somebody else; or this client holds it already.
+    /// The lock has expired, was released, or belongs to another holder; or this client holds it
+    /// already.
     #[error("{0}")]
     Lost(Box<Attempt>),
     /// Too few nodes answered.
@@ -123,7 +125,7 @@ pub enum Loss {
     /// The lease expired: no quorum extended it in time.
     #[error("the lease expired before a quorum of nodes extended it")]
     Expired,
-    /// Somebody deleted the key on so many nodes that no quorum holds it.
+    /// The key was deleted on so many nodes that no quorum holds it.
     #[error("the lock's key was deleted on too many nodes")]
     Deleted,
     /// Another owner holds the key on so many nodes that no quorum can be ours.
@@ -140,7 +142,7 @@ pub enum Loss {
     /// The holder released it.
     #[error("the lock was released")]
     Released,
-    /// The holder detached it: whoever has the ticket may go on.
+    /// The holder detached it: the ticket's owner may take it over.
     #[error("the lock was detached from its guard")]
     Detached,
     /// The client was closed.
@@ -160,7 +162,7 @@ impl Loss {
         Loss::Closed,
     ];
 
-    /// Whether the holder itself, or its client, has let go.
+    /// Whether the holder itself, or its client, ended the hold.
     pub(crate) fn is_own(self) -> bool {
         matches!(self, Loss::Released | Loss::Detached | Loss::Closed)
     }

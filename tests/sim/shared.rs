@@ -74,7 +74,7 @@ fn nobody_new_is_let_in_while_somebody_waits_to_be_alone() {
     let refused = who[2].1.lock(JOB).shared();
     let refused = world.spawn(who[2].0, async move { refused.try_acquire().await });
     let error = finish(&world, &refused, TTL).unwrap_err().to_string();
-    assert!(error.contains("kept for somebody who waits"), "{error}");
+    assert!(error.contains("reserved for a waiting writer"), "{error}");
     drop(first);
     let guard = finish(&world, &waiting, TTL);
     assert!(!late.has_ended(), "in order of arrival");
@@ -221,10 +221,7 @@ fn who_shares_it_and_wants_it_alone_hears_that_it_is_shared() {
     let _shared = share(&world, &me);
     let refused = acquiring(&world, &me, ms(0)).unwrap_err();
     assert!(matches!(refused, AcquireError::Contended(_)));
-    assert!(
-        refused.to_string().contains("others who share it"),
-        "{refused}"
-    );
+    assert!(refused.to_string().contains("shared holders"), "{refused}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Taking a lock away from whoever holds it.
+//! Releases a lock regardless of its holder.
 
 use tracing::warn;
 
@@ -22,9 +22,9 @@ pub struct ForcedRelease {
         serde(flatten, serialize_with = "super::json::resource")
     )]
     pub resource: Vec<u8>,
-    /// Whether somebody held the lock, and has lost too many keys to hold it any longer.
+    /// Whether the lock had a holder, who has now lost too many keys to keep it.
     pub was_held: bool,
-    /// What that owner said of itself.
+    /// That holder's label.
     pub label: Option<String>,
     /// On how many nodes a key was deleted.
     pub deleted: usize,
@@ -56,15 +56,16 @@ impl Client {
     ///
     /// The lock's key is deleted on every node. Anything that is not a lock is left alone.
     ///
-    /// **The holder may still be at work.** It learns of the loss ([`Loss::Deleted`](crate::Loss::Deleted)) at its next
-    /// extension, within `extend_every` and a node timeout, and until then somebody else may get the
-    /// lock. Only a resource that checks [fencing tokens](crate::FencingToken) is protected meanwhile. One
-    /// that was cut off from some nodes may have set its keys again by then: to be certain call it once more,
-    /// when all nodes answer.
+    /// **The holder may still be at work.** It learns of the loss
+    /// ([`Loss::Deleted`](crate::Loss::Deleted)) at its next extension, within `extend_every` and a
+    /// node timeout, and until then another client may get the lock. Only a resource that checks
+    /// [fencing tokens](crate::FencingToken) is protected meanwhile. One that was cut off from some
+    /// nodes may have set its keys again by then: to be certain call it once more, when all nodes
+    /// answer.
     ///
     /// # Errors
-    /// [`ForceReleaseError::Unconfirmed`] too few nodes answered to be certain: call it again once they
-    /// do. [`ForceReleaseError::Invalid`] as for [`Client::status`].
+    /// [`ForceReleaseError::Unconfirmed`] if too few nodes answered to be certain: call it again
+    /// once they do. [`ForceReleaseError::Invalid`] as for [`Client::status`].
     ///
     /// # Cancel safety
     /// Dropping the future leaves the key deleted on some nodes, all or none. It can be called again.
@@ -88,6 +89,7 @@ impl Client {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
+    #[doc(alias("force_unlock", "break_lock"))]
     pub async fn force_release(
         &self,
         resource: impl AsRef<[u8]>,
@@ -131,7 +133,8 @@ impl ForcedRelease {
         let silent = self.faults().count();
         let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
         let lost = match owner {
-            // Each of those who share it may have all the silent ones, and no more of the others than it needs.
+            // Each shared holder may have its key on all silent nodes, and no more of the others
+            // than it needs.
             OwnerId::SHARED => most.min(self.needed.saturating_sub(silent)),
             _ => most,
         };

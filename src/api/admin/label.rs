@@ -13,7 +13,7 @@ use crate::error::{ExtendError, Loss};
 use crate::proto::{AdminOp, AdminReply, OwnerToken};
 
 /// The longest text, in bytes; of a longer one this much is written.
-const LONGEST: usize = 256;
+const MAX_LABEL_BYTES: usize = 256;
 
 /// The label of one hold. Comes from [`Client::label`](crate::Client::label).
 ///
@@ -52,7 +52,7 @@ impl Label {
     async fn send(&self, text: &str, lasts: Duration, leave: bool) -> usize {
         let admin_op = AdminOp::Label {
             locks: Arc::clone(&self.locks),
-            text: beginning(text).to_owned(),
+            text: truncate(text).to_owned(),
             lasts,
             leave,
         };
@@ -78,7 +78,7 @@ impl Client {
     /// label: keep secrets out of it.
     ///
     /// # Errors
-    /// The reason, where the lock is lost already.
+    /// The lock is already lost.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -175,9 +175,9 @@ fn not_empty(text: &str) -> &str {
 }
 
 /// As much of a text as is written: whole characters.
-fn beginning(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     let ends = text.char_indices().map(|(at, c)| at + c.len_utf8());
-    let end = ends.take_while(|end| *end <= LONGEST).last();
+    let end = ends.take_while(|end| *end <= MAX_LABEL_BYTES).last();
     &text[..end.unwrap_or(0)]
 }
 
@@ -187,9 +187,9 @@ mod tests {
 
     #[test]
     fn a_long_text_is_cut_between_two_characters() {
-        assert_eq!(beginning("short"), "short");
-        assert_eq!(beginning(""), "");
-        assert_eq!(beginning(&"x".repeat(300)).len(), 256);
-        assert_eq!(beginning(&format!("x{}", "é".repeat(200))).len(), 255);
+        assert_eq!(truncate("short"), "short");
+        assert_eq!(truncate(""), "");
+        assert_eq!(truncate(&"x".repeat(300)).len(), 256);
+        assert_eq!(truncate(&format!("x{}", "é".repeat(200))).len(), 255);
     }
 }

@@ -49,20 +49,20 @@ pub struct Listed {
     /// What a quorum of nodes says.
     #[cfg_attr(feature = "serde", serde(flatten))]
     pub state: LockState,
-    /// What the holder says of itself.
+    /// The holder's label.
     pub label: Option<String>,
     /// On how many nodes there is a key, whoever owns it.
     pub copies: usize,
 }
 
-/// The most locks in one listing, and the most bytes of names from one node.
-const MOST_LOCKS: usize = 10_000;
-const MOST_BYTES: usize = 16 << 20;
+/// Limits on the locks in one listing, and on the bytes of names from one node.
+const MAX_LOCKS: usize = 10_000;
+const MAX_BYTES: usize = 16 << 20;
 
 /// How long one node is asked for names, and then for keys.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 
-/// So many locks are read in one step.
+/// The number of locks that one request reads.
 const BATCH: usize = 128;
 
 /// For operators.
@@ -110,20 +110,21 @@ impl Client {
                 faults.insert(node.to_string(), fault);
             }
         }
-        let few = names.len() <= MOST_LOCKS;
-        let names: Vec<_> = names.into_iter().take(MOST_LOCKS).collect();
+        let few = names.len() <= MAX_LOCKS;
+        let names: Vec<_> = names.into_iter().take(MAX_LOCKS).collect();
         let keys = self.all(|node| self.read_all(node, &names)).await;
-        let forgetful = self.forgetful().await;
-        let whole = ends.iter().zip(&forgetful);
+        let restart_faults = self.restart_faults().await;
+        let whole = ends.iter().zip(&restart_faults);
         let whole = whole.filter(|(end, why)| **end && why.is_none()).count();
         // A lock that is held has a key on at least one of so many nodes.
         let all_named = few && whole > self.quorum().spare();
-        let told = |(keys, why): (Vec<KeyState>, Option<Fault>)| {
+        let discount_restarted = |(keys, why): (Vec<KeyState>, Option<Fault>)| {
             let keys = keys.into_iter();
-            keys.map(|key| verdict::told(key, why.clone())).collect()
+            keys.map(|key| verdict::discount_restarted(key, why.clone()))
+                .collect()
         };
-        let keys = keys.into_iter().zip(forgetful);
-        let keys: Vec<Vec<_>> = keys.map(told).collect();
+        let keys = keys.into_iter().zip(restart_faults);
+        let keys: Vec<Vec<_>> = keys.map(discount_restarted).collect();
         for (node, keys) in self.names().iter().zip(&keys) {
             if let Some(KeyState::Failed(fault)) = keys.last() {
                 faults.entry(node.to_string()).or_insert(fault.clone());
@@ -148,9 +149,9 @@ impl Client {
         node: usize,
         start: &[u8],
     ) -> (BTreeSet<Vec<u8>>, Result<bool, Fault>) {
-        let until = self.now().after(PATIENCE);
+        let until = self.now().after(TIME_LIMIT);
         let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
-        while names.len() <= MOST_LOCKS && bytes <= MOST_BYTES && self.now() < until {
+        while names.len() <= MAX_LOCKS && bytes <= MAX_BYTES && self.now() < until {
             let start = start.to_vec();
             let (keys, next) = match self.ask(node, AdminOp::List { start, from }).await {
                 Ok(AdminReply::Names { names, next }) => (names, next),
@@ -173,7 +174,7 @@ impl Client {
 
     /// What one node has under the keys of `names`. After a failure it is asked for no more.
     async fn read_all(&self, node: usize, names: &[Vec<u8>]) -> Vec<KeyState> {
-        let until = self.now().after(PATIENCE);
+        let until = self.now().after(TIME_LIMIT);
         let mut states = Vec::with_capacity(names.len());
         for batch in names.chunks(BATCH) {
             let key = |name: &Vec<u8>| key::lock_key(&self.core().settings().prefix, name);
@@ -201,7 +202,7 @@ fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
         let keys: Vec<_> = nodes.iter().map(|keys| keys[place].clone()).collect();
         let copies = keys.iter().filter_map(KeyState::owner).count();
         let state = verdict::judge(&keys);
-        // A key that ran out meanwhile, or foreign data.
+        // The key has expired since the scan, or is foreign data.
         let gone = state == LockState::Free || (state == LockState::Split && copies == 0);
         (!gone).then(|| Listed {
             resource,

@@ -1,14 +1,13 @@
-//! What operators ask of the nodes: who holds a lock, which locks there are, how the nodes are; and
-//! how a lock is taken from whoever has it.
+//! The calls for operators: lock status, listing, health check and forced release.
 //!
 //! ```text
 //!   status, list, force_release ─┐                      ┌─► verdict.rs: what the keys mean by quorum
 //!                                ├─ Command::Query × N ─┤
-//!   check ───────────────────────┘                      └─► check/judge.rs: what should be mended
+//!   check ───────────────────────┘                      └─► check/judge.rs: what should be fixed
 //! ```
 //!
-//! The nodes are asked over the client's own connections, all at once, and are the truth: what the
-//! engine believes of a lock plays no part. Judging is pure. `table.rs` prints the results.
+//! The nodes are asked over the client's own connections, all at once, and only their answers
+//! count, not the engine's state. The evaluation is pure. `table.rs` prints the results.
 
 use std::sync::Arc;
 
@@ -45,8 +44,9 @@ pub use crate::proto::{KeyState, OwnerId};
 impl Client {
     /// Who holds the lock on `resource`, by quorum and on each node, and for how long.
     ///
-    /// This is for people. A program that wants the lock should ask for it
-    /// ([`Lock::try_acquire`](crate::Lock::try_acquire)): the answer may be out of date when it arrives.
+    /// This is a diagnostic. A program that wants the lock should try to acquire it
+    /// ([`Lock::try_acquire`](crate::Lock::try_acquire)): the answer may be out of date when it
+    /// arrives.
     ///
     /// The nodes are asked over the client's own connections, and their keys count as they are, also on
     /// a node without a vote. A node without an answer is in the result with its
@@ -89,10 +89,10 @@ impl Client {
         })
     }
 
-    /// What every node says when it is asked `admin_op` about the key of `resource`.
+    /// Returns every node's reply to `admin_op` about the key of `resource`.
     ///
     /// # Errors
-    /// There can be no lock of this name.
+    /// The resource name is invalid.
     async fn keys(
         &self,
         resource: &[u8],
@@ -106,12 +106,17 @@ impl Client {
             Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
             Err(fault) => KeyState::Failed(fault),
         };
-        let keys = answers.into_iter().map(key).zip(self.forgetful().await);
-        Ok(keys.map(|(key, why)| verdict::told(key, why)).collect())
+        let keys = answers
+            .into_iter()
+            .map(key)
+            .zip(self.restart_faults().await);
+        Ok(keys
+            .map(|(key, why)| verdict::discount_restarted(key, why))
+            .collect())
     }
 
-    /// Why a node may have forgotten what is held, if that is so: who holds a lock sets its key there again.
-    async fn forgetful(&self) -> Vec<Option<Fault>> {
+    /// Returns a fault for each node that restarted recently, and so may have forgotten a lock.
+    async fn restart_faults(&self) -> Vec<Option<Fault>> {
         let nodes = self.nodes().await.into_iter();
         let why = |node: NodeStatus| match node.state {
             NodeState::Restarting { .. } => Some(Fault::new(
@@ -128,10 +133,10 @@ impl Client {
         join_all((0..self.quorum().nodes()).map(ask)).await
     }
 
-    /// What one node answers.
+    /// Sends one operation to one node.
     ///
     /// # Errors
-    /// It does not, and why.
+    /// The node did not answer, or answered with an error.
     async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
         let (reply, answer) = oneshot::channel();
         let unusable =
@@ -152,7 +157,7 @@ impl Client {
         }
     }
 
-    /// How the nodes are called, in their order.
+    /// The names of the nodes, in configuration order.
     fn names(&self) -> &[Arc<str>] {
         &self.core().source().names
     }

@@ -1,4 +1,4 @@
-//! Texts for tables that people read, which have a width.
+//! Shortens text to fit a table column.
 
 /// The beginning of a text, of `most` letters at the most.
 pub(crate) fn cut(text: &str, most: usize) -> String {

@@ -1,4 +1,4 @@
-//! What is under a lock's key on each node, and what that means by quorum.
+//! Derives the state of a lock from its key on each node.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -22,8 +22,8 @@ pub struct Status {
     /// What a quorum of nodes says.
     #[cfg_attr(feature = "serde", serde(flatten))]
     pub state: LockState,
-    /// What the holder says of itself: see [`Client::label`](crate::Client::label). Anybody who may
-    /// write keys can write one.
+    /// The holder's label: see [`Client::label`](crate::Client::label). Anybody who may write keys
+    /// can write one.
     pub label: Option<String>,
     /// How many nodes make a quorum.
     pub needed: usize,
@@ -46,7 +46,7 @@ pub struct Status {
 pub enum LockState {
     /// One owner's key is on a quorum of nodes.
     Held {
-        /// Whose.
+        /// The holder.
         owner: OwnerId,
         /// On how many nodes it was seen.
         #[cfg_attr(feature = "serde", serde(rename = "owner_nodes"))]
@@ -61,8 +61,8 @@ pub enum LockState {
     },
     /// A quorum of nodes says that it is [shared](crate::Lock::shared).
     Shared {
-        /// By how many, where the nodes tell: needs `+zcard`. One that has died may be among them for up
-        /// to its TTL.
+        /// The number of holders, if the nodes report it, which needs `+zcard`. One that has died
+        /// may be among them for up to its TTL.
         holders: Option<usize>,
         /// On how many nodes it was seen.
         #[cfg_attr(feature = "serde", serde(rename = "owner_nodes"))]
@@ -84,13 +84,13 @@ pub enum LockState {
 }
 
 impl LockState {
-    /// Whether one owner has a quorum, or those who share it.
+    /// Whether the lock is held, exclusively or shared.
     #[must_use]
     pub fn is_held(&self) -> bool {
         matches!(self, LockState::Held { .. } | LockState::Shared { .. })
     }
 
-    /// Who holds it alone.
+    /// The exclusive holder, if there is one.
     #[must_use]
     pub fn owner(&self) -> Option<OwnerId> {
         match self {
@@ -121,9 +121,9 @@ pub struct NodeKey {
     pub state: KeyState,
 }
 
-/// What a node tells by a key. One that may have forgotten locks says nothing by having none.
-pub(super) fn told(key: KeyState, forgetful: Option<Fault>) -> KeyState {
-    match forgetful {
+/// A missing key proves nothing on a node that restarted recently, so it counts as a fault.
+pub(super) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
+    match restart_faults {
         Some(why) if key == KeyState::Absent => KeyState::Failed(why),
         _ => key,
     }
@@ -145,7 +145,7 @@ pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
     owners
 }
 
-/// What the keys on all nodes come to.
+/// Derives the state of the lock from the keys of all nodes.
 pub(super) fn judge(keys: &[KeyState]) -> LockState {
     let quorum = Quorum::of(keys.len());
     let needed = quorum.needed();
@@ -171,7 +171,7 @@ pub(super) fn judge(keys: &[KeyState]) -> LockState {
         };
         let mut counts: Vec<usize> = keys.iter().filter_map(count).collect();
         counts.sort_by_key(|count| Reverse(*count));
-        // Each of them is on a quorum, as a rule.
+        // Each holder is normally listed on a quorum.
         let holders = counts.get(needed - 1).copied();
         LockState::Shared {
             holders,
@@ -188,7 +188,7 @@ pub(super) fn judge(keys: &[KeyState]) -> LockState {
     }
 }
 
-/// What the owner with a quorum says of itself.
+/// Returns the label of the owner that has a quorum.
 pub(super) fn label(keys: &[KeyState]) -> Option<String> {
     let holder = judge(keys).owner()?;
     keys.iter().find_map(|key| match key {

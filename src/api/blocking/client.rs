@@ -32,7 +32,7 @@ impl Client {
     /// As [`Client::open`](crate::Client::open): no I/O.
     ///
     /// # Errors
-    /// A URL that cannot be used, none at all, or one node twice.
+    /// A URL is invalid, the list is empty, or a node is listed twice.
     ///
     /// ```
     /// use quorumlock::blocking::Client;
@@ -48,7 +48,7 @@ impl Client {
     /// As [`Client::with_config`](crate::Client::with_config): no I/O.
     ///
     /// # Errors
-    /// The setting that cannot be used, its value, where it came from and what to write instead.
+    /// A setting is invalid. The error names it, its value, its origin and the fix.
     ///
     /// ```
     /// use std::time::Duration;
@@ -126,12 +126,12 @@ impl Client {
         self.client.semaphore(name, permits).into()
     }
 
-    /// Takes over a lease that [`Guard::detach`] let go of, here or in another process. Blocks for
+    /// Takes over a lease that [`Guard::detach`] detached, in this or another process. Blocks for
     /// one round trip, or `node_timeout`.
     ///
     /// # Errors
-    /// [`AttachError::Lost`] the lease is over; [`AttachError::Unavailable`] no quorum answered,
-    /// and the ticket is as good as before. See [`Client::attach`](crate::Client::attach).
+    /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum
+    /// answered; the ticket stays valid then. See [`Client::attach`](crate::Client::attach).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -150,12 +150,12 @@ impl Client {
         wait(self.client.attach(ticket)).map(Guard::from)
     }
 
-    /// Ends the client: releases what its guards hold, makes calls that wait on other threads fail
-    /// with [`AcquireError::Closed`](crate::AcquireError::Closed), and blocks until the nodes have
-    /// confirmed. For how long, [`Client::close`](crate::Client::close) says.
+    /// Closes the client: releases what its guards hold, makes calls that wait on other threads
+    /// fail with [`AcquireError::Closed`](crate::AcquireError::Closed), and blocks until the nodes
+    /// have confirmed. For how long, [`Client::close`](crate::Client::close) says.
     ///
     /// # Errors
-    /// How many releases no quorum has confirmed. Their keys run out with their TTL.
+    /// Some releases were not confirmed by a quorum. Their keys expire with their TTL.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

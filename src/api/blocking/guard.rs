@@ -11,8 +11,10 @@ use crate::quorum::FencingToken;
 
 /// A held lock: [`quorumlock::Guard`](crate::Guard) with calls that block.
 ///
-/// It extends itself on the client's thread, whatever the thread that has it does. Dropping it
-/// releases the lock, and does not block; [`Guard::release`] blocks, and says how it went.
+/// It extends itself on the client's thread, whatever the owning thread does. Dropping it starts
+/// the release, and [`Guard::release`] also waits for the result. A drop blocks only if the client
+/// and all its locks are already dropped: the last guard then waits up to half a second for the
+/// release to be sent.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -103,7 +105,7 @@ impl Guard {
         self.guard.is_held()
     }
 
-    /// For how long yet, unless it is extended: zero once it is lost. Does no I/O.
+    /// The remaining validity, unless it is extended: zero once it is lost. Does no I/O.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -139,7 +141,7 @@ impl Guard {
     }
 
     /// Blocks until the lock is lost and says why, or returns nothing after `limit`, counted by the
-    /// boot-time clock. [`Duration::MAX`] is no limit. The word comes no later than the end of
+    /// boot-time clock. [`Duration::MAX`] is no limit. It returns no later than the end of
     /// validity, whether or not any node answers.
     ///
     /// ```
@@ -176,8 +178,8 @@ impl Guard {
     /// while the guard extends itself.
     ///
     /// # Errors
-    /// [`ExtendError::Unconfirmed`] no quorum answered, and the old deadline stands;
-    /// [`ExtendError::Lost`] the lock is not held any more.
+    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline stands.
+    /// [`ExtendError::Lost`] if the lock is no longer held.
     ///
     /// # Round trips
     /// One, after the one of an extension that is under way.
@@ -236,9 +238,9 @@ impl Guard {
         wait(self.guard.downgrade())
     }
 
-    /// Lets go of the lock without releasing it: it stays held for [`Guard::remaining`], and whoever
-    /// has the ticket can go on with [`Client::attach`](super::Client::attach). Asks no
-    /// node.
+    /// Gives up the guard without releasing the lock. The lock stays held for [`Guard::remaining`],
+    /// and the ticket's owner can take it over with [`Client::attach`](super::Client::attach). Asks
+    /// no node.
     ///
     /// # Errors
     /// As for [`Guard::detach`](crate::Guard::detach).

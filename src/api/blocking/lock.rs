@@ -150,7 +150,7 @@ impl Lock {
         self.lock.max_hold(limit).into()
     }
 
-    /// Shares the lock with all who share it, too: [`Lock::shared`](crate::Lock::shared).
+    /// Acquires the lock in shared mode: [`Lock::shared`](crate::Lock::shared).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -199,8 +199,9 @@ impl Lock {
         self.lock.notice()
     }
 
-    /// Blocks until the lock is ours, for as long as the setting `wait` says, and returns the guard
-    /// that holds it. Threads and tasks of one client are served in the order in which they came.
+    /// Blocks until the lock is acquired, and returns the guard that holds it. The wait is limited
+    /// by [`Lock::wait`] or the setting `wait`, 30 seconds by default. Threads and tasks of one
+    /// client are served in order of arrival.
     ///
     /// For a single try see [`Lock::try_acquire`]; for work that is one closure see [`Lock::run`].
     ///
@@ -210,9 +211,9 @@ impl Lock {
     /// the client meanwhile. Nothing is held then, and what was set is being deleted.
     ///
     /// # Guarantee
-    /// Nobody else holds the lock until [`Guard::remaining`] is over, on the boot-time clock, as
-    /// long as clocks run apart by less than the drift allowance. A process that stands still may
-    /// wake up after that: check [`Guard::is_held`] before each step that matters.
+    /// No other client holds the lock for [`Guard::remaining`], apart from the [documented
+    /// exceptions](crate#guarantees). A paused process may wake up after that: check
+    /// [`Guard::is_held`] before each step that matters.
     ///
     /// # Round trips
     /// One when the lock is free; the rest is as for [`Lock::acquire`](crate::Lock::acquire).
@@ -260,8 +261,9 @@ impl Lock {
     /// that matters.
     ///
     /// # Errors
-    /// [`RunError::Acquire`] the lock was not acquired, and the work never began;
-    /// [`RunError::Lost`] the lock was lost while the work ran, and what it returned is discarded.
+    /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
+    /// [`RunError::Lost`] if the lock was lost while the work ran, and what it returned is
+    /// discarded.
     ///
     /// # Round trips
     /// Those of [`Lock::acquire`], and one for the release.

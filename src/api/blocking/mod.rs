@@ -13,21 +13,20 @@
 //! # }
 //! ```
 //!
-//! It is a front: settings, errors, guarantees and round trips are those of the calls of the same
-//! name outside this module. A client talks to its nodes on a thread of its own, so a caller needs
-//! no runtime; it sleeps until that thread has the answer. Guards extend themselves meanwhile, as
-//! everywhere, however long the caller is busy.
+//! This is a thin wrapper: settings, errors, guarantees and round trips are those of the calls of
+//! the same name outside this module. A client talks to its nodes on a thread of its own, so a
+//! caller needs no runtime; it sleeps until that thread has the answer. Guards extend themselves
+//! meanwhile, as everywhere, however long the caller is busy.
 //!
 //! Three things are different:
 //!
-//! - A call cannot be dropped half way. What bounds it is the setting `wait` ([`Lock::wait`]), or
+//! - A call cannot be cancelled. It is bounded by the setting `wait` ([`Lock::wait`]), or ended by
 //!   [`Client::close`] on another thread.
-//! - [`Lock::run`] cannot stop a closure when the lock is lost. The closure must look:
-//!   [`Held::is_held`](crate::Held::is_held) before each step that matters, or [`wait_for`] the end of
-//!   [`Held::lost`](crate::Held::lost) on a thread beside it.
-//! - Inside a runtime these calls work, and never panic: the answer does not come by way of that
-//!   runtime. But they keep its thread, and with it every other task that runs there. Use them in
-//!   `spawn_blocking`, or use the calls that are async.
+//! - [`Lock::run`] cannot stop a closure when the lock is lost. The closure must check
+//!   [`Held::is_held`](crate::Held::is_held) before each step that matters, or another thread must
+//!   [`wait_for`] [`Held::lost`](crate::Held::lost).
+//! - These calls work inside an async runtime and never panic there, but they block its thread and
+//!   every task on it. Use them in `spawn_blocking`, or use the async API.
 //!
 //! What is not here is reached by [`wait`] and [`Client::as_async`]:
 //!

@@ -1,4 +1,4 @@
-//! Waiting for a future on a thread that has nothing else to do.
+//! A minimal executor that blocks the calling thread.
 
 use std::future::Future;
 use std::pin::pin;
@@ -12,7 +12,8 @@ use tokio::task::unconstrained;
 
 use crate::clock::Clock;
 
-/// Blocks the calling thread until `future` has its output: for what has no call of its own here.
+/// Blocks the calling thread until `future` completes. Use it for calls that have no blocking
+/// version.
 ///
 /// It is meant for the futures of this crate, which need no runtime. One that needs the timers or
 /// sockets of a runtime does not get them from this.
@@ -71,7 +72,7 @@ pub fn wait_for<F: Future>(future: F, limit: Duration) -> Option<F::Output> {
 
 /// A thread that waits.
 ///
-/// The flag is what counts, since a future may use up the thread's one permit to go on.
+/// The flag is authoritative, because the future itself may consume the thread's unpark token.
 ///
 /// Futures are polled `unconstrained`: inside a task of tokio its budget for one poll would be used
 /// up by many calls in a row, and never be filled again, since the task does not come to an await.
@@ -90,7 +91,7 @@ impl Sleeper {
         (sleeper, waker)
     }
 
-    /// May end for nothing.
+    /// Parks the thread. It may return spuriously.
     fn sleep(&self, limit: Duration) {
         if !self.woken.swap(false, Ordering::Acquire) {
             thread::park_timeout(limit);

@@ -1,4 +1,4 @@
-//! Extensions by hand.
+//! Manual extensions and downgrades.
 
 use std::time::Duration;
 
@@ -20,14 +20,27 @@ impl Guard {
     /// Asks the nodes for a full TTL from now. Not needed while the guard extends itself.
     ///
     /// # Errors
-    /// [`ExtendError::Unconfirmed`] no quorum answered, and the old deadline stands;
-    /// [`ExtendError::Lost`] the lock is not held any more.
+    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline stands.
+    /// [`ExtendError::Lost`] if the lock is no longer held.
     ///
     /// # Cancel safety
-    /// Dropping the future does not take the extension back.
+    /// Dropping the future does not cancel the extension.
     ///
     /// # Round trips
     /// One, after the one of an extension that is under way.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let guard = client.lock("import").auto_extend(false).acquire().await?;
+    /// for _batch in 0..3 {
+    ///     guard.extend().await?;
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("renew", "refresh"))]
     pub async fn extend(&self) -> Result<(), ExtendError> {
         self.ask(|_| Ok(None)).await
     }
@@ -40,26 +53,40 @@ impl Guard {
     ///
     /// # Cancel safety
     /// As for [`Guard::extend`].
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// use std::time::Duration;
+    ///
+    /// let guard = client.lock("import").acquire().await?;
+    /// guard.extend_to(Duration::from_secs(40)).await?;
+    /// assert!(guard.remaining() > Duration::from_secs(30));
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
     pub async fn extend_to(&self, ttl: Duration) -> Result<(), ExtendError> {
         let ttl = whole_millis(ttl);
         self.ask(|part| part.settings.timing(Some(ttl)).map(Some))
             .await
     }
 
-    /// Shares the lock from now on, without a gap: others can have it [shared](crate::Lock::shared), too,
-    /// and nobody has it alone in between. There is no way back.
+    /// Turns an exclusive lock into a [shared](crate::Lock::shared) one atomically: no writer can
+    /// acquire it in between. There is no upgrade.
     ///
     /// The guard counts as shared from the call on, and has another
     /// [fencing token](Guard::fencing_token): use that for what follows. The lock stays held whatever the
     /// call returns, unless it is lost. For a lock that is shared already it is a [`Guard::extend`].
     ///
     /// # Errors
-    /// [`ExtendError::Unconfirmed`] no quorum answered: others get in with the next extension that
-    /// succeeds. [`ExtendError::Lost`] the lock is not held any more. [`ExtendError::Invalid`] the guard
-    /// holds several locks, or its store cannot share one; nothing was changed.
+    /// [`ExtendError::Unconfirmed`] if no quorum answered; readers are admitted after the next
+    /// successful extension. [`ExtendError::Lost`] if the lock is no longer held.
+    /// [`ExtendError::Invalid`] if the guard holds several locks, or its store cannot share one;
+    /// nothing was changed.
     ///
     /// # Cancel safety
-    /// Dropping the future does not take it back.
+    /// Dropping the future does not cancel the downgrade.
     ///
     /// # Round trips
     /// As for [`Guard::extend`].

@@ -12,7 +12,8 @@ use crate::engine::{Command, WeakClaim};
 use crate::error::Printable;
 use crate::quorum::FencingToken;
 
-/// A look at a held lock, for the work that runs under it. Keeps nothing alive.
+/// A view of a held lock, for the work that runs under it. It keeps neither the lock nor the client
+/// alive.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -37,7 +38,7 @@ pub struct Held {
 }
 
 impl Held {
-    fn looks(&self) -> impl Iterator<Item = &WeakClaim> {
+    fn claims(&self) -> impl Iterator<Item = &WeakClaim> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
@@ -50,7 +51,7 @@ impl Held {
     /// As [`Guard::resources`](super::Guard::resources).
     #[must_use]
     pub fn resources(&self) -> Vec<&[u8]> {
-        let holds = self.looks().map(|look| &look.hold);
+        let holds = self.claims().map(|claim| &claim.hold);
         holds.map(|hold| hold.spec().resource()).collect()
     }
 
@@ -66,43 +67,44 @@ impl Held {
     /// As [`Guard::is_held`](super::Guard::is_held).
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.looks().all(|look| look.hold.valid_until().is_some())
+        self.claims()
+            .all(|claim| claim.hold.valid_until().is_some())
     }
 
     /// As [`Guard::remaining`](super::Guard::remaining).
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        let remaining = self.looks().map(|look| look.hold.remaining());
+        let remaining = self.claims().map(|claim| claim.hold.remaining());
         remaining.min().unwrap_or_default()
     }
 
     /// As [`Guard::expiring`](super::Guard::expiring).
     pub async fn expiring(&self, before: Duration) {
-        let warnings = self.looks().map(|look| {
+        let warnings = self.claims().map(|claim| {
             let (reply, warned) = oneshot::channel();
-            look.handle.send(Command::Warn {
-                hold: look.id,
+            claim.handle.send(Command::Warn {
+                hold: claim.id,
                 before,
                 reply,
             });
             warned
         });
-        // A reply that is dropped says that nothing is left.
+        // A dropped reply means that the hold has ended, which counts as a warning.
         let _ = select_all(warnings).await;
     }
 
     /// As [`Guard::lost`](super::Guard::lost).
     pub fn lost(&self) -> Lost {
-        let others = self.others.iter().map(|look| Arc::clone(&look.hold));
+        let others = self.others.iter().map(|claim| Arc::clone(&claim.hold));
         Lost::new(&self.first.hold, others.collect())
     }
 }
 
 #[cfg(feature = "test-util")]
 impl Held {
-    /// As [`Held::is_held`], without a trace.
+    /// Like [`Held::is_held`], but does not record an expiry that it notices.
     pub(crate) fn peek(&self) -> bool {
-        self.looks().all(|look| look.hold.peek().is_some())
+        self.claims().all(|claim| claim.hold.peek().is_some())
     }
 }
 

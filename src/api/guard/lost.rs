@@ -26,9 +26,9 @@ use crate::error::Loss;
 #[must_use = "a future does nothing unless it is polled"]
 pub struct Lost {
     hold: Arc<Hold>,
-    /// What is held with it: the end of one is the end of all, at the latest when somebody looks.
+    /// The other locks of a set. Each poll checks them, since the loss of one is the loss of all.
     others: Vec<Arc<Hold>>,
-    /// Its entry among those that wait, from the first poll on.
+    /// The index of its waker in the hold, set by the first poll.
     waiter: Option<usize>,
 }
 
@@ -83,7 +83,7 @@ mod tests {
 
     use super::*;
 
-    /// Whoever has ended one part may stand still before it ends the others.
+    /// The thread that ends one part may be paused before it ends the others.
     #[test]
     fn a_set_is_lost_as_soon_as_one_part_has_ended() {
         let (first, second) = (Hold::endless(), Hold::endless());

@@ -1,4 +1,4 @@
-//! The guard: proof of holding, as long as it says so.
+//! The guard that holds a lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,24 +13,24 @@ use crate::engine::{Claim, Command, Hold, Secret};
 use crate::error::{ConfigError, DetachError, Loss, Origin, Printable};
 use crate::quorum::FencingToken;
 
-mod bond;
 mod extend;
 mod held;
+mod link;
 mod lost;
 mod release;
 
-use bond::Bond;
 pub(crate) use extend::whole_millis;
 pub use held::Held;
+use link::LossLink;
 pub use lost::Lost;
 
 /// A held lock, or several that are held as one.
 ///
-/// It extends itself unless `auto_extend` is off. Dropping it releases the lock, without blocking
-/// and without a runtime; [`Guard::release`] does the same and says how it went. Only whoever drops the
-/// last guard of a client that is gone waits until the release is sent, for half a second at most. A
-/// guard that is leaked (`std::mem::forget`) goes on extending itself until `max_hold`, or until the
-/// process ends.
+/// It extends itself unless `auto_extend` is off. Dropping it starts the release and needs no
+/// runtime; [`Guard::release`] also waits for the result. A drop does not block, with one
+/// exception: if the client and all its locks are already dropped, the last guard waits up to half
+/// a second for the release to be sent. A guard that is leaked (`std::mem::forget`) goes on
+/// extending itself until `max_hold`, or until the process ends.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -50,16 +50,17 @@ pub use lost::Lost;
 /// # }
 /// ```
 #[must_use = "the lock is released when the guard is dropped"]
+#[doc(alias("Lease"))]
 pub struct Guard {
     first: HeldPart,
-    /// What is held together with it.
+    /// The other locks of a set.
     others: ThinVec<HeldPart>,
 }
 
 /// One lock that a guard holds.
 pub(crate) struct HeldPart {
     pub(crate) claim: Claim,
-    /// Those of its client.
+    /// The settings of the lock's client.
     pub(crate) settings: Arc<Settings>,
 }
 
@@ -67,7 +68,7 @@ impl Guard {
     pub(crate) fn new(first: HeldPart, others: ThinVec<HeldPart>) -> Self {
         let guard = Guard { first, others };
         if !guard.others.is_empty() {
-            Bond::tie(guard.parts().map(|part| part.claim.look()).collect());
+            LossLink::register(guard.parts().map(|part| part.claim.look()).collect());
         }
         guard
     }
@@ -106,11 +107,11 @@ impl Guard {
     /// is [`FencingToken::NONE`], which is smaller than every token ever granted.
     ///
     /// # Guarantee
-    /// Of two grants of one resource, the later one has the larger token, whatever clocks, pauses and
-    /// delays do, as long as the nodes keep their data. If nodes lose data, `restart_guard` must be on,
-    /// and their clocks must not be `max_ttl` or more behind the others'. Tasks of one client that hand a
-    /// lock on to each other share one grant, and have tokens in their order, all below that of the next
-    /// grant.
+    /// Of two grants of one resource, the later one has the larger token, whatever clocks, pauses
+    /// and delays do, as long as the nodes keep their data. If nodes lose data, `restart_guard`
+    /// must be on, and their clocks must not be `max_ttl` or more behind the others'. Tasks of one
+    /// client that hand a lock over to each other share one grant, and have tokens in their order,
+    /// all below that of the next grant.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -128,6 +129,7 @@ impl Guard {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias("epoch", "sequencer"))]
     pub fn fencing_token(&self) -> FencingToken {
         self.first.claim.token
     }
@@ -142,13 +144,14 @@ impl Guard {
 
     /// The time left unless the lock is extended; zero once it is lost. Does no I/O.
     #[must_use]
+    #[doc(alias("validity"))]
     pub fn remaining(&self) -> Duration {
         let remaining = self.holds().map(|hold| hold.remaining());
         remaining.min().unwrap_or_default()
     }
 
-    /// A future that ends when the lock is lost or released, and says why. It ends no later than
-    /// the validity, whether or not any node answers.
+    /// Returns a future that resolves with the reason when the lock is lost or released. It
+    /// resolves no later than the validity, whether or not any node answers.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -210,17 +213,17 @@ impl Guard {
         }
     }
 
-    /// Lets go of the lock without releasing it: it stays held for [`Guard::remaining`], and
-    /// whoever has the ticket can go on with [`Client::attach`](crate::Client::attach). To leave
-    /// more time, call [`Guard::extend_to`] first.
+    /// Gives up the guard without releasing the lock. The lock stays held for [`Guard::remaining`],
+    /// and the ticket's owner can take it over with [`Client::attach`](crate::Client::attach). To
+    /// leave more time, call [`Guard::extend_to`] first.
     ///
     /// # Errors
-    /// [`DetachError::Lost`] the lock is lost already. [`DetachError::Invalid`] the guard holds several
-    /// locks, which have no common ticket; they are released.
+    /// [`DetachError::Lost`] if the lock is already lost. [`DetachError::Invalid`] if the guard
+    /// holds several locks, which have no common ticket; they are released.
     ///
     /// # Cancel safety
-    /// Dropping the future before it has given the ticket releases the lock, or lets it run out
-    /// with its TTL.
+    /// Dropping the future before it has given the ticket releases the lock, or lets it expire with
+    /// its TTL.
     ///
     /// # Round trips
     /// None.
@@ -248,7 +251,7 @@ impl Guard {
         Ok(self.first.detach().await?)
     }
 
-    /// Lets go of all without a release: they stay held for [`Guard::remaining`].
+    /// Detaches all locks without a release, so that they stay held for [`Guard::remaining`].
     pub(crate) async fn leave(self) -> Result<(), Loss> {
         for part in std::iter::once(self.first).chain(self.others) {
             part.detach().await?;
@@ -256,10 +259,10 @@ impl Guard {
         Ok(())
     }
 
-    /// The key of each lock, and what proves its lease, for whatever else is bound to it.
+    /// Returns the key and the owner token of each lock, for writes that require ownership.
     ///
     /// # Errors
-    /// The reason, where the lock is lost already.
+    /// The lock is already lost.
     pub(crate) async fn secrets(&self) -> Result<Vec<(Arc<[u8]>, Secret)>, Loss> {
         let mut secrets = Vec::new();
         for HeldPart { claim, .. } in self.parts() {

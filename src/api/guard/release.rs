@@ -1,4 +1,4 @@
-//! Letting go by hand: the release whose outcome somebody waits for.
+//! The explicit release, which waits for its result.
 
 use std::sync::Arc;
 
@@ -13,22 +13,22 @@ use crate::error::{Loss, Printable, ReleaseError};
 
 impl Guard {
     /// Releases the lock on all nodes, and waits until a quorum has confirmed it, or until so many
-    /// nodes have failed that none can. A node that hangs has failed when its connection is given up:
-    /// as a rule within two seconds, or twice `node_timeout` where that is longer.
+    /// nodes have failed that none can. A node that hangs has failed when its connection times out:
+    /// usually within two seconds, or twice `node_timeout` where that is longer.
     ///
-    /// `Ok` means that the lock was held from [`Lock::acquire`](crate::Lock::acquire) until now.
-    /// If it does not matter how it went, drop the guard instead.
+    /// `Ok` means that the lock was held from [`Lock::acquire`](crate::Lock::acquire) until now. If
+    /// the result does not matter, drop the guard instead.
     ///
     /// If another task of this client waits for the lock, it may be handed over without asking the
-    /// nodes. The result is then `Ok` even if somebody has deleted the keys since the last extension.
+    /// nodes. The result is then `Ok` even if the keys were deleted since the last extension.
     ///
     /// # Errors
-    /// [`ReleaseError::Lost`] the lock was lost before, and since then another holder may have been at
-    /// work. [`ReleaseError::Unconfirmed`] the lock was held to the end, but no quorum
-    /// answered in time; the release goes on in the background, and at the latest the keys expire.
+    /// [`ReleaseError::Lost`] if the lock was lost earlier, so that another holder may have worked
+    /// since. [`ReleaseError::Unconfirmed`] if the lock was held to the end, but no quorum answered
+    /// in time; the release goes on in the background, and at the latest the keys expire.
     ///
     /// # Cancel safety
-    /// The release happens, whether or not anybody waits for it.
+    /// The release continues if the future is dropped.
     ///
     /// # Round trips
     /// One. None if the lock is lost already, or is handed over.
@@ -45,6 +45,7 @@ impl Guard {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
+    #[doc(alias("unlock"))]
     pub async fn release(self) -> Result<(), ReleaseError> {
         let span = debug_span!(
             "release",
@@ -52,7 +53,7 @@ impl Guard {
             validity = ?self.remaining(),
             outcome = Empty,
         );
-        let outcome = self.let_go().instrument(span.clone()).await;
+        let outcome = self.release_parts().instrument(span.clone()).await;
         match &outcome {
             Ok(()) => span.record("outcome", "in_time"),
             Err(ReleaseError::Lost(_)) => span.record("outcome", "already_lost"),
@@ -61,7 +62,7 @@ impl Guard {
         outcome
     }
 
-    async fn let_go(self) -> Result<(), ReleaseError> {
+    async fn release_parts(self) -> Result<(), ReleaseError> {
         if let Some(loss) = self.loss() {
             return Err(ReleaseError::Lost(loss));
         }
@@ -79,7 +80,7 @@ impl Guard {
             // Without an answer it was lost, or closed, before the release came to its turn.
             let lost = |_| Err(ReleaseError::Lost(hold.loss().unwrap_or(Loss::Closed)));
             let outcome = outcome.await.unwrap_or_else(lost);
-            // A loss says more than a release that nobody has confirmed.
+            // A loss takes precedence over an unconfirmed release.
             if outcome.is_err() && !matches!(all, Err(ReleaseError::Lost(_))) {
                 all = outcome;
             }

@@ -6,109 +6,116 @@
 //!        └── wait in its line ◄─────┘
 //! ```
 //!
-//! A call that waits holds only locks that come before the one it waits for. So nobody waits in a ring,
-//! and each lock is as fair as it is alone.
+//! A call that waits holds only locks that come before the one it waits for. This rules out
+//! deadlocks, and each lock is as fair as it is on its own.
 
 use std::sync::Arc;
 
-use super::call::{Limit, ask_all, unfinished};
-use super::part::{Own, Part};
+use super::call::{Deadline, send_all, unfinished};
+use super::part::{Overrides, Part};
 use crate::api::guard::Guard;
 use crate::engine::{AcquireKind, Claim, Spec, Terms};
 use crate::error::{AcquireError, ConfigError, Headline};
 use crate::quorum::Wait;
 
-/// How often a lock is taken anew that was lost when the set was complete, or whose nodes do not take the
-/// token of the set.
-const MOST_TRIES: u32 = 3;
+/// Limits the retries for a lock that is lost before the set is complete, or whose nodes do not
+/// store the set's token.
+const MAX_TRIES: u32 = 3;
 
 /// One lock of the set.
-struct Place<'a> {
+struct Member<'a> {
     part: &'a Part,
-    /// What it is asked for with: it extends itself until the set is complete, for as long as it takes.
+    /// The terms while the set is incomplete: the lock extends itself, without `max_hold`.
     gathering: Spec,
-    /// What it is held with.
+    /// The terms once the set is complete.
     held: Spec,
     claim: Option<Claim>,
 }
 
-pub(super) async fn acquire(parts: &[Part], own: &Own, wait: Wait) -> Result<Guard, AcquireError> {
-    let places = parts.iter().map(|part| Place::new(part, &part.own_or(own)));
-    let mut places: Vec<Place<'_>> = places.collect::<Result<_, _>>()?;
-    let limit = Limit::new(parts, wait);
+pub(super) async fn acquire(
+    parts: &[Part],
+    overrides: &Overrides,
+    wait: Wait,
+) -> Result<Guard, AcquireError> {
+    let members = parts
+        .iter()
+        .map(|part| Member::new(part, &part.overrides_or(overrides)));
+    let mut members: Vec<Member<'_>> = members.collect::<Result<_, _>>()?;
+    let limit = Deadline::new(parts, wait);
     let set = AcquireKind::All(Arc::default());
-    let (mut at_once, mut tries) = (true, 0);
+    let (mut uncontended, mut tries) = (true, 0);
     loop {
-        at_once &= gather(&mut places, &limit, &set).await?;
-        join(&mut places).await;
-        let Some(lost) = places.iter().find(|place| !place.is_held()) else {
+        uncontended &= gather(&mut members, &limit, &set).await?;
+        join(&mut members).await;
+        let Some(lost) = members.iter().find(|member| !member.is_held()) else {
             break;
         };
         tries += 1;
-        if tries == MOST_TRIES || limit.is_over() {
+        if tries == MAX_TRIES || limit.has_passed() {
             return Err(unfinished(&lost.part.resource, Headline::NotJoined));
         }
-        at_once = false;
+        uncontended = false;
     }
-    let by_hand = |place: &Place<'_>| place.held.terms.extend_every.is_none();
-    let by_hand = places.iter().any(by_hand);
-    let held = places.into_iter();
-    let mut held = held.filter_map(|place| Some(place.part.held(place.claim?)));
+    let is_manual = |member: &Member<'_>| member.held.terms.extend_every.is_none();
+    let is_manual = members.iter().any(is_manual);
+    let held = members.into_iter();
+    let mut held = held.filter_map(|member| Some(member.part.held(member.claim?)));
     let first = held.next().ok_or(AcquireError::Closed)?;
     let guard = Guard::new(first, held.collect());
-    if by_hand && !at_once {
+    if is_manual && !uncontended {
         // The first full TTL begins now. Without a quorum the present deadline stands.
         let _ = guard.extend().await;
     }
     Ok(guard)
 }
 
-/// Takes the locks that are missing. Whether all of them were free at once.
+/// Acquires the missing locks. Returns whether all of them were free at once.
 async fn gather(
-    places: &mut [Place<'_>],
-    limit: &Limit,
+    members: &mut [Member<'_>],
+    limit: &Deadline,
     set: &AcquireKind,
 ) -> Result<bool, AcquireError> {
-    let mut at_once = true;
+    let mut uncontended = true;
     loop {
-        // When its time is up meanwhile, it asks once more: also for what it has left to others.
-        let last = limit.is_over();
-        let Some((refused, error)) = ask_for_missing(places, limit, set).await? else {
-            return Ok(at_once);
+        // After the deadline there is one last attempt, which includes the locks that were given
+        // back.
+        let last = limit.has_passed();
+        let Some((refused, error)) = try_missing(members, limit, set).await? else {
+            return Ok(uncontended);
         };
         if !error.is_retryable() || last {
             return Err(error);
         }
-        at_once = false;
-        let mut behind = places.iter_mut().skip(refused);
-        let Some(place) = behind.next() else {
+        uncontended = false;
+        let mut behind = members.iter_mut().skip(refused);
+        let Some(member) = behind.next() else {
             return Err(error);
         };
-        behind.for_each(|place| place.claim = None);
-        let wanted = vec![(place.part, place.gathering.clone())];
-        for call in ask_all(wanted, limit.left(), set)? {
-            place.claim = Some(call.await?.claim);
+        behind.for_each(|member| member.claim = None);
+        let wanted = vec![(member.part, member.gathering.clone())];
+        for call in send_all(wanted, limit.left(), set)? {
+            member.claim = Some(call.await?.claim);
         }
     }
 }
 
-/// Asks for all that are missing, each in one round. The first one that was refused, and why.
-async fn ask_for_missing(
-    places: &mut [Place<'_>],
-    limit: &Limit,
+/// Tries each missing lock once, and returns the first refusal.
+async fn try_missing(
+    members: &mut [Member<'_>],
+    limit: &Deadline,
     set: &AcquireKind,
 ) -> Result<Option<(usize, AcquireError)>, AcquireError> {
-    let missing = places.iter_mut().enumerate();
-    let missing: Vec<_> = missing.filter(|(_, place)| !place.is_held()).collect();
+    let missing = members.iter_mut().enumerate();
+    let missing: Vec<_> = missing.filter(|(_, member)| !member.is_held()).collect();
     let wanted = missing.iter();
-    let wanted = wanted.map(|(_, place)| (place.part, place.gathering.clone()));
-    let calls = ask_all(wanted.collect(), limit.once(), set)?;
+    let wanted = wanted.map(|(_, member)| (member.part, member.gathering.clone()));
+    let calls = send_all(wanted.collect(), limit.once(), set)?;
     let mut refused = None;
-    for ((at, place), call) in missing.into_iter().zip(calls) {
+    for ((at, member), call) in missing.into_iter().zip(calls) {
         match call.await {
-            Ok(won) => place.claim = Some(won.claim),
+            Ok(won) => member.claim = Some(won.claim),
             Err(error) => {
-                place.claim = None;
+                member.claim = None;
                 refused.get_or_insert((at, error));
             }
         }
@@ -117,28 +124,28 @@ async fn ask_for_missing(
 }
 
 /// Gives all locks the terms on which the set is held, and the largest of their fencing tokens.
-async fn join(places: &mut [Place<'_>]) {
-    let tokens = places.iter().flat_map(|place| &place.claim);
+async fn join(members: &mut [Member<'_>]) {
+    let tokens = members.iter().flat_map(|member| &member.claim);
     let Some(token) = tokens.map(|claim| claim.token).max() else {
         return;
     };
     let mut joining = Vec::new();
-    for place in places {
+    for member in members {
         let fits =
-            |claim: &Claim| claim.token == token && claim.hold.spec().terms == place.held.terms;
-        if let Some(claim) = place.claim.take_if(|claim| !fits(claim)) {
-            let joined = claim.join(place.held.clone(), token);
-            joining.push((place, joined));
+            |claim: &Claim| claim.token == token && claim.hold.spec().terms == member.held.terms;
+        if let Some(claim) = member.claim.take_if(|claim| !fits(claim)) {
+            let joined = claim.join(member.held.clone(), token);
+            joining.push((member, joined));
         }
     }
-    for (place, joined) in joining {
-        place.claim = joined.await.ok();
+    for (member, joined) in joining {
+        member.claim = joined.await.ok();
     }
 }
 
-impl<'a> Place<'a> {
-    fn new(part: &'a Part, own: &Own) -> Result<Self, ConfigError> {
-        let held = part.spec(own)?;
+impl<'a> Member<'a> {
+    fn new(part: &'a Part, overrides: &Overrides) -> Result<Self, ConfigError> {
+        let held = part.spec(overrides)?;
         let gathering = match (held.terms.extend_every, held.terms.max_hold) {
             (Some(_), None) => held.clone(),
             (every, _) => {
@@ -153,7 +160,7 @@ impl<'a> Place<'a> {
                 gathering
             }
         };
-        Ok(Place {
+        Ok(Member {
             part,
             gathering,
             held,

@@ -21,8 +21,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use thin_vec::ThinVec;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::call::{Call, Limit, ask_all};
-use super::part::Own;
+use super::call::{Call, Deadline, send_all};
+use super::part::Overrides;
 use crate::api::guard::Guard;
 use crate::engine::{AcquireKind, Acquired, Command, Demand, Handle};
 use crate::error::{AcquireError, ConfigError};
@@ -45,13 +45,13 @@ type Outcome = Result<(usize, Acquired), AcquireError>;
 
 pub(super) async fn acquire(
     pool: &Arc<Pool>,
-    own: &Own,
+    overrides: &Overrides,
     wait: Wait,
 ) -> Result<Guard, AcquireError> {
-    pool.validate(own)?;
-    let limit = Limit::new(&pool.parts, wait);
+    pool.validate(overrides)?;
+    let limit = Deadline::new(&pool.parts, wait);
     let engine = pool.parts[0].core.engine()?;
-    let search = Search::of(pool, own, &engine);
+    let search = Search::of(pool, overrides, &engine);
     let (index, won) = search
         .find(&limit, &engine)
         .await
@@ -67,7 +67,7 @@ pub(super) async fn acquire(
 #[derive(Clone)]
 struct Request {
     pool: Arc<Pool>,
-    own: Own,
+    overrides: Overrides,
 }
 
 impl Request {
@@ -80,9 +80,9 @@ impl Request {
     ) -> Result<Vec<Call>, AcquireError> {
         let wanted = indices.iter().map(|&index| {
             let part = &self.pool.parts[index];
-            Ok((part, part.spec(&part.own_or(&self.own))?))
+            Ok((part, part.spec(&part.overrides_or(&self.overrides))?))
         });
-        ask_all(wanted.collect::<Result<_, ConfigError>>()?, wait, kind)
+        send_all(wanted.collect::<Result<_, ConfigError>>()?, wait, kind)
     }
 
     /// Tries each of these locks once, and keeps the first grant. The others are given back.
@@ -115,11 +115,11 @@ struct Search {
 }
 
 impl Search {
-    fn of(pool: &Arc<Pool>, own: &Own, engine: &Handle) -> Arc<Self> {
+    fn of(pool: &Arc<Pool>, overrides: &Overrides, engine: &Handle) -> Arc<Self> {
         let new = || Search {
             request: Request {
                 pool: Arc::clone(pool),
-                own: *own,
+                overrides: *overrides,
             },
             sweep_slots: Semaphore::new(MAX_SWEEPS),
             sweeps: AtomicU64::new(0),
@@ -127,20 +127,20 @@ impl Search {
             queue: Mutex::default(),
         };
         let mut hasher = DefaultHasher::new();
-        (pool.id, own).hash(&mut hasher);
+        (pool.id, overrides).hash(&mut hasher);
         let shared = engine.shared(hasher.finish(), new);
         // Equal hashes do not prove that the locks are the same.
-        match shared.request.own == *own && shared.request.pool.has_same_locks(pool) {
+        match shared.request.overrides == *overrides && shared.request.pool.has_same_locks(pool) {
             true => shared,
             false => Arc::new(new()),
         }
     }
 
-    async fn find(&self, limit: &Limit, engine: &Handle) -> Outcome {
+    async fn find(&self, limit: &Deadline, engine: &Handle) -> Outcome {
         // A new caller does not overtake the callers of this client that already wait.
-        if limit.is_over() || !self.has_waiters() {
+        if limit.has_passed() || !self.has_waiters() {
             match self.try_all(limit).await {
-                Err(error) if error.is_retryable() && !limit.is_over() => {}
+                Err(error) if error.is_retryable() && !limit.has_passed() => {}
                 outcome => return outcome,
             }
         }
@@ -161,9 +161,9 @@ impl Search {
     }
 
     /// Probes the lock that is most likely free, and then sweeps the others.
-    async fn try_all(&self, limit: &Limit) -> Outcome {
+    async fn try_all(&self, limit: &Deadline) -> Outcome {
         let earlier_sweeps = self.sweeps.load(Ordering::SeqCst);
-        let (is_try, first) = (limit.is_over(), self.request.pool.best_guess());
+        let (is_try, first) = (limit.has_passed(), self.request.pool.best_guess());
         let mut refusal = Refusal::default();
         match self.request.try_any(&[first], limit.once()).await {
             Err(error) => refusal.add(error)?,
@@ -199,7 +199,7 @@ impl Search {
     /// Tries two locks, then four others, and so on, in random order so that clients rarely collide.
     async fn sweep(
         &self,
-        limit: &Limit,
+        limit: &Deadline,
         is_try: bool,
         tried: Option<usize>,
         refusal: &mut Refusal,
@@ -208,7 +208,7 @@ impl Search {
         let mut is_last = is_try;
         let (mut order, mut count) = (pool.candidates(tried), 2);
         loop {
-            if !is_last && limit.is_over() {
+            if !is_last && limit.has_passed() {
                 // The time ran out meanwhile: one last try of all, including those left to other clients.
                 (is_last, order, count) = (true, pool.candidates(None), pool.parts.len());
             }

@@ -1,4 +1,4 @@
-//! How a lock asks for itself, and what the spans of `acquire` and `run` say of it.
+//! Sends acquisitions to the engine, and records their outcome in tracing spans.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
 
-use super::{Lock, Names, Own, Part, What, all, any};
+use super::{Lock, Names, Overrides, Part, Target, all, any};
 use crate::api::guard::{Guard, HeldPart};
 use crate::clock::{Clock, Instant};
 use crate::engine::{
@@ -35,28 +35,28 @@ impl Lock {
             wait = Empty,
             validity = Empty,
         );
-        let mut unanswered = Unanswered(Some(&span));
-        let outcome = match &self.what {
-            What::One(part) => 'one: {
-                let call = match span.in_scope(|| part.ask(&self.own, wait, adopts)) {
+        let mut on_cancel = CancelRecorder(Some(&span));
+        let outcome = match &self.target {
+            Target::One(part) => 'one: {
+                let call = match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
                     Ok(call) => call,
                     Err(error) => break 'one Err(error),
                 };
-                call.await.map(|won| part.guard(won, &span))
+                call.await.map(|acquired| part.guard(acquired, &span))
             }
             // Boxed, so that the future of a plain lock stays small.
-            What::All(parts) => {
-                Box::pin(all::acquire(parts, &self.own, wait).instrument(span.clone())).await
+            Target::All(parts) => {
+                Box::pin(all::acquire(parts, &self.overrides, wait).instrument(span.clone())).await
             }
-            What::Any(pool) => {
-                Box::pin(any::acquire(pool, &self.own, wait).instrument(span.clone())).await
+            Target::Any(pool) => {
+                Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone())).await
             }
-            What::Invalid(error) => Err(error.clone().into()),
+            Target::Invalid(error) => Err(error.clone().into()),
         };
         // For some subscribers a span ends when it is last left.
         let _entered = span.enter();
         let outcome = outcome.and_then(still_held);
-        unanswered.0 = None;
+        on_cancel.0 = None;
         match &outcome {
             Ok(guard) if !span.is_disabled() => {
                 span.record("outcome", "granted");
@@ -84,25 +84,30 @@ impl Part {
         HeldPart { claim, settings }
     }
 
-    fn guard(&self, won: Acquired, span: &Span) -> Guard {
+    fn guard(&self, acquired: Acquired, span: &Span) -> Guard {
         if !span.is_disabled() {
-            span.record("rounds", won.rounds);
-            span.record("votes", won.votes);
-            span.record("wait", field::debug(won.waited));
+            span.record("rounds", acquired.rounds);
+            span.record("votes", acquired.votes);
+            span.record("wait", field::debug(acquired.waited));
         }
-        Guard::new(self.held(won.claim), ThinVec::new())
+        Guard::new(self.held(acquired.claim), ThinVec::new())
     }
 
-    fn ask(&self, own: &Own, wait: Wait, adopts: Option<&Secret>) -> Result<Call, AcquireError> {
+    fn send(
+        &self,
+        overrides: &Overrides,
+        wait: Wait,
+        adopts: Option<&Secret>,
+    ) -> Result<Call, AcquireError> {
         let kind = adopts.map_or(AcquireKind::Single, |secret| {
             AcquireKind::Adopt(Arc::new(*secret))
         });
-        let (acquire, call) = self.call(self.spec(own)?, wait, kind)?;
+        let (acquire, call) = self.call(self.spec(overrides)?, wait, kind)?;
         call.handle.send(Command::Acquire(acquire));
         Ok(call)
     }
 
-    /// A call for the engine, and the caller's end of it.
+    /// Builds the engine's command, and the future that receives its result.
     fn call(
         &self,
         spec: Spec,
@@ -130,8 +135,9 @@ impl Part {
     }
 }
 
-/// Calls for several locks at once: the requests to a node go out in one write.
-pub(super) fn ask_all(
+/// Starts several acquisitions with one command, so that the requests to a node go out in one
+/// write.
+pub(super) fn send_all(
     wanted: Vec<(&Part, Spec)>,
     wait: Wait,
     kind: &AcquireKind,
@@ -152,14 +158,14 @@ pub(super) fn ask_all(
     Ok(calls)
 }
 
-/// Until when the caller of a set waits.
-pub(super) struct Limit {
+/// The end of a caller's wait, shared by all acquisitions that it makes.
+pub(super) struct Deadline {
     clock: Clock,
     started: Instant,
     until: Instant,
 }
 
-impl Limit {
+impl Deadline {
     pub(super) fn new(parts: &[Part], wait: Wait) -> Self {
         let first = parts.first().map(|part| part.core.source().clock.clone());
         let clock = first.unwrap_or(Clock::Boot);
@@ -168,7 +174,7 @@ impl Limit {
             Wait::For(limit) => started.after(limit),
             Wait::Forever | Wait::InTurn => Instant::FAR,
         };
-        Limit {
+        Deadline {
             clock,
             started,
             until,
@@ -183,13 +189,13 @@ impl Limit {
         self.clock.now().since(self.started)
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_passed(&self) -> bool {
         self.clock.now() >= self.until
     }
 
-    /// One try by itself.
+    /// The wait for a single attempt at one lock.
     pub(super) fn once(&self) -> Wait {
-        match self.is_over() {
+        match self.has_passed() {
             true => Wait::For(Duration::ZERO),
             false => Wait::InTurn,
         }
@@ -204,7 +210,7 @@ impl Limit {
     }
 }
 
-/// The nodes have granted the lock, and the caller has nothing of it.
+/// The error for a lock that was granted, but lost before it reached the caller.
 pub(super) fn unfinished(resource: &Arc<[u8]>, headline: Headline) -> AcquireError {
     AcquireError::TooSlow(Box::new(Attempt {
         headline,
@@ -217,7 +223,7 @@ pub(super) fn unfinished(resource: &Arc<[u8]>, headline: Headline) -> AcquireErr
     }))
 }
 
-/// A call that waits for the engine's answer. Dropping it takes the call back.
+/// A call that waits for the engine's answer. Dropping it cancels the acquisition.
 pub(super) struct Call {
     id: WaiterId,
     handle: Handle,
@@ -232,9 +238,9 @@ impl Future for Call {
         let outcome = ready!(Pin::new(&mut self.outcome).poll(context));
         self.answered = true;
         // An engine that ends drops what it has not answered.
-        let mut won = outcome.unwrap_or(Err(AcquireError::Closed))?;
-        won.claim.arrived();
-        Poll::Ready(Ok(*won))
+        let mut acquired = outcome.unwrap_or(Err(AcquireError::Closed))?;
+        acquired.claim.arrived();
+        Poll::Ready(Ok(*acquired))
     }
 }
 
@@ -246,10 +252,10 @@ impl Drop for Call {
     }
 }
 
-/// Notes in the span of an acquisition that its caller is gone.
-struct Unanswered<'a>(Option<&'a Span>);
+/// Records in the span that the acquisition was cancelled, unless it is disarmed first.
+struct CancelRecorder<'a>(Option<&'a Span>);
 
-impl Drop for Unanswered<'_> {
+impl Drop for CancelRecorder<'_> {
     fn drop(&mut self) {
         if let Some(span) = self.0 {
             span.in_scope(|| span.record("outcome", "cancelled"));
@@ -257,12 +263,12 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-/// What the span of an acquisition says of its error. To be refused is daily business.
+/// Records a failed acquisition. Contention is routine, so this logs at DEBUG only.
 fn record_error(span: &Span, error: &AcquireError) {
     if span.is_disabled() {
         return;
     }
-    span.record("outcome", word(error));
+    span.record("outcome", outcome_name(error));
     if let Some(attempt) = error.attempt() {
         span.record("rounds", attempt.rounds());
         span.record("votes", attempt.granted());
@@ -271,7 +277,7 @@ fn record_error(span: &Span, error: &AcquireError) {
     debug!(parent: span, %error, "not acquired");
 }
 
-fn word(error: &AcquireError) -> &'static str {
+fn outcome_name(error: &AcquireError) -> &'static str {
     match error {
         AcquireError::Contended(_) => "contended",
         AcquireError::Unavailable(_) => "unavailable",
@@ -293,7 +299,7 @@ pub(super) fn record_run(span: &Span, error: Option<&RunError>) {
     }
     match error {
         None => span.record("outcome", "done"),
-        Some(RunError::Acquire(error)) => span.record("outcome", word(error)),
+        Some(RunError::Acquire(error)) => span.record("outcome", outcome_name(error)),
         Some(RunError::Lost(loss)) => span.record("outcome", field::display(loss)),
     };
 }

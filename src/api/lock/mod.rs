@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tracing::{Instrument, warn};
 
-use crate::api::client::Core;
+use crate::api::core::Core;
 use crate::api::guard::{Guard, Held};
 use crate::engine::Secret;
 use crate::error::{AcquireError, ConfigError, Printable, ReleaseError, RunError};
@@ -20,9 +20,9 @@ mod part;
 mod set;
 
 use any::Pool;
-use part::{Own, Part};
+use part::{Overrides, Part};
 
-/// The name of what to lock, and settings for it. It holds nothing.
+/// Describes what to lock, and with which settings. It holds nothing until it is acquired.
 ///
 /// [`Client::lock`](crate::Client::lock) makes one for one resource,
 /// [`Client::lock_all`](crate::Client::lock_all) for several at once, and
@@ -62,81 +62,85 @@ use part::{Own, Part};
 /// # }
 /// ```
 #[derive(Clone)]
+#[doc(alias("Mutex", "Redlock", "RwLock"))]
 pub struct Lock {
-    what: What,
-    own: Own,
+    target: Target,
+    overrides: Overrides,
 }
 
 #[derive(Clone)]
-enum What {
+enum Target {
     One(Part),
     /// In the order of their keys.
     All(Arc<[Part]>),
     Any(Arc<Pool>),
-    /// A set that cannot be.
+    /// An invalid set. The error is reported by the first acquisition.
     Invalid(ConfigError),
 }
 
 impl Lock {
     pub(crate) fn new(core: Arc<Core>, resource: &[u8]) -> Self {
-        Lock::of(What::One(Part {
+        Lock::of(Target::One(Part {
             core,
             resource: resource.into(),
-            own: None,
+            overrides: None,
         }))
     }
 
-    fn of(what: What) -> Self {
-        let own = Own::default();
-        Lock { what, own }
+    fn of(target: Target) -> Self {
+        let overrides = Overrides::default();
+        Lock { target, overrides }
     }
 
     /// How long the lock lasts unless it is extended, instead of the setting `ttl`: whole milliseconds,
     /// up to `max_ttl`.
     #[must_use]
+    #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.own.ttl = Some(ttl);
+        self.overrides.ttl = Some(ttl);
         self
     }
 
     /// How long [`Lock::acquire`] waits: instead of the setting `wait`. Independent of the TTL.
     /// Zero makes one round, as [`Lock::try_acquire`] does.
     #[must_use]
+    #[doc(alias("timeout"))]
     pub fn wait(mut self, limit: Duration) -> Self {
-        self.own.wait = Some(Wait::For(limit));
+        self.overrides.wait = Some(Wait::For(limit));
         self
     }
 
     /// [`Lock::acquire`] waits until it has the lock.
     #[must_use]
     pub fn wait_forever(mut self) -> Self {
-        self.own.wait = Some(Wait::Forever);
+        self.overrides.wait = Some(Wait::Forever);
         self
     }
 
-    /// Whether the guard extends itself: instead of the setting `auto_extend`.
+    /// Whether the guard extends itself, instead of the setting `auto_extend`.
     #[must_use]
+    #[doc(alias("watchdog", "keep_alive", "heartbeat"))]
     pub fn auto_extend(mut self, yes: bool) -> Self {
-        self.own.auto_extend = Some(yes);
+        self.overrides.auto_extend = Some(yes);
         self
     }
 
     /// The longest time that the guard may hold: instead of the setting `max_hold`.
     #[must_use]
     pub fn max_hold(mut self, limit: Duration) -> Self {
-        self.own.max_hold = Some(limit);
+        self.overrides.max_hold = Some(limit);
         self
     }
 
-    /// Shares the lock: many may hold it at once, as long as all of them share it. A caller without
-    /// `shared` waits until the last of them lets go, and holds it alone.
+    /// Acquires the lock in shared mode: any number of shared holders may hold it at once. An
+    /// exclusive caller waits until the last of them has released it.
     ///
-    /// This is `read` of `tokio::sync::RwLock`, across processes, and a lock without `shared` is `write`.
-    /// Shared holders may also write: use it for whatever many may do at a time, and one must do alone.
+    /// This is `read` of `tokio::sync::RwLock`, across processes, and a lock without `shared` is
+    /// `write`. The library does not restrict what shared holders do.
     ///
-    /// While somebody waits to hold the lock alone, no new shared holder gets in. So a task that shares a
-    /// lock must not ask for it again: it may wait for itself until `wait` ends. A shared lock cannot
-    /// become exclusive: release it first. For the other direction see [`Guard::downgrade`].
+    /// A waiting writer blocks new readers. So a task that holds a shared lock must not acquire it
+    /// again: it may wait for itself until `wait` ends. A shared lock cannot become exclusive:
+    /// release it first. For the other direction see [`Guard::downgrade`].
     ///
     /// Nodes of Redis and Valkey can share locks, other stores cannot: there it is
     /// [`AcquireError::Invalid`].
@@ -161,11 +165,12 @@ impl Lock {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias("read", "reader"))]
     pub fn shared(mut self) -> Self {
-        if let What::Any(_) = self.what {
-            self.what = What::Invalid(set::shared_choice());
+        if let Target::Any(_) = self.target {
+            self.target = Target::Invalid(set::shared_choice());
         }
-        self.own.shared = true;
+        self.overrides.shared = true;
         self
     }
 
@@ -193,17 +198,17 @@ impl Lock {
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
     pub fn notice(&self) -> Result<Duration, ConfigError> {
-        if let What::Invalid(error) = &self.what {
+        if let Target::Invalid(error) = &self.target {
             return Err(error.clone());
         }
-        let mut least = Duration::MAX;
+        let mut shortest = Duration::MAX;
         for part in self.parts() {
-            let terms = part.spec(&part.own_or(&self.own))?.terms;
+            let terms = part.spec(&part.overrides_or(&self.overrides))?.terms;
             let (timing, every) = (&terms.timing, terms.extend_every);
             let until_known = every.map_or(Duration::ZERO, |every| every + timing.node_timeout());
-            least = least.min(timing.whole().saturating_sub(until_known));
+            shortest = shortest.min(timing.whole().saturating_sub(until_known));
         }
-        Ok(least)
+        Ok(shortest)
     }
 
     fn names(&self) -> Names<'_> {
@@ -211,25 +216,26 @@ impl Lock {
     }
 
     fn parts(&self) -> &[Part] {
-        match &self.what {
-            What::One(part) => std::slice::from_ref(part),
-            What::All(parts) => parts,
-            What::Any(pool) => &pool.parts,
-            What::Invalid(_) => &[],
+        match &self.target {
+            Target::One(part) => std::slice::from_ref(part),
+            Target::All(parts) => parts,
+            Target::Any(pool) => &pool.parts,
+            Target::Invalid(_) => &[],
         }
     }
 
-    /// Waits until the lock is ours, for as long as the setting `wait` says, and returns the guard
-    /// that holds it. Tasks of one client are served in the order in which they came. A task that asks
-    /// again for a lock that it holds waits for itself.
+    /// Waits for the lock and returns the guard that holds it. The wait is limited by
+    /// [`Lock::wait`] or the setting `wait`, 30 seconds by default. Tasks of one client are served
+    /// in order of arrival. The lock is not reentrant: a task that acquires a lock it already holds
+    /// waits for itself.
     ///
     /// For a single try see [`Lock::try_acquire`]; for work that must stop when the lock is lost see
     /// [`Lock::run`].
     ///
     /// # Errors
-    /// - [`AcquireError::Contended`]: somebody else had the lock all the time.
+    /// - [`AcquireError::Contended`]: another holder had the lock for the whole wait.
     /// - [`AcquireError::Unavailable`]: too few nodes answered.
-    /// - [`AcquireError::Rejected`]: too many nodes refuse to serve us. Returned at once.
+    /// - [`AcquireError::Rejected`]: too many nodes refuse this client. Returned without waiting.
     /// - [`AcquireError::TooSlow`]: the lock was granted too late to be of use.
     /// - [`AcquireError::Invalid`]: a setting of this lock cannot be used.
     /// - [`AcquireError::Closed`]: the client was closed.
@@ -247,16 +253,31 @@ impl Lock {
     /// real clock.
     ///
     /// # Round trips
-    /// One if the lock is free, now and then two. None if another guard of this client hands it over.
-    /// While somebody else holds it, nothing is sent until the nodes tell that it is free.
+    /// One if the lock is free, occasionally two. None if another guard of this client hands it
+    /// over. While another client holds it, the caller waits for a notification instead of polling.
     ///
     /// # Guarantee
-    /// Nobody else holds the lock for as long as [`Guard::remaining`] says, if no clock runs faster
-    /// than the drift allowance covers. A process that is paused may wake up after that: check
+    /// No other client holds the lock for [`Guard::remaining`], apart from the [documented
+    /// exceptions](crate#guarantees). A process that is paused may wake up after that: check
     /// [`Guard::is_held`] before each step that matters.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// use std::time::Duration;
+    ///
+    /// let lock = client.lock("nightly").wait(Duration::from_secs(5));
+    /// let guard = lock.acquire().await?;
+    /// println!("working with token {}", guard.fencing_token());
+    /// guard.release().await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("lock", "write"))]
     pub async fn acquire(&self) -> Result<Guard, AcquireError> {
         let usual = || self.parts().first().map(|part| part.core.settings().wait);
-        let wait = self.own.wait.or_else(usual);
+        let wait = self.overrides.wait.or_else(usual);
         self.claim(wait.unwrap_or(Wait::Forever), None).await
     }
 
@@ -273,9 +294,25 @@ impl Lock {
     /// As for [`Lock::acquire`].
     ///
     /// # Round trips
-    /// As for [`Lock::acquire`]; under `fencing = false` two when somebody else holds the lock, to
-    /// learn for how long. Of several locks of which any will do, each try asks for twice as many as the one
-    /// before: for a thousand permits that all are taken that makes twenty.
+    /// As for [`Lock::acquire`]; under `fencing = false` two when another client holds the lock, to
+    /// learn for how long. Of several locks of which any will do, each try asks for twice as many
+    /// as the one before: for a thousand permits that all are taken that makes twenty.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// use quorumlock::AcquireError;
+    ///
+    /// match client.lock("nightly").try_acquire().await {
+    ///     Ok(guard) => guard.release().await?,
+    ///     Err(AcquireError::Contended(_)) => println!("another host is doing it"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("try_lock"))]
     pub async fn try_acquire(&self) -> Result<Guard, AcquireError> {
         self.claim(Wait::For(Duration::ZERO), None).await
     }
@@ -287,15 +324,16 @@ impl Lock {
 
     /// Acquires the lock, runs `work` under it, releases it, and returns what `work` returned.
     ///
-    /// `work` gets a [`Held`] to look at, and is dropped at its next `await` when the lock is
-    /// lost. Tasks that it has spawned go on, and so does code that blocks. It may return anything. If that is a `Result`, the call ends in `await??`, like that
-    /// of `tokio::time::timeout`: the first `?` is for the lock, the second one for the work.
+    /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. Tasks
+    /// that it has spawned go on, and so does code that blocks. It may return anything. If that is
+    /// a `Result`, the call ends in `await??`, like that of `tokio::time::timeout`: the first `?`
+    /// is for the lock, the second one for the work.
     ///
     /// # Errors
-    /// [`RunError::Acquire`] the lock was not acquired, and the work never began;
-    /// [`RunError::Lost`] the lock was lost while the work ran. What the work returned after that
-    /// is discarded. A release that no quorum confirms is logged, and is no error here: the lock
-    /// was held to the end.
+    /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
+    /// [`RunError::Lost`] if the lock was lost while the work ran. What the work returned after
+    /// that is discarded. A release that no quorum confirms is logged, and is no error here: the
+    /// lock was held to the end.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work and releases the lock.
@@ -317,6 +355,7 @@ impl Lock {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
+    #[doc(alias("with_lock", "using"))]
     pub async fn run<T, F, W>(&self, work: F) -> Result<T, RunError>
     where
         F: FnOnce(Held) -> W,
@@ -351,18 +390,18 @@ impl Lock {
     }
 }
 
-/// The resources of a lock, for people: the first ones.
+/// Displays the first few resources of a lock.
 struct Names<'a>(&'a [Part]);
 
 impl fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const MOST: usize = 3;
+        const MAX_SHOWN: usize = 3;
         let mut before = "";
-        for part in self.0.iter().take(MOST) {
+        for part in self.0.iter().take(MAX_SHOWN) {
             write!(f, "{before}{}", Printable(&part.resource))?;
             before = ", ";
         }
-        match self.0.len().saturating_sub(MOST) {
+        match self.0.len().saturating_sub(MAX_SHOWN) {
             0 => Ok(()),
             more => write!(f, " and {more} more"),
         }
@@ -371,11 +410,11 @@ impl fmt::Display for Names<'_> {
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match &self.what {
-            What::One(_) => "resource",
-            What::All(_) => "all",
-            What::Any(_) => "any",
-            What::Invalid(error) => return f.debug_tuple("Lock").field(error).finish(),
+        let kind = match &self.target {
+            Target::One(_) => "resource",
+            Target::All(_) => "all",
+            Target::Any(_) => "any",
+            Target::Invalid(error) => return f.debug_tuple("Lock").field(error).finish(),
         };
         f.debug_struct("Lock")
             .field(kind, &format_args!("{}", self.names()))

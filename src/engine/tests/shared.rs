@@ -151,7 +151,7 @@ fn an_error_says_that_the_lock_is_shared() {
     scene.answer(&requests, shared_by_others);
     let error = outcome.try_recv().unwrap().err().unwrap();
     assert!(
-        error.to_string().contains("held by others who share it"),
+        error.to_string().contains("held by shared holders"),
         "{error}"
     );
 }

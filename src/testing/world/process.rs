@@ -10,7 +10,7 @@ use super::super::node::Node;
 use super::super::pipe::read;
 use super::super::redis::ConnId;
 use super::super::server::ClientId;
-use crate::api::client::Start;
+use crate::api::core::Start;
 use crate::clock::Instant;
 use crate::connection::Transport;
 use crate::driver::Setup;

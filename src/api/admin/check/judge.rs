@@ -1,4 +1,4 @@
-//! From what was measured to what an operator should know. Pure: it asks nobody.
+//! From what was measured to what an operator should know. This module does no I/O.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -128,14 +128,14 @@ impl Case<'_> {
                 "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
             );
             let remedy = match votes + waiting >= needed {
-                true => format!("wait for {}, or mend the nodes named below", short(longest)),
-                false => "mend the nodes named below".to_owned(),
+                true => format!("wait for {}, or fix the nodes named below", short(longest)),
+                false => "fix the nodes named below".to_owned(),
             };
             self.find(Severity::Critical, None, measured, remedy);
         } else if votes == needed && votes < all {
             let measured =
                 format!("{votes} of {all} nodes {have} a vote, and all of them are needed");
-            let remedy = "mend the nodes named below before another one fails";
+            let remedy = "fix the nodes named below before another one fails";
             self.find(Severity::Warning, None, measured, remedy);
         }
     }
@@ -343,7 +343,7 @@ impl Case<'_> {
         }
     }
 
-    /// A round takes one trip, and two where registers differ or somebody else has the lock.
+    /// A round takes one trip, and two where registers differ or the lock is contended.
     fn node_timeout(&mut self) {
         let timing = self.settings.timing(None);
         let timeout = timing.map_or(Duration::MAX, |timing| timing.node_timeout());

@@ -1,5 +1,5 @@
-//! What one node says of itself, what we may do there, how long an answer takes and how its clock
-//! runs. Nothing is written.
+//! Inspects one node: its server information, our permissions, the round-trip time and its clock.
+//! Nothing is written.
 
 use std::time::Duration;
 

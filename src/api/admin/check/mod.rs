@@ -55,7 +55,7 @@ pub struct NodeReport {
     pub name: String,
     /// Why it could not be asked, or serves no locks.
     pub fault: Option<Fault>,
-    /// How it stands with this client, as [`Client::nodes`](crate::Client::nodes) has it.
+    /// Its state in this client, as [`Client::nodes`](crate::Client::nodes) has it.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::json::state"))]
     pub state: NodeState,
     /// Whether its grants count.
@@ -191,6 +191,7 @@ impl Client {
     /// # });
     /// # }
     /// ```
+    #[doc(alias("health"))]
     pub async fn check(&self) -> Report {
         let mut looks = self.all(|node| self.look(node)).await;
         // By now each node has answered, or failed to.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::api::lock::part::{Own, Part};
+use crate::api::lock::part::{Overrides, Part};
 use crate::engine::Hold;
 use crate::error::ConfigError;
 
@@ -42,9 +42,9 @@ impl Pool {
     }
 
     /// Checks the settings of every lock, so that a bad one is reported whichever lock is tried.
-    pub(super) fn validate(&self, own: &Own) -> Result<(), ConfigError> {
+    pub(super) fn validate(&self, overrides: &Overrides) -> Result<(), ConfigError> {
         let mut parts = self.distinct.iter().map(|&index| &self.parts[index]);
-        parts.try_for_each(|part| part.terms(&part.own_or(own)).map(drop))
+        parts.try_for_each(|part| part.terms(&part.overrides_or(overrides)).map(drop))
     }
 
     pub(super) fn has_same_locks(&self, other: &Pool) -> bool {
@@ -99,7 +99,7 @@ impl Pool {
 }
 
 fn random(parts: &[Part]) -> SmallRng {
-    SmallRng::seed_from_u64(parts.first().map_or(0, |part| part.core.draw()))
+    SmallRng::seed_from_u64(parts.first().map_or(0, |part| part.core.next_seed()))
 }
 
 fn gcd(a: usize, b: usize) -> usize {

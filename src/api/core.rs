@@ -18,17 +18,17 @@ use crate::proto::{OwnerToken, key};
 /// Starts the engine of a client: on a thread, or in a simulation that runs it itself.
 pub(crate) type Start = dyn Fn(Setup) -> io::Result<Handle> + Send + Sync;
 
-/// Where the nodes are, and by which clock the client lives.
+/// The client's nodes and clock: real ones, or those of a test.
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(crate) clock: Clock,
     pub(crate) peers: Arc<[Peer]>,
-    /// How the nodes are called, in their order.
+    /// The names of the nodes, in configuration order.
     pub(crate) names: Arc<[Arc<str>]>,
     pub(crate) start: Arc<Start>,
-    /// Names the set of nodes: clients of the same set have the same.
+    /// Identifies the node set. It is equal for all clients of the same nodes.
     pub(crate) set: Arc<str>,
-    /// Where draws begin that decide nothing of importance.
+    /// Seeds random choices that safety does not depend on.
     pub(crate) seed: u64,
 }
 
@@ -54,39 +54,39 @@ impl Source {
 pub(crate) struct Core {
     settings: Arc<Settings>,
     source: Source,
-    engines: [Place; GENERATIONS],
+    engines: [EngineSlot; GENERATIONS],
     closed: AtomicBool,
-    draws: AtomicU64,
-    /// Those of every lock that has no settings of its own.
+    seeds: AtomicU64,
+    /// The terms of locks without overrides, validated once.
     terms: Result<Arc<Terms>, ConfigError>,
 }
 
-/// The engine of one process. A forked child has no threads, and may find the parent's place locked
-/// for good: so it takes a place of its own.
+/// The engine of one process. A forked child may inherit the parent's slot permanently locked, so
+/// it takes another slot.
 #[derive(Default)]
-struct Place {
-    /// Zero while it is free.
+struct EngineSlot {
+    /// The id of the owning process, or zero while the slot is unused.
     process: AtomicU32,
     /// Only callers who find no engine take the write lock. The others do not wait for each other.
     engine: RwLock<Option<Handle>>,
 }
 
-/// A process, its child, and so on: each needs a place if it uses the same client.
+/// How many generations of forked processes get their own slot.
 const GENERATIONS: usize = 8;
 
-/// The least time that a connection may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Connecting may always take this long, however short `node_timeout` is.
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After an outage etcd and ZooKeeper keep each lock for its whole TTL again. So releases are still owed
-/// to a store that was away for so long.
-const OUTAGE: Duration = Duration::from_secs(600);
+/// After an outage etcd and ZooKeeper keep each lock for its whole TTL again. So releases stay
+/// pending for this much longer there.
+const MAX_STORE_OUTAGE: Duration = Duration::from_secs(600);
 
 impl Core {
     pub(crate) fn new(settings: Settings, source: Source) -> Self {
         let terms = terms(&settings, None, None, None);
         Core {
             settings: Arc::new(settings),
-            draws: AtomicU64::new(source.seed),
+            seeds: AtomicU64::new(source.seed),
             source,
             engines: Default::default(),
             closed: AtomicBool::new(false),
@@ -102,9 +102,9 @@ impl Core {
         &self.source
     }
 
-    /// A seed for a choice that decides nothing of importance.
-    pub(crate) fn draw(&self) -> u64 {
-        self.draws.fetch_add(1, Relaxed)
+    /// Returns a new seed for a random choice that safety does not depend on.
+    pub(crate) fn next_seed(&self) -> u64 {
+        self.seeds.fetch_add(1, Relaxed)
     }
 
     /// The terms of every lock that has no settings of its own.
@@ -122,8 +122,8 @@ impl Core {
             return Ok(handle);
         }
         let mut slot = self.slot().write().unwrap_or_else(PoisonError::into_inner);
-        // Once more under the write lock: whoever closes the client sees the engine that is started
-        // here, or we see that it is closed.
+        // Check again under the write lock. Either a concurrent `close` sees the engine that is
+        // started here, or this call sees that the client is closed.
         if self.is_closed() {
             return Err(AcquireError::Closed);
         }
@@ -141,7 +141,7 @@ impl Core {
         slot.clone().filter(|handle| !handle.is_closed())
     }
 
-    /// Ends the client, and waits for its engine. How many releases no quorum has confirmed.
+    /// Closes the client, waits for its engine, and returns the number of unconfirmed releases.
     pub(crate) async fn close(&self) -> usize {
         self.closed.store(true, SeqCst);
         let Some(handle) = self.running() else {
@@ -159,13 +159,13 @@ impl Core {
 
     fn slot(&self) -> &RwLock<Option<Handle>> {
         let process = std::process::id();
-        let is_ours = |place: &&Place| {
-            let taken = place.process.compare_exchange(0, process, SeqCst, SeqCst);
+        let is_ours = |slot: &&EngineSlot| {
+            let taken = slot.process.compare_exchange(0, process, SeqCst, SeqCst);
             taken.is_ok() || taken == Err(process)
         };
-        // In a ninth generation the last place serves, which is as safe as a lock without a fork.
-        let place = self.engines.iter().find(is_ours);
-        &place.unwrap_or(&self.engines[GENERATIONS - 1]).engine
+        // Later generations share the last slot, which only risks the inherited lock.
+        let slot = self.engines.iter().find(is_ours);
+        &slot.unwrap_or(&self.engines[GENERATIONS - 1]).engine
     }
 
     fn setup(&self) -> Setup {
@@ -174,7 +174,7 @@ impl Core {
         let node_timeout = timing.map_or(Duration::ZERO, |timing| timing.node_timeout());
         let prefix: Arc<[u8]> = key::escaped(&settings.prefix).into();
         let owed_longer = match settings.is_store() {
-            true => OUTAGE,
+            true => MAX_STORE_OUTAGE,
             false => Duration::ZERO,
         };
         let node = |peer: &Peer| {
@@ -201,7 +201,7 @@ impl Core {
                 fencing: settings.fencing,
                 max_ttl: settings.max_ttl,
                 node_timeout,
-                patience: PATIENCE.max(node_timeout * 2),
+                patience: MIN_CONNECT_TIMEOUT.max(node_timeout * 2),
             },
             nodes: source.peers.iter().map(node).collect(),
             random: random(),
@@ -256,20 +256,20 @@ mod tests {
         core.engine().unwrap();
         let (found, has_found) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
-            let _looking = core.slot().read();
+            let _reading = core.slot().read();
             scope.spawn(|| found.send(core.engine().is_ok()));
             assert_eq!(has_found.recv_timeout(Duration::from_secs(10)), Ok(true));
         });
     }
 
-    /// What a child finds if another thread was at the engine when its parent forked.
+    /// A child inherits this state if another thread was starting the engine during the fork.
     #[test]
     fn a_mutex_that_a_fork_has_left_locked_stops_nobody() {
         let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
         let source = Source::servers(&settings);
         let core = Core::new(settings, source);
         core.engines[0].process.store(u32::MAX, SeqCst);
-        let _for_good = core.engines[0].engine.write().unwrap();
+        let _locked = core.engines[0].engine.write().unwrap();
         assert!(core.running().is_none());
         assert!(core.engine().is_ok());
         assert!(core.running().is_some());

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use crate::api::core::{Core, Source};
 use crate::api::guard::Guard;
 use crate::api::lock::Lock;
 use crate::api::ticket::LeaseTicket;
@@ -14,26 +15,21 @@ use crate::engine::Command;
 use crate::error::{AttachError, ConfigError};
 use crate::proto::{NodeState, NodeStatus};
 
-mod core;
-
-#[cfg(feature = "test-util")]
-pub(crate) use self::core::Start;
-pub(crate) use self::core::{Core, Source, terms};
-
 /// A client of a set of nodes. Cheap to clone; all clones are one client.
 ///
-/// Making one does no I/O and needs no runtime: it can be built while every node is down, kept in
-/// a `static`, and used from one runtime after another. The first lock that is asked for starts
-/// the client's own thread, which keeps one connection to each node and holds the leases. The
-/// thread ends when the last clone, the last [`Lock`] and the last guard are gone.
+/// Making one does no I/O and needs no runtime: it can be built while every node is down, kept in a
+/// `static`, and used from one runtime after another. The first acquisition starts the client's own
+/// thread, which keeps one connection to each node and holds the leases. The thread ends when the
+/// last clone, the last [`Lock`] and the last guard are gone.
 ///
-/// A client in a `static` is never dropped: call [`Client::close`] before the program ends. Otherwise the last
-/// releases may not be sent, and those locks stay until their TTL is over.
+/// A client in a `static` is never dropped, so call [`Client::close`] before the program ends.
+/// Otherwise the last releases may not be sent, and those locks stay until they expire.
 ///
-/// After a `fork` the child's first lock starts an engine of its own; what the parent holds stays
-/// the parent's. The child's copies of guards hear of no release, and are of no use there.
-/// As in any Rust program, a child that is forked at the very moment when a thread starts or ends may be unable
-/// to start threads. The client starts some when it connects, so fork before the first lock if you can.
+/// After a `fork`, the child starts its own thread at its first acquisition, and the parent keeps
+/// its locks. Guards that the child inherits are useless there and never see a release. As in any
+/// Rust program, a child that is forked while a thread starts or ends may be unable to start
+/// threads. The client starts some when it connects, so fork before the first acquisition if you
+/// can.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -56,8 +52,8 @@ impl Client {
     /// A client of the nodes at `urls`, with all other settings at their defaults.
     ///
     /// # Errors
-    /// A URL that cannot be used, none at all, or one node twice. Nothing is sent, so a node that
-    /// is down is no error.
+    /// A URL is invalid, the list is empty, or a node is listed twice. Nothing is sent, so a node
+    /// that is down is no error.
     ///
     /// ```
     /// use quorumlock::Client;
@@ -66,6 +62,7 @@ impl Client {
     /// assert!(Client::open(["http://a"]).is_err());
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
+    #[doc(alias("connect", "new"))]
     pub fn open<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Result<Self, ConfigError> {
         Client::with_config(Config::new(urls))
     }
@@ -73,8 +70,8 @@ impl Client {
     /// A client with the settings of `config`.
     ///
     /// # Errors
-    /// The setting that cannot be used, its value, where it came from and what to write instead.
-    /// Nothing is sent.
+    /// A setting is invalid. The error names it, its value, its origin and the fix. Nothing is
+    /// sent.
     ///
     /// ```
     /// use std::time::Duration;
@@ -93,7 +90,7 @@ impl Client {
         Ok(Client::over(settings, source))
     }
 
-    /// A client of whatever nodes `source` makes.
+    /// Creates a client of the nodes in `source`, which may be in memory.
     pub(crate) fn over(settings: Settings, source: Source) -> Self {
         Client {
             core: Arc::new(Core::new(settings, source)),
@@ -120,17 +117,89 @@ impl Client {
         Lock::new(Arc::clone(&self.core), resource.as_ref())
     }
 
-    /// Takes over a lease that [`Guard::detach`](crate::Guard::detach) let go of, here or in
-    /// another process. The new guard holds it for a full TTL, and extends it.
+    /// The locks on all of `resources`, as one: the caller holds them all, or none. Does no I/O.
+    ///
+    /// The [`Guard`](crate::Guard) has one fencing token for all resources. It holds while each of
+    /// the locks is held: when one is lost, the others are released at once. Two callers who name
+    /// the same resources in different orders never deadlock.
+    ///
+    /// While it waits for one resource, it holds those whose names sort before it, which blocks
+    /// other callers. Where many callers want overlapping sets all the time, let them lock one
+    /// common name instead.
+    ///
+    /// An empty list, or a resource that is named twice, is an error of [`Lock::acquire`].
+    ///
+    /// # Round trips
+    /// One if all are free, occasionally two. If one is not: those of that lock, and one or two for
+    /// the rest.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let client = Client::in_memory(5);
+    /// let guard = client.lock_all(["account/1", "account/2"]).acquire().await?;
+    /// assert_eq!(guard.resources(), [b"account/1", b"account/2"]);
+    /// assert!(client.lock("account/2").try_acquire().await.is_err());
+    /// guard.release().await?;
+    /// assert!(client.lock("account/2").try_acquire().await.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[must_use]
+    #[doc(alias("multi_lock"))]
+    pub fn lock_all<R: AsRef<[u8]>>(&self, resources: impl IntoIterator<Item = R>) -> Lock {
+        let locks = resources.into_iter().map(|resource| self.lock(resource));
+        Lock::all(locks)
+    }
+
+    /// A semaphore: at most `permits` callers hold it at a time, in all processes together. Does no I/O.
+    ///
+    /// A permit is an ordinary lock. Those of `semaphore("uploads", 3)` are `uploads/0`, `uploads/1` and
+    /// `uploads/2`, and [`Guard::resource`](crate::Guard::resource) says which one a guard holds. So
+    /// [`Client::status`] and [`Client::list`] show them, and callers with different numbers of permits share
+    /// those that both know.
+    ///
+    /// Fencing tokens grow from holder to holder of one permit. Those of two permits say nothing about each
+    /// other.
+    ///
+    /// There are 1 to 1,000 permits; another number is an error of [`Lock::acquire`]. To limit how often
+    /// something happens, rather than how many do it at a time, a rate limiter does better.
+    ///
+    /// # Round trips
+    /// One or two while half of the permits are free, more when few are. While none is free, nothing is sent.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let uploads = Client::in_memory(5).semaphore("uploads", 2);
+    /// let (one, other) = (uploads.acquire().await?, uploads.acquire().await?);
+    /// assert!(uploads.try_acquire().await.is_err());
+    /// drop(one);
+    /// assert!(uploads.acquire().await.is_ok());
+    /// # drop(other);
+    /// # Ok::<(), quorumlock::AcquireError>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: usize) -> Lock {
+        Lock::semaphore(&self.core, name.as_ref(), permits)
+    }
+
+    /// Takes over a lease that [`Guard::detach`](crate::Guard::detach) detached, in this or another
+    /// process. The new guard holds it for a full TTL, and extends it.
     ///
     /// # Errors
-    /// [`AttachError::Lost`] the lease is over; [`AttachError::Unavailable`] no quorum answered,
-    /// and the ticket is as good as before. Two clients can attach the same ticket; then both guards
-    /// hold the same lease, and the release of either ends it. A client that holds the lease already
-    /// gets [`AttachError::Lost`].
+    /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum
+    /// answered; the ticket stays valid then. Two clients can attach the same ticket; then both
+    /// guards hold the same lease, and the release of either ends it. A client that holds the lease
+    /// already gets [`AttachError::Lost`].
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the lease to whoever has the ticket.
+    /// Dropping the future leaves the lease with the ticket's owner.
     ///
     /// # Round trips
     /// One: an extension that restores nothing.
@@ -159,8 +228,8 @@ impl Client {
     /// What the client knows of its nodes, in the order of the configuration: whether each is
     /// connected, hangs, or waits for its vote, since when and why.
     ///
-    /// It sends and starts nothing, so the answer may be old: an idle client may show a node as ready
-    /// that hangs. Before its first lock, and after `close`, a client has [`NodeState::Idle`] nodes. To
+    /// It sends no request, so the answer may be stale: an idle client may report a hung node as
+    /// ready. Before its first lock, and after `close`, a client has [`NodeState::Idle`] nodes. To
     /// ask the nodes themselves see [`Client::check`].
     ///
     /// # Cancel safety
@@ -199,16 +268,16 @@ impl Client {
         self.core.source().names.iter().map(idle).collect()
     }
 
-    /// Ends the client: releases what its guards hold, lets acquisitions that wait fail with
+    /// Closes the client: releases what its guards hold, lets acquisitions that wait fail with
     /// [`AcquireError::Closed`](crate::AcquireError::Closed), and waits for the nodes to confirm.
-    /// The guards hear [`Loss::Closed`](crate::Loss::Closed).
+    /// The guards report [`Loss::Closed`](crate::Loss::Closed).
     ///
-    /// A node that says nothing is waited for until its connection is given up: as a rule within two
-    /// seconds, or twice `node_timeout` where that is longer.
+    /// An unresponsive node is awaited until its connection times out: usually within two seconds,
+    /// or twice `node_timeout` where that is longer.
     ///
     /// # Errors
-    /// How many releases no quorum has confirmed. Their keys run out with their TTL. A call that comes after the
-    /// client has ended has nothing left to do, and is `Ok`.
+    /// Some releases were not confirmed by a quorum. Their keys expire with their TTL. Closing a
+    /// client that has already shut down returns `Ok`.
     ///
     /// # Cancel safety
     /// The client is closed from the first poll on; a drop only stops the waiting.
@@ -226,6 +295,7 @@ impl Client {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
+    #[doc(alias("shutdown"))]
     pub async fn close(&self) -> Result<(), CloseError> {
         match self.core.close().await {
             0 => Ok(()),
@@ -260,13 +330,13 @@ impl fmt::Debug for Client {
 /// # }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{unconfirmed} releases were not confirmed by a quorum; their keys run out with their TTL")]
+#[error("{unconfirmed} releases were not confirmed by a quorum; their keys expire with their TTL")]
 pub struct CloseError {
     unconfirmed: usize,
 }
 
 impl CloseError {
-    /// How many.
+    /// The number of unconfirmed releases.
     #[must_use]
     pub fn unconfirmed(&self) -> usize {
         self.unconfirmed
