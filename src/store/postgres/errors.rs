@@ -9,7 +9,7 @@ use tokio_postgres::error::DbError;
 use crate::net::dial::socket_fault;
 use crate::proto::{Fault, FaultKind};
 
-/// By the beginnings of SQLSTATE codes; the first that fits.
+/// Prefixes of SQLSTATE codes. The first match decides.
 const CODES: [(&str, FaultKind); 13] = [
     ("28", FaultKind::Auth),
     ("42501", FaultKind::Permission),
@@ -23,7 +23,7 @@ const CODES: [(&str, FaultKind); 13] = [
     ("57P", FaultKind::ConnectionLost),
     ("53200", FaultKind::OutOfMemory),
     ("53100", FaultKind::Misconfigured),
-    // Somebody keeps a row locked; two have waited for each other.
+    // Another transaction keeps a row locked, or there was a deadlock.
     ("55P03", FaultKind::Busy),
     ("40P01", FaultKind::Busy),
     // A statement_timeout that is shorter than our lock_timeout.
@@ -39,7 +39,7 @@ pub(super) fn denied() -> Fault {
     Fault::new(FaultKind::Permission, detail)
 }
 
-/// A standby, or set so.
+/// The server is a standby, or is configured to be read-only.
 pub(super) fn read_only() -> Fault {
     Fault::new(FaultKind::NotServing, "it takes no writes")
 }
@@ -75,7 +75,7 @@ pub(super) fn fault(error: Error) -> Fault {
     Fault::new(kind, cause.unwrap_or(what))
 }
 
-/// The message is one line of the server's: values are in its details, which are left out.
+/// Keeps only the primary message. The details may quote values, and so owner tokens.
 fn server_fault(error: &DbError) -> Fault {
     let code = error.code().code();
     let known = CODES.iter().find(|(start, _)| code.starts_with(start));

@@ -2,14 +2,15 @@
 //!
 //! | file | what is in it |
 //! |---|---|
-//! | `address` | the URL |
-//! | `session` | one connection: its settings and its statements |
-//! | `serve` | batches of requests, one statement for each kind |
-//! | `questions` | what operators ask |
-//! | `errors`, `tls` | |
+//! | `address`, `tls` | the URL, and TLS |
+//! | `session` | one connection, and the transactions that run on it |
+//! | `pooler`, `stream` | whether a pooler is in between |
+//! | `batch`, `admin` | requests to statements, and rows to replies |
+//! | `statements`, `sql/` | the SQL |
+//! | `errors` | SQLSTATE codes to faults |
 //!
-//! The database is waited for as any node is, and never trusted to tell of an end: validity is counted
-//! by the client's clock, from before the request.
+//! The client never relies on the database to report that a lease has ended. It counts validity on
+//! its own clock, from before the request.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -23,10 +24,10 @@ use super::{Notifier, Store};
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op};
 
 mod address;
+mod admin;
+mod batch;
 mod errors;
 mod pooler;
-mod questions;
-mod serve;
 mod session;
 mod statements;
 mod stream;
@@ -70,7 +71,7 @@ impl Store for Session {
     }
 
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
-        self.carry_out(batch).await
+        self.serve_batch(batch).await
     }
 }
 

@@ -72,7 +72,9 @@ pub(super) struct Committed {
 impl Session {
     /// Makes a new connection ready for locks.
     pub(super) async fn begin(client: Client) -> Result<(Session, NodeIdentity), Fault> {
-        let row = client.query_typed_one(include_str!("begin.sql"), &[]).await;
+        let row = client
+            .query_typed_one(include_str!("sql/describe.sql"), &[])
+            .await;
         let row = row.map_err(fault)?;
         if row.try_get(0).map_err(fault)? {
             let detail = "a standby: locks need the primary";

@@ -30,15 +30,17 @@ const KEYS: Type = Type::BYTEA_ARRAY;
 const OWNERS: Type = Type::TEXT_ARRAY;
 const NUMBERS: Type = Type::INT8_ARRAY;
 
-pub(super) static GRANT: Sql =
-    Sql::new(include_str!("grant.sql"), &[KEYS, OWNERS, NUMBERS, NUMBERS]);
-pub(super) static KEEP: Sql = Sql::new(
-    include_str!("keep.sql"),
+pub(super) static GRANT: Sql = Sql::new(
+    include_str!("sql/grant.sql"),
+    &[KEYS, OWNERS, NUMBERS, NUMBERS],
+);
+pub(super) static EXTEND: Sql = Sql::new(
+    include_str!("sql/extend.sql"),
     &[KEYS, OWNERS, NUMBERS, NUMBERS, NUMBERS],
 );
-pub(super) static FREE: Sql = Sql::new(include_str!("free.sql"), &[KEYS, OWNERS]);
-pub(super) static WANT: Sql = Sql::new(include_str!("want.sql"), &[KEYS, OWNERS]);
-pub(super) static TELL: Sql = Sql::new(include_str!("tell.sql"), &[KEYS]);
+pub(super) static RELEASE: Sql = Sql::new(include_str!("sql/release.sql"), &[KEYS, OWNERS]);
+pub(super) static MARK_WANTED: Sql = Sql::new(include_str!("sql/mark_wanted.sql"), &[KEYS, OWNERS]);
+pub(super) static NOTIFY: Sql = Sql::new(include_str!("sql/notify.sql"), &[KEYS]);
 
 /// The statements that a direct connection prepares. Planning one takes longer than running it.
-pub(super) static PREPARED: [&Sql; 5] = [&GRANT, &KEEP, &FREE, &WANT, &TELL];
+pub(super) static PREPARED: [&Sql; 5] = [&GRANT, &EXTEND, &RELEASE, &MARK_WANTED, &NOTIFY];

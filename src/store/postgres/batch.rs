@@ -1,4 +1,4 @@
-//! Batches of requests: one statement for each kind, and one commit.
+//! Batches of requests: one statement for each kind of request, all in one round trip.
 
 use std::error::Error;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 use super::errors::{self, fault};
 use super::session::{LOCK_TIMEOUT, Rows, Session};
-use super::statements::{FREE, GRANT, KEEP, Query, Sql, TELL, WANT};
+use super::statements::{EXTEND, GRANT, MARK_WANTED, NOTIFY, Query, RELEASE, Sql};
 use crate::proto::{BatchReply, Fault, FaultKind, Op, OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 
@@ -80,7 +80,7 @@ fn is_row_fault(fault: &Fault) -> bool {
     matches!(fault.kind(), FaultKind::Busy | FaultKind::ServerError)
 }
 
-/// The library that speaks to the server logs all values as `Debug` shows them, and these are secrets.
+/// tokio-postgres logs arguments with `Debug`. As text an owner token would end up in the log.
 impl ToSql for OwnerToken {
     fn to_sql(
         &self,
@@ -101,11 +101,11 @@ impl Session {
     /// Carries out a batch.
     ///
     /// # Errors
-    /// The connection is of no use any more.
-    pub(super) async fn carry_out(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
-        let mut groups = [&FREE, &KEEP, &GRANT].map(Group::new);
-        let [frees, keeps, grants] = &mut groups;
-        let mut wanted = Group::new(&WANT);
+    /// The connection is unusable.
+    pub(super) async fn serve_batch(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
+        let mut groups = [&RELEASE, &EXTEND, &GRANT].map(Group::new);
+        let [releases, extensions, grants] = &mut groups;
+        let mut wanted = Group::new(&MARK_WANTED);
         let mut replies = vec![Reply::Done; batch.len()];
         for (place, op) in batch.iter().enumerate() {
             match op {
@@ -128,7 +128,7 @@ impl Session {
                     owner,
                     ttl_millis,
                     ..
-                } => keeps.push(place, key, owner, [*ttl_millis, 0, 0]),
+                } => extensions.push(place, key, owner, [*ttl_millis, 0, 0]),
                 Op::Raise {
                     key,
                     owner,
@@ -136,16 +136,16 @@ impl Session {
                     past,
                 } => {
                     let numbers = [0, *to, u64::from(*past) * 128];
-                    keeps.push(place, key, owner, numbers);
+                    extensions.push(place, key, owner, numbers);
                 }
-                Op::Release { key, owner, .. } => frees.push(place, key, owner, [0; 3]),
-                Op::Admin(admin_op) => replies[place] = self.answer(admin_op).await?,
+                Op::Release { key, owner, .. } => releases.push(place, key, owner, [0; 3]),
+                Op::Admin(admin_op) => replies[place] = self.serve_admin(admin_op).await?,
                 Op::Subscribe { .. } => {
                     if !self.listen().await? {
                         replies[place] = Reply::Failed(FaultKind::NotServing.into());
                     }
                 }
-                // Nobody shares a lock here, and nobody wishes that they did not.
+                // One `LISTEN` serves all locks. Shared locks and sets of nodes exist only on Redis.
                 Op::Unsubscribe { .. }
                 | Op::SetWriterIntent { .. }
                 | Op::ClearWriterIntent { .. }
@@ -185,29 +185,29 @@ impl Session {
             (Op::Release { key, .. }, Reply::Released { listeners: 1.., .. }) => Some(&key[..]),
             _ => None,
         });
-        // The answers wait for this: for 50 ms at most, by `lock_timeout`.
-        self.tell(&awaited.collect::<Vec<_>>()).await?;
+        // `lock_timeout` limits how long the replies wait for this.
+        self.notify(&awaited.collect::<Vec<_>>()).await?;
         let time = Some(committed.time);
         Ok(BatchReply { time, replies })
     }
 
-    /// Tells that these locks were let go. Where that fails, those who wait look again by themselves.
-    pub(super) async fn tell(&self, keys: &[&[u8]]) -> Result<(), Fault> {
+    /// Notifies the waiters of released locks. If the statement fails, they find out by polling.
+    pub(super) async fn notify(&self, keys: &[&[u8]]) -> Result<(), Fault> {
         if keys.is_empty() {
             return Ok(());
         }
-        self.run_one(TELL.with(&[&keys])).await.map(drop)
+        self.run_one(NOTIFY.with(&[&keys])).await.map(drop)
     }
 }
 
-/// What a row says to its request.
+/// The reply that a row of the result stands for.
 fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
     if let Op::Release { .. } = op {
         let (deleted, wanted): (bool, bool) = (
             row.try_get(0).map_err(fault)?,
             row.try_get(1).map_err(fault)?,
         );
-        // How many wait is not known: one, beside this client.
+        // The number of waiters is unknown, so report one besides this client.
         let listeners = if wanted { 2 } else { 0 };
         return Ok(Reply::Released { deleted, listeners });
     }
@@ -223,12 +223,12 @@ fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
         Op::Grant { proposal, .. } if token.is_some() => Reply::Granted {
             stored: token.filter(|_| proposal.is_some()),
         },
-        _ => rival(row)?,
+        _ => refusal(row)?,
     })
 }
 
-/// Whose lease it is that refused a grant. One that was taken while we asked shows no owner yet.
-fn rival(row: &Row) -> Result<Reply, Fault> {
+/// The reply to a refused grant. A lease that was taken during the statement shows no owner yet.
+fn refusal(row: &Row) -> Result<Reply, Fault> {
     let owner: Option<&str> = row.try_get(1).map_err(fault)?;
     let left: Option<i64> = row.try_get(2).map_err(fault)?;
     let left = left.and_then(|millis| u64::try_from(millis).ok());

@@ -1,20 +1,20 @@
 -- Takes each lease that is free.
 --
 -- $1 keys    $2 owners    $3 TTLs in milliseconds    $4 proposed tokens, or 0 for the server's time
--- Returns  the token, or nothing; then whose the lease was, and for how many milliseconds
+-- Returns  the token, or NULL; then the owner that was in the way, and its remaining milliseconds
 --
--- Rows are locked in one order by everybody, so that nobody waits in a circle. A refusal writes
+-- All clients lock rows in the order of their ids, so they cannot deadlock. A refusal writes
 -- nothing. The commit waits for the disk and for synchronous standbys, whatever the server, the
 -- database or the role is set to: a reload can change those settings at any time.
-WITH asked AS MATERIALIZED (
+WITH request AS MATERIALIZED (
     SELECT place, name, sha256(name) AS id, owner, ttl * interval '1 ms' AS ttl,
            CASE token WHEN 0 THEN floor(extract(epoch FROM clock_timestamp()) * 8192)::bigint * 128
                       ELSE token END AS token
     FROM unnest($1::bytea[], $2::text[], $3::bigint[], $4::bigint[])
-         WITH ORDINALITY AS asked (name, owner, ttl, token, place)
+         WITH ORDINALITY AS request (name, owner, ttl, token, place)
 ), free AS MATERIALIZED (
-    SELECT id, asked.owner, asked.ttl, asked.token
-    FROM asked JOIN quorumlock_lease AS lease USING (id)
+    SELECT id, request.owner, request.ttl, request.token
+    FROM request JOIN quorumlock_lease AS lease USING (id)
     WHERE lease.until <= clock_timestamp()
     ORDER BY id FOR UPDATE OF lease
 ), taken AS (
@@ -25,8 +25,8 @@ WITH asked AS MATERIALIZED (
     RETURNING lease.id, lease.token
 ), added AS (
     INSERT INTO quorumlock_lease (id, name, owner, until, token)
-    SELECT id, name, owner, clock_timestamp() + ttl, token FROM asked
-    WHERE NOT EXISTS (SELECT FROM quorumlock_lease AS lease WHERE lease.id = asked.id)
+    SELECT id, name, owner, clock_timestamp() + ttl, token FROM request
+    WHERE NOT EXISTS (SELECT FROM quorumlock_lease AS lease WHERE lease.id = request.id)
     ORDER BY id
     ON CONFLICT DO NOTHING
     RETURNING id, token
@@ -36,7 +36,7 @@ SELECT coalesce(taken.token, added.token), left(lease.owner, 41),
        (extract(epoch FROM greatest('epoch', least(lease.until, clock_timestamp() + interval '100 years'))
                            - clock_timestamp()) * 1000)::bigint,
        set_config('synchronous_commit', 'on', true)
-FROM asked
+FROM request
      LEFT JOIN taken USING (id)
      LEFT JOIN added USING (id)
      LEFT JOIN quorumlock_lease AS lease USING (id)

@@ -1,4 +1,4 @@
-//! What operators ask.
+//! The operations behind `status`, `list`, `check`, labels and forced releases.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ static READ: Sql = Sql::new(
     "
     SELECT left(lease.owner, 41), CASE WHEN isfinite(until)
            THEN (extract(epoch FROM until - clock_timestamp()) * 1000)::bigint END, label
-    FROM unnest($1::bytea[]) WITH ORDINALITY AS asked (name, place)
+    FROM unnest($1::bytea[]) WITH ORDINALITY AS request (name, place)
          LEFT JOIN quorumlock_lease AS lease
-                ON lease.id = sha256(asked.name) AND until > clock_timestamp()
+                ON lease.id = sha256(request.name) AND until > clock_timestamp()
     ORDER BY place",
     &[Type::BYTEA_ARRAY],
 );
 
-static NAMES: Sql = Sql::new(
+static LIST: Sql = Sql::new(
     "
     SELECT name FROM quorumlock_lease
     WHERE substr(name, 1, length($1::bytea)) = $1 AND until > clock_timestamp()
@@ -29,7 +29,7 @@ static NAMES: Sql = Sql::new(
     &[Type::BYTEA],
 );
 
-static FREE: Sql = Sql::new(
+static FORCE_RELEASE: Sql = Sql::new(
     "
     WITH held AS MATERIALIZED (
         SELECT id, owner, until, label FROM quorumlock_lease
@@ -53,7 +53,7 @@ static LABEL: Sql = Sql::new(
     &[Type::BYTEA, Type::TEXT, Type::TEXT, Type::FLOAT8],
 );
 
-static LOOK: Sql = Sql::new(
+static INSPECT: Sql = Sql::new(
     "
     SELECT has_table_privilege('quorumlock_lease', 'SELECT')
            AND has_table_privilege('quorumlock_lease', 'INSERT')
@@ -66,16 +66,16 @@ static LOOK: Sql = Sql::new(
 );
 
 impl Session {
-    /// Answers an operator.
+    /// Carries out one administrative operation.
     ///
     /// # Errors
-    /// The connection is of no use any more.
-    pub(super) async fn answer(&self, admin_op: &AdminOp) -> Result<Reply, Fault> {
+    /// The connection is unusable.
+    pub(super) async fn serve_admin(&self, admin_op: &AdminOp) -> Result<Reply, Fault> {
         let (lasts, bytes): (Option<f64>, Vec<&[u8]>);
         let queries = match admin_op {
             AdminOp::Read(keys) => vec![READ.with(&[keys])],
-            AdminOp::List { start, .. } => vec![NAMES.with(&[start])],
-            AdminOp::ForceRelease(key) => vec![FREE.with(&[key])],
+            AdminOp::List { start, .. } => vec![LIST.with(&[start])],
+            AdminOp::ForceRelease(key) => vec![FORCE_RELEASE.with(&[key])],
             AdminOp::Label {
                 locks,
                 text,
@@ -89,20 +89,20 @@ impl Session {
                     .map(|(key, (_, owner))| LABEL.with(&[key, owner, text, &lasts]))
                     .collect()
             }
-            AdminOp::Inspect(_) => vec![LOOK.with(&[])],
+            AdminOp::Inspect(_) => vec![INSPECT.with(&[])],
             AdminOp::Time => Vec::new(),
         };
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
         let answer = results.and_then(|results| read(admin_op, &results, committed.time));
         if let (AdminOp::ForceRelease(key), Ok(_)) = (admin_op, &answer) {
-            self.tell(&[&key[..]]).await?;
+            self.notify(&[&key[..]]).await?;
         }
         Ok(Reply::Admin(Box::new(answer)))
     }
 }
 
-/// Makes the answer from the rows of the question's statements.
+/// Makes the reply from the rows of the operation's statements.
 fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<AdminReply, Fault> {
     let rows = results.first().map_or(&[][..], Vec::as_slice);
     let leases = || {
@@ -133,7 +133,7 @@ fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<Admi
     })
 }
 
-/// Reads the row of [`LOOK`].
+/// Reads the row of [`INSPECT`].
 fn server(row: &Row) -> Result<ServerInfo, Error> {
     let uptime: i64 = row.try_get(4)?;
     Ok(ServerInfo {
@@ -149,7 +149,7 @@ fn server(row: &Row) -> Result<ServerInfo, Error> {
     })
 }
 
-/// Reads owner, milliseconds left if it ends, and label. Without an owner nobody has it.
+/// Reads a row of owner, remaining milliseconds and label. A free lock has no owner.
 fn lease(row: &Row) -> Result<KeyState, Error> {
     let Some(owner) = row.try_get::<_, Option<&str>>(0)? else {
         return Ok(KeyState::Absent);

@@ -1,16 +1,16 @@
--- Extends leases that are their owner's, and raises their tokens.
+-- Extends each lease that its owner still holds, and raises its token.
 --
 -- $1 keys    $2 owners    $3 milliseconds from now on, or 0    $4 the least token
 -- $5 by how much the token must grow at least
--- Returns  the token, or nothing where the lease is not this owner's; then whether it is another's
-WITH asked AS MATERIALIZED (
+-- Returns  the token, or NULL if this owner does not hold the lease; then whether another one does
+WITH request AS MATERIALIZED (
     SELECT place, sha256(name) AS id, owner, ttl * interval '1 ms' AS ttl, token, step
     FROM unnest($1::bytea[], $2::text[], $3::bigint[], $4::bigint[], $5::bigint[])
-         WITH ORDINALITY AS asked (name, owner, ttl, token, step, place)
+         WITH ORDINALITY AS request (name, owner, ttl, token, step, place)
 ), ours AS MATERIALIZED (
-    SELECT id, asked.ttl, asked.token, asked.step
-    FROM asked JOIN quorumlock_lease AS lease USING (id)
-    WHERE lease.owner = asked.owner AND lease.until > clock_timestamp()
+    SELECT id, request.ttl, request.token, request.step
+    FROM request JOIN quorumlock_lease AS lease USING (id)
+    WHERE lease.owner = request.owner AND lease.until > clock_timestamp()
     ORDER BY id FOR UPDATE OF lease
 ), kept AS (
     UPDATE quorumlock_lease AS lease
@@ -20,10 +20,10 @@ WITH asked AS MATERIALIZED (
     RETURNING lease.id, lease.token
 )
 SELECT kept.token,
-       coalesce(lease.owner <> asked.owner AND lease.until > clock_timestamp(), false),
+       coalesce(lease.owner <> request.owner AND lease.until > clock_timestamp(), false),
        -- As durable as a grant.
        set_config('synchronous_commit', 'on', true)
-FROM asked
+FROM request
      LEFT JOIN kept USING (id)
      LEFT JOIN quorumlock_lease AS lease USING (id)
 ORDER BY place

@@ -1,15 +1,15 @@
--- Notes that somebody waits for these leases, where others have them. Comes behind the grants that they have
--- refused.
+-- Marks leases that other clients hold as wanted, so that their release sends a notification. It
+-- runs after the grants that those leases have refused.
 --
 -- $1 keys    $2 owners
--- Returns  whether whoever has the lease will tell of its end. Else it was let go since the refusal
+-- Returns  whether the holder will notify; otherwise the lease was released since the refusal
 --
--- A lease that is marked already need not be locked: whoever lets it go sees the mark.
-WITH asked AS MATERIALIZED (
+-- A row that is marked already need not be locked, because its release will see the mark.
+WITH request AS MATERIALIZED (
     SELECT place, sha256(name) AS id, owner
-    FROM unnest($1::bytea[], $2::text[]) WITH ORDINALITY AS asked (name, owner, place)
+    FROM unnest($1::bytea[], $2::text[]) WITH ORDINALITY AS request (name, owner, place)
 ), unmarked AS MATERIALIZED (
-    SELECT id, asked.owner FROM asked JOIN quorumlock_lease USING (id) WHERE NOT wanted
+    SELECT id, request.owner FROM request JOIN quorumlock_lease USING (id) WHERE NOT wanted
 ), held AS MATERIALIZED (
     -- Another client may mark it first.
     SELECT id, set_config('synchronous_commit', 'off', true)
@@ -21,7 +21,7 @@ WITH asked AS MATERIALIZED (
     FROM held WHERE lease.id = held.id
 )
 SELECT held.id IS NOT NULL OR coalesce(lease.wanted AND lease.until > clock_timestamp(), false)
-FROM asked
+FROM request
      LEFT JOIN held USING (id)
      LEFT JOIN quorumlock_lease AS lease USING (id)
 ORDER BY place
