@@ -1,0 +1,161 @@
+//! The imports between the library's modules follow one table, which has no cycle.
+
+use crate::tidy::files;
+
+/// What each module may import. A module may only name rows above its own, so there is no cycle.
+const IMPORTS: &[(&str, &[&str])] = &[
+    ("clock", &[]),
+    ("hash", &[]),
+    ("metrics", &[]),
+    ("proto", &["clock"]),
+    ("quorum", &["clock"]),
+    ("error", &["proto"]),
+    ("net", &["clock", "proto"]),
+    ("fence", &["quorum"]),
+    ("engine", &["clock", "hash", "proto", "quorum", "error"]),
+    ("store/redis", &["clock", "proto"]),
+    ("store", &["proto", "error", "net"]),
+    ("connection", &["clock", "proto", "store/redis"]),
+    ("hub", &["clock", "proto", "engine", "connection"]),
+    ("config", &["proto", "quorum", "error", "net", "store"]),
+    (
+        "driver",
+        &[
+            "clock",
+            "hash",
+            "metrics",
+            "proto",
+            "error",
+            "net",
+            "engine",
+            "store",
+            "connection",
+            "hub",
+        ],
+    ),
+];
+
+/// The outermost modules. Each may import anything but those after it in this list.
+const OUTER: &[&str] = &["api", "compat", "testing"];
+
+/// Imports that lead outward because a released path requires it: the file, and the module.
+const RELEASED_PATHS: &[(&str, &str)] = &[("src/fence/mod.rs", "compat")];
+
+/// These modules are told the time and do no I/O, so that the simulation can run them.
+const PURE: &[&str] = &[
+    "proto",
+    "quorum",
+    "engine",
+    "store/redis",
+    "connection",
+    "hub",
+];
+
+const IO: &[&str] = &[
+    "std::net",
+    "std::io",
+    "std::fs",
+    "std::thread",
+    "std::env",
+    "std::time::Instant",
+    "SystemTime",
+    "tokio::net",
+    "tokio::time",
+    "tokio::spawn",
+    "getrandom",
+];
+
+/// The row of the table that a path below the crate's root belongs to.
+fn module_of(path: &[&str]) -> String {
+    match path {
+        ["store", "redis", ..] => "store/redis".to_owned(),
+        _ => path.first().copied().unwrap_or_default().to_owned(),
+    }
+}
+
+fn may_import(module: &str, imported: &str) -> bool {
+    let row = |name: &str| IMPORTS.iter().find(|(row, _)| *row == name);
+    module == imported
+        || match OUTER.iter().position(|outer| *outer == module) {
+            Some(place) => !OUTER[place..].contains(&imported),
+            None => row(module).is_some_and(|(_, allowed)| allowed.contains(&imported)),
+        }
+}
+
+/// The modules that a line names by `crate::` or `super::`, in the module at `here`.
+fn imports(here: &[&str], line: &str) -> Vec<String> {
+    let words = line.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
+    let resolve = |word: &str| {
+        let mut parts = word.split("::").peekable();
+        let mut path = match parts.peek() {
+            Some(&"crate") if word.contains("::") => Vec::new(),
+            Some(&"super") if word.contains("::") => here.to_vec(),
+            _ => return None,
+        };
+        for part in parts {
+            match part {
+                "crate" => {}
+                "super" => drop(path.pop()),
+                _ => path.push(part),
+            }
+        }
+        Some(module_of(&path))
+    };
+    words.filter_map(resolve).collect()
+}
+
+/// What is wrong with one source file of the library, its comments and inline tests aside.
+fn offences(name: &str, text: &str) -> Vec<String> {
+    let path = name.trim_start_matches("src/").trim_end_matches(".rs");
+    let here: Vec<&str> = path.split('/').filter(|part| *part != "mod").collect();
+    let module = module_of(&here);
+    if !OUTER.contains(&&*module) && !IMPORTS.iter().any(|(row, _)| *row == module) {
+        return vec![format!("{module} is not in the table of imports")];
+    }
+    let code = text.split("\nmod tests {").next().unwrap_or_default();
+    let mut found = Vec::new();
+    for line in code.lines().filter(|line| !line.trim().starts_with("//")) {
+        let mut foreign = imports(&here, line);
+        foreign.retain(|it| !may_import(&module, it) && !RELEASED_PATHS.contains(&(name, it)));
+        if PURE.contains(&&*module) {
+            let io = IO.iter().filter(|path| line.contains(**path));
+            foreign.extend(io.map(ToString::to_string));
+        }
+        found.extend(foreign.iter().map(|what| format!("{name} uses {what}")));
+    }
+    found
+}
+
+#[test]
+fn the_table_of_imports_has_no_cycle() {
+    for (place, (module, allowed)) in IMPORTS.iter().enumerate() {
+        for imported in *allowed {
+            let is_above = IMPORTS[..place].iter().any(|(row, _)| row == imported);
+            assert!(is_above, "{module} may import {imported}");
+        }
+    }
+}
+
+#[test]
+fn every_module_keeps_to_the_table_and_the_core_does_no_io() {
+    let sources = files().into_iter().filter(|(name, _)| {
+        let is_source = name.starts_with("src/") && name.ends_with(".rs");
+        is_source && name != "src/lib.rs" && !name.contains("/tests")
+    });
+    let found: Vec<String> = sources
+        .flat_map(|(name, text)| offences(&name, &text))
+        .collect();
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+#[test]
+fn a_forbidden_import_is_found_however_it_is_written() {
+    let text = "// crate::driver\nuse crate::engine::Spec;\nuse super::super::hub;\n\
+                use super::round;\nlet now = std::time::Instant::now();\nuse crate::Client;\n";
+    let found = ["engine", "hub", "std::time::Instant", "Client"];
+    let found = found.map(|what| format!("src/quorum/a.rs uses {what}"));
+    assert_eq!(offences("src/quorum/a.rs", text), found);
+    assert!(offences("src/api/a.rs", "use crate::driver::start;").is_empty());
+    assert_eq!(offences("src/store/a.rs", "use super::redis::a;").len(), 1);
+    assert_eq!(offences("src/new.rs", "").len(), 1);
+}
