@@ -7,7 +7,7 @@
 //!              └──── RetryAt ◄──┘   split, unavailable, or nobody tells
 //! ```
 //!
-//! How long the caller wants to wait has no part in this: others of its client may wait on.
+//! The caller's deadline plays no part here, because other callers of the same client may keep waiting.
 
 use std::time::Duration;
 
@@ -23,21 +23,22 @@ pub(crate) enum Wait {
     For(Duration),
     /// Until it has the lock.
     Forever,
-    /// One try, and none where others want the lock: whoever can wait in line leaves it to them.
+    /// One try, which is skipped if other clients are known to wait. It is for a caller that can join the wait
+    /// queue afterwards, and so must not overtake them.
     InTurn,
 }
 
-/// A failed round, and what delays are measured in.
+/// A failed round, with the facts that decide what happens next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Failed {
     pub(crate) why: Shortfall,
     /// How a contended round ended.
     pub(crate) contest: Option<Contested>,
-    /// The nodes were asked to tell when the lock is let go.
+    /// The client has subscribed to the lock's notifications.
     pub(crate) subscribed: bool,
-    /// A quorum of them does.
+    /// A quorum of nodes has confirmed that subscription.
     pub(crate) listening: bool,
-    /// They did so while the round ran.
+    /// A quorum reported a release while the round was running.
     pub(crate) freed: bool,
     /// How long a round takes.
     pub(crate) trip: Duration,
@@ -46,11 +47,11 @@ pub(crate) struct Failed {
 /// What to do after a failed round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Begin another round then.
+    /// Start another round at this time.
     RetryAt(Instant),
-    /// Begin to listen for notes on the lock, and another round at once.
+    /// Subscribe to the lock's notifications, and start another round at once.
     Listen,
-    /// Wait to hear that the lock is free; but begin another round no later than this.
+    /// Wait for a release notification, but start another round at this time at the latest.
     Await(Instant),
     /// Report the last round's failure.
     GiveUp,
@@ -66,11 +67,12 @@ pub(crate) struct Acquisition {
     splits: u32,
 }
 
-/// Waiting for a note ends after this, or a third of the TTL where that is more: notes get lost.
+/// Notifications can be lost, so a waiter checks again after this long, or after a third of the TTL if that is
+/// longer.
 const POLL: Duration = Duration::from_secs(2);
 
-/// After a split vote no delay is longer than so many rounds.
-const LONGEST_DELAY: u32 = 64;
+/// The longest delay after a split vote, in round trips.
+const MAX_DELAY_RTTS: u32 = 64;
 
 impl Acquisition {
     /// How many rounds have ended.
@@ -78,7 +80,7 @@ impl Acquisition {
         self.rounds
     }
 
-    /// A round has failed. `chance` is one uniform draw over all of `u64`.
+    /// A round has failed. `random` is one uniform draw over all of `u64`.
     ///
     /// Where the number of rounds is limited, they are spread over time by `retry.delay`, whoever
     /// holds the lock.
@@ -88,7 +90,7 @@ impl Acquisition {
         failed: &Failed,
         retry: &Retry,
         ttl: Duration,
-        chance: u64,
+        random: u64,
     ) -> Next {
         self.rounds = self.rounds.saturating_add(1);
         let spent = retry.attempts.is_some_and(|most| self.rounds >= most.get());
@@ -100,51 +102,51 @@ impl Acquisition {
             .filter(|_| retry.attempts.is_none() && failed.why == Shortfall::Contended);
         match contest {
             Some(Contested::Split { rivals, .. }) => {
-                let delay = self.after_split(rivals, failed.trip, chance);
+                let delay = self.after_split(rivals, failed.trip, random);
                 Next::RetryAt(now.after(delay))
             }
             Some(Contested::Held { free }) if failed.listening => {
                 self.splits = 0;
                 if failed.freed {
-                    let delay = part(failed.trip * 2, chance);
+                    let delay = part(failed.trip * 2, random);
                     return Next::RetryAt(now.after(delay));
                 }
-                Next::Await(next_look(now, free, ttl, failed.trip, chance))
+                Next::Await(next_look(now, free, ttl, failed.trip, random))
             }
             Some(Contested::Held { .. }) if !failed.subscribed => Next::Listen,
             _ => {
-                let delay = retry.backoff(self.delays, chance);
+                let delay = retry.backoff(self.delays, random);
                 self.delays = self.delays.saturating_add(1);
                 Next::RetryAt(now.after(delay))
             }
         }
     }
 
-    /// The loser of a split vote waits for one of `rivals + 1` turns of two rounds each, and for
-    /// twice as many after each further split.
-    fn after_split(&mut self, rivals: u32, trip: Duration, chance: u64) -> Duration {
+    /// The loser of a split vote picks one of `rivals + 1` slots of two round trips each. The number of slots
+    /// doubles with each further split.
+    fn after_split(&mut self, rivals: u32, trip: Duration, random: u64) -> Duration {
         let turns = rivals.saturating_add(1).saturating_mul(2);
         let turns = turns.saturating_mul(1u32.checked_shl(self.splits).unwrap_or(u32::MAX));
         self.splits = self.splits.saturating_add(1);
-        part(trip * turns.min(LONGEST_DELAY), chance)
+        part(trip * turns.min(MAX_DELAY_RTTS), random)
     }
 }
 
-/// When to look at a lock that is held, unless it is heard of before: when the holder's keys
-/// have run out at a quorum, since that publishes nothing.
+/// When to check a held lock again if no notification arrives. An expiry publishes nothing, so this is when the
+/// holder's keys have expired on a quorum.
 pub(crate) fn next_look(
     now: Instant,
     free: Option<Duration>,
     ttl: Duration,
     trip: Duration,
-    chance: u64,
+    random: u64,
 ) -> Instant {
     let poll = POLL.max(ttl / 3);
-    let free = free.map_or(poll, |free| free + MILLISECOND + part(trip * 2, chance));
+    let free = free.map_or(poll, |free| free + MILLISECOND + part(trip * 2, random));
     now.after(free.min(poll))
 }
 
-/// Keys run out in whole milliseconds.
+/// Keys expire at whole milliseconds.
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
@@ -237,11 +239,11 @@ mod tests {
         let mut after = acquisition(retry(0));
         let held = contended(Contested::Held { free: None }, false);
         assert_eq!(after(at(0), &held), Next::Listen);
-        let deaf = Failed {
+        let raise_failed = Failed {
             subscribed: true,
             ..held
         };
-        let polled = after(at(0), &deaf);
+        let polled = after(at(0), &raise_failed);
         assert!(matches!(polled, Next::RetryAt(_)), "{polled:?}");
     }
 
@@ -292,12 +294,12 @@ mod tests {
         let mut after = acquisition(retry(0));
         let silent = contended(Contested::Held { free: None }, false);
         assert_eq!(after(at(0), &silent), Next::Listen);
-        let deaf = Failed {
+        let raise_failed = Failed {
             subscribed: true,
             ..silent
         };
         for expected in [20, 40] {
-            let next = after(at(0), &deaf);
+            let next = after(at(0), &raise_failed);
             assert_eq!(next, Next::RetryAt(at(expected)));
         }
     }

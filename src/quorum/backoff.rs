@@ -7,12 +7,12 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Jitter {
-    /// Anything from nothing to the whole delay. Contenders that collided part soonest.
+    /// Anything from zero to the whole delay. This separates colliding contenders soonest.
     #[default]
     Full,
     /// At least half of the delay.
     Equal,
-    /// Nothing: for tests.
+    /// No jitter, for tests.
     None,
 }
 
@@ -23,31 +23,31 @@ pub(crate) struct Retry {
     pub(crate) delay: Duration,
     /// The longest delay.
     pub(crate) max_delay: Duration,
-    /// What chance does to a delay.
+    /// How much of a delay is random.
     pub(crate) jitter: Jitter,
     /// The number of rounds, the first included; `None` for as many as `wait` allows.
     pub(crate) attempts: Option<NonZeroU32>,
 }
 
 impl Retry {
-    /// The next delay, after `earlier` delays: each is twice as long as the last, up to the limit. `chance` is
+    /// The next delay, after `earlier` delays: each is twice as long as the last, up to the limit. `random` is
     /// one uniform draw over all of `u64`.
-    pub(super) fn backoff(&self, earlier: u32, chance: u64) -> Duration {
+    pub(super) fn backoff(&self, earlier: u32, random: u64) -> Duration {
         let factor = 1u32.checked_shl(earlier).unwrap_or(u32::MAX);
         let whole = self.delay.saturating_mul(factor).min(self.max_delay);
         match self.jitter {
             Jitter::None => whole,
-            Jitter::Full => part(whole, chance),
-            Jitter::Equal => whole / 2 + part(whole / 2, chance),
+            Jitter::Full => part(whole, random),
+            Jitter::Equal => whole / 2 + part(whole / 2, random),
         }
     }
 }
 
-/// `chance / 2^64` of `whole`, in whole nanoseconds.
-pub(crate) fn part(whole: Duration, chance: u64) -> Duration {
+/// `random / 2^64` of `whole`, in whole nanoseconds.
+pub(crate) fn part(whole: Duration, random: u64) -> Duration {
     let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
     // A product of two 64-bit numbers, shifted by 64, fits 64 bits.
-    Duration::from_nanos(((u128::from(nanos) * u128::from(chance)) >> 64) as u64)
+    Duration::from_nanos(((u128::from(nanos) * u128::from(random)) >> 64) as u64)
 }
 
 #[cfg(test)]
@@ -80,19 +80,19 @@ mod tests {
             let (base, limit) = (Duration::from_nanos(base), Duration::from_nanos(limit));
             for jitter in [Jitter::Full, Jitter::Equal, Jitter::None] {
                 let retry = retry(base, limit, jitter);
-                for (earlier, &chance) in (0..).zip(&chances) {
-                    let delay = retry.backoff(earlier, chance);
+                for (earlier, &random) in (0..).zip(&chances) {
+                    let delay = retry.backoff(earlier, random);
                     prop_assert!(delay <= limit);
                 }
             }
         }
 
         #[test]
-        fn jitter_keeps_its_lower_bound(whole in 0..u64::MAX, chance in any::<u64>()) {
+        fn jitter_keeps_its_lower_bound(whole in 0..u64::MAX, random in any::<u64>()) {
             let whole = Duration::from_nanos(whole);
-            let equal = retry(whole, whole, Jitter::Equal).backoff(0, chance);
+            let equal = retry(whole, whole, Jitter::Equal).backoff(0, random);
             prop_assert!(equal >= whole / 2);
-            prop_assert!(part(whole, chance) <= whole);
+            prop_assert!(part(whole, random) <= whole);
             prop_assert_eq!(part(whole, 0), Duration::ZERO);
         }
     }

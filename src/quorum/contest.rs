@@ -1,4 +1,4 @@
-//! Who else wants the lock: what a round's refusals say of its rivals (P12).
+//! What the refusals of a round reveal about the other contenders (P12).
 //!
 //! ```text
 //!   refused(node, rival, left)* ─► standing(granted) ─► Held   somebody has a quorum: wait
@@ -12,16 +12,16 @@ use smallvec::SmallVec;
 
 use super::nodes::{NodeSet, Quorum};
 
-/// Tells one contender from another: the head of its owner token.
+/// Identifies a contender by the first four bytes of its owner token.
 pub(crate) type ContenderId = u32;
 
 /// How the votes of a contended round are spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// A rival has a quorum. Unless it extends its lease, a quorum of keys is free after `free`.
+    /// Another client has a quorum. Unless it extends its lease, a quorum of keys has expired after `free`.
     Held { free: Option<Duration> },
-    /// Nobody has. `rivals` were seen; `first` says that nobody has more nodes than we, and that
-    /// the tie, if there is one, falls to us.
+    /// No contender has a quorum, and `rivals` others were seen. `first` means that none has more nodes than
+    /// this client, and that it wins any tie.
     Split { rivals: u32, first: bool },
 }
 
@@ -40,7 +40,7 @@ struct Refusal {
 }
 
 impl Contest {
-    /// Nothing is known yet.
+    /// A contest without any refusals yet.
     pub(crate) fn new(quorum: Quorum, me: ContenderId) -> Self {
         Contest {
             quorum,
@@ -49,7 +49,7 @@ impl Contest {
         }
     }
 
-    /// `node` has the key of `rival`, for so long yet.
+    /// Records that `node` holds another contender's key, which expires after `left`.
     pub(crate) fn refused(&mut self, node: usize, contender: ContenderId, left: Option<Duration>) {
         if let Some(refusal) = self.refusals.get_mut(node) {
             *refusal = Some(Refusal { contender, left });
@@ -88,7 +88,7 @@ impl Contest {
         }
     }
 
-    /// When a quorum is free, of which `ours` are already: the quorum-th smallest time.
+    /// The time until a quorum of nodes is free, given that `ours` of them are already.
     fn free(&self, ours: usize, left: impl Iterator<Item = Option<Duration>>) -> Option<Duration> {
         let mut left: SmallVec<[Duration; 5]> = left.flatten().collect();
         left.sort_unstable();

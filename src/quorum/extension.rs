@@ -8,17 +8,17 @@ use crate::clock::Instant;
 pub(crate) enum Renewal {
     /// The key is ours and has the new expiry; or it was absent and is set again.
     Renewed,
-    /// It was gone when the node was last asked, and is set again: a renewal, and beside others
-    /// that are gone now, a vote for a deletion.
+    /// The key was missing at the previous extension, and is set again. This counts as a renewal, and also as
+    /// evidence of a deletion if other keys are missing now.
     Mended,
-    /// The key is set, on a node that has no vote and on which it was not ours all the time
-    /// (P10): somebody else may hold that node's vote from before it lost its data.
+    /// The key is set on a node that has no vote, and where it was not ours without a gap (P10). Another client
+    /// may hold a grant from before that node lost its data.
     Uncounted,
     /// Another owner's token is there.
     Taken,
-    /// The node had acknowledged our token in its present life, and has no key now.
+    /// The node has acknowledged our token since it last started, and has no key now.
     Deleted,
-    /// No answer of use.
+    /// The request failed.
     Failed,
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Outcome {
     Renewed { deadline: Instant },
     /// No quorum answered in time. The present deadline stands.
     Unknown,
-    /// Somebody deleted the key on so many nodes that no quorum holds it.
+    /// The key was deleted on so many nodes that no quorum holds it.
     Deleted,
     /// Another owner's token is on so many nodes that no quorum can be ours.
     Taken,
@@ -46,7 +46,7 @@ pub(crate) struct Extension {
     started: Instant,
     renewed: NodeSet,
     /// Those of `renewed` that had lost the key before.
-    mended: NodeSet,
+    restored: NodeSet,
     taken: NodeSet,
     deleted: NodeSet,
     failed: NodeSet,
@@ -60,7 +60,7 @@ impl Extension {
             timing,
             started: now,
             renewed: NodeSet::EMPTY,
-            mended: NodeSet::EMPTY,
+            restored: NodeSet::EMPTY,
             taken: NodeSet::EMPTY,
             deleted: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
@@ -81,7 +81,7 @@ impl Extension {
             Renewal::Renewed => self.renewed.insert(node),
             Renewal::Mended => {
                 self.renewed.insert(node);
-                self.mended.insert(node);
+                self.restored.insert(node);
             }
             Renewal::Taken => self.taken.insert(node),
             Renewal::Deleted => self.deleted.insert(node),
@@ -100,9 +100,8 @@ impl Extension {
         present.or(self.deleted).or(self.failed)
     }
 
-    /// What the answers amount to at `now`, for a lease that is valid until `present`. After
-    /// that nothing counts any more: a node under the restart guard may have set the key again,
-    /// and another holder may stand on the others.
+    /// The outcome at `now`, for a lease that is valid until `present`. No reply counts after that, because a
+    /// node under the restart guard may have set the key again while another holder has the other nodes.
     pub(crate) fn outcome(&self, now: Instant, present: Instant) -> Outcome {
         let spare = self.quorum.spare();
         if now >= present {
@@ -114,9 +113,9 @@ impl Extension {
         }
         let waiting = self.quorum.all().minus(self.answered());
         let reachable = self.quorum.reached_by(self.renewed.or(waiting));
-        // A deletion that met the last extension half way: some keys were gone then, and the
-        // others are now.
-        let gone = self.deleted.or(self.mended);
+        // A deletion may have overlapped the previous extension, so that some keys were missing then and the
+        // others are missing now.
+        let gone = self.deleted.or(self.restored);
         if gone.len() > spare && !reachable {
             return Outcome::Deleted;
         }

@@ -19,8 +19,7 @@
 //! was below T(B) at some moment while B owned it, which is later. So T(A) < T(B).
 //!
 //! All numbers are multiples of [`BLOCK`]: the grant with the token T owns T − 127 … T. The last one belongs to
-//! a holder who shares the lock (P21), the others to those that an exclusive lease may have inside the
-//! client, one after another.
+//! a shared holder (P21). The others go to the successive holders of an exclusive lease within the client.
 
 use smallvec::SmallVec;
 
@@ -41,7 +40,7 @@ pub(crate) fn block_end(token: u64) -> u64 {
 /// A second, in the numbers of tokens.
 pub(crate) const SECOND: u64 = 1 << 20;
 
-/// The end of exact numbers in a sorted set. A register at or above it is spoilt.
+/// A sorted set stores integers exactly only below this. A register at or above it is corrupt.
 pub(crate) const LARGEST: u64 = 1 << 53;
 
 /// What is known of one node's register, while the key there was ours.
@@ -83,8 +82,8 @@ pub(crate) struct Fence {
     asked: NodeSet,
     /// The key there is not ours any more.
     gone: NodeSet,
-    /// A raise there had no useful answer: what it stores stays what we know.
-    deaf: NodeSet,
+    /// The nodes on which a raise failed. What is known of their registers does not change.
+    raise_failed: NodeSet,
     /// What raises are sent for; zero before the first.
     target: u64,
 }
@@ -99,7 +98,7 @@ impl Fence {
             too_low: NodeSet::EMPTY,
             asked: NodeSet::EMPTY,
             gone: NodeSet::EMPTY,
-            deaf: NodeSet::EMPTY,
+            raise_failed: NodeSet::EMPTY,
             target: 0,
         }
     }
@@ -134,17 +133,19 @@ impl Fence {
     /// A raise of `node` was not sent, or has no useful answer.
     pub(crate) fn unraised(&mut self, node: usize) {
         self.too_low.remove(node);
-        self.deaf.insert(node);
+        self.raise_failed.insert(node);
     }
 
     /// The nodes that were asked for a raise and have not answered.
     pub(crate) fn raising(&self) -> NodeSet {
         let raising = self.select(self.granting(), |known| known.stored < known.asked);
-        raising.or(self.too_low.and(self.asked)).minus(self.deaf)
+        raising
+            .or(self.too_low.and(self.asked))
+            .minus(self.raise_failed)
     }
 
-    /// What there is to do, when only the grants of `counted` have a vote, and those of `awaited`
-    /// may come or gain their vote yet.
+    /// Decides the next step. Only the grants of `counted` have a vote, and those of `awaited` may still arrive
+    /// or gain one.
     pub(crate) fn decide(&mut self, counted: NodeSet, awaited: NodeSet) -> Agreement {
         let nodes = self.too_low.minus(self.asked);
         if !nodes.is_empty() {
@@ -163,7 +164,7 @@ impl Fence {
         }
         let usable = |to: u64| self.usable(able, to);
         let target = if self.target > 0 && self.quorum.reached_by(usable(self.target)) {
-            // What is on its way counts.
+            // Keep the target of the raises that are in flight.
             Some(self.target)
         } else {
             let enough = |to: &u64| self.quorum.reached_by(usable(*to));
@@ -218,7 +219,7 @@ impl Fence {
     /// Those of `able` that can be, or can be raised to be, among the nodes that took `to`. One
     /// register that is far ahead must not drag the others along.
     fn usable(&self, able: NodeSet, to: u64) -> NodeSet {
-        let raisable = able.minus(self.deaf);
+        let raisable = able.minus(self.raise_failed);
         let near = |known: &Known| known.below <= to && to - known.below <= self.reach;
         self.select(raisable, near).or(self.storing(able, to))
     }
@@ -240,7 +241,5 @@ impl Known {
     }
 }
 
-#[cfg(test)]
-mod model;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The protocol's decisions, and nothing else.
+//! The rules of the protocol, as pure functions and small state machines.
 //!
 //! ```text
 //!  now, votes, readings, random numbers
@@ -20,18 +20,15 @@
 //!  verdicts, deadlines, what to do next
 //! ```
 //!
-//! **Invariant:** nothing in this folder reads a clock, a socket, an environment variable or a
-//! random source. All of it is plain functions of what it is given, so that each rule can be
-//! tried on every case; `tests/repo/tidy.rs` keeps it so. The rules are numbered as in
-//! docs/protocol.md.
+//! **Invariant:** nothing in this folder reads a clock, a socket, an environment variable or a random source.
+//! Every result depends on its arguments alone, so that the models in `tests/` can check each rule
+//! exhaustively. `tests/repo/tidy.rs` enforces this. The rules are numbered as in docs/protocol.md.
 
 pub(crate) mod acquisition;
 pub(crate) mod backoff;
 pub(crate) mod contest;
 pub(crate) mod extension;
 pub(crate) mod fence;
-#[cfg(test)]
-mod model;
 pub(crate) mod nodes;
 pub(crate) mod notes;
 pub(crate) mod pace;
@@ -41,7 +38,7 @@ pub(crate) mod roster;
 pub(crate) mod round;
 pub(crate) mod schedule;
 #[cfg(test)]
-pub(crate) mod search;
+mod tests;
 pub(crate) mod timing;
 pub(crate) mod trip;
 
@@ -61,5 +58,7 @@ pub use roster::RestartGuard;
 pub(crate) use roster::{NewSet, Reading, Roster, Standing};
 pub(crate) use round::{Round, Shortfall, Verdict, Vote};
 pub(crate) use schedule::{Cause, Cohort, Schedule, Step};
+#[cfg(test)]
+pub(crate) use tests::search;
 pub(crate) use timing::{Drift, Timing, TimingError};
 pub(crate) use trip::Trip;

@@ -38,12 +38,12 @@ impl NodeSet {
         self.0 == 0
     }
 
-    /// In both.
+    /// The intersection.
     pub(crate) fn and(self, other: NodeSet) -> Self {
         NodeSet(self.0 & other.0)
     }
 
-    /// In either.
+    /// The union.
     pub(crate) fn or(self, other: NodeSet) -> Self {
         NodeSet(self.0 | other.0)
     }
@@ -75,8 +75,8 @@ impl fmt::Debug for NodeSet {
     }
 }
 
-/// N configured nodes, of which ⌊N/2⌋ + 1 decide. Never counted from the reachable ones: two
-/// halves of a parted network would each find their own majority.
+/// N configured nodes, of which ⌊N/2⌋ + 1 decide. The quorum is never derived from the reachable nodes, because
+/// each half of a partitioned network would then find its own majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quorum {
     nodes: usize,
@@ -89,7 +89,7 @@ impl Quorum {
         Quorum { nodes }
     }
 
-    /// N.
+    /// The number of configured nodes.
     pub(crate) fn nodes(self) -> usize {
         self.nodes
     }

@@ -1,12 +1,12 @@
-//! What is heard of a lock without asking: notes of releases and of grants (P12).
+//! Combines the nodes' notifications of releases and grants into hints (P12).
 //!
 //! ```text
 //!   freed(node) × quorum ─► Hint::Freed     taken(node, rival) × quorum ─► Hint::Taken
 //! ```
 //!
-//! A note is a hint and never a vote. Notes of one node arrive in the order in which it did the
-//! deeds, over the connection that also brings its answers: a refusal makes the notes before it
-//! stale. One that was missed costs a wait until the holder's keys run out.
+//! A notification is a hint and never a vote. A node sends its notifications in order, over the connection that
+//! also carries its replies, so a refusal makes all earlier notifications stale. A missed notification costs a
+//! wait until the holder's keys expire.
 
 use std::time::Duration;
 
@@ -16,25 +16,26 @@ use thin_vec::ThinVec;
 use super::contest::ContenderId;
 use super::nodes::{NodeSet, Quorum};
 
-/// What a quorum of nodes has told.
+/// What a quorum of nodes has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// The lock was let go.
+    /// The lock was released.
     Freed,
-    /// Somebody has taken it, for so long at least.
+    /// Another client has taken the lock, for at least this long.
     Taken { left: Duration },
 }
 
-/// The notes on one lock since the last attempt began.
+/// The notifications for one lock since the last attempt began.
 #[derive(Clone, Debug)]
 pub(crate) struct Notes {
     quorum: Quorum,
-    /// The nodes that tell us.
+    /// The nodes that have confirmed the subscription.
     live: NodeSet,
     freed: NodeSet,
-    /// Which nodes have told of a key, whose it is, and for how long. Allocates only when such a note comes.
+    /// The nodes that reported a grant, with its owner and TTL. Allocates only when such a notification
+    /// arrives.
     taken: ThinVec<(usize, ContenderId, Duration)>,
-    /// It was let go since the last attempt began.
+    /// The lock was released since the last attempt began.
     due: bool,
 }
 
@@ -49,46 +50,46 @@ impl Notes {
         }
     }
 
-    /// Whether a quorum tells us: else it is of no use to wait for notes.
+    /// Whether a quorum sends notifications. Otherwise it is pointless to wait for them.
     pub(crate) fn is_live(&self) -> bool {
         self.quorum.reached_by(self.live)
     }
 
-    /// Whether `node` tells us.
+    /// Whether `node` sends notifications.
     pub(crate) fn hears(&self, node: usize) -> bool {
         self.live.contains(node)
     }
 
-    /// It was let go since the last attempt began, as far as a quorum says.
+    /// Whether a quorum has reported a release since the last attempt began.
     pub(crate) fn is_due(&self) -> bool {
         self.due
     }
 
-    /// `node` tells us from now on. What it would have told before is unknown, so this counts as
-    /// a note of a release.
+    /// `node` has confirmed the subscription. A release may have been missed before that, so this counts as
+    /// one.
     pub(crate) fn confirmed(&mut self, node: usize) -> Option<Hint> {
         self.live.insert(node);
         self.freed(node)
     }
 
-    /// `node` tells us nothing any more.
+    /// The subscription on `node` has ended.
     pub(crate) fn cut(&mut self, node: usize) {
         self.live.remove(node);
     }
 
-    /// An attempt begins: what was heard before it is used up.
+    /// An attempt begins, which consumes all earlier notifications.
     pub(crate) fn begin(&mut self) {
         self.freed = NodeSet::EMPTY;
         self.taken.clear();
         self.due = false;
     }
 
-    /// `node` has refused: it did so after all that it has told.
+    /// `node` has refused, which is newer than any of its notifications so far.
     pub(crate) fn refused(&mut self, node: usize) {
         self.freed.remove(node);
     }
 
-    /// A key was let go on `node`.
+    /// A key was released on `node`.
     pub(crate) fn freed(&mut self, node: usize) -> Option<Hint> {
         self.freed.insert(node);
         self.taken.retain(|&(on, ..)| on != node);
@@ -113,7 +114,7 @@ impl Notes {
         let theirs = self.taken.iter().filter(|&&(_, of, _)| of == contender);
         let mut lefts: SmallVec<[Duration; 5]> = theirs.map(|&(.., left)| left).collect();
         lefts.sort_unstable();
-        // With each key that runs out it comes closer to having no quorum.
+        // The keys expire one by one, and the lock is free once a quorum of them has.
         let left = *lefts.get(self.quorum.needed().checked_sub(1)?)?;
         self.due = false;
         Some(Hint::Taken { left })

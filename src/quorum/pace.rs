@@ -1,19 +1,18 @@
-//! Whether a node's clock and ours have moved alike (P5).
+//! Detects pauses of this process and jumps of a node's clock, by comparing the two clocks (P5).
 //!
-//! No local clock counts the time that a virtual machine stands still, and none sees a node's
-//! clock being set. A node's own time, brought back with an answer, shows both: between two
-//! answers it cannot have moved further than from the sending of the first request to the arrival
-//! of the second answer, plus the drift allowance.
+//! No local clock counts the time for which a virtual machine is paused, and none notices that a node's clock
+//! is set. The node's time, which comes back with a reply, shows both. Between two replies it cannot advance by
+//! more than the time from sending the first request to receiving the second reply, plus the drift allowance.
 //!
 //! ```text
 //!   us     sent ───────────────────────────────► received      at most this long
 //!   node       then ─────────────────► now                      moved this far
 //! ```
 //!
-//! If a quorum of nodes is ahead of that, it is we who stood still, and whatever we held is lost.
-//! If fewer are, their clocks were set forward: their keys may have run out early, and their
-//! votes wait as after a restart. It is the same where another process or machine answers for a node: its
-//! clock ends the keys now.
+//! If a quorum of nodes is ahead of that bound, this process was paused, and its leases are lost. If fewer are,
+//! their clocks were set forward. Their keys may have expired early, so they lose their votes as after a
+//! restart. The same applies when another process or machine answers for a node, since its clock now expires
+//! the keys.
 
 use std::time::Duration;
 
@@ -33,12 +32,12 @@ pub(crate) struct Pace {
     quorum: Quorum,
     drift: Drift,
     baselines: Vec<Option<Baseline>>,
-    /// How long others may take to say the same as the first that is ahead.
+    /// How long to wait for other nodes to confirm a jump, after the first reported one.
     patience: Duration,
-    /// How long it counts that a node was ahead.
+    /// How long a node's jump is remembered.
     memory: Duration,
     ahead_until: Vec<Instant>,
-    /// Those of which it is not decided yet what that means, and when it is.
+    /// The nodes whose jump is not explained yet. It is decided at `due`.
     open: NodeSet,
     due: Instant,
 }
@@ -57,8 +56,8 @@ impl Pace {
         }
     }
 
-    /// `node` was asked at `sent`, and its answer with its own time arrived at `received`. Tells
-    /// whether it is ahead of what our clock allows; that is told once.
+    /// `node` was sent a request at `sent`, and its reply with its time arrived at `received`. Returns whether
+    /// it is further ahead than the local clock allows. Each jump is reported once.
     pub(crate) fn is_ahead(
         &mut self,
         node: usize,
@@ -78,8 +77,8 @@ impl Pace {
         let moved = node_time.saturating_sub(before.node_time);
         let (passed, between) = (received.since(before.sent), sent.since(before.sent));
         let ahead = moved > self.at_most(passed);
-        // An answer that was long on its way shows no standstill that was shorter, and as a baseline it would
-        // hide that for good. The one before is kept, until drift may have made it as vague.
+        // A slow reply cannot reveal a pause shorter than its own delay, and as a baseline it would hide that
+        // pause permanently. So the previous baseline is kept until drift may have made it equally imprecise.
         if ahead || moved <= self.at_most(between) {
             self.baselines[node] = Some(answer);
         }
@@ -93,15 +92,15 @@ impl Pace {
         span.saturating_add(drift)
     }
 
-    /// Nothing was held before `moment`: how the clocks moved until then concerns nobody.
+    /// Drops the baselines from before `moment`. No lock was held then, so earlier jumps do not matter.
     pub(crate) fn forget_before(&mut self, moment: Instant) {
         for slot in &mut self.baselines {
             slot.take_if(|before| before.sent < moment);
         }
     }
 
-    /// `node` is ahead at `now`. Whether so many were lately that it was we who stood still: one that had
-    /// to be connected to anew tells it later than the others.
+    /// Records that `node` is ahead at `now`. Returns whether a quorum was ahead recently, which means that
+    /// this process was paused. A node that had to reconnect reports it later than the others.
     pub(crate) fn stood_still(&mut self, node: usize, now: Instant) -> bool {
         if let Some(until) = self.ahead_until.get_mut(node) {
             *until = now.after(self.memory);
@@ -109,7 +108,7 @@ impl Pace {
         let ahead = self.ahead_until.iter().filter(|until| **until > now);
         if ahead.count() >= self.quorum.needed() {
             for (until, baseline) in self.ahead_until.iter_mut().zip(&mut self.baselines) {
-                // The rest may say the same later, of a time that concerns nobody any more.
+                // The other nodes may report the same pause later, when it no longer matters.
                 baseline.take_if(|_| *until <= now);
                 *until = now;
             }
@@ -121,8 +120,8 @@ impl Pace {
         false
     }
 
-    /// The nodes whose clocks were set forward, as is decided by `now`: too few were ahead to say that we
-    /// stood still.
+    /// Takes the nodes whose clocks are judged by `now` to have been set forward, because too few were ahead
+    /// for a local pause.
     pub(crate) fn set_forward(&mut self, now: Instant) -> NodeSet {
         if self.due > now {
             return NodeSet::EMPTY;
@@ -131,7 +130,7 @@ impl Pace {
         std::mem::take(&mut self.open)
     }
 
-    /// When [`Pace::set_forward`] has something to say.
+    /// When [`Pace::set_forward`] has nodes to return.
     pub(crate) fn due(&self) -> Instant {
         self.due
     }

@@ -1,17 +1,15 @@
 //! Where the key of a held lease is known to be, and where it may be set again (P7).
 //!
-//! A node that acknowledged the key in its present life and has none now was told to delete it,
-//! or evicted it. On a few nodes that is damage, which the next extension mends; on so many that
-//! the others are no quorum, somebody took the lock away, and it must not be set again.
+//! If a node has acknowledged the key since it last started and has none now, the key was deleted or evicted.
+//! On a few nodes that is damage, which the next extension repairs. On so many that the others are no quorum,
+//! the lock was revoked on purpose, and the key must not be set again.
 //!
-//! Those votes need not come in one extension. So a missing key is mended only when the nodes
-//! that miss it, and those that were asked and have not said a word yet, are too few for a
-//! deletion.
+//! That evidence may be spread over several extensions. So a missing key is restored only when the nodes that
+//! miss it, together with those that have not replied yet, are too few for a deletion.
 //!
-//! A key that is set again on a node that lost its data counts for an extension only if it was
-//! ours there before, without a gap. Else somebody else may have been granted it in the node's
-//! former life: that vote stands in a round that is still open, and takes the lock as soon as one
-//! of our other keys runs out.
+//! A key that is restored on a node that lost its data counts for an extension only if it was ours there
+//! before, without a gap. Otherwise the node may have granted it to another client before it restarted. That
+//! vote still counts in an open round, which wins as soon as one of our other keys expires.
 
 use smallvec::SmallVec;
 
@@ -22,19 +20,19 @@ use crate::clock::Instant;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Presence {
-    /// Had it, in the node's present life.
+    /// The nodes that have acknowledged the key since they last started.
     acknowledged: NodeSet,
-    /// Had it, and has it no more.
+    /// The nodes that acknowledged the key and no longer have it.
     missing: NodeSet,
-    /// Asked, and not heard of since.
+    /// The nodes that have not replied to their last request.
     silent: NodeSet,
-    /// Asked at any time: the key may be there.
+    /// The nodes that were ever sent a request, and so may have the key.
     touched: NodeSet,
-    /// Until when the key stands on each node, without a gap since its vote counted.
+    /// For each node, until when the key is ours without a gap since that node's vote counted.
     ours_until: SmallVec<[Instant; 5]>,
 }
 
-/// Before all times: the key is not known to stand there.
+/// Earlier than any deadline. It marks a node on which the key is not known to be ours.
 const NEVER: Instant = Instant::from_nanos(0);
 
 impl Presence {
@@ -69,7 +67,7 @@ impl Presence {
         self.touched.insert(node);
     }
 
-    /// These may have the key, too.
+    /// Records that these nodes may have the key, too.
     pub(crate) fn may_be_on(&mut self, nodes: NodeSet) {
         self.touched = self.touched.or(nodes);
     }
@@ -79,8 +77,7 @@ impl Presence {
         self.touched
     }
 
-    /// `node` has answered, whatever it said; or it is down, and will not. The end of its
-    /// connection is neither.
+    /// `node` has replied, or is down and never will. A closed connection alone means neither.
     pub(crate) fn heard(&mut self, node: usize) {
         self.silent.remove(node);
     }
@@ -91,8 +88,8 @@ impl Presence {
         self.missing.remove(node);
     }
 
-    /// The key was found on `node`, or set again there, in the turn that began at `now`, and stands until
-    /// `until`. Whether it counts: the node has a vote, or the key was ours there all the time.
+    /// The key was found or restored on `node` in the turn that began at `now`, and lasts until `until`.
+    /// Returns whether it counts, which it does if the node has a vote or the key was ours there without a gap.
     pub(crate) fn stands(
         &mut self,
         node: usize,
@@ -110,8 +107,8 @@ impl Presence {
         counts
     }
 
-    /// The key is gone from `node`. If the node has its vote, only this key went, and somebody else may have
-    /// been granted it since. If not, all its data went, and nobody can have been.
+    /// The key is missing on `node`. If the node has a vote, only this key was removed, and another client may
+    /// have been granted it since. If not, the node lost all its data, and no grant since then counts.
     pub(crate) fn missed(&mut self, node: usize, votes: bool) {
         if self.acknowledged.contains(node) {
             self.missing.insert(node);
@@ -121,7 +118,7 @@ impl Presence {
         }
     }
 
-    /// Somebody else's key is on `node`.
+    /// Another owner's key is on `node`.
     pub(crate) fn taken(&mut self, node: usize) {
         self.forget(node);
         self.interrupted(node);
@@ -143,14 +140,14 @@ impl Presence {
         self.missing.contains(node)
     }
 
-    /// What `node` said before means nothing: it has lost its data. That the key was ours until
-    /// then stays true.
+    /// `node` has lost its data, which voids its earlier replies. It stays true that the key was ours until
+    /// then.
     pub(crate) fn forget(&mut self, node: usize) {
         self.acknowledged.remove(node);
         self.missing.remove(node);
     }
 
-    /// The nodes on which an absent key is not set again: there its absence is a vote for a
+    /// The nodes on which a missing key must not be restored, because its absence there is evidence of a
     /// deletion.
     pub(crate) fn known(&self, quorum: Quorum) -> NodeSet {
         let doubtful = self.missing.or(self.silent.and(self.acknowledged));

@@ -17,7 +17,7 @@ use crate::clock::Instant;
 /// How many registers a set of nodes has: one for each slot of a Redis Cluster.
 pub(crate) const REGISTERS: usize = 16_384;
 
-/// How a node's clock stands to ours: node time less boot time, in nanoseconds, within two bounds.
+/// Bounds on the offset of a node's clock: node time minus boot time, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 struct Offset {
     low: i64,
@@ -25,15 +25,15 @@ struct Offset {
     read: Instant,
 }
 
-/// By how much two clocks may part while a reading ages: a part in 5,000.
-const AGEING: u64 = 5_000;
+/// The drift that is assumed while a reading ages: one part in 5,000.
+const ASSUMED_DRIFT: u64 = 5_000;
 
 /// The numbers that one client proposes.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     offsets: Vec<Option<Offset>>,
     /// No node is sent a proposal that is further ahead of its clock.
-    most_ahead: Duration,
+    max_ahead: Duration,
     /// The largest number known of each register.
     known: Vec<u64>,
     /// The largest number that any register was seen to store.
@@ -44,7 +44,7 @@ impl Proposals {
     pub(crate) fn new(nodes: usize, max_ttl: Duration) -> Self {
         Proposals {
             offsets: vec![None; nodes],
-            most_ahead: max_ttl / 2,
+            max_ahead: max_ttl / 2,
             known: vec![0; REGISTERS],
             seen: 0,
         }
@@ -72,7 +72,7 @@ impl Proposals {
         *slot = Some(new);
     }
 
-    /// What was read of `node` is of another server, or another clock.
+    /// Forgets the readings of `node`, because its server or its clock has changed.
     pub(crate) fn forget(&mut self, node: usize) {
         if let Some(slot) = self.offsets.get_mut(node) {
             *slot = None;
@@ -106,7 +106,8 @@ impl Proposals {
         }
     }
 
-    /// Whether some register of the nodes stores `number`, or more: then it is no worse in another one.
+    /// Whether some register is known to store at least `number`, so that storing it in another does no new
+    /// harm.
     pub(crate) fn has_seen(&self, number: u64) -> bool {
         number <= self.seen
     }
@@ -121,16 +122,16 @@ impl Proposals {
     /// The largest number that `node` may store; `None` while its clock is unknown.
     pub(crate) fn limit(&self, node: usize, now: Instant) -> Option<u64> {
         let offset = self.offsets.get(node).copied().flatten()?;
-        let most = signed(u64::try_from(self.most_ahead.as_nanos()).unwrap_or(u64::MAX));
+        let most = signed(u64::try_from(self.max_ahead.as_nanos()).unwrap_or(u64::MAX));
         let time = signed(now.as_nanos()).saturating_add(offset.middle());
         Some(number(time.saturating_add(most)))
     }
 }
 
 impl Offset {
-    /// The bounds at `now`: they part with time.
+    /// The bounds at `now`, which widen as the reading ages.
     fn bounds(&self, now: Instant) -> (i64, i64) {
-        let aged = signed(now.since(self.read).as_nanos() as u64 / AGEING);
+        let aged = signed(now.since(self.read).as_nanos() as u64 / ASSUMED_DRIFT);
         (
             self.low.saturating_sub(aged),
             self.high.saturating_add(aged),

@@ -408,6 +408,4 @@ impl Roster {
 }
 
 #[cfg(test)]
-mod model;
-#[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! One round: a question to all nodes at once, and the verdict (P1, P3, P4).
+//! One round: a request to all nodes at once, and the verdict on their votes (P1, P3, P4).
 //!
 //! ```text
 //!  begin ─► hand(node)* ─► vote(node, …)* ─► verdict ─► Open
@@ -6,9 +6,9 @@
 //!                                               └─────► Failed(Shortfall), then owed() is released
 //! ```
 //!
-//! The verdict falls as soon as it is certain: at the quorum-th counted grant, or when the grants
-//! can no longer reach the quorum; in a round that some nodes reject, when it is certain whether
-//! too many do. Nobody else waits for a slow or dead node.
+//! A round is decided as soon as its result is certain: at the quorum-th counted grant, or when the grants can
+//! no longer reach a quorum. If some nodes reject the client, it goes on until it is certain whether too many
+//! do. In no other case does it wait for a slow or dead node.
 
 use super::nodes::{NodeSet, Quorum};
 use super::timing::Timing;
@@ -19,23 +19,23 @@ use crate::clock::Instant;
 pub(crate) enum Vote {
     /// The key is set, with our owner token.
     Granted,
-    /// Somebody else's owner token is there. The only vote that means "held". For a ticket: the key is not the
-    /// ticket's any more.
+    /// Another owner's token is there. This is the only vote that means "held". For a ticket it means that the
+    /// key is no longer the ticket's.
     Refused,
-    /// No answer of use, and the next round may fare better: hung, down, loading, restarting.
+    /// A transient failure: the node hangs, is down, is loading or restarts.
     Failed,
-    /// An answer that will be the same next time: wrong credentials, no permission, no lock.
+    /// A permanent failure, such as wrong credentials, a missing permission, or a key that is not a lock.
     Rejected,
 }
 
 /// Why a round has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortfall {
-    /// Enough nodes answered, and somebody else holds the key on at least one of them.
+    /// Enough nodes answered, and another owner holds the key on at least one of them.
     Contended,
     /// So many nodes failed that no quorum can have answered.
     Unavailable,
-    /// So many nodes refuse to serve us at all that trying again is of no use.
+    /// So many nodes fail permanently that a retry is pointless.
     Rejected,
     /// A quorum granted, but too late for the grant to be worth having.
     TooSlow,
@@ -59,7 +59,7 @@ pub(crate) struct Round {
     quorum: Quorum,
     timing: Timing,
     started: Instant,
-    handed: NodeSet,
+    sent: NodeSet,
     granted: NodeSet,
     refused: NodeSet,
     failed: NodeSet,
@@ -74,7 +74,7 @@ impl Round {
             quorum,
             timing,
             started: now,
-            handed: NodeSet::EMPTY,
+            sent: NodeSet::EMPTY,
             granted: NodeSet::EMPTY,
             refused: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
@@ -92,9 +92,9 @@ impl Round {
         self.started.after(self.timing.node_timeout())
     }
 
-    /// The request is in `node`'s hands: it may set the key from now on, whatever it says later.
+    /// The request was sent to `node`, which may set the key from now on, whatever it replies.
     pub(crate) fn hand(&mut self, node: usize) {
-        self.handed.insert(node);
+        self.sent.insert(node);
     }
 
     /// `node` has answered. Its first answer stands; later ones change nothing.
@@ -110,16 +110,16 @@ impl Round {
         }
     }
 
-    /// The request never reached `node`, and will not: nothing need be taken back there.
+    /// The request never reached `node` and never will, so there is nothing to roll back there.
     pub(crate) fn not_sent(&mut self, node: usize, vote: Vote) {
-        self.handed.remove(node);
+        self.sent.remove(node);
         self.vote(node, vote);
     }
 
     /// `node` has refused, and is asked once more.
     pub(crate) fn ask_again(&mut self, node: usize) {
         self.refused.remove(node);
-        self.handed.insert(node);
+        self.sent.insert(node);
     }
 
     /// The nodes that have refused.
@@ -146,10 +146,10 @@ impl Round {
         self.granted
     }
 
-    /// The nodes to which a rollback must go (P3): all that were handed the request, but for
-    /// those that said the key is somebody else's. An unknown outcome is not a refusal.
+    /// The nodes that a rollback must go to (P3): all that were sent the request, except those that refused. An
+    /// unknown outcome is not a refusal.
     pub(crate) fn owed(&self) -> NodeSet {
-        self.handed.minus(self.refused)
+        self.sent.minus(self.refused)
     }
 
     /// What the votes amount to at `now`, when only the nodes in `counted` have a vote (P10,
@@ -178,9 +178,8 @@ impl Round {
         Verdict::Failed(self.shortfall(silent))
     }
 
-    /// Whether some reject us, and with those that have yet to answer they may be too many. A
-    /// rejection must not be taken for contention, which is worth another try: a cold client may
-    /// hear of a rival first.
+    /// Whether some nodes reject this client, and the pending ones could make them too many. A new client may
+    /// hear of a contender first, and must not mistake a rejection for contention, which is worth a retry.
     fn may_be_rejected(&self, waiting: NodeSet) -> bool {
         let spare = self.quorum.spare();
         let certain = self.rejected.len() > spare;

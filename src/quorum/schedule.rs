@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::Timing;
 use crate::clock::Instant;
 
-/// How far a lease is handed on inside its client before it is really released (P12).
+/// Limits on handing a lease over within its client before it is released on the nodes (P12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cohort {
     /// How many times.
@@ -24,7 +24,7 @@ pub(crate) struct Cohort {
     pub(crate) max_time: Duration,
 }
 
-/// Which end of a lease its deadline was.
+/// Why a lease has reached its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// The validity ran out: no quorum extended it in time.
@@ -38,7 +38,7 @@ pub(crate) enum Cause {
 pub(crate) enum Step {
     /// Ask all nodes for an extension.
     Extend,
-    /// Nothing before this moment.
+    /// Nothing is due before this moment.
     Sleep(Instant),
     /// Tell the holder, release everywhere.
     Lost(Cause),
@@ -73,8 +73,8 @@ impl Schedule {
         }
     }
 
-    /// The end of validity, as the holder sees it: [`LEAD`] before the keys may be somebody else's, so
-    /// that the word of it is there by then (P8).
+    /// The end of validity as the holder sees it. It lies [`LEAD`] before the keys may pass to another owner,
+    /// so that the holder is notified in time (P8).
     pub(crate) fn deadline(&self) -> Instant {
         self.deadline
     }
@@ -142,8 +142,8 @@ impl Schedule {
         in_time
     }
 
-    /// Whether the lease is worth handing on at `now`: where less than half of its validity is left,
-    /// extensions are in trouble, and whoever is next does better with a lease of its own.
+    /// Whether the lease is worth handing over at `now`. If less than half of its validity is left, extensions
+    /// are failing, and the next waiter is better off with a lease of its own.
     pub(crate) fn is_sound(&self, now: Instant, timing: &Timing) -> bool {
         let left = self.deadline.since(now);
         now < self.deadline && left >= timing.min_validity() && left >= timing.whole() / 2
@@ -159,7 +159,7 @@ impl Schedule {
         self.deadline = self.deadline.min(self.hold_until);
     }
 
-    /// The extension came to nothing. The next one is tried after `pause`, or by hand.
+    /// The extension found no quorum. The next one is tried after `pause`, or manually.
     pub(crate) fn unknown(&mut self, now: Instant, pause: Option<Duration>) {
         self.next = pause.map_or(self.deadline, |pause| now.after(pause));
     }

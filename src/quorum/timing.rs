@@ -16,7 +16,7 @@ use crate::clock::Instant;
 /// A billion: the unit of [`Drift::factor`], so that no floating point takes part.
 const BILLION: u128 = 1_000_000_000;
 
-/// How far the clocks of nodes and holder may part over one TTL.
+/// How far the clocks of nodes and holder may diverge over one TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Drift {
     /// The rate, in billionths: 10,000,000 is 1 %.

@@ -1,4 +1,4 @@
-//! How long a round takes as a rule: what delays between contenders are measured in (P12).
+//! The typical duration of a round, which is the unit of all delays between contenders (P12).
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trip(Duration);
 
-/// Nothing is gained from delays below this: contenders are no more apart than their threads.
-const SHORTEST: Duration = Duration::from_micros(200);
+/// Shorter delays gain nothing, because thread scheduling alone varies by this much.
+const MIN_RTT: Duration = Duration::from_micros(200);
 
-/// One round weighs as much as this part of those before it.
+/// Each sample contributes one part in this many to the mean.
 const WEIGHT: u32 = 8;
 
 impl Default for Trip {
@@ -19,14 +19,14 @@ impl Default for Trip {
 }
 
 impl Trip {
-    /// A round took so long.
+    /// Adds the duration of one round.
     pub(crate) fn took(&mut self, time: Duration) {
         self.0 = self.0 - self.0 / WEIGHT + time / WEIGHT;
     }
 
-    /// What to expect.
+    /// The expected duration of a round.
     pub(crate) fn mean(self) -> Duration {
-        self.0.max(SHORTEST)
+        self.0.max(MIN_RTT)
     }
 }
 
@@ -48,6 +48,6 @@ mod tests {
         (0..100).for_each(|_| trip.took(Duration::from_millis(10)));
         assert!(trip.mean().abs_diff(Duration::from_millis(10)) < Duration::from_micros(100));
         (0..200).for_each(|_| trip.took(Duration::from_micros(3)));
-        assert_eq!(trip.mean(), SHORTEST);
+        assert_eq!(trip.mean(), MIN_RTT);
     }
 }

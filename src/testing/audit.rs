@@ -1,4 +1,4 @@
-//! What a server notices of its clients: for the invariants of the simulation, and for its log.
+//! Records what clients do on a server, for the simulation's invariants and its log.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,28 @@ use crate::clock::Instant;
 use crate::proto::side_keys::readers_key;
 use crate::store::redis::Script;
 
-/// What one server remembers; nothing, unless somebody wants to know.
+/// The records of one server. Nothing is recorded unless it is enabled.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
-    /// Whether somebody wants to know.
-    pub(super) kept: bool,
-    /// It has two addresses, and a client's requests come over two connections in any order.
+    /// Whether recording is enabled.
+    pub(super) enabled: bool,
+    /// The server has two addresses, so a client's requests may arrive in any order.
     pub(super) twice: bool,
-    /// The first thing that it has noticed and that no client may do.
+    /// The first protocol violation by a client.
     pub(super) offence: Option<String>,
     /// Clients and owner tokens, and in which packet their release was sent. Between clients there is no order.
     released: BTreeMap<(ClientId, Vec<u8>), u64>,
     /// When a token was last written or kept, and for whom.
     written: BTreeMap<(ClientId, Vec<u8>), Instant>,
-    /// When it last told a client of somebody else's key: by a refusal, or by a note.
+    /// When each client last learned of another owner's key, by a refusal or a notification.
     pub(super) refused: BTreeMap<ClientId, Instant>,
     /// The most bytes that were ever on their way to it over one connection.
     pub(super) most_bytes: usize,
 }
 
 impl Audit {
-    /// So many bytes are on their way over one connection.
-    pub(super) fn under_way(&mut self, bytes: usize) {
+    /// Records how many bytes are in flight on one connection.
+    pub(super) fn on_in_flight(&mut self, bytes: usize) {
         self.most_bytes = self.most_bytes.max(bytes);
     }
 
@@ -44,7 +44,7 @@ impl Audit {
         redis: &Redis,
         at: Instant,
     ) {
-        if !self.kept {
+        if !self.enabled {
             return;
         }
         let Some((script, key, owner)) = asked(words) else {
@@ -76,7 +76,7 @@ impl Audit {
         }
     }
 
-    /// A note is on its way to `client`.
+    /// Records that a notification was sent to `client`.
     pub(super) fn told(&mut self, client: ClientId, at: Instant) {
         self.refused.insert(client, at);
     }
@@ -90,14 +90,13 @@ impl Audit {
     }
 }
 
-/// Whether `owner` is one of those who share the lock.
+/// Whether `owner` is a reader of the lock.
 fn shares(redis: &Redis, key: &[u8], owner: &[u8]) -> bool {
     let readers = redis.stored(&readers_key(key));
     matches!(readers.map(|entry| &entry.value), Some(Value::Scores(all)) if all.contains_key(owner))
 }
 
-/// What a command asks of a lock, its key and the owner token. `None` where it is not about one, but about a
-/// wish for one.
+/// The operation, key and owner token of a command. `None` if it concerns no lock, or only a writer intent.
 fn asked<'a>(words: &[&'a [u8]]) -> Option<(Script, &'a [u8], &'a [u8])> {
     match words {
         [_, _, _, key, ..] if key.ends_with(b":wish") => None,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-pub use super::chance::Chance;
 use super::redis::{Redis, Session};
 use super::resp;
+pub use super::rng::Rng as Chance;
 use crate::clock::Instant;
 
 /// A server with one connection, which is told the time.
@@ -20,14 +20,14 @@ impl Bare {
     pub fn new(connection: u64, run_id: &str, version: &str) -> Self {
         let start = Instant::from_nanos(0);
         let mut redis = Redis::new(run_id.to_owned(), start);
-        let shown = Duration::from_nanos(redis.hands.at(start));
-        redis.hands.step(shown, false);
+        let shown = Duration::from_nanos(redis.wall_clock.at(start));
+        redis.wall_clock.step(shown, false);
         redis.version = version.to_owned();
         let session = Session::new(connection);
         Bare { redis, session }
     }
 
-    /// The reply to one command with its notes, carried out at `time` since 1970.
+    /// The reply to one command, with its notifications, executed at the Unix time `time`.
     #[must_use]
     pub fn answer(&mut self, mut command: &[u8], time: Duration) -> Vec<u8> {
         let at = Instant::from_nanos(0).after(time);

@@ -22,7 +22,7 @@ use crate::clock::{self, Instant, ManualClock};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Clock {
-    pub(super) hands: ManualClock,
+    pub(super) wall_clock: ManualClock,
 }
 
 impl Clock {
@@ -42,7 +42,7 @@ impl Clock {
     #[must_use]
     pub fn new() -> Self {
         Clock {
-            hands: ManualClock::new(Clock::START),
+            wall_clock: ManualClock::new(Clock::START),
         }
     }
 
@@ -54,11 +54,11 @@ impl Clock {
     ///
     /// Fencing tokens follow this clock, too. Data that outlives the test may refuse the smaller ones of the next.
     pub fn advance(&self, by: Duration) {
-        self.hands.advance(by);
+        self.wall_clock.advance(by);
     }
 
     pub(super) fn handle(&self) -> clock::Clock {
-        clock::Clock::Manual(self.hands.clone())
+        clock::Clock::Manual(self.wall_clock.clone())
     }
 
     /// The time that it has been moved on by in all.
@@ -71,7 +71,7 @@ impl Clock {
     /// ```
     #[must_use]
     pub fn elapsed(&self) -> Duration {
-        self.hands.now().since(Clock::START)
+        self.wall_clock.now().since(Clock::START)
     }
 }
 

@@ -32,11 +32,11 @@ pub(super) struct Data {
 
 impl Data {
     /// The writes that can be taken back.
-    const REMEMBERED: usize = 16;
+    const UNDO_DEPTH: usize = 16;
 
     pub(super) fn get(&self, key: &[u8], now: Millis) -> Option<&Entry> {
         let entry = self.keys.get(key)?;
-        entry.lives(now).then_some(entry)
+        entry.is_unexpired(now).then_some(entry)
     }
 
     /// Writes a key, or deletes it.
@@ -47,15 +47,15 @@ impl Data {
         };
         self.replaced
             .push_back((self.command, key.to_vec(), before));
-        if self.replaced.len() > Data::REMEMBERED {
+        if self.replaced.len() > Data::UNDO_DEPTH {
             self.replaced.pop_front();
         }
     }
 
-    /// All keys that have not expired, in order.
-    pub(super) fn living(&self, now: Millis) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
+    /// All keys that have not expired, sorted.
+    pub(super) fn unexpired(&self, now: Millis) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
         let keys = self.keys.iter();
-        keys.filter(move |(_, entry)| entry.lives(now))
+        keys.filter(move |(_, entry)| entry.is_unexpired(now))
     }
 
     /// What is written from now on belongs to the next command.
@@ -63,7 +63,7 @@ impl Data {
         self.command += 1;
     }
 
-    /// Takes the last command that wrote back: what a server that syncs once a second may lose.
+    /// Undoes the last command that wrote, which a server that syncs once a second may lose.
     pub(super) fn undo(&mut self) {
         let last = self.replaced.back().map(|(command, ..)| *command);
         while self.replaced.back().map(|(command, ..)| *command) == last
@@ -79,7 +79,7 @@ impl Data {
 
 impl Entry {
     /// A key is there for the whole of its last millisecond.
-    fn lives(&self, now: Millis) -> bool {
+    fn is_unexpired(&self, now: Millis) -> bool {
         self.expires.is_none_or(|expires| now <= expires)
     }
 }

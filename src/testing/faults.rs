@@ -1,10 +1,10 @@
-//! What can be done to a server, and to the paths that lead to it.
+//! Faults that can be injected into a server, and into the network paths to it.
 
 use std::mem;
 use std::time::Duration;
 
 use super::data::{Data, Entry, Millis, Value};
-use super::network::{Item, Path, Way};
+use super::network::{Direction, Item, Path};
 use super::redis::ConnId;
 use super::server::{ClientId, Server};
 use crate::clock::Instant;
@@ -38,7 +38,7 @@ pub enum Restart {
 }
 
 impl Server {
-    /// Stopped: its machine takes connections and bytes in, and nothing is carried out before
+    /// Pauses the process. Its machine still accepts connections and bytes, but nothing runs before
     /// [`Server::resume`].
     pub(crate) fn hang(&mut self, now: Instant) {
         self.fault(now);
@@ -54,7 +54,7 @@ impl Server {
 
     /// Ends the faults that last: it answers, takes connections, and is quick.
     pub(crate) fn heal(&mut self, now: Instant) {
-        self.redis.trouble = None;
+        self.redis.injected_fault = None;
         self.refusing = false;
         self.cut = false;
         self.service = Duration::ZERO;
@@ -81,9 +81,9 @@ impl Server {
         }
         self.lost_data |= how != Restart::WithData;
         self.refusing = false;
-        self.redis.run_id = format!("{:016x}", self.chance.draw());
+        self.redis.run_id = format!("{:016x}", self.rng.draw());
         self.redis.scripts.clear();
-        self.redis.born = self.redis.hands.at(now) / 1_000_000_000;
+        self.redis.started_at = self.redis.wall_clock.at(now) / 1_000_000_000;
         self.busy_until = now;
     }
 
@@ -133,12 +133,12 @@ impl Server {
     fn end_at_once(&mut self, id: ConnId, now: Instant) {
         self.lose_answers(id, now);
         if let Some(conn) = self.conns.get_mut(&id) {
-            conn.to_server = Way::default();
+            conn.to_server = Direction::default();
         }
         self.end(id, now);
     }
 
-    /// The client hears nothing more but the end.
+    /// Drops the replies in flight, so that the client only sees the connection close.
     fn lose_answers(&mut self, id: ConnId, now: Instant) {
         if let Some(conn) = self.conns.get_mut(&id) {
             conn.to_client.lose(now);
@@ -170,14 +170,14 @@ impl Server {
     }
 
     /// Nothing comes through between `client` and this server before [`Server::mend`]. Then all of
-    /// it does, in order; or, where the path `swallows`, nothing that was sent meanwhile ever will.
-    pub(crate) fn part(&mut self, client: ClientId, swallows: bool, now: Instant) {
+    /// it does, in order; or, where the path `blackhole`, nothing that was sent meanwhile ever will.
+    pub(crate) fn part(&mut self, client: ClientId, blackhole: bool, now: Instant) {
         self.fault(now);
-        if !swallows {
+        if !blackhole {
             self.paths.entry(client).or_insert(Path::Held(now));
             return;
         }
-        self.paths.insert(client, Path::Swallows);
+        self.paths.insert(client, Path::Blackhole);
         for id in self.conns_of(client) {
             if let Some(conn) = self.conns.get_mut(&id) {
                 conn.silent |= conn.to_server.lose(now) | conn.to_client.lose(now);
@@ -198,7 +198,7 @@ impl Server {
         self.wake();
     }
 
-    /// Something is done to the server or to its network, after all that was due before.
+    /// Prepares for a fault by first running everything that is due.
     fn fault(&mut self, now: Instant) {
         self.run(now);
         self.events += 1;
@@ -222,7 +222,7 @@ impl Server {
     pub(super) fn keys(&mut self, now: Instant) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
         self.run(now);
         let millis = self.redis.look_at_clock(now);
-        self.redis.data.living(millis)
+        self.redis.data.unexpired(millis)
     }
 
     /// The key of the lock of `resource`, whatever its prefix, and what is there.

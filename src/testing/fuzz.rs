@@ -1,4 +1,4 @@
-//! What reads the bytes of servers, for `tests/fuzz/` and `tests/api/fuzz.rs` and nobody else.
+//! An entry to the reply parser, for `fuzz/` and the fuzz corpus test only.
 
 use std::sync::Arc;
 use std::time::Duration;

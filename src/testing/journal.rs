@@ -1,4 +1,4 @@
-//! What happened, line by line, where somebody wants to know.
+//! An optional log of everything that happens in a simulation.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -9,8 +9,8 @@ use crate::clock::Instant;
 pub(crate) struct Journal(Option<Arc<Mutex<String>>>);
 
 impl Journal {
-    pub(crate) fn new(kept: bool) -> Self {
-        Journal(kept.then(Arc::default))
+    pub(crate) fn new(enabled: bool) -> Self {
+        Journal(enabled.then(Arc::default))
     }
 
     pub(crate) fn write(&self, at: Instant, line: impl FnOnce() -> String) {

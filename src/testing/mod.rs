@@ -24,23 +24,23 @@
 mod audit;
 #[doc(hidden)]
 pub mod bare;
-mod chance;
 mod clock;
 mod cluster;
 mod data;
 mod faults;
 #[doc(hidden)]
 pub mod fuzz;
-mod hands;
 mod journal;
 mod network;
 mod node;
 mod pipe;
 mod redis;
 mod resp;
-mod scores;
+mod rng;
 mod scripts;
 mod server;
+mod sorted_sets;
+mod wall_clock;
 #[doc(hidden)]
 pub mod world;
 

@@ -1,4 +1,4 @@
-//! What is on its way between a client and a server: bytes arrive late, but in order.
+//! The packets in flight between a client and a server. They arrive late, but in order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) enum Item {
 
 /// One direction of a connection.
 #[derive(Debug, Default)]
-pub(super) struct Way {
+pub(super) struct Direction {
     packets: VecDeque<Packet>,
     /// How many bytes are on it.
     pub(super) bytes: usize,
@@ -39,13 +39,13 @@ pub(super) struct Packet {
 pub(super) enum Path {
     #[default]
     Open,
-    /// Nothing has arrived since; it will once the path is mended, as TCP sends again.
+    /// Nothing has arrived since this moment. It will once the path heals, because TCP retransmits.
     Held(Instant),
-    /// What is sent is gone for good, and with it the connection.
-    Swallows,
+    /// Whatever is sent is lost permanently, and so is the connection.
+    Blackhole,
 }
 
-impl Way {
+impl Direction {
     pub(super) fn push(&mut self, arrives: Instant, order: u64, item: Item) {
         let arrives = self.last.map_or(arrives, |last| last.max(arrives));
         self.last = Some(arrives);
@@ -102,5 +102,5 @@ impl Item {
     }
 }
 
-/// The least and the most time that a crossing takes.
+/// The minimum and the maximum one-way latency.
 pub(super) type Latency = (Duration, Duration);

@@ -135,7 +135,7 @@ impl Node {
     /// The next `count` commands that can fail like this do.
     pub fn fail_next(&self, kind: FaultKind, count: u64) {
         self.act(&format!("fails: {kind}"), |server, _| {
-            server.redis.trouble = (count > 0).then_some((kind, count))
+            server.redis.injected_fault = (count > 0).then_some((kind, count))
         });
     }
 

@@ -23,7 +23,7 @@ pub(super) fn read(node: &mut Connection, mut bytes: &[u8], now: Instant) {
     }
 }
 
-/// The server works when one of its clients looks.
+/// The server has no thread of its own. It runs whenever one of its clients polls its pipe.
 pub(super) struct Pipe {
     node: Node,
     id: ConnId,

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::data::{Data, Entry, Millis, Value};
-use super::hands::Hands;
 use super::resp::Reply;
 use super::scripts;
+use super::wall_clock::WallClock;
 use crate::clock::Instant;
 use crate::proto::FaultKind;
 use crate::store::redis::Script;
@@ -40,18 +40,18 @@ impl Session {
 #[derive(Clone, Debug)]
 pub(super) struct Redis {
     pub(super) data: Data,
-    pub(super) hands: Hands,
+    pub(super) wall_clock: WallClock,
     pub(super) run_id: String,
     /// When the process was started, in seconds of its own clock.
-    pub(super) born: u64,
+    pub(super) started_at: u64,
     pub(super) version: String,
-    /// Nobody may subscribe.
+    /// Subscriptions are refused.
     pub(super) mute: bool,
-    /// What is wrong with it, and for how many commands yet.
-    pub(super) trouble: Option<(FaultKind, u64)>,
+    /// The injected fault, and how many more commands it affects.
+    pub(super) injected_fault: Option<(FaultKind, u64)>,
     /// The digests of the scripts that it has run.
     pub(super) scripts: BTreeSet<&'static str>,
-    /// Who listens on which channel.
+    /// The subscribers of each channel.
     pub(super) channels: BTreeMap<Vec<u8>, BTreeSet<ConnId>>,
     /// Messages for other connections, in order.
     pub(super) pushed: Vec<(ConnId, Reply)>,
@@ -67,16 +67,16 @@ const NO_NUMBER: &str = "ERR value is not an integer or out of range";
 impl Redis {
     /// A process that was started a day before `now`.
     pub(super) fn new(run_id: String, now: Instant) -> Self {
-        let hands = Hands::new(now);
+        let wall_clock = WallClock::new(now);
         Redis {
             data: Data::default(),
-            born: hands.at(now) / 1_000_000_000 - 86_400,
-            now: hands.at(now),
-            hands,
+            started_at: wall_clock.at(now) / 1_000_000_000 - 86_400,
+            now: wall_clock.at(now),
+            wall_clock,
             run_id,
             version: String::from("7.0.15"),
             mute: false,
-            trouble: None,
+            injected_fault: None,
             scripts: BTreeSet::new(),
             channels: BTreeMap::new(),
             pushed: Vec::new(),
@@ -86,12 +86,12 @@ impl Redis {
     /// From now on its clock shows this time since 1970, unless it is ahead already.
     pub(super) fn show(&mut self, time: Duration) {
         let behind = time.saturating_sub(Duration::from_nanos(self.now));
-        self.hands.step(behind, true);
-        self.born += behind.as_secs();
+        self.wall_clock.step(behind, true);
+        self.started_at += behind.as_secs();
     }
 
     pub(super) fn look_at_clock(&mut self, at: Instant) -> Millis {
-        self.now = self.hands.at(at);
+        self.now = self.wall_clock.at(at);
         self.millis()
     }
 
@@ -99,7 +99,7 @@ impl Redis {
         (self.now / 1_000_000) as Millis
     }
 
-    /// Carries out what a client has sent, and writes to it what there is to say.
+    /// Executes what a client has sent, and writes the replies.
     pub(super) fn answer(
         &mut self,
         session: &mut Session,
@@ -236,7 +236,7 @@ impl Redis {
         if self.mute && name == "SUBSCRIBE" {
             return Err(error(FaultKind::Permission).into());
         }
-        let Some((kind, left)) = self.trouble else {
+        let Some((kind, left)) = self.injected_fault else {
             return Ok(());
         };
         let meant = match kind {
@@ -252,7 +252,7 @@ impl Redis {
         if !meant {
             return Ok(());
         }
-        self.trouble = (left > 1).then_some((kind, left - 1));
+        self.injected_fault = (left > 1).then_some((kind, left - 1));
         Err(match kind {
             FaultKind::ServerError => unknown(words).into(),
             _ => error(kind).into(),
@@ -281,7 +281,7 @@ impl Redis {
 
     fn info(&self) -> String {
         let (version, run_id) = (&self.version, &self.run_id);
-        let uptime = (self.now / 1_000_000_000) as i64 - self.born as i64;
+        let uptime = (self.now / 1_000_000_000) as i64 - self.started_at as i64;
         format!(
             "# Server\r\nredis_version:{version}\r\nrun_id:{run_id}\r\n\
              uptime_in_seconds:{uptime}\r\n# Memory\r\nmaxmemory:0\r\n\
@@ -357,7 +357,7 @@ impl Redis {
         let (from, count) = (cursor.max(0) as usize, count as usize);
         let keys: Vec<_> = self
             .data
-            .living(self.millis())
+            .unexpired(self.millis())
             .map(|(key, _)| key)
             .collect();
         let next = if from + count < keys.len() {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
-/// What a server answers, or tells unasked.
+/// A reply or a push message.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Reply {
     Status(&'static str),

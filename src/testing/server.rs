@@ -6,8 +6,7 @@
 //!   receive       ◄─ on its way ◄──(latency)─────┘
 //! ```
 //!
-//! What is sent is carried out at the moment of its arrival, in the order of arrival, whoever calls
-//! [`Server::run`] and however late.
+//! Commands are executed at their time of arrival and in that order, no matter when [`Server::run`] is called.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,12 +14,12 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::audit::Audit;
-use super::chance::Chance;
 use super::data::Data;
 use super::journal::Journal;
-use super::network::{Item, Latency, Path, Way};
+use super::network::{Direction, Item, Latency, Path};
 use super::redis::{ConnId, Redis, Session};
 use super::resp::{self, Reply};
+use super::rng::Rng;
 use crate::clock::Instant;
 use crate::proto::FaultKind;
 
@@ -32,14 +31,14 @@ pub(crate) type ClientId = usize;
 pub(super) struct Conn {
     pub(super) client: ClientId,
     session: Session,
-    pub(super) to_server: Way,
-    pub(super) to_client: Way,
-    /// Something was swallowed: nothing comes through any more, and nobody is told.
+    pub(super) to_server: Direction,
+    pub(super) to_client: Direction,
+    /// A packet was lost, so nothing gets through any more, and neither side is notified.
     pub(super) silent: bool,
     /// Whether each side has ended it.
     pub(super) server_left: bool,
     pub(super) client_left: bool,
-    /// Whoever waits for the server's bytes.
+    /// The task that waits for the server's bytes.
     waker: Option<Waker>,
 }
 
@@ -51,7 +50,7 @@ pub(crate) struct Server {
     pub(super) saved: Data,
     /// Whether its data was ever lost.
     pub(super) lost_data: bool,
-    pub(super) chance: Chance,
+    pub(super) rng: Rng,
     pub(super) conns: BTreeMap<ConnId, Conn>,
     /// Its process is stopped: connections are still taken, and nothing is carried out.
     pub(super) hung: bool,
@@ -59,7 +58,7 @@ pub(crate) struct Server {
     /// The next reply ends in its midst, and with it the connection falls silent.
     pub(super) cut: bool,
     pub(super) latency: Latency,
-    /// What each command keeps it busy for, and until when it is.
+    /// The service time of each command.
     pub(super) service: Duration,
     pub(super) busy_until: Instant,
     pub(super) paths: BTreeMap<ClientId, Path>,
@@ -69,7 +68,7 @@ pub(crate) struct Server {
     pub(super) audit: Audit,
     /// How many commands it has carried out.
     pub(crate) served: u64,
-    /// Those, and what has arrived, connections made and ended, and faults.
+    /// How many events it has seen: commands, packets, connections opened and closed, and faults.
     pub(crate) events: u64,
     order: u64,
 }
@@ -77,13 +76,13 @@ pub(crate) struct Server {
 impl Server {
     /// A server that has been up for a day at `now`.
     pub(crate) fn new(index: usize, seed: u64, now: Instant, journal: Journal) -> Self {
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         Server {
             index,
-            redis: Redis::new(format!("{:016x}", chance.draw()), now),
+            redis: Redis::new(format!("{:016x}", rng.draw()), now),
             saved: Data::default(),
             lost_data: false,
-            chance,
+            rng,
             conns: BTreeMap::new(),
             hung: false,
             refusing: false,
@@ -101,15 +100,15 @@ impl Server {
         }
     }
 
-    /// Asks for a connection. What comes of it arrives.
+    /// Starts to connect. The outcome arrives through [`Server::receive`].
     pub(crate) fn connect(&mut self, client: ClientId, now: Instant) -> ConnId {
         self.order += 1;
         let id = self.order;
         let conn = Conn {
             client,
             session: Session::new(id),
-            to_server: Way::default(),
-            to_client: Way::default(),
+            to_server: Direction::default(),
+            to_client: Direction::default(),
             silent: false,
             server_left: false,
             client_left: false,
@@ -143,16 +142,16 @@ impl Server {
         let (least, most) = *self.latencies.get(&conn.client).unwrap_or(&self.latency);
         let latency = match least == most {
             true => least,
-            false => self.chance.between(least, most),
+            false => self.rng.between(least, most),
         };
-        conn.silent |= self.paths.get(&conn.client) == Some(&Path::Swallows);
+        conn.silent |= self.paths.get(&conn.client) == Some(&Path::Blackhole);
         if conn.silent {
             return;
         }
         let arrives = now.after(latency);
         if to_server && !conn.server_left {
             conn.to_server.push(arrives, self.order, item);
-            self.audit.under_way(conn.to_server.bytes);
+            self.audit.on_in_flight(conn.to_server.bytes);
         } else if !to_server && !conn.client_left {
             conn.to_client.push(arrives, self.order, item);
             conn.waker.take().into_iter().for_each(Waker::wake);
@@ -180,7 +179,7 @@ impl Server {
         Some(conn.to_client.first(self.path(conn.client))?.arrives)
     }
 
-    /// Who is woken when something is on its way to the client.
+    /// Registers the task to wake when something is sent to the client.
     pub(crate) fn wait(&mut self, id: ConnId, waker: &Waker) {
         if let Some(conn) = self.conns.get_mut(&id) {
             conn.waker = Some(waker.clone());
@@ -218,8 +217,7 @@ impl Server {
         }
     }
 
-    /// Takes the next thing in that has come over a connection. Of commands no more than `most`
-    /// are carried out; how many were.
+    /// Processes the next item of a connection. Executes at most `most` commands, and returns how many it did.
     pub(super) fn take(&mut self, id: ConnId, at: Instant, most: usize) -> usize {
         let Some(conn) = self.conns.get_mut(&id) else {
             return 0;

@@ -7,9 +7,9 @@ use super::BLOCK;
 
 /// A number that grows from one holder of a resource to the next.
 ///
-/// A process that stood still may wake up after its lock has passed to somebody else, and no lock
-/// service can stop it from writing then. The resource can: it keeps the highest token that it has
-/// seen, and refuses writes with a smaller one.
+/// A paused process may wake up after its lock has passed to another holder, and no lock service can stop it
+/// from writing then. The resource can: it keeps the highest token that it has seen, and refuses writes with a
+/// smaller one.
 ///
 /// Of two holders of one resource, the later one has the larger token. Only holders who share the lock may
 /// have the same one. Tokens have gaps, and those of two resources say nothing about each other. An
@@ -69,7 +69,7 @@ impl FencingToken {
         self.0.is_multiple_of(BLOCK) && self.0 > 0
     }
 
-    /// That of the same grant for who shares the lock: the last of its numbers (P21).
+    /// The token of a shared holder of the same grant, which is the last number of its block (P21).
     pub(crate) const fn shared(self) -> Self {
         FencingToken(self.0.div_ceil(BLOCK) * BLOCK)
     }

@@ -7,7 +7,7 @@
 //!         in this order of preference, one thing at a time, each with its number
 //! ```
 //!
-//! Every source of chance is closed, so that one seed gives one history, to the byte:
+//! Every source of nondeterminism is controlled, so that one seed gives one history, to the byte:
 //!
 //! - owner tokens, jitter of retries, extensions and reconnects: from the seed, for each process;
 //! - network latency, torn packets, run ids: from the seed, for each server;
@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Clock;
-use super::chance::Chance;
 use super::cluster::Cluster;
 use super::journal::Journal;
+use super::rng::Rng;
 use crate::api::client::Client;
 use crate::api::guard::Held;
 use crate::clock::Instant;
@@ -33,14 +33,14 @@ use crate::config::Config;
 use crate::error::ConfigError;
 
 mod executor;
+mod faults;
 mod process;
 mod time;
-mod verbs;
 
 use executor::Executor;
 pub use executor::{Sleep, Task};
+pub use faults::{Link, Server};
 use process::Process;
-pub use verbs::{Link, Server};
 
 pub use super::faults::{Reset, Restart};
 
@@ -72,7 +72,7 @@ struct Inner {
     journal: Journal,
     executor: Executor,
     processes: RefCell<Vec<Process>>,
-    chance: RefCell<Chance>,
+    rng: RefCell<Rng>,
     checks: RefCell<Vec<Check>>,
     /// How many steps were made since time last went on.
     steps: Cell<u32>,
@@ -95,15 +95,15 @@ impl World {
 
     fn with(seed: u64, nodes: usize, logged: bool, twins: bool) -> Self {
         let journal = Journal::new(logged);
-        let mut chance = Chance::new(seed);
+        let mut rng = Rng::new(seed);
         let clock = Clock::new();
-        let mut cluster = Cluster::by(nodes, clock.handle(), chance.draw(), &journal);
+        let mut cluster = Cluster::by(nodes, clock.handle(), rng.draw(), &journal);
         if twins && let [first, .., last] = Arc::make_mut(&mut cluster.nodes) {
             *last = first.clone();
         }
         for node in cluster.nodes.iter() {
             let mut server = node.server();
-            server.audit.kept = true;
+            server.audit.enabled = true;
             server.audit.twice = twins && server.index == 0;
         }
         World(Rc::new(Inner {
@@ -112,7 +112,7 @@ impl World {
             journal,
             executor: Executor::default(),
             processes: RefCell::default(),
-            chance: RefCell::new(chance),
+            rng: RefCell::new(rng),
             checks: RefCell::default(),
             steps: Cell::new(0),
         }))
@@ -125,7 +125,7 @@ impl World {
     pub fn client(&self, config: Config) -> Result<(ProcessId, Client), ConfigError> {
         let mut processes = self.0.processes.borrow_mut();
         let id = processes.len();
-        let seed = self.0.chance.borrow_mut().draw();
+        let seed = self.0.rng.borrow_mut().draw();
         let (process, start) = Process::new(id, Arc::clone(&self.0.cluster.nodes), seed);
         let client = self.0.cluster.client_by(id, &config, start)?;
         processes.push(process);
@@ -150,7 +150,7 @@ impl World {
         self.0.processes.borrow().len()
     }
 
-    /// Runs `future` in `process`: it stands still when the process does.
+    /// Runs `future` in `process`, so that it pauses when the process does.
     pub fn spawn<F>(&self, process: ProcessId, future: F) -> Task<F::Output>
     where
         F: Future + 'static,
@@ -158,7 +158,7 @@ impl World {
         self.0.executor.spawn(Some(process), future)
     }
 
-    /// Runs `future` outside of every process: what does things to the world.
+    /// Runs `future` outside of every process, for example to inject faults.
     pub fn spawn_outside<F>(&self, future: F) -> Task<F::Output>
     where
         F: Future + 'static,
@@ -179,19 +179,19 @@ impl World {
     }
 
     fn now(&self) -> Instant {
-        self.0.clock.hands.now()
+        self.0.clock.wall_clock.now()
     }
 
     /// A uniform draw below `limit`.
     #[must_use]
     pub fn chance(&self, limit: u64) -> u64 {
-        self.0.chance.borrow_mut().below(limit)
+        self.0.rng.borrow_mut().below(limit)
     }
 
     /// A draw from `least` up to `most`.
     #[must_use]
     pub fn span(&self, least: Duration, most: Duration) -> Duration {
-        self.0.chance.borrow_mut().between(least, most)
+        self.0.rng.borrow_mut().between(least, most)
     }
 
     /// Writes a line into the log.
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// Until when a process stands still, or stood still the last time.
+    /// When the current or the latest pause of a process ends.
     #[must_use]
     pub fn frozen_until(&self, process: ProcessId) -> Duration {
         let processes = self.0.processes.borrow();
@@ -245,8 +245,8 @@ impl World {
         self.frozen_until(process) > self.elapsed()
     }
 
-    /// What some server has seen that no client may do: a lock's key without an expiry, or something
-    /// that was asked for an owner token after its release.
+    /// The first protocol violation that a server has seen: a lock's key without an expiry, or a request with
+    /// an owner token that was already released.
     #[must_use]
     pub fn offence(&self) -> Option<String> {
         let mut nodes = self.0.cluster.nodes.iter();
@@ -271,7 +271,7 @@ impl World {
         votes.into_values().max().unwrap_or(0)
     }
 
-    /// When a server last told `process` that a key is somebody else's.
+    /// When a server last told `process` that a key has another owner.
     #[must_use]
     pub fn last_refusal(&self, process: ProcessId) -> Option<Duration> {
         let nodes = self.0.cluster.nodes.iter();

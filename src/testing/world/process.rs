@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::super::chance::Chance;
 use super::super::network::Item;
 use super::super::node::Node;
 use super::super::pipe::read;
 use super::super::redis::ConnId;
+use super::super::rng::Rng;
 use super::super::server::ClientId;
 use crate::api::core::Start;
 use crate::clock::Instant;
@@ -18,15 +18,15 @@ use crate::engine::{Command, Handle, Random};
 use crate::hub::Hub;
 use crate::proto::{Credentials, OwnerToken};
 
-type Newborn = (Setup, UnboundedReceiver<Command>);
+type StartRequest = (Setup, UnboundedReceiver<Command>);
 
 pub(super) struct Process {
     id: ClientId,
     nodes: Arc<[Node]>,
-    /// What its client has asked to be started.
-    newborn: UnboundedReceiver<Newborn>,
+    /// The hubs that its client has asked to start.
+    start_requests: UnboundedReceiver<StartRequest>,
     running: Vec<Running>,
-    chance: Chance,
+    rng: Rng,
     pub(super) frozen_until: Instant,
 }
 
@@ -42,19 +42,19 @@ struct Running {
 impl Process {
     /// A process, and how its client starts a hub there.
     pub(super) fn new(id: ClientId, nodes: Arc<[Node]>, seed: u64) -> (Self, Arc<Start>) {
-        let (births, newborn) = unbounded_channel();
+        let (starts, start_requests) = unbounded_channel();
         let process = Process {
             id,
             nodes,
-            newborn,
+            start_requests,
             running: Vec::new(),
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             frozen_until: Instant::from_nanos(0),
         };
         let start = move |setup| {
             let (sender, commands) = unbounded_channel();
             // Where the world has ended, the client finds its hub gone.
-            let _ = births.send((setup, commands));
+            let _ = starts.send((setup, commands));
             Ok(Handle::new(sender, None))
         };
         (process, Arc::new(start))
@@ -65,14 +65,14 @@ impl Process {
         if self.frozen_until > now {
             return false;
         }
-        while let Ok((setup, commands)) = self.newborn.try_recv() {
+        while let Ok((setup, commands)) = self.start_requests.try_recv() {
             let settings = setup.nodes.into_iter().map(|(_, mut settings)| {
-                settings.seed = self.chance.draw();
+                settings.seed = self.rng.draw();
                 settings
             });
             let conns = vec![None; self.nodes.len()];
             let settings = settings.collect();
-            let hub = Hub::new(setup.rules, settings, setup.clock, random(&mut self.chance));
+            let hub = Hub::new(setup.rules, settings, setup.clock, random(&mut self.rng));
             self.running.push(Running {
                 hub,
                 commands,
@@ -166,8 +166,8 @@ impl Running {
     }
 }
 
-fn random(chance: &mut Chance) -> Random {
-    let (mut owners, mut draws) = (Chance::new(chance.draw()), Chance::new(chance.draw()));
+fn random(rng: &mut Rng) -> Random {
+    let (mut owners, mut draws) = (Rng::new(rng.draw()), Rng::new(rng.draw()));
     let owner = move || {
         let mut bytes = [0; 20];
         for chunk in bytes.chunks_mut(8) {

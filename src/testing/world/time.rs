@@ -1,12 +1,12 @@
-//! How a world goes on: one thing at a time.
+//! The event loop of a world, which does one thing at a time.
 
 use std::time::Duration;
 
 use super::{Clock, Step, Task, World};
 use crate::clock::Instant;
 
-/// So many steps at one moment are a loop without end.
-const MOST_STEPS: u32 = 100_000;
+/// More steps than this at one moment are taken for an endless loop.
+const MAX_STEPS: u32 = 100_000;
 
 impl World {
     /// Does the next thing, unless that lies beyond `limit` since the world began.
@@ -19,7 +19,7 @@ impl World {
         let stands = step != Step::Idle && self.now() == before;
         let steps = if stands { self.0.steps.get() + 1 } else { 0 };
         self.0.steps.set(steps);
-        if steps > MOST_STEPS {
+        if steps > MAX_STEPS {
             let moment = self.elapsed();
             return Err(format!("no end of things to do at {moment:?}: {step:?}"));
         }
@@ -48,7 +48,7 @@ impl World {
         let limit = Clock::START.after(limit);
         match self.next_moment(now) {
             Some(next) if next <= limit => {
-                self.0.clock.hands.set(next);
+                self.0.clock.wall_clock.set(next);
                 self.0.executor.wake_sleepers(next);
                 Step::Advanced
             }
@@ -73,7 +73,7 @@ impl World {
     pub fn run_for(&self, span: Duration) -> Result<(), String> {
         let limit = self.elapsed() + span;
         while self.step(limit)? != Step::Idle {}
-        self.0.clock.hands.set(Clock::START.after(limit));
+        self.0.clock.wall_clock.set(Clock::START.after(limit));
         self.0.executor.wake_sleepers(self.now());
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Sorted sets: the fencing registers, and those who share a lock.
+//! Sorted sets, which store the fencing registers and the readers of a lock.
 
 use std::collections::BTreeMap;
 

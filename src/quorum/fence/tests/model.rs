@@ -11,18 +11,18 @@
 //! 3. All that other clients and other names can do to a node is: its register rises, a free key is
 //!    taken, a key vanishes. Each may happen at any moment, as often as it likes.
 //!
-//! What excludes each other on a node may be two exclusive holders, or one of them and who shares the lock:
-//! the later one's whole block lies above the other's, so either has the larger number. Those who share a
-//! lock exclude nobody who does, and have no order.
+//! The two holders on a node may both be exclusive, or one may be shared. The later one's whole block lies
+//! above the other's, so it has the larger token either way. Shared holders do not exclude each other, and have
+//! no order.
 //!
 //! A counterexample is a real one: in those two nodes have answered each client, of which one is shared.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::*;
+use crate::quorum::fence::*;
 use crate::quorum::search::{self, Found, full, search};
 
-/// The rules, and those that look right and are not.
+/// The rules, and plausible variants that are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Right,
@@ -38,7 +38,7 @@ enum Rule {
     RaiseUnchecked,
     /// A raise counts for what was asked, although the node said more.
     RaiseUnheard,
-    /// Whoever set the key counts, although its register was higher.
+    /// Any node that set the key counts, although its register was higher.
     CountAll,
     /// Proposals are no multiples of a block.
     Overlapping,
@@ -54,7 +54,7 @@ enum Rule {
     Joins,
     /// They do not raise the register to it.
     JoinsUnraised,
-    /// They raise it whoever has the key.
+    /// They raise it without checking the key's owner.
     JoinsUnchecked,
 }
 

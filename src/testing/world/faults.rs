@@ -1,4 +1,4 @@
-//! What can be done to a world beyond what services need: the simulation's own faults.
+//! The faults that only the simulation injects, beyond those of the public test API.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -83,21 +83,21 @@ impl Server {
     /// Its clock runs fast by so many millionths from now on, or slow.
     pub fn run_fast(&self, millionths: i64) {
         self.act("", |server, now| {
-            server.redis.hands.run_fast(millionths, now)
+            server.redis.wall_clock.run_fast(millionths, now)
         });
     }
 
     /// Its clock is set forward.
     pub fn step_forward(&self, by: Duration) {
         self.act("has its clock set forward", |server, _| {
-            server.redis.hands.step(by, true)
+            server.redis.wall_clock.step(by, true)
         });
     }
 
     /// Its clock is set back.
     pub fn step_back(&self, by: Duration) {
         self.act("has its clock set back", |server, _| {
-            server.redis.hands.step(by, false)
+            server.redis.wall_clock.step(by, false)
         });
     }
 
@@ -122,7 +122,7 @@ impl Server {
         });
     }
 
-    /// How many connections listen for notes on `resource`.
+    /// How many connections subscribe to the notifications of `resource`.
     #[must_use]
     pub fn listeners(&self, resource: &str) -> usize {
         let ending = key::lock_key("", resource.as_bytes());
@@ -178,7 +178,7 @@ impl Link {
         });
     }
 
-    /// It is as far as the server is from everybody.
+    /// Restores the server's default latency.
     pub fn clear(&self) {
         self.act("is clear", |server, process, _| {
             server.latencies.remove(&process);
@@ -192,19 +192,19 @@ impl Link {
         });
     }
 
-    /// What is sent is gone for good, and the connection with it.
+    /// Whatever is sent is lost permanently, and so is the connection.
     pub fn swallow(&self) {
         self.act("swallows", |server, process, now| {
             server.part(process, true, now)
         });
     }
 
-    /// It is whole again.
+    /// Heals the link.
     pub fn mend(&self) {
         self.act("is whole", server::Server::mend);
     }
 
-    /// Its connection falls silent, both ways, and nobody is told. New ones can be made.
+    /// Its connection silently drops everything, in both directions. New connections work.
     pub fn silence(&self) {
         self.act("falls silent", server::Server::silence);
     }

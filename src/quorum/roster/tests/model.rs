@@ -4,7 +4,7 @@
 //! and a second client meets any of them. No time passes, which is the hardest case: the age of the markers
 //! tells nothing. Both clients decide with the [`Roster`] that ships.
 
-use super::*;
+use crate::quorum::roster::*;
 use crate::quorum::search::{self, Found, search};
 
 /// The shipped rule, and variants that look right.

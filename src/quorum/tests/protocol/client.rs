@@ -279,7 +279,7 @@ impl Client {
         self.let_go(owed);
     }
 
-    /// Lets go of what it holds.
+    /// Releases what it holds.
     pub(super) fn release(&mut self) {
         if let Phase::Holding(hold) = &self.phase {
             let touched = hold.presence.touched();
@@ -287,7 +287,7 @@ impl Client {
         }
     }
 
-    /// Nobody listens any more.
+    /// The client no longer waits for any reply.
     fn let_go(&mut self, nodes: NodeSet) {
         self.links.iter_mut().for_each(|link| link.answers.clear());
         nodes.iter().for_each(|node| self.send(node, Ask::Release));

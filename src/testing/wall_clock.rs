@@ -6,21 +6,21 @@ use crate::clock::Instant;
 
 /// The wall clock of a server, in nanoseconds since 1970, as a function of the true time.
 #[derive(Clone, Debug)]
-pub(crate) struct Hands {
-    /// From this true moment on …
+pub(crate) struct WallClock {
+    /// The true time at which the clock was last adjusted.
     since: Instant,
-    /// … it showed this, and has gone on from there …
+    /// What it showed at that time.
     shown: u64,
-    /// … faster by so many millionths.
+    /// How fast it has run since, in parts per million.
     fast: i64,
 }
 
 /// What it shows at first: late in 2026. Any date does.
 const START: u64 = 1_795_000_000_000_000_000;
 
-impl Hands {
+impl WallClock {
     pub(crate) fn new(now: Instant) -> Self {
-        Hands {
+        WallClock {
             since: now,
             shown: START,
             fast: 0,
@@ -59,17 +59,17 @@ mod tests {
     #[test]
     fn it_gains_and_is_set_and_goes_on() {
         let at = |millis: u64| Instant::from_nanos(millis * 1_000_000);
-        let mut hands = Hands::new(at(1000));
-        let first = hands.at(at(1000));
-        let shown = |hands: &Hands, now| (hands.at(at(now)) - first) / 1_000_000;
-        assert_eq!(shown(&hands, 2000), 1000);
-        hands.run_fast(10_000, at(2000));
-        assert_eq!(shown(&hands, 3000), 2010);
-        hands.run_fast(-10_000, at(3000));
-        assert_eq!(shown(&hands, 4000), 3000);
-        hands.step(Duration::from_millis(500), true);
-        assert_eq!(shown(&hands, 4000), 3500);
-        hands.step(Duration::from_millis(700), false);
-        assert_eq!(shown(&hands, 4000), 2800);
+        let mut wall_clock = WallClock::new(at(1000));
+        let first = wall_clock.at(at(1000));
+        let shown = |wall_clock: &WallClock, now| (wall_clock.at(at(now)) - first) / 1_000_000;
+        assert_eq!(shown(&wall_clock, 2000), 1000);
+        wall_clock.run_fast(10_000, at(2000));
+        assert_eq!(shown(&wall_clock, 3000), 2010);
+        wall_clock.run_fast(-10_000, at(3000));
+        assert_eq!(shown(&wall_clock, 4000), 3000);
+        wall_clock.step(Duration::from_millis(500), true);
+        assert_eq!(shown(&wall_clock, 4000), 3500);
+        wall_clock.step(Duration::from_millis(700), false);
+        assert_eq!(shown(&wall_clock, 4000), 2800);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! In everyday runs at a small size; `QUORUMLOCK_FULL=1` searches the larger ones, for which a
 //! release build is the better choice:
-//! `QUORUMLOCK_FULL=1 cargo test --release --lib quorum::model -- --nocapture`.
+//! `QUORUMLOCK_FULL=1 cargo test --release --lib quorum::tests::protocol -- --nocapture`.
 
 use super::world::World;
 use super::*;

@@ -75,7 +75,7 @@ impl Server {
         self.forget_readers();
     }
 
-    /// Those who shared a lock that is not shared any more are nobody.
+    /// The readers of a lock that is no longer shared are dropped.
     fn forget_readers(&mut self) {
         if !self.holds(SHARED) {
             self.readers = [0; CLIENTS];

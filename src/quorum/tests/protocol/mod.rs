@@ -12,15 +12,15 @@
 //! What decides is the code of the library; the model only carries the messages and the time. A
 //! message that is lost is one that is never carried out. A client that pauses is one that hears
 //! late: its timers are steps like any other, and may come late as well. Commands that belong
-//! together are one step here; `fence/model.rs` takes them apart.
+//! together are one step here; `fence/tests/model.rs` takes them apart.
 //!
-//! Each rule that looks right and is not stands in [`Rule`], and must find its counterexample.
+//! [`Rule`] lists plausible but wrong variants of the rules. The search must find a counterexample for each.
 
 use smallvec::SmallVec;
 use std::time::Duration;
 
-use super::*;
 use crate::clock::Instant;
+use crate::quorum::*;
 
 mod cases;
 mod client;
@@ -39,7 +39,7 @@ const EPOCH: u64 = 2_000;
 /// How old all servers and their data are by then: older than any delay.
 const AGE: u64 = 1_000;
 
-/// The library's rules, and those that look right and are not.
+/// The library's rules, and plausible variants that are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Right,
@@ -77,7 +77,7 @@ enum Rule {
     ReaderOpensGate,
     /// A reader needs the grant of one node.
     ReaderNeedsOneNode,
-    /// Who downgrades is alone until a quorum has answered.
+    /// A writer that downgrades counts as exclusive until a quorum has answered.
     AloneUntilAnswer,
 }
 
@@ -87,7 +87,7 @@ enum Loss {
     Empty,
     WithData,
     WithoutLastWrite,
-    /// It never went: its data did.
+    /// The process keeps running, and only its data is lost.
     Flushed,
 }
 
@@ -124,7 +124,7 @@ struct Scenario {
     late: u8,
     /// How often an extension may do without a node that takes too long.
     hangs: u8,
-    /// Somebody deletes the key of the first client's lock on every node.
+    /// An operator deletes the key of the first client's lock on every node.
     deletes: bool,
     /// Holders may release before the end.
     releases: bool,
@@ -182,7 +182,7 @@ fn quorum() -> Quorum {
     Quorum::of(NODES)
 }
 
-/// Signs one round: of which client, and which of its rounds.
+/// The owner token of one round: its client, and the number of the round.
 type Owner = u8;
 
 /// The most clients.
@@ -218,7 +218,7 @@ enum Ask {
     Release,
 }
 
-/// What a server makes of it.
+/// A server's reply.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Reply {
     Granted { stored: Option<u64> },

@@ -1,5 +1,7 @@
 use super::*;
 
+mod model;
+
 const REACH: u64 = 30 * SECOND;
 
 /// Three nodes of which each has answered the proposal 1280 like this.

@@ -1,5 +1,7 @@
 use super::*;
 
+mod model;
+
 const DELAY: Duration = Duration::from_secs(62);
 
 fn at(seconds: u64) -> Instant {

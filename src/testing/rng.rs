@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-/// A small generator (SplitMix64), of which all of a simulation's chance is drawn.
+/// A small generator (SplitMix64), from which all randomness of a simulation is drawn.
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     /// Draws that follow from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Chance(seed)
+        Rng(seed)
     }
 
     /// A uniform draw over all of `u64`.
@@ -43,24 +43,24 @@ mod tests {
     #[test]
     fn one_seed_gives_one_sequence() {
         let draws = |seed| {
-            let mut chance = Chance::new(seed);
-            [chance.draw(), chance.draw(), chance.below(10)]
+            let mut rng = Rng::new(seed);
+            [rng.draw(), rng.draw(), rng.below(10)]
         };
         assert_eq!(draws(1), draws(1));
         assert_ne!(draws(1), draws(2));
         // The generator's published first value for this seed.
-        assert_eq!(Chance::new(1234567).draw(), 6457827717110365317);
+        assert_eq!(Rng::new(1234567).draw(), 6457827717110365317);
     }
 
     #[test]
     fn draws_keep_to_their_range() {
-        let mut chance = Chance::new(7);
+        let mut rng = Rng::new(7);
         let (least, most) = (Duration::from_millis(3), Duration::from_millis(5));
         for _ in 0..1000 {
-            assert!(chance.below(3) < 3);
-            assert!((least..=most).contains(&chance.between(least, most)));
+            assert!(rng.below(3) < 3);
+            assert!((least..=most).contains(&rng.between(least, most)));
         }
-        assert_eq!(chance.below(0), 0);
-        assert_eq!(chance.between(most, most), most);
+        assert_eq!(rng.below(0), 0);
+        assert_eq!(rng.between(most, most), most);
     }
 }

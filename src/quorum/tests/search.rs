@@ -1,8 +1,7 @@
-//! Breadth first over all worlds of a model, so that the first fault found is a shortest one.
+//! A breadth-first search over all states ("worlds") of a model, so that a counterexample is a shortest one.
 //!
-//! Our own, and not a model checker of the shelf: a world is kept as a hash of eight bytes and
-//! lives only while its successors wait, so that tens of millions fit into memory; and it brings
-//! no tree of dependencies into everybody's tests.
+//! This replaces an off-the-shelf model checker for two reasons. A visited world is kept as an eight-byte hash,
+//! so tens of millions fit into memory. And it adds no dependencies to the tests.
 
 use std::collections::{HashSet, VecDeque};
 use std::fmt;
@@ -35,12 +34,12 @@ pub(crate) fn full() -> bool {
     std::env::var("QUORUMLOCK_FULL").is_ok_and(|value| value == "1")
 }
 
-/// What a search has come to.
+/// The result of a search.
 pub(crate) struct Found<S> {
     pub(crate) states: usize,
     /// Whether every world was looked at.
     pub(crate) complete: bool,
-    /// What went wrong, and the way there.
+    /// The violated invariant, and the steps that lead to it.
     pub(crate) fault: Option<(String, Vec<S>)>,
 }
 
@@ -54,7 +53,7 @@ pub(crate) fn search<W: World>(scenario: &W::Scenario, cap: usize) -> Found<W::S
     let mut seen: HashSet<u64, BuildHasherDefault<Ready>> = HashSet::default();
     seen.insert(hash.hash_one(&first));
     let mut open = VecDeque::from([(first, 0_u32)]);
-    // How each world was come to: from which one, by what. The first came from nowhere.
+    // The predecessor of each world, and the step from there. The initial world has none.
     let mut trail: Vec<(u32, Option<W::Step>)> = vec![(0, None)];
     let mut complete = true;
     while let Some((world, at)) = open.pop_front() {
