@@ -19,7 +19,9 @@ mod rounds;
 
 pub use crate::{Cluster as Servers, Proxy};
 pub use bare::bare_pair;
-pub use measure::{cpu_time, is_measured, load_average, quantile, resident, seed, setting};
+pub use measure::{
+    cpu_time, is_measured, load_average, peak_resident, quantile, resident, seed, setting,
+};
 pub use product::{acquire, client, pair, plain};
 pub use raw::{RawFloor, raw_pair};
 pub use report::Report;

@@ -1,0 +1,88 @@
+//! What waiting costs as the crowd grows, in one table beside the aim for each figure.
+//!
+//! Each section runs in a process of its own, so that none reuses memory that another has freed.
+//!
+//! ```text
+//! cargo bench --bench waiting
+//! cargo bench --bench waiting -- handovers tries
+//! QUORUMLOCK_BENCH_SECONDS=10 cargo bench --bench waiting
+//! ```
+
+mod crowds;
+mod handovers;
+mod memory;
+mod tries;
+
+use std::fmt::Display;
+use std::process::{Command, Stdio};
+
+use support::bench::{Servers, is_measured, load_average};
+
+const NODES: usize = 5;
+
+/// Tells a child process which section to run.
+const SECTION: &str = "QUORUMLOCK_BENCH_SECTION";
+
+/// Starts the lines of a section's output that belong in the final table.
+const ROW: &str = "row ";
+
+/// A section's name, and what it does with the nodes.
+type Section = (&'static str, fn(&[String]));
+
+const SECTIONS: [Section; 5] = [
+    ("handovers", handovers::run),
+    ("tries", tries::run),
+    ("semaphore", crowds::semaphore),
+    ("growth", crowds::growth),
+    ("memory", memory::run),
+];
+
+fn main() {
+    if let Ok(name) = std::env::var(SECTION) {
+        let (_, run) = SECTIONS.iter().find(|it| it.0 == name).expect("a section");
+        raise_file_limit();
+        let servers = Servers::start(NODES);
+        return run(&servers.urls());
+    }
+    let chosen: Vec<String> = std::env::args().collect();
+    let is_chosen = |name: &&str| chosen.iter().any(|it| it == name);
+    let names = SECTIONS.map(|(name, _)| name);
+    let all = !names.iter().any(is_chosen);
+    let (load, mut table) = (load_average(), String::new());
+    for name in names.iter().filter(|name| all || is_chosen(name)) {
+        let output = Command::new(std::env::current_exe().expect("this program"))
+            .args(is_measured().then_some("--bench"))
+            .env(SECTION, name)
+            .stderr(Stdio::inherit())
+            .output()
+            .expect("a child process");
+        assert!(output.status.success(), "the section {name} failed");
+        for line in String::from_utf8_lossy(&output.stdout).lines() {
+            match line.strip_prefix(ROW) {
+                Some(row) => table.extend([row, "\n"]),
+                None => println!("{line}"),
+            }
+        }
+    }
+    println!("| | measured | aim |\n|---|---:|---|\n{table}");
+    println!("load {load} → {}", load_average());
+}
+
+/// Adds a row to the final table.
+fn row(what: impl Display, measured: impl Display, aim: &str) {
+    println!("{ROW}| {what} | {measured} | {aim} |");
+}
+
+/// 128 clients of five nodes need more than the usual 1,024 file descriptors.
+fn raise_file_limit() {
+    let mut limit = libc::rlimit {
+        rlim_cur: 0,
+        rlim_max: 0,
+    };
+    // SAFETY: both calls access nothing but `limit`.
+    unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
+        limit.rlim_cur = limit.rlim_cur.max(limit.rlim_max.min(8_192));
+        libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
+    }
+}

@@ -1,0 +1,51 @@
+//! Eight clients try a free lock once, at the same moment.
+
+use std::sync::Barrier;
+
+use futures::executor::block_on;
+use quorumlock::{Client, Lock};
+use support::bench::{client, setting};
+
+use crate::row;
+
+const CLIENTS: usize = 8;
+
+pub fn run(urls: &[String]) {
+    let races = setting("QUORUMLOCK_BENCH_ROUNDS", 10_000, 20);
+    let clients = [(); CLIENTS].map(|()| client(urls));
+    race("a lock", &clients, races, |client, race| {
+        client.lock(format!("try:{race}"))
+    });
+    race("a set of 3", &clients, races / 5, |client, race| {
+        client.lock_all((0..3).map(|part| format!("try:{race}:{part}")))
+    });
+}
+
+fn race(what: &str, clients: &[Client], races: usize, lock: fn(&Client, usize) -> Lock) {
+    let barrier = &Barrier::new(clients.len());
+    let contend = |client: &Client| -> Vec<bool> {
+        drop(block_on(client.lock("warm").wait_forever().acquire()));
+        let try_once = |race| {
+            let lock = lock(client, race);
+            barrier.wait();
+            let guard = block_on(lock.try_acquire());
+            // The winner keeps the lock until all have their answer.
+            barrier.wait();
+            guard.is_ok()
+        };
+        (0..races).map(try_once).collect()
+    };
+    let wins: Vec<Vec<bool>> = std::thread::scope(|scope| {
+        let threads = clients.iter().map(|it| scope.spawn(move || contend(it)));
+        let threads: Vec<_> = threads.collect();
+        let wins = threads.into_iter().map(|it| it.join().expect("no panic"));
+        wins.collect()
+    });
+    let winners = (0..races).map(|race| wins.iter().filter(|wins| wins[race]).count());
+    assert!(winners.clone().all(|count| count <= 1), "two holders");
+    row(
+        format!("{CLIENTS} clients try {what} at once, {races} times: races without a winner"),
+        winners.filter(|&count| count == 0).count(),
+        "0",
+    );
+}
