@@ -14,6 +14,7 @@ use crate::driver::{self, Peer, Setup};
 use crate::engine::{Command, EngineConfig, Handle, Random, Terms};
 use crate::error::{AcquireError, ConfigError};
 use crate::proto::{OwnerToken, key};
+use crate::store::redis::Keyspace;
 
 /// Starts the engine of a client: on a thread, or in a simulation that runs it itself.
 pub(crate) type Start = dyn Fn(Setup) -> io::Result<Handle> + Send + Sync;
@@ -173,7 +174,7 @@ impl Core {
         let timing = settings.timing(None);
         let node_timeout = timing.map_or(Duration::ZERO, |timing| timing.node_timeout());
         let prefix: Arc<[u8]> = key::escaped(&settings.prefix).into();
-        let owed_longer = match settings.is_store() {
+        let release_grace = match settings.is_store() {
             true => MAX_STORE_OUTAGE,
             false => Duration::ZERO,
         };
@@ -183,10 +184,12 @@ impl Core {
                 Peer::Memory(_) => 0,
             };
             let settings = connection::Settings {
-                prefix: Arc::clone(&prefix),
-                database,
+                keyspace: Keyspace {
+                    prefix: Arc::clone(&prefix),
+                    database,
+                },
                 node_timeout,
-                owed_longer,
+                release_grace,
                 seed: getrandom::u64().unwrap_or(0),
             };
             (peer.clone(), settings)

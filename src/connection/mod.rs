@@ -1,284 +1,363 @@
-//! The protocol of one connection, and of the next one after it.
+//! The life of a node's connection, the same for every store: reconnects, ordering, pending releases,
+//! subscriptions and timeouts.
 //!
 //! ```text
-//!   Transport::Connect ─► connected ─► login, introduction ─► ready ◄─► requests, answers, notes
-//!        ▲                                                      │
-//!        └──── a pause, growing ◄──── disconnected ◄────────────┘   what is owed waits here
+//!   Transport::Connect ─► Opening ─► handshake ─► Ready ◄─► requests, replies, notifications
+//!        ▲                                          │
+//!        └──── Backoff, growing ◄── disconnected ◄──┘   pending releases wait here
 //! ```
 //!
-//! Whoever has the socket calls, in any order and as often as it likes:
+//! Nothing here does I/O or reads a clock, so the driver and the simulation run the same code. The owner of
+//! the transport calls these methods, in any order and as often as it likes:
 //!
-//! 1. [`poll_transport`](Connection::poll_transport): connect or close.
-//! 2. [`outgoing`](Connection::outgoing), [`sent`](Connection::sent): bytes for the server.
-//! 3. [`room`](Connection::room), [`received`](Connection::received): bytes of the server.
-//! 4. [`poll_event`](Connection::poll_event): what the engine is to know.
-//! 5. [`handle_timeout`](Connection::handle_timeout), at [`next_timeout`](Connection::next_timeout)
-//!    at the latest, and after all that has arrived was read.
+//! 1. [`poll_transport`](Connection::poll_transport), to learn when to connect or close.
+//! 2. [`outgoing`](Connection::outgoing) and [`sent`](Connection::sent), for bytes to Redis;
+//!    [`next_batch`](Connection::next_batch), for operations to another store.
+//! 3. [`room`](Connection::room) and [`received`](Connection::received), for bytes from Redis;
+//!    [`on_batch_reply`](Connection::on_batch_reply), for another store's replies.
+//! 4. [`poll_event`](Connection::poll_event), for what the engine must know.
+//! 5. [`handle_timeout`](Connection::handle_timeout), no later than
+//!    [`next_timeout`](Connection::next_timeout), and after everything that has arrived was read.
+//!
+//! This file has the reconnects, `outbound` the way of a request, and `inbound` the way of its reply.
 
 use std::collections::VecDeque;
 use std::mem;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use self::exchange::Session;
-use self::login::Login;
+use self::batched::BatchedChannel;
+use self::channel::Channel;
+use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
-use self::pipeline::Pipeline;
 use self::subscriptions::Subscriptions;
 use crate::clock::Instant;
-use crate::proto::{Event, Fault, FaultKind, Reply, Request};
+use crate::proto::{
+    Credentials, Event, Fault, FaultKind, NodeIdentity, Reply, Request, RequestId, Work,
+};
+use crate::store::redis::{Keyspace, RedisChannel};
 
-mod answers;
-mod batches;
-mod exchange;
-mod login;
-pub(crate) mod pending_releases;
-pub(crate) mod pipeline;
-mod silence;
+mod batched;
+mod channel;
+mod inbound;
+mod liveness;
+mod outbound;
+mod pending_releases;
 mod subscriptions;
 
-/// What the connection wants of its transport.
+/// What the connection needs from its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transport {
-    /// Make a connection, and read the credentials anew. Call [`Connection::connected`], or
-    /// [`Connection::disconnected`] if it cannot be made. After `within` a
-    /// [`Close`](Transport::Close) may follow: whatever is under way is given up then.
+    /// Connect, and read the credentials again. Then call [`Connection::connected`], or
+    /// [`Connection::disconnected`] on failure. After `within`, a [`Close`](Transport::Close) may follow.
     Connect { within: Duration },
-    /// Drop the connection, or the attempt to make one. Nothing need be reported.
+    /// Drop the connection, or the attempt to make one. Nothing needs to be reported.
     Close,
 }
 
-/// How a node is spoken to.
+/// The settings of one node's connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// What all keys of this set of nodes begin with, escaped as in a lock's key.
-    pub(crate) prefix: Arc<[u8]>,
-    pub(crate) database: i64,
-    /// A request without an answer for so long makes the node a silent one.
+    pub(crate) keyspace: Keyspace,
+    /// A node counts as silent when a request has had no reply for this long.
     pub(crate) node_timeout: Duration,
-    /// Releases are owed for so much longer than their keys last.
-    pub(crate) owed_longer: Duration,
-    /// Where the jitter of reconnects comes from.
+    /// For how long a release stays pending after its key should have expired.
+    pub(crate) release_grace: Duration,
+    /// The seed for the jitter of reconnects.
     pub(crate) seed: u64,
 }
 
-/// One node: its present connection, and what is owed to it over the next one.
+/// One node: its present connection, and what must be sent over the next one.
 pub(crate) struct Connection {
     settings: Settings,
-    link: Link,
-    /// What the transport was not told yet.
-    close: bool,
-    connect: bool,
-    /// Why there is no connection, and whether the last try to make one has failed.
-    why: Fault,
+    state: State,
+    /// Instructions that the transport has not polled yet.
+    must_close: bool,
+    must_connect: bool,
+    /// Why there is no connection.
+    last_fault: Fault,
+    /// Whether the last attempt to connect has failed.
     down: bool,
-    /// Connections in a row that failed or ended soon.
+    /// How many connections in a row have failed or ended early.
     failures: u32,
-    chance: StdRng,
-    heard: Instant,
-    /// How long the server takes to answer, lately: a slow network is no dead connection.
-    trip: Duration,
-    /// We stood still until then: how long an answer took that was asked for before says nothing of the server.
-    awake: Instant,
-    /// What ends with the connection.
-    pipeline: Pipeline,
-    session: Session,
-    /// What outlives it.
+    jitter: StdRng,
+    liveness: Liveness,
+    /// Replaced whenever the transport ends.
+    channel: Channel,
     pending_releases: PendingReleases,
+    /// When pending releases were last sent again over this connection.
+    releases_resent: Option<Instant>,
     subscriptions: Subscriptions,
-    /// Queries that wait for the connection that is being made.
-    queries: Vec<Request>,
+    /// Operators' requests that wait for the connection which is being made.
+    admin_queue: Vec<Request>,
     events: VecDeque<Event>,
 }
 
-/// How far the connection has come.
-enum Link {
-    /// The next one is made then.
-    Paused(Instant),
-    /// It is being made, or logs in.
-    Opening(Login),
-    /// It serves requests since then.
-    Ready(Instant),
+#[derive(Clone, Copy)]
+enum State {
+    /// The next attempt begins at `until`.
+    Backoff { until: Instant },
+    /// The transport or the handshake is under way, and is given up at `until`.
+    Opening { until: Instant },
+    /// Requests are served.
+    Ready { since: Instant },
 }
 
-/// A connection that lasted so long was a good one: the next needs no pause before it.
-const SETTLED: Duration = Duration::from_secs(1);
+/// A connection that has lasted this long is replaced without a pause.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest pause between two tries.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-
-/// The first pause between two tries. It doubles with each.
-const PAUSE: Duration = Duration::from_millis(25);
+/// The first pause between two attempts. It doubles with each failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Connection {
     /// A node that is to be connected to at once.
     pub(crate) fn new(settings: Settings, now: Instant) -> Self {
         let mut connection = Connection {
-            link: Link::Paused(now),
-            close: false,
-            connect: false,
-            why: Fault::new(FaultKind::Timeout, "no connection yet"),
+            state: State::Backoff { until: now },
+            must_close: false,
+            must_connect: false,
+            last_fault: Fault::new(FaultKind::Timeout, "no connection yet"),
             down: false,
             failures: 0,
-            chance: StdRng::seed_from_u64(settings.seed),
-            heard: Instant::from_nanos(0),
-            trip: Duration::ZERO,
-            awake: Instant::from_nanos(0),
-            pipeline: Pipeline::default(),
-            session: Session::default(),
+            jitter: StdRng::seed_from_u64(settings.seed),
+            liveness: Liveness::new(settings.node_timeout),
+            channel: Channel::Redis(RedisChannel::new(settings.keyspace.clone())),
             pending_releases: PendingReleases::default(),
+            releases_resent: None,
             subscriptions: Subscriptions::default(),
-            queries: Vec::new(),
+            admin_queue: Vec::new(),
             events: VecDeque::new(),
             settings,
         };
-        connection.open(Login::new(now.after(connection.connect_within())));
+        connection.open(now);
         connection
     }
 
     /// The next thing to do with the transport.
     pub(crate) fn poll_transport(&mut self) -> Option<Transport> {
-        if mem::take(&mut self.close) {
+        if mem::take(&mut self.must_close) {
             return Some(Transport::Close);
         }
-        let within = self.connect_within();
-        mem::take(&mut self.connect).then_some(Transport::Connect { within })
+        let within = self.connect_timeout();
+        mem::take(&mut self.must_connect).then_some(Transport::Connect { within })
     }
 
-    /// The time for one connection, from the address to the introduction.
-    fn connect_within(&self) -> Duration {
+    /// The next event for the engine.
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    /// The time for one attempt, from the name lookup to the end of the handshake.
+    fn connect_timeout(&self) -> Duration {
         let twice = self.settings.node_timeout.saturating_mul(2);
         twice.max(Duration::from_secs(2))
     }
 
-    fn open(&mut self, login: Login) {
-        self.link = Link::Opening(login);
-        self.connect = true;
+    fn open(&mut self, now: Instant) {
+        let until = now.after(self.connect_timeout());
+        self.state = State::Opening { until };
+        self.must_connect = true;
+    }
+
+    /// The transport to a Redis server is open, TLS included, and nothing has been sent on it.
+    pub(crate) fn connected(&mut self, credentials: Credentials, now: Instant) {
+        if let (State::Opening { .. }, Channel::Redis(redis)) = (self.state, &mut self.channel) {
+            redis.begin(credentials, now);
+        }
+    }
+
+    /// The transport leads to a store that takes batches, and that store is ready.
+    pub(crate) fn on_store_ready(&mut self, identity: NodeIdentity, now: Instant) {
+        if let State::Opening { .. } = self.state {
+            self.channel = Channel::Batched(BatchedChannel::default());
+            self.liveness.on_connected(now);
+            self.on_identity(identity, now);
+        }
+    }
+
+    /// The store has identified itself. If that ends the handshake, whatever has waited for it is sent.
+    fn on_identity(&mut self, identity: NodeIdentity, now: Instant) {
+        self.events.push_back(Event::Ready(identity));
+        if let State::Opening { .. } = self.state {
+            if self.channel.can_notify() {
+                self.subscriptions.start();
+            }
+            self.state = State::Ready { since: now };
+            self.down = false;
+            self.pending_releases.start();
+            self.send_backlog(now);
+            for Request { id, op } in mem::take(&mut self.admin_queue) {
+                self.send(id, op, now);
+            }
+        }
     }
 
     fn is_ready(&self) -> bool {
-        matches!(self.link, Link::Ready(_))
+        matches!(self.state, State::Ready { .. })
+    }
+
+    /// Whether the transport still has a connection that was given up, so that its reports are stale.
+    fn transport_is_stale(&self) -> bool {
+        self.must_close || self.must_connect
     }
 
     /// The connection has ended, or could not be made.
     pub(crate) fn disconnected(&mut self, why: Fault, now: Instant) {
-        // While the transport has something to hear, it speaks of a connection that is given up.
-        if !self.close && !self.connect {
-            self.end(why, now);
+        if !self.transport_is_stale() {
+            self.reconnect(why, now);
         }
     }
 
-    /// Gives the connection up, or the attempt to make one.
-    fn give_up(&mut self, why: Fault, now: Instant) {
-        self.close = true;
-        self.end(why, now);
+    /// Gives up the connection, or the attempt to make one.
+    fn abort(&mut self, why: Fault, now: Instant) {
+        self.must_close = true;
+        self.reconnect(why, now);
     }
 
     /// Goes on to the next connection, at once or after a pause.
-    fn end(&mut self, why: Fault, now: Instant) {
-        self.abandon(&why, now);
-        match mem::replace(&mut self.link, Link::Paused(now)) {
-            Link::Ready(since) => {
-                self.why = why.clone();
+    fn reconnect(&mut self, why: Fault, now: Instant) {
+        let closed = self.close_channel(&why, now);
+        match (self.state, closed) {
+            (State::Ready { since }, _) => {
+                self.last_fault = why.clone();
                 self.events.push_back(Event::Disconnected(why));
-                if now.since(since) >= SETTLED {
+                if now.since(since) >= STABLE_AFTER {
                     self.failures = 0;
-                    return self.open(Login::new(now.after(self.connect_within())));
+                    return self.open(now);
                 }
             }
-            Link::Opening(login) => match login.ended(why) {
-                Ok(login) => return self.open(login),
-                Err(why) => self.failed(why, now),
+            (State::Opening { .. }, Channel::Redis(redis)) => match redis.fallback(why) {
+                // The second handshake has only the time that the first one left.
+                Ok(fallback) => {
+                    self.channel = Channel::Redis(fallback);
+                    self.must_connect = true;
+                    return;
+                }
+                Err(why) => self.on_failed_attempt(why, now),
             },
-            Link::Paused(_) => {}
+            (State::Opening { .. }, Channel::Batched(_)) => self.on_failed_attempt(why, now),
+            (State::Backoff { .. }, _) => {}
         }
-        let pause = PAUSE
-            .saturating_mul(1 << self.failures.min(8))
-            .min(LONGEST_PAUSE);
-        let pause = pause.mul_f64(self.chance.random_range(0.5..=1.0));
+        let pause = MIN_BACKOFF.saturating_mul(1 << self.failures.min(8));
+        let pause = (pause.min(MAX_BACKOFF)).mul_f64(self.jitter.random_range(0.5..=1.0));
         self.failures = self.failures.saturating_add(1);
-        self.connect = false;
-        self.link = Link::Paused(now.after(pause));
+        self.must_connect = false;
+        self.state = State::Backoff {
+            until: now.after(pause),
+        };
     }
 
-    /// No connection can be made: nobody need wait for one.
-    fn failed(&mut self, why: Fault, now: Instant) {
-        self.why = why.clone();
-        if !mem::replace(&mut self.down, true) {
-            for id in self.pending_releases.waiting() {
-                self.answer(id, Reply::Failed(why.clone()));
+    /// Replaces the channel and returns the old one. Requests in flight fail, and releases stay pending.
+    fn close_channel(&mut self, why: &Fault, now: Instant) -> Channel {
+        let next = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
+        let mut closed = mem::replace(&mut self.channel, next);
+        self.liveness.on_disconnected();
+        self.releases_resent = None;
+        self.subscriptions.stop();
+        for work in closed.close(why, &mut self.events) {
+            let id = match work {
+                Work::Request(id, _) => Some(id),
+                Work::Release(mut release) => {
+                    let id = release.id.take();
+                    self.pending_releases.push(release, now);
+                    id
+                }
+                Work::Subscription { .. } => None,
+            };
+            if let Some(id) = id {
+                self.reply(id, Reply::Failed(why.clone()));
             }
         }
-        for Request { id, .. } in mem::take(&mut self.queries) {
-            self.answer(id, Reply::NotSent(why.clone()));
+        closed
+    }
+
+    /// No connection could be made, so the requests that waited for one fail now.
+    fn on_failed_attempt(&mut self, why: Fault, now: Instant) {
+        self.last_fault = why.clone();
+        if !mem::replace(&mut self.down, true) {
+            for id in self.pending_releases.take_request_ids() {
+                self.reply(id, Reply::Failed(why.clone()));
+            }
+        }
+        for Request { id, .. } in mem::take(&mut self.admin_queue) {
+            self.reply(id, Reply::NotSent(why.clone()));
         }
         self.pending_releases.expire(now);
         self.events.push_back(Event::Down(why));
     }
 
-    /// Takes in what the node has said.
-    fn hear(&mut self, now: Instant, take: impl FnOnce(&mut Self) -> Result<(), Fault>) {
-        if self.close || self.connect {
-            return;
-        }
-        if self.next_timeout().is_some_and(|due| due < now) {
-            self.awake = now;
-        }
-        self.heard = now;
-        if let Link::Opening(login) = &mut self.link {
-            login.heard = true;
-        }
-        if mem::take(&mut self.session.silent) {
-            self.events.push_back(Event::Responsive);
-        }
-        let asked = self.pipeline.oldest_sent();
-        if let Err(fault) = take(self) {
-            return self.give_up(fault, now);
-        }
-        let counts = |it: &Instant| *it >= self.awake && self.pipeline.oldest_sent() != Some(*it);
-        if let Some(asked) = asked.filter(counts) {
-            self.trip = now.since(asked).max(self.trip - self.trip / 8);
-        }
-        // There may be room again for what has waited for it.
-        self.catch_up(now);
-    }
-
-    /// The next event.
-    pub(crate) fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+    /// Answers a request without regard to the store's order.
+    fn reply(&mut self, id: RequestId, reply: Reply) {
+        self.events.push_back(Event::Reply { id, reply });
     }
 
     /// When [`Connection::handle_timeout`] must be called.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        match &self.link {
-            Link::Paused(until) => Some(*until),
-            Link::Opening(login) => Some(login.until),
-            Link::Ready(_) => [self.silence_due(), self.debts_due()]
-                .into_iter()
-                .flatten()
-                .min(),
+        match self.state {
+            State::Backoff { until } | State::Opening { until } => Some(until),
+            State::Ready { .. } => {
+                let silence = self.liveness.next_timeout(self.channel.oldest_sent());
+                silence.into_iter().chain(self.backlog_due()).min()
+            }
         }
     }
 
-    /// Does what is due. `peers_heard` is when another node last answered something: a connection
-    /// that is silent while others answer is given up sooner.
+    /// Does what is due. `peers_heard` is when another node last sent anything: a connection that is silent
+    /// while others answer is given up sooner.
     pub(crate) fn handle_timeout(&mut self, now: Instant, peers_heard: Instant) {
-        match &self.link {
-            Link::Paused(until) if *until <= now => {
-                self.open(Login::new(now.after(self.connect_within())));
-            }
-            Link::Opening(login) if login.until <= now => {
-                let within = self.connect_within();
-                self.give_up(login.too_slow(within), now);
-            }
-            Link::Ready(_) => {
-                self.watch(now, peers_heard);
-                self.catch_up(now);
+        match self.state {
+            State::Backoff { until } if until <= now => self.open(now),
+            State::Opening { until } if until <= now => self.abort(self.connect_timed_out(), now),
+            State::Ready { .. } => {
+                let oldest_sent = self.channel.oldest_sent();
+                match self.liveness.judge(oldest_sent, peers_heard, now) {
+                    Verdict::Dead => self.abort(self.liveness.timed_out(), now),
+                    Verdict::FellSilent => self.events.push_back(Event::Silent),
+                    Verdict::Unchanged => {}
+                }
+                self.send_backlog(now);
             }
             _ => {}
+        }
+    }
+
+    fn connect_timed_out(&self) -> Fault {
+        let what = match &self.channel {
+            Channel::Redis(redis) if redis.has_begun() => "connected, but no answer",
+            _ => "no connection",
+        };
+        let millis = self.connect_timeout().as_millis();
+        Fault::new(FaultKind::Timeout, format!("{what} within {millis} ms"))
+    }
+
+    /// Whether the store has a connection but does not answer.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.liveness.is_silent()
+    }
+
+    /// When the store last sent anything, even a single byte.
+    pub(crate) fn heard(&self) -> Instant {
+        self.liveness.heard()
+    }
+
+    /// Whether no request waits for a reply.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.channel.in_flight() == 0
+    }
+
+    /// Whether this process can exit now without losing a release that waiting would deliver.
+    pub(crate) fn has_sent(&self) -> bool {
+        let connecting = !self.is_ready() && !self.down;
+        if connecting && self.pending_releases.may_delete_a_key() {
+            return false;
+        }
+        match &self.channel {
+            // A silent server would not read the rest in time anyway.
+            Channel::Redis(redis) => self.is_idle() || self.is_silent() || redis.is_delivered(),
+            Channel::Batched(_) => self.is_idle(),
         }
     }
 }

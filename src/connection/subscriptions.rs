@@ -1,16 +1,16 @@
-//! The keys whose notes are wanted, and what the server must still be told of them (P12).
+//! The keys whose notifications are wanted, and the changes that the server has not been told yet (P12).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// In order, so that a simulation repeats itself.
+/// The sets are ordered so that a simulation is repeatable.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     wanted: BTreeSet<Arc<[u8]>>,
-    /// Keys that the server was not told of since they changed.
+    /// Keys that were added or removed since the server was last told.
     changed: BTreeSet<Arc<[u8]>>,
-    /// Whether there is a connection that can be told.
+    /// Whether there is a connection that can deliver notifications.
     live: bool,
 }
 
@@ -27,32 +27,32 @@ impl Subscriptions {
         }
     }
 
-    /// The key as it was subscribed to, while it is.
+    /// The shared copy of `key`, if it is wanted.
     pub(super) fn get(&self, key: &[u8]) -> Option<Arc<[u8]>> {
         self.wanted.get(key).cloned()
     }
 
-    /// The keys that begin like this.
-    pub(super) fn that_begin(&self, start: &[u8]) -> Vec<Arc<[u8]>> {
+    /// The wanted keys that begin with `start`.
+    pub(super) fn starting_with(&self, start: &[u8]) -> Vec<Arc<[u8]>> {
         let from = (Bound::Included(start), Bound::Unbounded);
         let keys = self.wanted.range::<[u8], _>(from);
         let keys = keys.take_while(|key| key.starts_with(start));
         keys.cloned().collect()
     }
 
-    /// A new connection knows nothing yet.
+    /// Marks every key as changed, because a new connection has no subscriptions.
     pub(super) fn start(&mut self) {
         self.live = true;
         self.changed = self.wanted.clone();
     }
 
-    /// There is no connection: who comes and goes now leaves nothing behind.
+    /// Stops recording changes, so that waiters leave nothing behind while there is no connection.
     pub(super) fn stop(&mut self) {
         self.live = false;
         self.changed.clear();
     }
 
-    /// The next key to tell the server of, and whether its notes are wanted.
+    /// The next key to tell the server about, and whether its notifications are wanted.
     pub(super) fn next(&mut self) -> Option<(Arc<[u8]>, bool)> {
         let key = self.changed.pop_first()?;
         let wanted = self.wanted.contains(&key);

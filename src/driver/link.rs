@@ -146,7 +146,7 @@ impl Link {
         let socket = match &mut self.state {
             State::Open(socket) => socket,
             State::Store(worker) => {
-                if let Some(batch) = node.batch(worker.max_batch(), now) {
+                if let Some(batch) = node.next_batch(worker.max_batch(), now) {
                     worker.send(batch);
                 }
                 return news;
@@ -205,9 +205,9 @@ fn receive_from_store(
     const MAX_EVENTS: usize = 256;
     for _ in 0..MAX_EVENTS {
         match worker.poll_event(context) {
-            Poll::Ready(StoreEvent::Ready(identity)) => node.joined(identity, now),
-            Poll::Ready(StoreEvent::Replies(replies)) => node.served(replies, now),
-            Poll::Ready(StoreEvent::Released(prefix)) => node.told(&prefix),
+            Poll::Ready(StoreEvent::Ready(identity)) => node.on_store_ready(identity, now),
+            Poll::Ready(StoreEvent::Replies(replies)) => node.on_batch_reply(replies, now),
+            Poll::Ready(StoreEvent::Released(prefix)) => node.on_locks_released(&prefix),
             Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
             Poll::Pending => return Ok(false),
         }

@@ -8,17 +8,17 @@ use super::{Fault, KeyState, OwnerToken};
 /// What an operator asks of a node.
 #[derive(Clone, Debug)]
 pub(crate) enum AdminOp {
-    /// What is under each of these keys? [`AdminReply::Keys`], in their order.
+    /// Read the state of each key. The reply is [`AdminReply::Keys`], in the same order.
     Read(Vec<Vec<u8>>),
-    /// Which keys begin with `start`? [`AdminReply::Names`], some at a time: `from` is where the last
-    /// answer ended.
+    /// List one page of the keys that begin with `start`, as [`AdminReply::Names`]. `from` is the cursor of the
+    /// previous reply.
     List {
         start: Vec<u8>,
         from: Option<Vec<u8>>,
     },
-    /// Free the lock, whoever has it. [`AdminReply::Keys`], with what was there.
+    /// Release the lock regardless of its owner. The reply is [`AdminReply::Keys`], with its former state.
     ForceRelease(Vec<u8>),
-    /// Write `text` beside each lock that is its owner's, or take it away where it is empty.
+    /// Set the label of each lock that its owner still holds, or remove it if `text` is empty. The reply is
     /// [`AdminReply::Done`].
     Label {
         locks: Arc<[(Arc<[u8]>, OwnerToken)]>,
@@ -28,10 +28,10 @@ pub(crate) enum AdminOp {
         /// Whether the lock ends then, too.
         leave: bool,
     },
-    /// How is the server, and would it grant a lock? [`AdminReply::Server`]. No lock has this key, nor
-    /// anything else.
+    /// Describe the server, and test whether it would grant a lock, using this otherwise unused key. The reply
+    /// is [`AdminReply::Server`].
     Inspect(Vec<u8>),
-    /// What time is it? [`AdminReply::Time`].
+    /// Read the server's clock. The reply is [`AdminReply::Time`].
     Time,
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum AdminReply {
     Keys(Vec<KeyState>),
     Names {
         names: Vec<Vec<u8>>,
-        /// Where to go on; `None` after the last one.
+        /// The cursor for the next page, or `None` after the last one.
         next: Option<Vec<u8>>,
     },
     /// Whether it was done for every lock.
@@ -90,7 +90,7 @@ impl ServerInfo {
     }
 }
 
-/// A server may say anything, at any length.
+/// Shortens text from a server and removes its control characters, so that it is safe to print.
 pub(crate) fn printable(text: &str) -> String {
     let printable = text.chars().filter(|c| !c.is_control());
     printable.take(64).collect()

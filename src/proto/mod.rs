@@ -28,6 +28,7 @@ mod owner;
 pub(crate) mod register;
 pub(crate) mod side_keys;
 mod status;
+mod work;
 
 pub(crate) use admin::{AdminOp, AdminReply, ServerInfo, printable};
 pub use fault::{Fault, FaultKind};
@@ -35,8 +36,9 @@ pub use key_state::{KeyState, OwnerId};
 pub(crate) use owner::{Head, OwnerToken};
 pub(crate) use register::{register_key, slot_of, tag};
 pub use status::{NodeState, NodeStatus};
+pub(crate) use work::{PendingRelease, Work};
 
-/// Names a request in its answer. The requests of one round to several nodes share one.
+/// Identifies a request in its reply. The requests of one round share one id across the nodes.
 pub(crate) type RequestId = u64;
 
 /// What the engine asks of a node.
@@ -46,8 +48,8 @@ pub(crate) struct Request {
     pub(crate) op: Op,
 }
 
-/// What a node can be asked. `key` is the lock's key, `owner` the token that stands in it while the
-/// lock is ours, or among those who share it (P18).
+/// An operation on one node. `key` is the lock's key. `owner` is the token that the key holds while the lock is
+/// ours, or our entry in the set of readers (P18).
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
     /// Set the key where it is absent.
@@ -57,23 +59,23 @@ pub(crate) enum Op {
         ttl_millis: u64,
         /// The key's slot, which names its register. It is worked out once for all nodes.
         slot: u16,
-        /// The fencing token to store (P9): a multiple of [`BLOCK`](super::quorum::BLOCK), or zero
+        /// The fencing token to store (P9): a multiple of the block size, 128, or zero
         /// for the next one that the node itself finds. `None` without fencing.
         proposal: Option<u64>,
-        /// Whether others may want the lock, too. Then a script tells them that it is taken, and a refusal says
-        /// who has it, and for how long; else plain commands do. Other stores note that somebody waits.
+        /// Whether other clients may want the lock. Redis then uses a script, which notifies them and whose
+        /// refusal names the holder and its remaining time. Other stores record that a client waits.
         wanted: bool,
     },
-    /// Raise the register where the key is ours (P9): to `to` at least; with `past` to a number that
-    /// it never had, `to` at least.
+    /// Raise the register to at least `to`, if the key is ours (P9). With `past`, raise it to a value that it has
+    /// never had.
     Raise {
         key: Arc<[u8]>,
         owner: OwnerToken,
         to: u64,
         past: bool,
     },
-    /// Give the key a later expiry where it is ours (P7). Where it was ours alone and `owner` shares it
-    /// by now, others may join from then on (P19).
+    /// Give the key a later expiry, if it is ours (P7). If we held it exclusively and `owner` is now a reader,
+    /// other readers may join from then on (P19).
     Extend {
         key: Arc<[u8]>,
         owner: OwnerToken,
@@ -90,20 +92,20 @@ pub(crate) enum Op {
         owner: OwnerToken,
         until: Instant,
     },
-    /// Let nobody new share the lock for so long (P20).
+    /// Block new readers for `ttl_millis` (P20).
     SetWriterIntent {
         key: Arc<[u8]>,
         owner: OwnerToken,
         ttl_millis: u64,
     },
-    /// End [`Op::SetWriterIntent`], where it is this owner's; with `tell`, whoever waits for the lock hears of it.
+    /// Remove this owner's writer intent. With `tell`, notify the waiters.
     ClearWriterIntent {
         key: Arc<[u8]>,
         owner: OwnerToken,
         tell: bool,
     },
-    /// Tell of notes on the key from now on, over this connection and all that follow (P12). The
-    /// answer is [`Reply::Done`]; [`Event::Subscribed`] follows when notes begin to arrive.
+    /// Deliver notifications for the key, over this connection and all that follow (P12). The reply is
+    /// [`Reply::Done`], and [`Event::Subscribed`] follows when the subscription is active.
     Subscribe { key: Arc<[u8]> },
     /// End [`Op::Subscribe`].
     Unsubscribe { key: Arc<[u8]> },
@@ -114,12 +116,12 @@ pub(crate) enum Op {
         complete: bool,
         ttl_millis: u64,
     },
-    /// What an operator wants to know, or to be done.
+    /// An operator's request.
     Admin(AdminOp),
 }
 
 impl Op {
-    /// The lock that it is about, if it is about one.
+    /// The key of the lock that it concerns, if it concerns one.
     pub(crate) fn key(&self) -> Option<&Arc<[u8]>> {
         match self {
             Op::Grant { key, .. }
@@ -133,6 +135,16 @@ impl Op {
             Op::RecordFounders { .. } | Op::Admin(_) => None,
         }
     }
+
+    /// Whether the reply is worthless if it comes from a node that has lost its data (P10).
+    pub(crate) fn depends_on_data(&self) -> bool {
+        matches!(
+            self,
+            Op::Grant { .. }
+                | Op::Extend { .. }
+                | Op::Admin(AdminOp::Read(_) | AdminOp::ForceRelease(_))
+        )
+    }
 }
 
 /// What a node answers.
@@ -141,8 +153,8 @@ pub(crate) enum Reply {
     /// The key is set. The register stores `stored` and was below it while the key was ours;
     /// `None` without fencing, or where the register was not below the proposal: it must be raised.
     Granted { stored: Option<u64> },
-    /// Somebody else's key is there. Asked by commands, the time left is not known, and the rival
-    /// with fencing only.
+    /// Another owner has the key. After plain commands the remaining time is unknown, and the contender is
+    /// known only with fencing.
     Held {
         contender: Option<ContenderId>,
         left: Option<Duration>,
@@ -155,33 +167,31 @@ pub(crate) enum Reply {
     Restored,
     /// The key was absent, and was left so.
     Absent,
-    /// The key was ours and is gone, or (`deleted: false`) was not ours; so many connections listen
-    /// for it.
+    /// The key is gone or belongs to another owner. `deleted` says whether it was ours, and `listeners` how many
+    /// connections are subscribed to it.
     Released { deleted: bool, listeners: u32 },
-    /// A subscription is on its way, or has ended.
+    /// The reply to an operation that has no result, such as a subscription.
     Done,
-    /// The answer to an operator, or what went wrong with this question alone: it says nothing of the
-    /// node.
+    /// The reply to an operator. A fault here concerns this request alone, not the node.
     Admin(Box<Result<AdminReply, Fault>>),
     /// The request was not sent, and never will be.
     NotSent(Fault),
-    /// No useful answer: what was asked may have been carried out, or may yet be. A release that
-    /// has failed is sent again until it is carried out or its key must have expired, unless the
-    /// fault is a permanent one; nobody is told how that went.
+    /// The outcome is unknown: the operation may have been carried out, or may yet be. Unless the fault is
+    /// permanent, a failed release is sent again until it succeeds or its key has expired, without another reply.
     Failed(Fault),
 }
 
-/// Tells contenders apart: how an owner token begins.
+/// The first four bytes of an owner token, which tell contenders apart.
 pub(crate) type ContenderId = u32;
 
-/// What a node tells all who listen about a lock.
+/// A message from a node to the subscribers of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notification {
     /// The lock was released.
     Released,
-    /// So many connections listen.
+    /// This many connections are subscribed.
     Crowd { listeners: u32 },
-    /// The owner whose token begins like this has set the key, for so long.
+    /// A contender has set the key, which expires after `left`.
     Taken {
         contender: ContenderId,
         left: Duration,
@@ -189,7 +199,7 @@ pub(crate) enum Notification {
 }
 
 impl Notification {
-    /// Reads `<version> <what> …`. What is not understood says that something has happened.
+    /// Parses `<version> <what> …`. An unknown message counts as a release, so that waiters look again.
     pub(crate) fn parse(text: &[u8]) -> Notification {
         let text = std::str::from_utf8(text).unwrap_or_default();
         let words: Vec<&str> = text.split(' ').collect();
@@ -211,20 +221,20 @@ impl Notification {
     }
 }
 
-/// What comes from a node.
+/// What a connection reports to the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Event {
-    /// The answer to one request.
+    /// The reply to one request.
     Reply { id: RequestId, reply: Reply },
-    /// The connection is ready, to a server that says this of itself. Its time follows, as
-    /// [`Event::Time`]. Comes again, over the same connection, after [`Event::Wiped`].
+    /// The connection is ready, and the server has identified itself. [`Event::Time`] follows. After
+    /// [`Event::Wiped`] this comes again on the same connection.
     Ready(NodeIdentity),
     /// The node's clock showed `time` (since 1970) at some moment between `sent` and now. Comes before
     /// the answers that were given together with it.
     Time { sent: Instant, time: Duration },
-    /// Notes on the key arrive from now on, for as long as this connection lasts.
+    /// Notifications for the key arrive from now on, for as long as this connection lasts.
     Subscribed(Arc<[u8]>),
-    /// A note on a key that is subscribed to.
+    /// A notification for a subscribed key.
     Notification {
         key: Arc<[u8]>,
         notification: Notification,
@@ -237,10 +247,10 @@ pub(crate) enum Event {
     Silent,
     /// The node answers again.
     Responsive,
-    /// The connection has ended, and the next one is being made: as a rule it is worth a wait. All
-    /// that was in flight has had its answer before.
+    /// The connection has ended and the next one is being made, which is usually worth waiting for. Every
+    /// request that was in flight has had its reply.
     Disconnected(Fault),
-    /// No connection can be made. Told at each failed try.
+    /// No connection could be made. This is reported after each failed attempt.
     Down(Fault),
 }
 
@@ -262,18 +272,17 @@ pub(crate) struct NodeIdentity {
     pub(crate) founders: Vec<Arc<str>>,
 }
 
-/// The answers to a batch.
+/// The replies to a batch.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchReply {
     /// What the store's clock showed before it did anything for this batch, since 1970. `None` where
     /// it tells no time.
     pub(crate) time: Option<Duration>,
-    /// One for each request, in their order. [`Reply::Done`] to a subscription means that notes
-    /// arrive from now on.
+    /// One for each operation, in their order. [`Reply::Done`] to a subscription means that it is active.
     pub(crate) replies: Vec<Reply>,
 }
 
-/// User name and password. Without a password nobody logs in.
+/// User name and password. Without a password the client does not log in.
 #[derive(Clone, Default)]
 pub(crate) struct Credentials {
     pub(crate) username: Option<String>,

@@ -8,22 +8,21 @@ use std::sync::OnceLock;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct OwnerToken {
     bytes: [u8; 20],
-    /// Its owner shares the lock with others (P18).
+    /// Whether its owner is a reader (P18).
     shared: bool,
 }
 
-/// How the owner tokens of a set begin.
+/// The first four bytes that all owner tokens of a lock set have in common.
 pub(crate) type Head = OnceLock<[u8; 4]>;
 
 impl OwnerToken {
     /// The length of its text.
     pub(crate) const DIGITS: usize = 40;
 
-    /// Stands in the key of a lock that is shared.
+    /// The value of the key while readers hold the lock.
     pub(crate) const SHARED: OwnerToken = OwnerToken::new([0; 20]);
 
-    /// Refuses those who would share a lock for which an exclusive caller waits (P20). The wishes of all
-    /// clients begin like this one.
+    /// The writer intents of all clients begin like this token (P20).
     pub(crate) const WISH: OwnerToken = OwnerToken::new([0xff; 20]);
 
     pub(crate) const fn new(bytes: [u8; 20]) -> Self {
@@ -31,7 +30,7 @@ impl OwnerToken {
         OwnerToken { bytes, shared }
     }
 
-    /// The same, beginning as `head` says; the first token that is asked for says it.
+    /// Returns the token with its first bytes replaced by `head`. The first token of a set defines them.
     pub(crate) fn beginning(mut self, head: &Head) -> Self {
         if let Some((own, _)) = self.bytes.split_first_chunk_mut() {
             *own = *head.get_or_init(|| *own);
@@ -39,7 +38,7 @@ impl OwnerToken {
         self
     }
 
-    /// The token of a client's wishes.
+    /// Returns the token with the beginning that marks a writer intent.
     pub(crate) fn wishing(self) -> Self {
         self.beginning(&Head::from([0xff; 4]))
     }
@@ -60,7 +59,7 @@ impl OwnerToken {
         Some(OwnerToken::new(bytes))
     }
 
-    /// The same token, of an owner who shares the lock.
+    /// Returns the same token for a reader.
     pub(crate) fn sharing(self) -> Self {
         let shared = true;
         OwnerToken { shared, ..self }
@@ -70,25 +69,25 @@ impl OwnerToken {
         self.shared
     }
 
-    /// Whether the bytes are the same. Who shares the lock does not matter.
+    /// Whether the bytes are equal, even if one owner is a reader and the other a writer.
     pub(crate) fn is(&self, other: &Self) -> bool {
         self.bytes == other.bytes
     }
 
-    /// How it begins: what tells contenders apart, and proves nothing.
+    /// The first four bytes, which tell contenders apart but do not suffice to release a lock.
     pub(crate) fn head(&self) -> u32 {
         let [first, second, third, fourth, ..] = self.bytes;
         u32::from_be_bytes([first, second, third, fourth])
     }
 
-    /// How it ends: the tokens of a set begin alike.
+    /// The last eight bytes, which differ even within a lock set.
     #[cfg(feature = "etcd")]
     pub(crate) fn tail(&self) -> u64 {
         let tail = self.bytes.last_chunk().copied();
         u64::from_be_bytes(tail.unwrap_or_default())
     }
 
-    /// Its digits, as they stand in the key, or among those who share it.
+    /// The hexadecimal digits, as they are stored.
     pub(crate) fn hex(&self) -> [u8; Self::DIGITS] {
         let mut text = [0; Self::DIGITS];
         for (pair, byte) in text.chunks_exact_mut(2).zip(self.bytes) {

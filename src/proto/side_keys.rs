@@ -1,6 +1,6 @@
-//! What stands beside the key of a lock: those who share it (P18, P20), and what its holder says.
+//! The keys that accompany a lock's key: its readers (P18), a writer intent (P20) and its label.
 
-/// The key of the sorted set of those who share the lock with this key.
+/// The key of the sorted set of readers.
 pub(crate) fn readers_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":readers"].concat()
 }
@@ -10,7 +10,7 @@ pub(crate) fn label_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":label"].concat()
 }
 
-/// The key that is there while an exclusive caller waits for shared ones.
+/// The key that exists while a writer waits for readers.
 pub(crate) fn writer_intent_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":wish"].concat()
 }

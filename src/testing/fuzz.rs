@@ -7,6 +7,7 @@ use super::pipe::read;
 use crate::clock::Instant;
 use crate::connection::{Connection, Settings};
 use crate::proto::{Credentials, Event, Op, OwnerToken, Reply, Request};
+use crate::store::redis::Keyspace;
 
 /// What a server sends after its introduction. The first byte says in what pieces it comes, which may
 /// change nothing, and a refusal is never a grant. Panics where that is broken.
@@ -37,10 +38,12 @@ const INTRODUCTION: &[u8] = b"-ERR\r\n\
 fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
     let now = Instant::from_nanos(0);
     let settings = Settings {
-        prefix: Arc::from(&b"p:"[..]),
-        database: 0,
+        keyspace: Keyspace {
+            prefix: Arc::from(&b"p:"[..]),
+            database: 0,
+        },
         node_timeout: Duration::from_secs(1),
-        owed_longer: Duration::ZERO,
+        release_grace: Duration::ZERO,
         seed: 1,
     };
     let mut node = Connection::new(settings, now);

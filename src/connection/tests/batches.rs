@@ -21,18 +21,20 @@ fn join(bench: &mut Bench) {
         founded: SECOND,
         ..NodeIdentity::default()
     };
-    bench.node.joined(identity, bench.now);
+    bench.node.on_store_ready(identity, bench.now);
 }
 
 fn serve(bench: &mut Bench, replies: Vec<Reply>) {
     let time = Some(2000 * SECOND);
-    bench.node.served(BatchReply { time, replies }, bench.now);
+    bench
+        .node
+        .on_batch_reply(BatchReply { time, replies }, bench.now);
 }
 
 /// What the next batch asks, in a letter each, and of which lock.
 fn batch(bench: &mut Bench) -> Vec<String> {
     assert!(bench.node.outgoing().is_empty(), "bytes for a store");
-    let ops = bench.node.batch(3, bench.now).unwrap_or_default();
+    let ops = bench.node.next_batch(3, bench.now).unwrap_or_default();
     let name = |op: &Op| {
         let letter = format!("{op:?}").remove(0);
         let key = op
@@ -118,7 +120,7 @@ fn a_question_waits_for_what_was_asked_before_it_and_for_nothing_else() {
     assert_eq!(batch(&mut bench), ["R q:{3}", "R q:{5}", "R q:{6}"]);
     (12..15).for_each(|number| release(&mut bench, number));
     serve(&mut bench, vec![released; 3]);
-    assert_eq!(batch(&mut bench)[0], "Q ");
+    assert_eq!(batch(&mut bench)[0], "A ");
 }
 
 /// Who takes a lease over with a ticket asks for an extension, too.
@@ -217,7 +219,7 @@ fn waiters_are_told_by_the_beginning_of_a_key() {
     let subscribed = bench.events().into_iter().skip(1);
     let names = ["a", "ab", "b"].map(|name| Event::Subscribed(key(name)));
     assert!(subscribed.eq(names));
-    bench.node.told(b"q:{a}");
+    bench.node.on_locks_released(b"q:{a}");
     let notification = Notification::Released;
     assert_eq!(
         bench.events(),
@@ -226,7 +228,7 @@ fn waiters_are_told_by_the_beginning_of_a_key() {
             notification
         }]
     );
-    bench.node.told(b"q:{a");
+    bench.node.on_locks_released(b"q:{a");
     assert_eq!(bench.events().len(), 2);
 }
 

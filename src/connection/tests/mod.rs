@@ -8,6 +8,7 @@ use redis::Value;
 use super::{Connection, Settings, Transport};
 use crate::clock::Instant;
 use crate::proto::*;
+use crate::store::redis::Keyspace;
 use crate::store::redis::Script;
 
 mod any;
@@ -34,10 +35,12 @@ impl Bench {
     fn new(database: i64) -> Self {
         let now = Instant::from_nanos(1_000_000_000_000);
         let settings = Settings {
-            prefix: PREFIX.into(),
-            database,
+            keyspace: Keyspace {
+                prefix: PREFIX.into(),
+                database,
+            },
             node_timeout: TIMEOUT,
-            owed_longer: Duration::ZERO,
+            release_grace: Duration::ZERO,
             seed: 7,
         };
         Bench {

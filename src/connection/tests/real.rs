@@ -51,10 +51,12 @@ impl Live {
             .find_map(start)
             .expect("a server program");
         let settings = Settings {
-            prefix: PREFIX.into(),
-            database,
+            keyspace: Keyspace {
+                prefix: PREFIX.into(),
+                database,
+            },
             node_timeout: Duration::from_secs(5),
-            owed_longer: Duration::ZERO,
+            release_grace: Duration::ZERO,
             seed: 7,
         };
         Live {

@@ -6,15 +6,15 @@ use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
 use super::Script;
 use super::errors::fault;
+use super::pipeline::Pipeline;
 use super::requests::read_time;
 use super::words::digits;
-use crate::connection::pipeline::Pipeline;
 use crate::proto::side_keys::{label_key, label_of, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
 
-/// The commands of a lock, each with an argument that no server accepts if it would write. So a node
-/// refuses it for every reason for which it would refuse a lock, and changes nothing.
-const REHEARSAL: [(&str, &[&str]); 7] = [
+/// The commands of a lock, where each that would write has an invalid argument. A node refuses them for every
+/// reason for which it would refuse a lock, and nothing is changed.
+const DRY_RUN: [(&str, &[&str]); 7] = [
     ("set", &["x", "PX", "x"]),
     ("zadd", &["GT", "CH", "x", "t"]),
     ("getrange", &["0", "0"]),
@@ -24,8 +24,8 @@ const REHEARSAL: [(&str, &[&str]); 7] = [
     ("del", &[]),
 ];
 
-/// Writes the commands of a question, and says how many replies they have.
-pub(crate) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
+/// Writes the commands of an operator's request, and returns how many replies they have.
+pub(super) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
     match admin_op {
         AdminOp::Read(keys) => {
             keys.iter().for_each(|key| read_key(key, to));
@@ -33,7 +33,7 @@ pub(crate) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
         }
         AdminOp::List { start, from } => {
             let (from, pattern) = (from.as_deref().unwrap_or(b"0"), pattern(start));
-            // So many keys at a time: a server is busy for less than a millisecond.
+            // With this count, one call keeps a server busy for less than a millisecond.
             to.write(&[b"SCAN", from, b"MATCH", &pattern, b"COUNT", b"500"]);
             1
         }
@@ -60,12 +60,12 @@ pub(crate) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
             to.write(&[b"INFO"]);
             to.write(&[b"CONFIG", b"GET", b"save"]);
             to.write(&[b"CONFIG", b"GET", b"appendfsync"]);
-            for (name, rest) in REHEARSAL {
+            for (name, rest) in DRY_RUN {
                 let mut words = vec![name.as_bytes(), key];
                 words.extend(rest.iter().map(|word| word.as_bytes()));
                 to.write(&words);
             }
-            3 + REHEARSAL.len()
+            3 + DRY_RUN.len()
         }
         AdminOp::Time => {
             to.write(&[b"TIME"]);
@@ -78,7 +78,7 @@ pub(crate) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
 ///
 /// # Errors
 /// What the server said instead.
-pub(crate) fn answer(
+pub(super) fn answer(
     admin_op: &AdminOp,
     prefix: &[u8],
     replies: &[Value],
@@ -99,11 +99,11 @@ pub(crate) fn answer(
             AdminReply::Names { names, next }
         }
         (AdminOp::Label { .. }, _) => AdminReply::Done(replies.iter().all(|it| parse(it) == Ok(1))),
-        (AdminOp::Inspect(_), [info, save, fsync, rehearsal @ ..]) => {
+        (AdminOp::Inspect(_), [info, save, fsync, dry_run @ ..]) => {
             let mut server = ServerInfo::read(info, save, fsync);
             server.tried = true;
-            for ((name, _), reply) in REHEARSAL.iter().zip(rehearsal) {
-                server.rehearsed(name, reply, prefix);
+            for ((name, _), reply) in DRY_RUN.iter().zip(dry_run) {
+                server.on_dry_run(name, reply, prefix);
             }
             AdminReply::Server(Box::new(server))
         }
@@ -120,8 +120,8 @@ fn parse<T: FromRedisValue>(value: &Value) -> Result<T, Fault> {
     from_redis_value_ref(value).map_err(|_| fault(value))
 }
 
-/// Asks for what [`key_state`] reads. A key may hold a value of any size: of a lock's, 41 bytes tell
-/// all.
+/// Writes the commands whose replies [`key_state`] reads. A key may hold a value of any size, but 41 bytes
+/// show whether it is a lock.
 fn read_key(key: &[u8], to: &mut Pipeline) {
     to.write(&[b"GETRANGE", key, b"0", b"40"]);
     to.write(&[b"PTTL", key]);
@@ -139,7 +139,7 @@ fn key_state(replies: &[Value]) -> KeyState {
         Ok(both) => both,
         Err(fault) => return unread(fault),
     };
-    // It may have come or gone between the two commands.
+    // The key may have been set or deleted between the two commands.
     if left == -2 || (value.is_empty() && left >= 0) {
         return KeyState::Absent;
     }
@@ -152,7 +152,7 @@ fn key_state(replies: &[Value]) -> KeyState {
     state
 }
 
-/// What an error says of a key.
+/// The state of a key whose command failed.
 fn unread(fault: Fault) -> KeyState {
     match fault.kind() {
         FaultKind::NotALock => KeyState::Foreign,
@@ -214,14 +214,14 @@ impl ServerInfo {
         }
     }
 
-    /// Reads the reply to a command of [`REHEARSAL`].
-    fn rehearsed(&mut self, name: &str, reply: &Value, prefix: &[u8]) {
+    /// Reads the reply to a command of [`DRY_RUN`].
+    fn on_dry_run(&mut self, name: &str, reply: &Value, prefix: &[u8]) {
         let Value::ServerError(error) = reply else {
             return;
         };
         let fault = fault(reply);
         match fault.kind() {
-            // What is wrong is the argument.
+            // The server objects only to the invalid argument, as intended.
             FaultKind::ServerError => {}
             FaultKind::Permission => {
                 let about_keys = error.details().is_some_and(|text| text.contains(" key"));

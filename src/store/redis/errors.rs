@@ -1,5 +1,5 @@
-//! What a server's errors mean. Their texts may repeat what they were sent, passwords and owner
-//! tokens too, so nothing of them is passed on but words that stand here.
+//! Classifies error replies. Their text may repeat what was sent, including passwords and owner tokens, so
+//! only fixed strings from this file are passed on.
 
 use redis::{ServerError, Value};
 
@@ -26,7 +26,7 @@ const CODES: [(&str, FaultKind); 18] = [
     ("NOPROTO", FaultKind::ServerError),
 ];
 
-/// Errors without a code of their own, as of all versions.
+/// The wordings, across server versions, of errors that have no code of their own.
 const WORDINGS: [(&str, FaultKind); 5] = [
     ("can't run this command", FaultKind::Permission),
     ("ACL failure in script", FaultKind::Permission),
@@ -35,20 +35,20 @@ const WORDINGS: [(&str, FaultKind); 5] = [
     ("DB index is out of range", FaultKind::ServerError),
 ];
 
-/// The permissions of whoever uses locks. `INFO` is welcome, and not needed.
+/// The permissions that locks need. `INFO` is useful but optional.
 const NEEDED: &str = "+eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore +publish, \
                       ~PREFIX* &PREFIX*; for shared locks +zrem +zrange +zremrangebyscore";
 
-/// What is wrong with a reply that nobody expects.
-pub(crate) fn fault(reply: &Value) -> Fault {
+/// The fault that an unexpected reply stands for.
+pub(super) fn fault(reply: &Value) -> Fault {
     match reply {
         Value::ServerError(error) => server_fault(error),
         _ => Fault::new(FaultKind::Protocol, "an answer of another shape"),
     }
 }
 
-/// The code of an error; nothing for any other reply.
-pub(crate) fn code(reply: &Value) -> &str {
+/// The code of an error reply, or the empty string for any other reply.
+pub(super) fn code(reply: &Value) -> &str {
     match reply {
         Value::ServerError(error) => code_of(error),
         _ => "",

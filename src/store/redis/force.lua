@@ -1,9 +1,9 @@
--- Deletes the lock's key whoever holds it, for an operator, and tells those who wait for it.
+-- Deletes the lock's key whoever holds it, for an operator, and tells its waiters.
 --
--- KEYS[1]  the lock's key, which is also the channel of its notes    KEYS[2]  its label
+-- KEYS[1]  the lock's key, which is also the channel of its notifications    KEYS[2]  its label
 -- Returns  { owner, PTTL, label } as they were; an error where the key is of another type
 --
--- What is not a lock is left alone. The delete comes before the note, as in release.lua. The register
+-- What is not a lock is left alone. The delete comes before the notification, as in release.lua. The register
 -- stays, so that the next token is larger than that of a holder that still believes it has the lock.
 local owner = redis.pcall('GETRANGE', KEYS[1], '0', '40')
 if type(owner) == 'table' then

@@ -1,8 +1,8 @@
 -- Sets the lock's key where it is absent, and moves its register on (P9).
 --
--- KEYS[1]  the lock's key, which is also the channel of its notes
+-- KEYS[1]  the lock's key, which is also the channel of its notifications
 -- KEYS[2]  its register: a sorted set with the member 't'. Left out without fencing
--- ARGV[1]  owner token    ARGV[2]  TTL in milliseconds    ARGV[3]  '1': tell those who listen
+-- ARGV[1]  owner token    ARGV[2]  TTL in milliseconds    ARGV[3]  '1': notify subscribers
 -- ARGV[4]  the proposed token, a multiple of 128, or '0'
 -- Returns  a number        granted; the register stores it now (0 without fencing)
 --          { owner, PTTL } refused: whose key it is

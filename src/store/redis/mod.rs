@@ -1,12 +1,23 @@
 //! Redis and Valkey, without I/O: operations become commands, and their replies are read back.
 //!
-//! This is the stored format (P13). The scripts beside these files are what a server does in one step.
+//! | file | its job |
+//! |---|---|
+//! | `channel` | one connection's conversation with a server, and the marker check (P10) |
+//! | `login`, `identity` | the handshake: protocol version, credentials, and who the server is |
+//! | `requests`, `admin`, `script` | the stored format (P13). A script is what a server does atomically |
+//! | `errors` | the meaning of error replies |
+//! | `pipeline`, `words`, `replies` | RESP bytes, and which reply belongs to which command |
 
-pub(crate) mod admin;
-pub(crate) mod errors;
-pub(crate) mod replies;
-pub(crate) mod requests;
+mod admin;
+mod channel;
+mod errors;
+mod identity;
+mod login;
+mod pipeline;
+mod replies;
+mod requests;
 mod script;
-pub(crate) mod words;
+mod words;
 
+pub(crate) use channel::{Keyspace, Output, RedisChannel};
 pub(crate) use script::Script;

@@ -1,13 +1,13 @@
--- Deletes the lock's key where it is still ours (P6), and tells those who wait for it.
+-- Deletes the lock's key where it is still ours (P6), and tells its waiters.
 --
--- KEYS[1]  the lock's key, which is also the channel of its notes
+-- KEYS[1]  the lock's key, which is also the channel of its notifications
 -- KEYS[2]  who shares it, for an owner who does (P18): the last one to leave deletes the key
 -- ARGV[1]  owner token
 -- Returns  1 deleted, 0 nothing of ours was there; and 2 for each connection that was told.
 --          One number, since that is cheapest, and nobody listens as a rule.
 --
 -- The delete comes first: a node out of memory refuses what may grow, and lets deletes pass. The
--- note goes out where the key is gone, by this or otherwise; where another owner has it, nothing is
+-- notification goes out where the key is gone, by this or otherwise; where another owner has it, nothing is
 -- free, and what waiters take back there would wake each other for ever.
 --
 -- The ends of the range are text: Redis would format numbers as fractions at each call, which takes a

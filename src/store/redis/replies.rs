@@ -1,4 +1,4 @@
-//! Replies off a stream of bytes.
+//! Parses RESP replies from a stream of bytes.
 //!
 //! Most replies are short, simple and arrive whole: they are read in one pass, at a fifth of the price of redis-rs.
 //! For any other reply the end is looked for first, going on where the last look ended, so a list that comes in a
@@ -8,9 +8,9 @@ use redis::Value;
 
 use crate::proto::{Fault, FaultKind};
 
-/// What a server has sent.
+/// The bytes received from a server, and how far they have been parsed.
 #[derive(Debug, Default)]
-pub(crate) struct Replies {
+pub(super) struct Replies {
     bytes: Vec<u8>,
     /// Where the next reply begins.
     start: usize,
@@ -28,12 +28,12 @@ const ROOM: usize = 32 << 10;
 /// Errors and headers are short lines.
 const LINE: usize = 16 << 10;
 
-/// How deep lists are read here.
+/// The deepest nesting of arrays that the fast path parses.
 const DEPTH: u32 = 4;
 
 impl Replies {
-    /// Where the next bytes go. Never empty.
-    pub(crate) fn room(&mut self) -> &mut [u8] {
+    /// The buffer for the next bytes. It is never empty.
+    pub(super) fn room(&mut self) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
             self.seen -= self.start;
@@ -48,17 +48,17 @@ impl Replies {
         &mut self.bytes[self.end..]
     }
 
-    /// So many bytes were put there.
-    pub(crate) fn received(&mut self, count: usize) {
+    /// `count` bytes were put into [`Replies::room`].
+    pub(super) fn received(&mut self, count: usize) {
         self.end = self.bytes.len().min(self.end + count);
     }
 
     /// Takes the next reply out, if all of it is here.
     ///
     /// # Errors
-    /// This is no RESP, or a reply of more than `limit` bytes. There is no going on.
+    /// The bytes are not RESP, or the reply is longer than `limit`. The connection is then unusable.
     #[inline]
-    pub(crate) fn next(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
+    pub(super) fn next(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
         let end = self.end.min(self.start + limit);
         let mut rest = &self.bytes[self.start..end];
         if self.seen == self.start
@@ -74,7 +74,7 @@ impl Replies {
     fn next_of_any_kind(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
         if !self.is_whole(limit)? {
             return match self.end - self.start > limit {
-                true => Err(nonsense("a reply without end")),
+                true => Err(protocol_error("a reply without end")),
                 false => Ok(None),
             };
         }
@@ -82,7 +82,7 @@ impl Replies {
         let value = match simple(&mut &*whole, DEPTH) {
             Some(value) => value,
             None => redis::parse_redis_value(whole)
-                .map_err(|_| nonsense("something that is no reply"))?,
+                .map_err(|_| protocol_error("something that is no reply"))?,
         };
         self.start = self.seen;
         Ok(Some(value))
@@ -99,18 +99,18 @@ impl Replies {
                 return Ok(false);
             };
             if !b"+-:$*_,#(=!~>%".contains(&kind) {
-                return Err(nonsense("something that is no reply"));
+                return Err(protocol_error("something that is no reply"));
             }
             let Some((line, rest)) = split_line(rest) else {
                 return match rest.len() > LINE {
-                    true => Err(nonsense("a line without end")),
+                    true => Err(protocol_error("a line without end")),
                     false => Ok(false),
                 };
             };
             let count = || match number(line) {
                 Some(-1) => Ok(0),
                 Some(count) if (0..=limit as i64).contains(&count) => Ok(count as usize),
-                _ => Err(nonsense("a reply without end")),
+                _ => Err(protocol_error("a reply without end")),
             };
             let (body, children) = match kind {
                 b'$' | b'=' | b'!' if line == b"-1" => (0, 0),
@@ -172,6 +172,6 @@ fn simple(bytes: &mut &[u8], depth: u32) -> Option<Value> {
     Some(value)
 }
 
-fn nonsense(what: &str) -> Fault {
+fn protocol_error(what: &str) -> Fault {
     Fault::new(FaultKind::Protocol, format!("the server sent {what}"))
 }

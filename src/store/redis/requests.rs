@@ -1,21 +1,20 @@
-//! Requests as commands, and their replies as answers (P13).
+//! Writes operations as commands, and reads their replies (P13).
 
 use std::time::Duration;
 
 use redis::Value;
 
 use super::errors::{code, fault};
+use super::pipeline::Pipeline;
 use super::words::digits;
 use super::{Script, admin};
-use crate::connection::pending_releases::Release;
-use crate::connection::pipeline::Pipeline;
 use crate::proto::register::{founders_key, register_of};
 use crate::proto::side_keys::{readers_key, writer_intent_key};
-use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply, register_key};
+use crate::proto::{Fault, FaultKind, Op, OwnerToken, PendingRelease, Reply, register_key};
 
-/// Writes the commands of a request, and says how many replies they have. `zadd_gt` says whether plain commands can
-/// carry a proposal.
-pub(crate) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) -> usize {
+/// Writes the commands of an operation, and returns how many replies they have. `zadd_gt` says whether plain
+/// commands can carry a proposed fencing token.
+pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) -> usize {
     match op {
         Op::Grant {
             key,
@@ -50,8 +49,8 @@ pub(crate) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
                 let Some(register) = register else { return 1 };
                 let raise = to.command(6).word(b"ZADD").word(register);
                 raise.word(b"GT").word(b"CH").number(token).word(b"t");
-                // Last, so that it says whose key it was when the register was raised. The range is one byte
-                // longer than an owner token, which tells it from a longer value.
+                // This comes last, to show whose key it was when the register was raised. The range is one byte
+                // longer than an owner token, so that a longer value does not match.
                 let look = to.command(4).word(b"GETRANGE").word(key);
                 look.word(b"0").word(b"40");
                 return 3;
@@ -63,7 +62,7 @@ pub(crate) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
             to: least,
             past,
         } => {
-            let (register, readers) = (register_key(prefix, key), shared(key, owner));
+            let (register, readers) = (register_key(prefix, key), readers_key_of(key, owner));
             let keys = [Some(&**key), Some(&register), readers.as_deref()];
             let arguments = [&owner.hex()[..], &digits(*least), &digits((*past).into())];
             to.call(Script::Raise, &keys, &arguments);
@@ -90,7 +89,7 @@ pub(crate) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
                 }
             }
         }
-        // As leases, so that each client has its own wish: another's is left alone.
+        // A writer intent is stored like a lease, so that no client touches that of another.
         Op::SetWriterIntent {
             key,
             owner,
@@ -121,19 +120,19 @@ pub(crate) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
             to.write(&words[..if *complete { 5 } else { 6 }]);
         }
         Op::Admin(admin_op) => return admin::write(admin_op, to),
-        // The connection remembers these beyond their answer, and writes them itself.
+        // The connection keeps track of these beyond their reply, and sends them separately.
         Op::Release { .. } | Op::Subscribe { .. } | Op::Unsubscribe { .. } => return 0,
     }
     1
 }
 
-/// Writes a release.
-pub(crate) fn write_release(release: &Release, to: &mut Pipeline) {
-    let readers = shared(&release.key, &release.owner);
+/// Writes a release, with the digest of its script or with the text.
+pub(super) fn write_release(release: &PendingRelease, by_digest: bool, to: &mut Pipeline) {
+    let readers = readers_key_of(&release.key, &release.owner);
     let script = Script::Release;
     let command = to.command(5 + usize::from(readers.is_some()));
-    let call = match release.digest {
-        // It costs the server a fifth less.
+    let call = match by_digest {
+        // The digest costs the server a fifth less.
         true => command.word(b"EVALSHA").word(script.digest().as_bytes()),
         false => command.word(b"EVAL").word(script.text().as_bytes()),
     };
@@ -144,12 +143,12 @@ pub(crate) fn write_release(release: &Release, to: &mut Pipeline) {
     keys.word(&release.owner.hex());
 }
 
-/// The key of those who share the lock, if `owner` is one of them.
-fn shared(key: &[u8], owner: &OwnerToken) -> Option<Vec<u8>> {
+/// The key of the set of readers, if `owner` is a reader.
+fn readers_key_of(key: &[u8], owner: &OwnerToken) -> Option<Vec<u8>> {
     owner.is_shared().then(|| readers_key(key))
 }
 
-/// Writes what an owner who shares the lock asks for instead of a grant or an extension.
+/// Writes the grant or extension of a reader.
 fn share(
     key: &[u8],
     register: Option<&[u8]>,
@@ -164,13 +163,13 @@ fn share(
 }
 
 /// Reads the replies to what [`write`] has written.
-pub(crate) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
+pub(super) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
     let answer = match (op, replies) {
         (Op::Admin(admin_op), replies) => {
             let answer = admin::answer(admin_op, prefix, replies);
             return Reply::Admin(Box::new(answer));
         }
-        // A wish decides nothing: where it fails, somebody waits for longer.
+        // A writer intent never affects safety. If it fails, the writer only waits longer.
         (Op::SetWriterIntent { .. } | Op::ClearWriterIntent { .. }, _) => return Reply::Done,
         // Without the record a later client only needs more nodes to answer.
         (Op::RecordFounders { .. }, _) => return Reply::Done,
@@ -199,7 +198,7 @@ pub(crate) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
     })
 }
 
-/// Refused, and nothing is known of the rival.
+/// A refusal that says nothing about the holder.
 const HELD: Reply = Reply::Held {
     contender: None,
     left: None,
@@ -209,7 +208,7 @@ const HELD: Reply = Reply::Held {
 fn granted(replies: &[Value], owner: &OwnerToken, proposal: Option<u64>) -> Result<Reply, Fault> {
     let granted = |stored| Ok(Reply::Granted { stored });
     match replies {
-        // By commands.
+        // These are the replies to plain commands.
         [Value::Okay] => granted(None),
         [Value::Nil] => Ok(HELD),
         [Value::Nil, _, there] => held(there, owner, None),
@@ -220,14 +219,14 @@ fn granted(replies: &[Value], owner: &OwnerToken, proposal: Option<u64>) -> Resu
             }
         }
         [Value::Okay, Value::Int(_), error] => Err(fault(error)),
-        // By the script.
+        // These are the replies of the script.
         [Value::Int(_)] if proposal.is_none() => granted(None),
         [Value::Int(number)] => granted(stored(*number)?),
         [Value::Array(refusal)] => match &refusal[..] {
             [there, Value::Int(left)] => held(there, owner, Some(*left)),
             _ => Err(fault(&replies[0])),
         },
-        // By either.
+        // An error can come from either.
         [Value::Okay, error, _] | [error, ..] => match code(error) {
             "WRONGTYPE" if proposal.is_some() => {
                 Err(Fault::new(FaultKind::Register, "not a sorted set"))
@@ -250,7 +249,7 @@ fn stored(number: i64) -> Result<Option<u64>, Fault> {
     }
 }
 
-/// Whose key it is that refused us, and what `PTTL` says where the script has asked.
+/// Reads a refusal: the value of the key, and its `PTTL` if the script has asked for that.
 fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, Fault> {
     let Value::BulkString(text) = there else {
         return Err(fault(there));
@@ -261,7 +260,7 @@ fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, F
             let (contender, left) = (Some(contender.head()), millis.map(Duration::from_millis));
             Ok(Reply::Held { contender, left })
         }
-        // It has vanished since, and was held all the same.
+        // The key has been deleted since it refused the grant.
         None if text.is_empty() && pttl.is_none() => Ok(HELD),
         None => Err(FaultKind::NotALock.into()),
         // A token is set once at a node, so this is a copy of another node's key.
@@ -270,21 +269,21 @@ fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, F
 }
 
 /// Reads the reply to a release.
-pub(crate) fn read_release(reply: &Value) -> Reply {
+pub(super) fn read_release(reply: &Value) -> Reply {
     let released = |number: i64| Reply::Released {
         deleted: number % 2 == 1,
         listeners: u32::try_from(number / 2).unwrap_or(0),
     };
     match reply {
         Value::Int(number) => released(*number),
-        // Something else is there now.
+        // The key now holds a value of another type, so ours is gone.
         error if code(error) == "WRONGTYPE" => released(0),
         error => Reply::Failed(fault(error)),
     }
 }
 
 /// Reads the reply to `TIME`: seconds and microseconds, as text or, on Dragonfly, as integers.
-pub(crate) fn read_time(reply: &Value) -> Option<Duration> {
+pub(super) fn read_time(reply: &Value) -> Option<Duration> {
     let (seconds, micros) = redis::from_redis_value_ref::<(u64, u64)>(reply).ok()?;
     Duration::from_secs(seconds).checked_add(Duration::from_micros(micros))
 }

@@ -2,7 +2,7 @@
 
 use once_cell::race::OnceBox;
 
-/// What a server does in one step.
+/// A script, which a server runs atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Script {
     Introduce,
@@ -43,7 +43,7 @@ impl Script {
         &TEXTS.get_or_init(|| Box::new(files.map(bare)))[self as usize]
     }
 
-    /// What a server that has run the script knows it by.
+    /// The SHA-1 digest under which a server caches the script.
     pub(crate) fn digest(self) -> &'static str {
         static DIGESTS: OnceBox<[redis::Script; 8]> = OnceBox::new();
         let digests = || Box::new(Script::ALL.map(|script| redis::Script::new(script.text())));

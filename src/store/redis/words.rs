@@ -6,29 +6,29 @@
 use smallvec::SmallVec;
 
 /// A command that is being written.
-pub(crate) struct Words<'a>(&'a mut Vec<u8>);
+pub(super) struct Words<'a>(&'a mut Vec<u8>);
 
 impl<'a> Words<'a> {
     /// Begins a command at the end of `out`. Exactly `count` words must follow.
     #[inline(always)]
-    pub(crate) fn begin(out: &'a mut Vec<u8>, count: usize) -> Self {
+    pub(super) fn begin(out: &'a mut Vec<u8>, count: usize) -> Self {
         header(out, b'*', count);
         Words(out)
     }
 
     #[inline(always)]
-    pub(crate) fn word(self, word: &[u8]) -> Self {
+    pub(super) fn word(self, word: &[u8]) -> Self {
         header(self.0, b'$', word.len());
         self.0.extend_from_slice(word);
         self.0.extend_from_slice(b"\r\n");
         self
     }
 
-    pub(crate) fn number(self, number: u64) -> Self {
+    pub(super) fn number(self, number: u64) -> Self {
         self.word(itoa::Buffer::new().format(number).as_bytes())
     }
 
-    pub(crate) fn all<'w>(self, words: impl Iterator<Item = &'w [u8]>) -> Self {
+    pub(super) fn all<'w>(self, words: impl Iterator<Item = &'w [u8]>) -> Self {
         words.fold(self, Words::word)
     }
 }
@@ -55,7 +55,7 @@ fn long_header(out: &mut Vec<u8>, kind: u8, length: usize) {
 }
 
 /// A number as a word of a command.
-pub(crate) fn digits(number: u64) -> SmallVec<[u8; 20]> {
+pub(super) fn digits(number: u64) -> SmallVec<[u8; 20]> {
     SmallVec::from_slice(itoa::Buffer::new().format(number).as_bytes())
 }
 

@@ -158,11 +158,11 @@ fn a_rehearsal_shows_what_a_lock_would_meet() {
         error("NOPERM No permissions to access a key"),
         error("NOPERM this user has no permissions to access one of the keys used as arguments"),
     ] {
-        server.rehearsed("set", &reply, b"locks:");
+        server.on_dry_run("set", &reply, b"locks:");
     }
     assert_eq!(server.missing_permissions, ["+set", "~locks:*"]);
     assert_eq!(server.fault, None);
-    server.rehearsed(
+    server.on_dry_run(
         "set",
         &error("OOM command not allowed when used memory > 'maxmemory'."),
         b"",

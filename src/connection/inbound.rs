@@ -1,0 +1,212 @@
+//! The way of a reply from the channel to the engine, and what is sent again because of it (P2).
+
+use std::mem;
+
+use super::Connection;
+use super::channel::Channel;
+use crate::clock::Instant;
+use crate::proto::{
+    BatchReply, Event, Fault, FaultKind, Notification, Op, OwnerToken, PendingRelease, Reply,
+    RequestId, Work,
+};
+use crate::store::redis::Output;
+
+impl Connection {
+    /// The buffer for the next bytes from Redis. It is never empty.
+    pub(crate) fn room(&mut self) -> &mut [u8] {
+        match &mut self.channel {
+            Channel::Redis(redis) => redis.room(),
+            Channel::Batched(_) => &mut [],
+        }
+    }
+
+    /// `count` bytes were put into [`Connection::room`].
+    pub(crate) fn received(&mut self, count: usize, now: Instant) {
+        let waited = self.liveness.waited(self.channel.oldest_sent(), now);
+        self.on_input(now, |node| {
+            if let Channel::Redis(redis) = &mut node.channel {
+                redis.received(count, waited);
+            }
+            while let Channel::Redis(redis) = &mut node.channel {
+                match redis.poll(&mut node.events, now)? {
+                    Some(output) => node.on_redis_output(output, now)?,
+                    None => return node.liveness.check_stall(redis.stalled()),
+                }
+            }
+            Ok(())
+        });
+    }
+
+    fn on_redis_output(&mut self, output: Output, now: Instant) -> Result<(), Fault> {
+        match output {
+            Output::Reply {
+                id,
+                op,
+                reply,
+                sent,
+            } => self.on_reply(id, op, reply, sent, now)?,
+            Output::Released(release, reply) => self.on_release_reply(release, reply, now)?,
+            Output::Retry(release) => self.pending_releases.push(release, now),
+            Output::Identified(identity) => self.on_identity(identity, now),
+            // Messages may still arrive for a key that is no longer wanted.
+            Output::Subscribed(key) => {
+                if let Some(key) = self.subscriptions.get(&key) {
+                    self.emit(Event::Subscribed(key), false);
+                }
+            }
+            Output::Notification(key, notification) => {
+                if let Some(key) = self.subscriptions.get(&key) {
+                    self.emit(Event::Notification { key, notification }, false);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A store has answered the last batch.
+    pub(crate) fn on_batch_reply(&mut self, batch: BatchReply, now: Instant) {
+        self.on_input(now, |node| {
+            let mut time = batch.time;
+            for reply in batch.replies {
+                let completed = match &mut node.channel {
+                    Channel::Batched(batched) => batched.complete(),
+                    Channel::Redis(_) => None,
+                };
+                let Some((work, sent)) = completed else {
+                    let detail = "an answer to nothing that was asked";
+                    return Err(Fault::new(FaultKind::Protocol, detail));
+                };
+                (node.events).extend(time.take().map(|time| Event::Time { sent, time }));
+                match work {
+                    Work::Request(id, op) => node.on_reply(id, op, reply, sent, now)?,
+                    Work::Release(release) => node.on_release_reply(release, reply, now)?,
+                    Work::Subscription { key, wanted } if wanted && reply == Reply::Done => {
+                        let still_wanted = node.subscriptions.get(&key);
+                        node.events.extend(still_wanted.map(Event::Subscribed));
+                    }
+                    Work::Subscription { .. } => {}
+                }
+            }
+            Ok(())
+        });
+    }
+
+    /// A store reports the release of the locks whose keys begin with `start`.
+    pub(crate) fn on_locks_released(&mut self, start: &[u8]) {
+        for key in self.subscriptions.starting_with(start) {
+            let notification = Notification::Released;
+            (self.events).push_back(Event::Notification { key, notification });
+        }
+    }
+
+    /// The store has sent something, which `read` takes in. An error of `read` ends the connection.
+    fn on_input(&mut self, now: Instant, read: impl FnOnce(&mut Self) -> Result<(), Fault>) {
+        if self.transport_is_stale() {
+            return;
+        }
+        let late = self.next_timeout().is_some_and(|due| due < now);
+        if self.liveness.on_input(late, now) {
+            self.events.push_back(Event::Responsive);
+        }
+        let oldest_sent = self.channel.oldest_sent();
+        if let Err(fault) = read(self) {
+            return self.abort(fault, now);
+        }
+        if let Some(sent) = oldest_sent.filter(|_| self.channel.oldest_sent() != oldest_sent) {
+            self.liveness.on_round_trip(sent, now);
+        }
+        // The replies may have made room for the backlog.
+        self.send_backlog(now);
+    }
+
+    fn on_reply(
+        &mut self,
+        id: RequestId,
+        op: Op,
+        reply: Reply,
+        sent: Instant,
+        now: Instant,
+    ) -> Result<(), Fault> {
+        if let (Op::Grant { key, owner, .. }, Reply::Held { .. }) = (&op, &reply)
+            && self.refused_by_own_key(key, owner, sent)
+        {
+            self.send(id, op, now);
+            return Ok(());
+        }
+        self.deliver(Some(id), reply, op.depends_on_data())
+    }
+
+    /// Whether a grant for `owner` may have been refused by an earlier key of this client, whose release
+    /// failed and is pending or has just been sent again. The grant is then repeated behind that release,
+    /// unless it has been released itself in the meantime.
+    fn refused_by_own_key(&self, key: &[u8], owner: &OwnerToken, sent: Instant) -> bool {
+        let is_this_grant = |release: &PendingRelease| release.owner.is(owner);
+        if self.pending_releases.of(key).any(is_this_grant) {
+            return false;
+        }
+        let pending = self.pending_releases.of(key).any(|it| !it.found_nothing);
+        // Searching what is in flight is costly, and needless unless a release went out after the grant. A
+        // batch is dispatched long after its work was queued, so there `sent` does not tell.
+        let resent = self.releases_resent.is_some_and(|resent| resent >= sent)
+            || matches!(self.channel, Channel::Batched(_));
+        if !pending && !resent {
+            return false;
+        }
+        self.channel.releases(key).is_some_and(|in_flight| {
+            !in_flight.iter().copied().any(is_this_grant)
+                && (pending || in_flight.iter().any(|it| !it.found_nothing))
+        })
+    }
+
+    fn on_release_reply(
+        &mut self,
+        mut release: PendingRelease,
+        reply: Reply,
+        now: Instant,
+    ) -> Result<(), Fault> {
+        let again = match &reply {
+            // The grant may still be on its way over a connection that was given up, so try once more.
+            Reply::Released { deleted, .. } => {
+                !deleted && !mem::replace(&mut release.found_nothing, true)
+            }
+            Reply::Failed(fault) => ends_connection(fault) || !fault.kind().is_permanent(),
+            _ => false,
+        };
+        let id = release.id.take();
+        if again && release.until > now {
+            self.pending_releases.push(release, now);
+        }
+        self.deliver(id, reply, false)
+    }
+
+    /// Passes a reply on to the engine, if a request waits for it.
+    ///
+    /// # Errors
+    /// The reply shows that the connection should be replaced.
+    fn deliver(
+        &mut self,
+        id: Option<RequestId>,
+        reply: Reply,
+        depends_on_data: bool,
+    ) -> Result<(), Fault> {
+        let verdict = match &reply {
+            Reply::Failed(why) if ends_connection(why) => Err(why.clone()),
+            _ => Ok(()),
+        };
+        if let Some(id) = id {
+            self.emit(Event::Reply { id, reply }, depends_on_data);
+        }
+        verdict
+    }
+
+    fn emit(&mut self, event: Event, depends_on_data: bool) {
+        self.channel.emit(event, depends_on_data, &mut self.events);
+    }
+}
+
+/// Whether a new connection may fare better, because it logs in again or leads to another server, as after
+/// a failover.
+fn ends_connection(why: &Fault) -> bool {
+    use FaultKind::{Auth, Protocol, ReadOnly};
+    matches!(why.kind(), Auth | Protocol | ReadOnly)
+}

@@ -1,0 +1,166 @@
+//! The way of a request from the engine to the channel, in the order that P2 demands.
+
+use super::Connection;
+use super::channel::Channel;
+use crate::clock::Instant;
+use crate::proto::{Fault, FaultKind, Op, PendingRelease, Reply, Request, RequestId};
+
+/// The most bytes that may wait to be sent. A thousand rounds fit, also for shared locks.
+const MAX_UNSENT: usize = 4 << 20;
+
+/// Pending releases are sent only while less than this waits, so that new requests are not stuck behind them.
+const MAX_UNSENT_BACKLOG: usize = 64 << 10;
+
+/// The most operators' requests that may wait for a connection.
+const MAX_ADMIN_QUEUE: usize = 1000;
+
+impl Connection {
+    /// Takes a request. Its reply comes as an event, perhaps at once.
+    ///
+    /// Without a connection, or while the node is silent, the reply is [`Reply::NotSent`]. Only subscriptions,
+    /// releases and operators' requests wait for a connection that is being made. If that fails, operators'
+    /// requests fail, and releases are reported as failed but stay pending.
+    pub(crate) fn request(&mut self, request: Request, now: Instant) {
+        let Request { id, op } = request;
+        match op {
+            Op::Release { key, owner, until } => {
+                let release = PendingRelease {
+                    id: Some(id),
+                    key,
+                    owner,
+                    until: until.after(self.settings.release_grace),
+                    found_nothing: false,
+                };
+                self.release(release, now);
+            }
+            Op::Subscribe { key } => {
+                self.subscriptions.add(key);
+                self.reply(id, Reply::Done);
+                self.send_subscriptions(now);
+            }
+            Op::Unsubscribe { key } => {
+                self.subscriptions.remove(key);
+                self.reply(id, Reply::Done);
+                self.send_subscriptions(now);
+            }
+            op => match self.refusal() {
+                None => self.send(id, op, now),
+                Some(_) if op.key().is_none() && self.can_queue_admin() => {
+                    self.admin_queue.push(Request { id, op });
+                }
+                Some(why) => self.reply(id, Reply::NotSent(why)),
+            },
+        }
+    }
+
+    /// Whether a connection may come soon, and there is room to wait for it.
+    fn can_queue_admin(&self) -> bool {
+        !self.is_ready() && !self.down && self.admin_queue.len() < MAX_ADMIN_QUEUE
+    }
+
+    /// Why nothing but releases can be sent now.
+    fn refusal(&self) -> Option<Fault> {
+        if !self.is_ready() {
+            Some(self.last_fault.clone())
+        } else if self.is_silent() {
+            Some(self.liveness.timed_out())
+        } else if self.channel.unsent() > MAX_UNSENT {
+            Some(FaultKind::Overloaded.into())
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn send(&mut self, id: RequestId, op: Op, now: Instant) {
+        if let (true, Some(key)) = (op.depends_on_data(), op.key()) {
+            // Pending releases of this key go first. Otherwise our old key would refuse the grant, or a late
+            // release would end a lease that we take over.
+            for release in self.pending_releases.take(key) {
+                self.channel.send_release(release, now);
+            }
+        }
+        if let Some(reply) = self.channel.send_request(id, op, now) {
+            self.reply(id, reply);
+        }
+    }
+
+    fn release(&mut self, mut release: PendingRelease, now: Instant) {
+        if let Channel::Batched(batched) = &mut self.channel
+            && let Some(grant) = batched.withdraw_grant(&release)
+        {
+            // The store never saw the grant, so it need not see the release either.
+            self.reply(grant, Reply::NotSent(FaultKind::Timeout.into()));
+            if let Some(id) = release.id {
+                let (deleted, listeners) = (false, 0);
+                self.reply(id, Reply::Released { deleted, listeners });
+            }
+            return;
+        }
+        if self.is_ready() && self.channel.unsent() <= MAX_UNSENT {
+            return self.channel.send_release(release, now);
+        }
+        if self.down
+            && let Some(id) = release.id.take()
+        {
+            self.reply(id, Reply::Failed(self.last_fault.clone()));
+        }
+        self.pending_releases.push(release, now);
+    }
+
+    /// When [`Connection::send_backlog`] has something to send.
+    pub(super) fn backlog_due(&self) -> Option<Instant> {
+        let has_room = self.channel.unsent() <= MAX_UNSENT_BACKLOG;
+        self.pending_releases.due().filter(|_| has_room)
+    }
+
+    /// Sends the releases and subscriptions that have waited for a connection, for their time or for room.
+    pub(super) fn send_backlog(&mut self, now: Instant) {
+        if !self.is_ready() {
+            return;
+        }
+        while self.channel.unsent() <= MAX_UNSENT_BACKLOG
+            && let Some(releases) = self.pending_releases.next(now)
+        {
+            self.releases_resent = Some(now);
+            let useful = |release: &PendingRelease| release.until > now || release.id.is_some();
+            for release in releases.into_iter().filter(useful) {
+                self.channel.send_release(release, now);
+            }
+        }
+        self.send_subscriptions(now);
+    }
+
+    /// Tells the store which notifications are wanted, as far as there is room.
+    fn send_subscriptions(&mut self, now: Instant) {
+        while self.channel.unsent() <= MAX_UNSENT
+            && let Some((key, wanted)) = self.subscriptions.next()
+        {
+            self.channel.send_subscription(key, wanted, now);
+        }
+    }
+
+    /// The bytes that wait to be sent to Redis. All requests of a turn should be in before this is called,
+    /// because it appends the marker check.
+    pub(crate) fn outgoing(&mut self) -> &[u8] {
+        match &mut self.channel {
+            Channel::Redis(redis) => redis.outgoing(),
+            Channel::Batched(_) => &[],
+        }
+    }
+
+    /// The socket has taken `count` bytes of [`Connection::outgoing`].
+    pub(crate) fn sent(&mut self, count: usize) {
+        if let Channel::Redis(redis) = &mut self.channel {
+            redis.sent(count);
+        }
+    }
+
+    /// Up to `most` operations for a store that takes batches. No two concern one lock, so the store may
+    /// carry them out in any order. `None` if there are none, or while the last batch is unanswered.
+    pub(crate) fn next_batch(&mut self, most: usize, now: Instant) -> Option<Vec<Op>> {
+        match &mut self.channel {
+            Channel::Redis(_) => None,
+            Channel::Batched(batched) => batched.next_batch(most, now),
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! What a connection hands to its channel, and gets back with the reply or when the connection ends.
+
+use std::sync::Arc;
+
+use super::{Op, OwnerToken, RequestId};
+use crate::clock::Instant;
+
+/// One unit of work in flight on a connection.
+#[derive(Debug)]
+pub(crate) enum Work {
+    /// A request that is sent at most once.
+    Request(RequestId, Op),
+    /// A release, which is sent again until it has an effect (P2).
+    Release(PendingRelease),
+    /// Starts the notifications for a key, or ends them if `wanted` is false.
+    Subscription { key: Arc<[u8]>, wanted: bool },
+}
+
+impl Work {
+    /// The key of the lock that it concerns, if it concerns one.
+    pub(crate) fn key(&self) -> Option<&Arc<[u8]>> {
+        match self {
+            Work::Request(_, op) => op.key(),
+            Work::Release(release) => Some(&release.key),
+            Work::Subscription { key, .. } => Some(key),
+        }
+    }
+}
+
+/// A release that the node is not yet known to have carried out.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct PendingRelease {
+    /// The request that still waits for a reply. Only the first outcome is reported.
+    pub(crate) id: Option<RequestId>,
+    pub(crate) key: Arc<[u8]>,
+    pub(crate) owner: OwnerToken,
+    /// The key has expired by then, so the release can be dropped.
+    pub(crate) until: Instant,
+    /// Whether an earlier attempt found no key of this owner.
+    pub(crate) found_nothing: bool,
+}

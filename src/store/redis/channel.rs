@@ -1,0 +1,408 @@
+//! One connection's conversation with a Redis server.
+//!
+//! ```text
+//!   TIME · grant · extension · release · GETRANGE marker      one write, as the server gets it
+//!            └──── replies ────┘  wait for ─┘
+//! ```
+//!
+//! A reply about a key is worthless if the server has lost its data since the handshake (P10). So the
+//! marker is read behind each write, and the replies are held back until it has been compared.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{PushKind, Value};
+
+use super::errors::{code, fault};
+use super::login::{Login, Step};
+use super::pipeline::{Incoming, Pipeline, Purpose};
+use super::{identity, requests};
+use crate::clock::Instant;
+use crate::proto::{
+    Credentials, Event, Fault, FaultKind, NodeIdentity, Notification, Op, PendingRelease, Reply,
+    RequestId, Work,
+};
+
+/// Where on a server the keys of a node are.
+#[derive(Clone, Debug)]
+pub(crate) struct Keyspace {
+    /// The prefix of all keys, escaped as in a lock's key.
+    pub(crate) prefix: Arc<[u8]>,
+    pub(crate) database: i64,
+}
+
+/// What the connection has to act on.
+pub(crate) enum Output {
+    /// The server has identified itself: after the handshake, and again after it lost its data.
+    Identified(NodeIdentity),
+    /// The reply to a request that was written at `sent`.
+    Reply {
+        id: RequestId,
+        op: Op,
+        reply: Reply,
+        sent: Instant,
+    },
+    Released(PendingRelease, Reply),
+    /// The release was not carried out, and must be sent again.
+    Retry(PendingRelease),
+    /// The server has confirmed the subscription to this key.
+    Subscribed(Vec<u8>),
+    Notification(Vec<u8>, Notification),
+}
+
+/// The state that begins and ends with one connection to a Redis server.
+pub(crate) struct RedisChannel {
+    keyspace: Keyspace,
+    pipeline: Pipeline,
+    login: Login,
+    /// Whether plain commands can carry a proposed fencing token.
+    zadd_gt: bool,
+    /// The marker that the server had at the handshake. `None` while it is being read again.
+    marker: Option<Vec<u8>>,
+    /// When the last request was written, if the marker must still be read behind it.
+    marker_due: Option<Instant>,
+    /// Replies that wait for the marker, and the events behind them.
+    held_back: Vec<Event>,
+    /// When the server was last asked for its time.
+    time_asked: Option<Instant>,
+    /// For how long the server has sent bytes without completing a reply.
+    stalled: Duration,
+    /// When the server last ran the release script. Shortly after that, its digest is enough.
+    release_ran: Option<Instant>,
+    /// Whether the server did not know the digest, or does not allow `EVALSHA`.
+    no_digests: bool,
+}
+
+/// The server's time is read with the first request after this interval.
+const TIME_EVERY: Duration = Duration::from_millis(100);
+
+/// For how long a script is assumed to stay cached. It is short because a process that releases a lock may
+/// exit before it could send the text after a `NOSCRIPT`.
+const SCRIPT_CACHED: Duration = Duration::from_secs(1);
+
+impl RedisChannel {
+    /// A channel whose transport is not open yet.
+    pub(crate) fn new(keyspace: Keyspace) -> Self {
+        RedisChannel {
+            keyspace,
+            pipeline: Pipeline::default(),
+            login: Login::default(),
+            zadd_gt: false,
+            marker: None,
+            marker_due: None,
+            held_back: Vec::new(),
+            time_asked: None,
+            stalled: Duration::ZERO,
+            release_ran: None,
+            no_digests: false,
+        }
+    }
+
+    /// Returns a channel with another handshake, if that is worth an immediate try after this one failed.
+    ///
+    /// # Errors
+    /// It is not. The fault is the one to report.
+    pub(crate) fn fallback(&self, why: Fault) -> Result<Self, Fault> {
+        Ok(RedisChannel {
+            login: self.login.fallback(why)?,
+            ..RedisChannel::new(self.keyspace.clone())
+        })
+    }
+
+    /// Begins the handshake on a transport that has just been opened.
+    pub(crate) fn begin(&mut self, credentials: Credentials, now: Instant) {
+        if self.login.begin(credentials, &mut self.pipeline, now) {
+            self.select(now);
+        }
+    }
+
+    /// Whether the transport has been opened.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.login.has_begun()
+    }
+
+    /// Whether the server can push notifications. Over RESP2 a connection that has subscribed can do
+    /// nothing else, so there waiters poll.
+    pub(crate) fn can_notify(&self) -> bool {
+        self.login.is_resp3()
+    }
+
+    fn select(&mut self, now: Instant) {
+        if self.keyspace.database != 0 {
+            let database = self.keyspace.database.to_string();
+            self.pipeline.write(&[b"SELECT", database.as_bytes()]);
+            self.pipeline.expect(1, Purpose::Login(Step::Select), now);
+        }
+        self.identify(now);
+    }
+
+    /// Asks who the server is. Its time is read too, so that the first proposed tokens are accepted (P9).
+    fn identify(&mut self, now: Instant) {
+        identity::write(&self.keyspace.prefix, &mut self.pipeline);
+        self.pipeline.expect(1, Purpose::Identity, now);
+        self.ask_time(now);
+    }
+
+    /// Reads the server's time ahead of the requests that follow. A client that was paused must learn of
+    /// that before it believes a reply (P5).
+    fn ask_time(&mut self, now: Instant) {
+        self.time_asked = Some(now);
+        self.pipeline.write(&[b"TIME"]);
+        self.pipeline.expect(1, Purpose::Time, now);
+    }
+
+    /// Writes a request. Returns its reply at once if it needs no command.
+    pub(crate) fn send_request(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
+        if (self.time_asked).is_none_or(|last| now.since(last) >= TIME_EVERY) {
+            self.ask_time(now);
+        }
+        if op.depends_on_data() {
+            self.marker_due = Some(now);
+        }
+        let prefix = &self.keyspace.prefix;
+        let replies = requests::write(&op, prefix, self.zadd_gt, &mut self.pipeline);
+        if replies == 0 {
+            return Some(requests::read(&op, prefix, &[]));
+        }
+        let purpose = Purpose::Work(Work::Request(id, op));
+        self.pipeline.expect(replies, purpose, now);
+        None
+    }
+
+    pub(crate) fn send_release(&mut self, release: PendingRelease, now: Instant) {
+        let cached = |ran| now.since(ran) < SCRIPT_CACHED;
+        let by_digest = !self.no_digests && self.release_ran.is_some_and(cached);
+        requests::write_release(&release, by_digest, &mut self.pipeline);
+        let purpose = match by_digest {
+            true => Purpose::ReleaseByDigest(release),
+            false => Purpose::Work(Work::Release(release)),
+        };
+        self.pipeline.expect(1, purpose, now);
+    }
+
+    pub(crate) fn send_subscription(&mut self, key: Arc<[u8]>, wanted: bool, now: Instant) {
+        let command: &[u8] = if wanted { b"SUBSCRIBE" } else { b"UNSUBSCRIBE" };
+        self.pipeline.write(&[command, &key]);
+        let purpose = Purpose::Work(Work::Subscription { key, wanted });
+        self.pipeline.expect(1, purpose, now);
+    }
+
+    /// The bytes to send. This appends the marker check, so all requests of a turn should be in by now.
+    pub(crate) fn outgoing(&mut self) -> &[u8] {
+        if let Some(now) = self.marker_due.take() {
+            let key = identity::marker_key(&self.keyspace.prefix);
+            self.pipeline.write(&[b"GETRANGE", &key, b"0", b"200"]);
+            self.pipeline.expect(1, Purpose::Marker, now);
+        }
+        self.pipeline.outgoing()
+    }
+
+    /// The socket has taken `count` bytes of [`RedisChannel::outgoing`].
+    pub(crate) fn sent(&mut self, count: usize) {
+        self.pipeline.sent(count);
+    }
+
+    /// The buffer for the next bytes from the server. It is never empty.
+    pub(crate) fn room(&mut self) -> &mut [u8] {
+        self.pipeline.room()
+    }
+
+    /// `count` bytes were put into [`RedisChannel::room`], after the server had owed a reply for `waited`.
+    pub(crate) fn received(&mut self, count: usize, waited: Duration) {
+        self.login.on_bytes();
+        self.stalled += waited;
+        self.pipeline.received(count);
+    }
+
+    /// For how long the server has sent bytes without completing a reply.
+    pub(crate) fn stalled(&self) -> Duration {
+        self.stalled
+    }
+
+    /// Reads what has arrived, up to the next thing that the connection has to act on. Events that need no
+    /// action go straight to `events`.
+    ///
+    /// # Errors
+    /// The connection is unusable.
+    pub(crate) fn poll(
+        &mut self,
+        events: &mut VecDeque<Event>,
+        now: Instant,
+    ) -> Result<Option<Output>, Fault> {
+        while let Some(incoming) = self.pipeline.next()? {
+            let output = match incoming {
+                Incoming::Push(kind, data) => self.on_push(&kind, data),
+                Incoming::Replies(purpose, sent, replies) => {
+                    self.stalled = Duration::ZERO;
+                    let output = self.on_replies(purpose, sent, &replies, events, now)?;
+                    self.pipeline.reuse(replies);
+                    output
+                }
+            };
+            if output.is_some() {
+                return Ok(output);
+            }
+        }
+        Ok(None)
+    }
+
+    fn on_replies(
+        &mut self,
+        purpose: Purpose,
+        sent: Instant,
+        replies: &[Value],
+        events: &mut VecDeque<Event>,
+        now: Instant,
+    ) -> Result<Option<Output>, Fault> {
+        let first = replies.first().unwrap_or(&Value::Nil);
+        match purpose {
+            Purpose::Work(Work::Request(id, op)) => {
+                let reply = requests::read(&op, &self.keyspace.prefix, replies);
+                return Ok(Some(Output::Reply {
+                    id,
+                    op,
+                    reply,
+                    sent,
+                }));
+            }
+            Purpose::ReleaseByDigest(release)
+                if matches!(code(first), "NOSCRIPT" | "NOPERM" | "ERR") =>
+            {
+                self.no_digests = true;
+                return Ok(Some(Output::Retry(release)));
+            }
+            Purpose::Work(Work::Release(release)) | Purpose::ReleaseByDigest(release) => {
+                let reply = requests::read_release(first);
+                if let Reply::Released { .. } = reply {
+                    self.release_ran = Some(now);
+                }
+                return Ok(Some(Output::Released(release, reply)));
+            }
+            // Only a refusal is a reply. Waiters then poll.
+            Purpose::Work(Work::Subscription { .. }) => {}
+            Purpose::Login(step) => {
+                if self.login.on_reply(step, first, &mut self.pipeline, now)? {
+                    self.select(now);
+                }
+            }
+            Purpose::Identity => {
+                let identified = identity::read(first)?;
+                self.marker = Some(identified.marker);
+                self.zadd_gt = identified.zadd_gt;
+                return Ok(Some(Output::Identified(identified.identity)));
+            }
+            Purpose::Time => {
+                let time = requests::read_time(first);
+                events.extend(time.map(|time| Event::Time { sent, time }));
+            }
+            Purpose::Marker => self.check_marker(first, events, now)?,
+        }
+        Ok(None)
+    }
+
+    fn on_push(&mut self, kind: &PushKind, data: Vec<Value>) -> Option<Output> {
+        let mut data = data.into_iter();
+        let (Value::BulkString(key), payload) = (data.next()?, data.next()?) else {
+            return None;
+        };
+        if matches!(kind, PushKind::Subscribe | PushKind::Unsubscribe)
+            && self.pipeline.confirm_subscription()
+        {
+            self.stalled = Duration::ZERO;
+        }
+        match (kind, payload) {
+            (PushKind::Subscribe, _) => Some(Output::Subscribed(key)),
+            (PushKind::Message, Value::BulkString(text)) => {
+                Some(Output::Notification(key, Notification::parse(&text)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Compares the marker that was read behind the replies which are held back.
+    ///
+    /// # Errors
+    /// The marker has moved to another server, to which the same host name may lead next time.
+    fn check_marker(
+        &mut self,
+        reply: &Value,
+        events: &mut VecDeque<Event>,
+        now: Instant,
+    ) -> Result<(), Fault> {
+        let Value::BulkString(marker) = reply else {
+            let why = fault(reply);
+            self.release_held_back(Some(&why), events);
+            return match why.kind() {
+                FaultKind::WrongSlot => Err(why),
+                _ => Ok(()),
+            };
+        };
+        // While the server is being identified again, the loss has already been reported.
+        if self.marker.take_if(|known| known != marker).is_some() {
+            events.push_back(Event::Wiped);
+            self.identify(now);
+        }
+        self.release_held_back(None, events);
+        Ok(())
+    }
+
+    /// Passes an event on in the server's order. If it depends on the server's data it waits for the marker,
+    /// and so does every event behind it.
+    pub(crate) fn emit(
+        &mut self,
+        event: Event,
+        depends_on_data: bool,
+        events: &mut VecDeque<Event>,
+    ) {
+        match depends_on_data || !self.held_back.is_empty() {
+            true => self.held_back.push(event),
+            false => events.push_back(event),
+        }
+    }
+
+    /// Passes on the events that waited for the marker. With a `doubt` the marker could not be read, so
+    /// successes become failures: they may come from a server that has lost its data.
+    fn release_held_back(&mut self, doubt: Option<&Fault>, events: &mut VecDeque<Event>) {
+        use Reply::{Failed, Held, Released};
+        for mut event in self.held_back.drain(..) {
+            if let (Some(why), Event::Reply { reply, .. }) = (doubt, &mut event)
+                && !matches!(reply, Held { .. } | Released { .. } | Failed(_))
+            {
+                *reply = Failed(why.clone());
+            }
+            events.push_back(event);
+        }
+    }
+
+    /// Ends the channel: passes on what was held back, and returns the work that has no reply.
+    pub(crate) fn close(&mut self, why: &Fault, events: &mut VecDeque<Event>) -> Vec<Work> {
+        self.release_held_back(Some(why), events);
+        self.pipeline.take_unanswered()
+    }
+
+    /// How many bytes wait to be sent.
+    pub(crate) fn unsent(&self) -> usize {
+        self.pipeline.outgoing().len()
+    }
+
+    /// Whether the server will carry out everything that was sent, even if this process exits now.
+    pub(crate) fn is_delivered(&self) -> bool {
+        self.pipeline.is_delivered()
+    }
+
+    /// How many requests wait for replies.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.pipeline.in_flight()
+    }
+
+    /// The releases that wait for replies.
+    pub(crate) fn releases(&self) -> impl Iterator<Item = &PendingRelease> {
+        self.pipeline.releases()
+    }
+
+    /// When the oldest unanswered request was written.
+    pub(crate) fn oldest_sent(&self) -> Option<Instant> {
+        self.pipeline.oldest_sent()
+    }
+}

@@ -1,0 +1,57 @@
+//! Asks a server who it is, and since when it has had its data (P10).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Value;
+
+use super::Script;
+use super::errors::fault;
+use super::pipeline::Pipeline;
+use crate::proto::register::founders_key;
+use crate::proto::{Fault, NodeIdentity};
+
+/// The reply of `introduce.lua`.
+pub(super) struct Identified {
+    pub(super) identity: NodeIdentity,
+    /// The marker, byte for byte. Any other value later means that the data was lost.
+    pub(super) marker: Vec<u8>,
+    /// Whether the server has `ZADD GT`, which Redis has had since 6.2.
+    pub(super) zadd_gt: bool,
+}
+
+/// The key of the marker.
+pub(super) fn marker_key(prefix: &[u8]) -> Vec<u8> {
+    [prefix, b"since"].concat()
+}
+
+/// Writes the call of `introduce.lua`, which has one reply.
+pub(super) fn write(prefix: &[u8], to: &mut Pipeline) {
+    let (marker, founders) = (marker_key(prefix), founders_key(prefix));
+    to.call(Script::Introduce, &[Some(&marker), Some(&founders)], &[]);
+}
+
+/// Reads the reply to [`write`].
+///
+/// # Errors
+/// The server cannot serve locks.
+pub(super) fn read(reply: &Value) -> Result<Identified, Fault> {
+    type Parts = (String, Vec<u8>, u64, u64, u64, bool, Vec<u8>);
+    let parts = redis::from_redis_value_ref::<Parts>(reply).map_err(|_| fault(reply))?;
+    let (run_id, marker, since, founded, time, zadd_gt, founders) = parts;
+    let founders = String::from_utf8_lossy(&founders);
+    let founders = founders.split(',').filter(|marker| !marker.is_empty());
+    let identity = NodeIdentity {
+        run_id: (!run_id.is_empty()).then(|| run_id.into()),
+        since: Duration::from_millis(since),
+        data_age: Duration::from_millis(time.saturating_sub(since)),
+        founded: Duration::from_millis(time.saturating_sub(founded)),
+        marker: String::from_utf8_lossy(&marker).into(),
+        founders: founders.map(Arc::from).collect(),
+    };
+    Ok(Identified {
+        identity,
+        marker,
+        zadd_gt,
+    })
+}

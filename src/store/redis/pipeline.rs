@@ -1,0 +1,203 @@
+//! The bytes of one connection in both directions, and which reply belongs to which command.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use redis::{PushKind, Value};
+
+use super::Script;
+use super::login::Step;
+use super::replies::Replies;
+use super::words::Words;
+use crate::clock::Instant;
+use crate::proto::{Fault, FaultKind, Op, PendingRelease, Work};
+
+/// Why commands were sent.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    Login(Step),
+    /// Asks who the server is, and since when it has had its data.
+    Identity,
+    Time,
+    /// Checks that the server still has the same data.
+    Marker,
+    /// Work of the connection. A subscription is confirmed by a push, and has a reply only if it fails.
+    Work(Work),
+    /// A release that was sent with `EVALSHA`, which the server may not know.
+    ReleaseByDigest(PendingRelease),
+}
+
+/// Commands that wait for their replies.
+#[derive(Debug)]
+struct InFlight {
+    purpose: Purpose,
+    sent: Instant,
+    replies: usize,
+}
+
+/// A complete message from the server.
+pub(super) enum Incoming {
+    /// All replies to a group of commands, with their purpose and the time when they were written.
+    Replies(Purpose, Instant, Vec<Value>),
+    Push(PushKind, Vec<Value>),
+}
+
+/// One connection's buffers, and the commands in flight in their order.
+#[derive(Default)]
+pub(super) struct Pipeline {
+    out: Vec<u8>,
+    /// How much of `out` the socket has taken.
+    sent: usize,
+    replies: Replies,
+    /// The replies so far to the oldest group of commands.
+    values: Vec<Value>,
+    in_flight: VecDeque<InFlight>,
+}
+
+/// The size limit of a reply about a lock. Its longest part is the name of a channel.
+const MAX_REPLY: usize = 1 << 20;
+
+/// The size limit of a reply to an operator.
+const MAX_ADMIN_REPLY: usize = 16 << 20;
+
+/// The capacity that the output buffer keeps when it is empty.
+const KEPT_CAPACITY: usize = 64 << 10;
+
+/// How many requests fit into the 16 KiB that Redis reads at once.
+const READ_AT_ONCE: usize = 8;
+
+impl Pipeline {
+    /// Begins a command of `words` words. They must follow, and then [`Pipeline::expect`].
+    #[inline(always)]
+    pub(super) fn command(&mut self, words: usize) -> Words<'_> {
+        Words::begin(&mut self.out, words)
+    }
+
+    /// Writes a whole command. [`Pipeline::expect`] must follow.
+    pub(super) fn write(&mut self, words: &[&[u8]]) {
+        self.command(words.len()).all(words.iter().copied());
+    }
+
+    /// Writes a call of a script. Keys that are `None` are left out.
+    pub(super) fn call(&mut self, script: Script, keys: &[Option<&[u8]>], arguments: &[&[u8]]) {
+        let keys = keys.iter().copied().flatten();
+        let count = keys.clone().count();
+        self.command(3 + count + arguments.len())
+            .word(b"EVAL")
+            .word(script.text().as_bytes())
+            .number(count as u64)
+            .all(keys.chain(arguments.iter().copied()));
+    }
+
+    /// Records that the commands written last have `replies` replies.
+    pub(super) fn expect(&mut self, replies: usize, purpose: Purpose, now: Instant) {
+        self.in_flight.push_back(InFlight {
+            purpose,
+            sent: now,
+            replies,
+        });
+    }
+
+    pub(super) fn outgoing(&self) -> &[u8] {
+        &self.out[self.sent..]
+    }
+
+    /// Whether everything is sent, and so little is unanswered that the server has read it in one piece.
+    /// A server drops what it has not read when the client goes away.
+    pub(super) fn is_delivered(&self) -> bool {
+        self.outgoing().is_empty() && self.in_flight.len() <= READ_AT_ONCE
+    }
+
+    pub(super) fn sent(&mut self, count: usize) {
+        self.sent = self.out.len().min(self.sent + count);
+        if self.sent == self.out.len() {
+            self.out.clear();
+            self.out.shrink_to(KEPT_CAPACITY);
+            self.sent = 0;
+        } else if self.sent > self.out.len() / 2 {
+            // This moves fewer bytes than were sent since the last move, so the cost is amortized.
+            self.out.drain(..self.sent);
+            self.sent = 0;
+        }
+    }
+
+    pub(super) fn room(&mut self) -> &mut [u8] {
+        self.replies.room()
+    }
+
+    pub(super) fn received(&mut self, count: usize) {
+        self.replies.received(count);
+    }
+
+    /// The next message from the server, if all of it has arrived.
+    ///
+    /// # Errors
+    /// The bytes are not RESP, a reply is too large, or no command waits for it.
+    pub(super) fn next(&mut self) -> Result<Option<Incoming>, Fault> {
+        loop {
+            let oldest = self.in_flight.front();
+            let limit = match oldest.map(|oldest| &oldest.purpose) {
+                Some(Purpose::Work(Work::Request(_, Op::Admin(_)))) => MAX_ADMIN_REPLY,
+                _ => MAX_REPLY,
+            };
+            let value = match self.replies.next(limit)? {
+                Some(Value::Push { kind, data }) => return Ok(Some(Incoming::Push(kind, data))),
+                Some(value) => value,
+                None => return Ok(None),
+            };
+            let Some(oldest) = oldest else {
+                let detail = "an answer to nothing that was asked";
+                return Err(Fault::new(FaultKind::Protocol, detail));
+            };
+            self.values.push(value);
+            if self.values.len() == oldest.replies {
+                let values = mem::take(&mut self.values);
+                let oldest = self.in_flight.pop_front();
+                return Ok(oldest.map(|it| Incoming::Replies(it.purpose, it.sent, values)));
+            }
+        }
+    }
+
+    /// Takes back the vector of [`Incoming::Replies`], to save the next allocation.
+    pub(super) fn reuse(&mut self, mut replies: Vec<Value>) {
+        replies.clear();
+        self.values = replies;
+    }
+
+    /// How many groups of commands wait for replies.
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Completes the oldest command if it is a subscription, which a push has just confirmed.
+    pub(super) fn confirm_subscription(&mut self) -> bool {
+        let oldest = self.in_flight.front().map(|oldest| &oldest.purpose);
+        matches!(oldest, Some(Purpose::Work(Work::Subscription { .. })))
+            && self.in_flight.pop_front().is_some()
+    }
+
+    /// The releases in flight.
+    pub(super) fn releases(&self) -> impl Iterator<Item = &PendingRelease> {
+        self.in_flight.iter().filter_map(|it| match &it.purpose {
+            Purpose::Work(Work::Release(release)) | Purpose::ReleaseByDigest(release) => {
+                Some(release)
+            }
+            _ => None,
+        })
+    }
+
+    /// When the oldest unanswered command was written.
+    pub(super) fn oldest_sent(&self) -> Option<Instant> {
+        Some(self.in_flight.front()?.sent)
+    }
+
+    /// Removes the work that has no reply, after the connection has ended.
+    pub(super) fn take_unanswered(&mut self) -> Vec<Work> {
+        let work = |it: InFlight| match it.purpose {
+            Purpose::Work(work) => Some(work),
+            Purpose::ReleaseByDigest(release) => Some(Work::Release(release)),
+            _ => None,
+        };
+        self.in_flight.drain(..).filter_map(work).collect()
+    }
+}
