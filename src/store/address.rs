@@ -46,14 +46,14 @@ impl Address {
                 "enable the feature `postgres` of quorumlock",
             ))),
             #[cfg(feature = "etcd")]
-            "etcd" | "etcds" => Some(Members::read(url, &etcd::FORM)),
+            "etcd" | "etcds" => Some(Members::read(url, &etcd::URL_SYNTAX)),
             #[cfg(not(feature = "etcd"))]
             "etcd" | "etcds" => Some(Err(ConfigError::new(
                 "names an etcd server, which this build has no support for",
                 "enable the feature `etcd` of quorumlock",
             ))),
             #[cfg(feature = "zookeeper")]
-            "zookeeper" => Some(Members::read(url, &zookeeper::FORM)),
+            "zookeeper" => Some(Members::read(url, &zookeeper::URL_SYNTAX)),
             #[cfg(not(feature = "zookeeper"))]
             "zookeeper" => Some(Err(ConfigError::new(
                 "names a ZooKeeper server, which this build has no support for",
@@ -100,10 +100,12 @@ impl Address {
                 Worker::spawn::<postgres::Session>(address, target, attempt)
             }
             #[cfg(feature = "etcd")]
-            Address::Etcd(ref members) => Worker::spawn::<etcd::Session>(members, target, attempt),
+            Address::Etcd(ref members) => {
+                Worker::spawn::<etcd::EtcdStore>(members, target, attempt)
+            }
             #[cfg(feature = "zookeeper")]
             Address::Zookeeper(ref members) => {
-                Worker::spawn::<zookeeper::Locks>(members, target, attempt)
+                Worker::spawn::<zookeeper::ZookeeperStore>(members, target, attempt)
             }
         }
     }

@@ -1,5 +1,6 @@
-//! Clusters whose members all lead to the same store: their URLs, and a connection to one of them.
+//! What etcd and ZooKeeper share: a list of members that all serve one store, and the choice of one.
 
+use std::fmt;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -14,21 +15,28 @@ use crate::error::ConfigError;
 use crate::net::dial::{TlsFiles, reach, socket_fault, tune, unresolved};
 use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
 
-/// Where a cluster is.
+/// The configured members of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Members {
-    /// Host and port of each.
-    pub(super) all: Vec<(String, u16)>,
-    /// Where the URLs ask for that.
+    pub(super) all: Vec<Member>,
+    /// `Some` if the URLs ask for TLS.
     pub(crate) tls: Option<TlsFiles>,
 }
 
-/// How the URLs of a kind of cluster are written.
-pub(super) struct Form {
+/// The host and port of one member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    /// An IPv6 address has no brackets here.
+    pub(super) host: String,
     pub(super) port: u16,
+}
+
+/// How the URLs of one kind of cluster are written.
+pub(super) struct UrlSyntax {
+    pub(super) default_port: u16,
     /// The scheme that asks for TLS.
-    pub(super) secure: Option<&'static str>,
-    /// For whoever got it wrong.
+    pub(super) tls_scheme: Option<&'static str>,
+    /// The advice in an error about a URL.
     pub(super) remedy: &'static str,
     pub(super) address: fn(Members) -> Address,
 }
@@ -37,9 +45,9 @@ impl Members {
     /// Reads the URL of one member.
     ///
     /// # Errors
-    /// What is wrong, without any of its text.
-    pub(super) fn read(url: &str, form: &Form) -> Result<ParsedUrl, ConfigError> {
-        let wrong = |problem: &str| ConfigError::new(problem, form.remedy);
+    /// The URL is invalid. The error does not quote it, because it may contain a password.
+    pub(super) fn read(url: &str, syntax: &UrlSyntax) -> Result<ParsedUrl, ConfigError> {
+        let wrong = |problem: &str| ConfigError::new(problem, syntax.remedy);
         let url = Url::parse(url).map_err(|_| wrong("the URL cannot be read"))?;
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.[]:".contains(c);
         let host = url.host_str().unwrap_or_default();
@@ -50,23 +58,26 @@ impl Members {
             return Err(wrong("something stands behind host and port"));
         }
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let port = url.port().unwrap_or(form.port);
+        let port = url.port().unwrap_or(syntax.default_port);
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let members = Members {
-            all: vec![(bare.to_owned(), port)],
-            tls: (form.secure == Some(url.scheme())).then(TlsFiles::default),
+            all: vec![Member {
+                host: bare.to_owned(),
+                port,
+            }],
+            tls: (syntax.tls_scheme == Some(url.scheme())).then(TlsFiles::default),
         };
         Ok(ParsedUrl {
-            name: format!("{host}:{port}"),
-            address: (form.address)(members),
+            name: members.all[0].to_string(),
+            address: (syntax.address)(members),
             username: Some(decoded(url.username())).filter(|name| !name.is_empty()),
             password: url.password().map(decoded),
         })
     }
 
-    /// Takes in another member. All are reached in the same way.
+    /// Adds the members of `other`. Returns `false` if their TLS settings differ.
     pub(super) fn join(&mut self, other: &Members) -> bool {
-        // The files of the first one are for all, as its account is.
+        // The first member's TLS files apply to all, as its account does.
         let plain = other.tls == Some(TlsFiles::default());
         let same = self.tls == other.tls || (self.tls.is_some() && plain);
         if same {
@@ -75,30 +86,30 @@ impl Members {
         same
     }
 
-    /// Connects to all members at once by `reach`. The first that is of use is taken, and the others
-    /// are let go.
-    pub(super) async fn meet<'a, C>(
+    /// Connects to all members at once, keeps the first connection that succeeds, and drops the others.
+    pub(super) async fn connect_any<'a, C>(
         &'a self,
-        reach: impl AsyncFn(&'a (String, u16)) -> Result<(C, NodeIdentity), Fault>,
+        connect: impl AsyncFn(&'a Member) -> Result<(C, NodeIdentity), Fault>,
     ) -> Result<(C, NodeIdentity), Fault> {
-        let tries = self.all.iter().map(|member| Box::pin(reach(member)));
+        let tries = self.all.iter().map(|member| Box::pin(connect(member)));
         let mut tries: FuturesUnordered<_> = tries.collect();
         let (mut why, mut end) = (Fault::from(FaultKind::Unresolved), None);
         let (connection, identity) = loop {
             let left = end.map_or(Duration::MAX, |end: Instant| end - Instant::now());
             match timeout(left, tries.next()).await {
                 Ok(Some(Ok(met))) => break met,
-                // What one member refuses for good the others refuse, too, or they say nothing at all.
+                // After a permanent refusal, the other members will refuse too or stay silent.
                 Ok(Some(Err(fault))) if end.is_none() => {
-                    end = (fault.kind().is_permanent()).then(|| Instant::now() + SETTLED);
+                    end =
+                        (fault.kind().is_permanent()).then(|| Instant::now() + WAIT_AFTER_REFUSAL);
                     why = fault;
                 }
                 Ok(Some(Err(_))) => {}
                 Ok(None) | Err(_) => return Err(why),
             }
         };
-        // Two clusters would both grant one lock.
-        let until = Instant::now() + LOOK;
+        // Members of two clusters would both grant the same lock.
+        let until = Instant::now() + WAIT_AFTER_SUCCESS;
         while let Ok(Some(other)) = timeout_at(until, tries.next()).await {
             if other.is_ok_and(|(_, other)| other.run_id != identity.run_id) {
                 let detail = "the members are of different clusters: name those of one";
@@ -109,29 +120,42 @@ impl Members {
     }
 }
 
-/// How long the other members are waited for after one has refused us for good.
-const SETTLED: Duration = Duration::from_secs(1);
+/// How long to wait for the other members after one has refused permanently.
+const WAIT_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
-/// And after one has let us in.
-const LOOK: Duration = Duration::from_millis(300);
+/// How long to wait for the cluster ids of the other members after one has connected.
+const WAIT_AFTER_SUCCESS: Duration = Duration::from_millis(300);
 
-/// User name and password, where there are accounts.
-///
-/// # Errors
-/// There is a password without a user name: nobody would look at it.
-pub(super) fn account(who: Credentials) -> Result<Option<(String, String)>, Fault> {
-    if who.username.is_none() && who.password.is_some() {
-        return Err(Fault::new(
-            FaultKind::Auth,
-            "a password without a user name",
-        ));
-    }
-    Ok(who.username.zip(Some(who.password.unwrap_or_default())))
+/// A user name and its password.
+#[derive(Clone)]
+pub(super) struct Account {
+    pub(super) username: String,
+    pub(super) password: String,
 }
 
-/// What a cluster says of itself. All members are one store, whichever answers.
-pub(super) fn introduction(cluster: String) -> NodeIdentity {
-    /// The age of a store that never has to wait for its vote.
+impl Account {
+    /// Returns `None` if there are no credentials.
+    ///
+    /// # Errors
+    /// There is a password without a user name, which would protect nothing.
+    pub(super) fn from_credentials(credentials: Credentials) -> Result<Option<Self>, Fault> {
+        match (credentials.username, credentials.password) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(Fault::new(
+                FaultKind::Auth,
+                "a password without a user name",
+            )),
+            (Some(username), password) => Ok(Some(Account {
+                username,
+                password: password.unwrap_or_default(),
+            })),
+        }
+    }
+}
+
+/// The identity of a cluster, which is the same through every member.
+pub(super) fn identity(cluster: String) -> NodeIdentity {
+    /// A data age that no restart guard waits for.
     const LONG: Duration = Duration::from_secs(1 << 32);
     NodeIdentity {
         run_id: Some(cluster.into()),
@@ -142,16 +166,28 @@ pub(super) fn introduction(cluster: String) -> NodeIdentity {
     }
 }
 
-/// How long an address of a member may take while others are left.
-const TURN: Duration = Duration::from_millis(500);
+/// The timeout for one address of a member while it has others left to try.
+const ADDRESS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Connects to a member, and notices when it is gone without a word.
-pub(super) async fn connect((host, port): &(String, u16)) -> Result<TcpStream, Fault> {
-    let addresses = tokio::net::lookup_host((&**host, *port)).await;
-    let addresses: Vec<_> = addresses.map_err(unresolved)?.collect();
-    let tcp = reach(&addresses, TURN).await?;
-    tune(&SockRef::from(&tcp)).map_err(socket_fault)?;
-    Ok(tcp)
+impl Member {
+    /// Opens a TCP connection, with keep-alive probes that detect a member that has vanished.
+    pub(super) async fn dial(&self) -> Result<TcpStream, Fault> {
+        let addresses = tokio::net::lookup_host((&*self.host, self.port)).await;
+        let addresses: Vec<_> = addresses.map_err(unresolved)?.collect();
+        let tcp = reach(&addresses, ADDRESS_TIMEOUT).await?;
+        tune(&SockRef::from(&tcp)).map_err(socket_fault)?;
+        Ok(tcp)
+    }
+}
+
+/// As in a URL: an IPv6 address stands in brackets.
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
 }
 
 #[cfg(test)]

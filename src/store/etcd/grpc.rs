@@ -8,53 +8,57 @@ use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request};
 use tokio::sync::Mutex;
 
-use super::proto::{Message, Reader};
+use super::fields::{authenticate_request, authenticate_response};
+use super::protobuf::{Message, Reader};
 use crate::proto::{Fault, FaultKind};
+use crate::store::members::Account;
 
-/// A connection to one member. Clones share it, and many calls may be under way.
+/// A connection to one member. Clones share it, and many calls may be in flight.
 #[derive(Clone)]
 pub(super) struct Channel {
     requests: SendRequest<Bytes>,
-    /// Where the requests go, as HTTP wants it.
+    /// Scheme and authority of the requests.
     origin: String,
-    /// Where there are accounts.
+    /// `None` if the URL has no account.
     login: Option<Arc<Login>>,
 }
 
-/// An account, and the token that etcd gives for it, which lasts for some minutes.
+/// An account and its auth token, which expires after some minutes.
 struct Login {
-    account: Message,
+    request: Message,
     token: Mutex<String>,
 }
 
-/// What a call came to, where that was not an answer.
+/// The gRPC status of a failed call.
 #[derive(Clone, Debug)]
 pub(super) struct Status {
     pub(super) code: u8,
     message: String,
 }
 
-/// The codes that mean something here.
+// The status codes that this client tells apart.
 pub(super) const NOT_FOUND: u8 = 5;
 const PERMISSION_DENIED: u8 = 7;
-const EXHAUSTED: u8 = 8;
+const RESOURCE_EXHAUSTED: u8 = 8;
 pub(super) const UNAVAILABLE: u8 = 14;
 const UNAUTHENTICATED: u8 = 16;
 
-/// No answer is longer: a list of names has 10,000 at most.
-const LONGEST: usize = 64 << 20;
+/// The size limit of a response. The largest ones are pages of a listing.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 impl Channel {
-    /// With an account, its token is asked for at the first call.
+    /// With an account, the first call logs in.
     pub(super) fn new(
         requests: SendRequest<Bytes>,
         origin: String,
-        account: Option<&(String, String)>,
+        account: Option<&Account>,
     ) -> Self {
-        let login = account.map(|(name, password)| {
-            let account = Message::new().bytes(1, name.as_bytes());
+        let login = account.map(|account| {
+            let request = Message::new()
+                .bytes(authenticate_request::NAME, account.username.as_bytes())
+                .bytes(authenticate_request::PASSWORD, account.password.as_bytes());
             Arc::new(Login {
-                account: account.bytes(2, password.as_bytes()),
+                request,
                 token: Mutex::default(),
             })
         });
@@ -65,43 +69,47 @@ impl Channel {
         }
     }
 
-    /// The token of the login, if there is one.
+    /// The current auth token, if there is an account.
     pub(super) async fn token(&self) -> Option<String> {
         Some(self.login.as_ref()?.token.lock().await.clone())
     }
 
-    /// Calls a method that answers once.
+    /// Makes a unary call, and logs in first if that is needed.
     pub(super) async fn call(&self, method: &str, message: Message) -> Result<Bytes, Status> {
         let Some(login) = &self.login else {
-            return self.ask(method, &message, None).await;
+            return self.unary(method, &message, None).await;
         };
         let token = login.token.lock().await.clone();
         if !token.is_empty() {
-            match self.ask(method, &message, Some(&token)).await {
-                // The token has run out, and nothing was done.
+            match self.unary(method, &message, Some(&token)).await {
+                // The token has expired and the call had no effect, so it can be repeated.
                 Err(status) if status.code == UNAUTHENTICATED => {}
-                answer => return answer,
+                reply => return reply,
             }
         }
         let mut current = login.token.lock().await;
-        // One call logs in for all.
+        // Only the first of several concurrent calls logs in again.
         if *current == token {
-            *current = match self.ask("Auth/Authenticate", &login.account, None).await {
-                // Nobody looks at tokens there. When somebody does, this one has run out.
+            *current = match self.unary("Auth/Authenticate", &login.request, None).await {
+                // Any token will do. Once authentication is enabled, this one counts as expired.
                 Err(status) if status.says("authentication is not enabled") => "none".to_owned(),
-                // It let us in before: the password was changed, and the next connection reads it anew.
+                // The password worked before, so it was changed. A new connection reads it again.
                 Err(status) if !token.is_empty() => {
                     return Err(Status::new(UNAUTHENTICATED, status.message));
                 }
-                answer => String::from_utf8_lossy(Reader(&answer?).bytes(2)).into_owned(),
+                reply => {
+                    let reply = reply?;
+                    let token = Reader(&reply).bytes(authenticate_response::TOKEN);
+                    String::from_utf8_lossy(token).into_owned()
+                }
             };
         }
         let token = current.clone();
         drop(current);
-        self.ask(method, &message, Some(&token)).await
+        self.unary(method, &message, Some(&token)).await
     }
 
-    async fn ask(
+    async fn unary(
         &self,
         method: &str,
         message: &Message,
@@ -109,12 +117,12 @@ impl Channel {
     ) -> Result<Bytes, Status> {
         let (response, mut stream) = self.open(method, token).await?;
         stream.send_data(framed(message), true)?;
-        let mut answers = Answers::of(response).await?;
-        let answer = answers.next().await?;
-        answer.ok_or_else(|| Status::new(UNAVAILABLE, "no answer"))
+        let mut responses = ResponseStream::new(response).await?;
+        let reply = responses.next().await?;
+        reply.ok_or_else(|| Status::new(UNAVAILABLE, "no answer"))
     }
 
-    /// Begins a call in which both sides may say many things.
+    /// Opens a call in which both sides may send many messages.
     pub(super) async fn open(
         &self,
         method: &str,
@@ -124,7 +132,7 @@ impl Channel {
         let mut request = Request::post(uri)
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            // A member that has lost the others says so instead of waiting for them.
+            // A member without a leader then fails the call instead of waiting for one.
             .header("hasleader", "true");
         if let Some(token) = token {
             request = request.header("token", token);
@@ -136,7 +144,7 @@ impl Channel {
     }
 }
 
-/// One byte that says "not compressed", and the length.
+/// Adds the gRPC prefix: one byte for "not compressed", and the length.
 pub(super) fn framed(message: &Message) -> Bytes {
     let message = message.as_bytes();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
@@ -147,34 +155,34 @@ pub(super) fn framed(message: &Message) -> Bytes {
     frame.into()
 }
 
-/// The answers to one call, as they come.
-pub(super) struct Answers {
+/// The response messages of one call.
+pub(super) struct ResponseStream {
     body: RecvStream,
-    read: BytesMut,
+    buffer: BytesMut,
 }
 
-impl Answers {
-    pub(super) async fn of(response: ResponseFuture) -> Result<Self, Status> {
+impl ResponseStream {
+    pub(super) async fn new(response: ResponseFuture) -> Result<Self, Status> {
         let response = response.await?;
-        // An error may come instead of a body.
+        // A call that fails at once has its status in the headers, and no body.
         Status::read(response.headers())?;
-        Ok(Answers {
+        Ok(ResponseStream {
             body: response.into_body(),
-            read: BytesMut::new(),
+            buffer: BytesMut::new(),
         })
     }
 
-    /// The next answer; nothing where the call has ended well.
+    /// The next message, or `None` if the call has ended successfully.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            if let Some((head, rest)) = self.read.split_first_chunk::<5>() {
+            if let Some((head, rest)) = self.buffer.split_first_chunk::<5>() {
                 let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-                if length > LONGEST || head[0] != 0 {
+                if length > MAX_RESPONSE_BYTES || head[0] != 0 {
                     return Err(Status::new(UNAVAILABLE, "an answer that cannot be read"));
                 }
                 if rest.len() >= length {
-                    self.read.advance(5);
-                    return Ok(Some(self.read.split_to(length).freeze()));
+                    self.buffer.advance(5);
+                    return Ok(Some(self.buffer.split_to(length).freeze()));
                 }
             }
             let Some(data) = self.body.data().await else {
@@ -185,7 +193,7 @@ impl Answers {
             };
             let data = data?;
             self.body.flow_control().release_capacity(data.len())?;
-            self.read.extend_from_slice(&data);
+            self.buffer.extend_from_slice(&data);
         }
     }
 }
@@ -202,7 +210,7 @@ impl Status {
             "0" => Ok(()),
             code => {
                 let message = text("grpc-message").unwrap_or_default();
-                // Some account was changed since our login, which is worth nothing now.
+                // A change to any account invalidates all JWT tokens, so log in again.
                 let code = match message.contains("auth store is old") {
                     true => UNAUTHENTICATED,
                     false => code.parse().unwrap_or(UNAVAILABLE),
@@ -212,8 +220,8 @@ impl Status {
         }
     }
 
-    /// Whether this connection serves nobody: another one may lead to a member that does.
-    pub(super) fn is_end(&self) -> bool {
+    /// Whether to give up the connection. A new one may reach a member that can serve.
+    pub(super) fn ends_connection(&self) -> bool {
         matches!(self.code, UNAVAILABLE | UNAUTHENTICATED)
     }
 
@@ -223,12 +231,12 @@ impl Status {
 
     pub(super) fn fault(self) -> Fault {
         let kind = match self.code {
-            // The token of a login lasts for some minutes.
+            // A new connection gets a new auth token.
             UNAUTHENTICATED => FaultKind::ConnectionLost,
             UNAVAILABLE => FaultKind::NotServing,
             PERMISSION_DENIED => FaultKind::Permission,
-            EXHAUSTED if self.says("space") => FaultKind::OutOfMemory,
-            EXHAUSTED => FaultKind::Overloaded,
+            RESOURCE_EXHAUSTED if self.says("space") => FaultKind::OutOfMemory,
+            RESOURCE_EXHAUSTED => FaultKind::Overloaded,
             _ if self.says("authentication") || self.says("user name") => FaultKind::Auth,
             _ => FaultKind::ServerError,
         };

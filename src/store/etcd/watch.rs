@@ -1,4 +1,4 @@
-//! Notes of locks that were let go, or have run out: deletions of their keys.
+//! Release notifications. A lock that is released or expires shows as the deletion of its key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,26 +8,27 @@ use h2::SendStream;
 use h2::client::ResponseFuture;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
-use super::grpc::{Answers, Channel, Status, UNAVAILABLE, framed};
-use super::proto::{Message, Reader};
+use super::fields::{
+    event, key_value, watch_cancel_request, watch_create_request, watch_request, watch_response,
+};
+use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, framed};
+use super::protobuf::{Message, Reader};
+use super::txn::range;
 use crate::proto::{Fault, FaultKind};
 use crate::store::Notifier;
 
-/// A call that lasts as long as the connection, and tells of its end.
-pub(super) struct Watch {
+/// The connection's one watch stream. It stays open, so it also reports the end of the connection.
+pub(super) struct WatchStream {
     channel: Channel,
     requests: SendStream<Bytes>,
-    /// The number of each key that is watched.
-    numbers: HashMap<Arc<[u8]>, i64>,
-    last: i64,
-    /// Whether each watch that was asked for is there, in their order.
+    /// The watch id of each watched key.
+    ids: HashMap<Arc<[u8]>, i64>,
+    last_id: i64,
+    /// Whether each requested watch was created, in the order of the requests.
     created: UnboundedReceiver<bool>,
 }
 
-/// Only deletions are told.
-const NO_PUTS: i64 = 0;
-
-impl Watch {
+impl WatchStream {
     pub(super) async fn open(channel: &Channel, notifier: Notifier) -> Result<Self, Status> {
         let token = channel.token().await;
         let (response, requests) = channel.open("Watch/Watch", token.as_deref()).await?;
@@ -39,52 +40,52 @@ impl Watch {
             };
             notifier.disconnected(why);
         });
-        Ok(Watch {
+        Ok(WatchStream {
             channel: channel.clone(),
             requests,
-            numbers: HashMap::new(),
-            last: 0,
+            ids: HashMap::new(),
+            last_id: 0,
             created,
         })
     }
 
-    /// Asks for the notes of a key. [`Watch::confirmed`] must follow, once for each key and in the same
-    /// order.
+    /// Requests a watch. [`Self::confirmed`] must follow, once for each key and in the same order.
     pub(super) fn add(&mut self, key: &Arc<[u8]>) -> Result<(), Status> {
-        self.last += 1;
-        self.numbers.insert(Arc::clone(key), self.last);
-        let create = Message::new().bytes(1, key);
-        let create = create.number(5, NO_PUTS).number(7, self.last);
-        self.send(Message::new().message(1, create))
+        use watch_create_request::{FILTER_NO_PUT, FILTERS, KEY, WATCH_ID};
+        self.last_id += 1;
+        self.ids.insert(Arc::clone(key), self.last_id);
+        let request = Message::new()
+            .bytes(KEY, key)
+            .number(FILTERS, FILTER_NO_PUT)
+            .number(WATCH_ID, self.last_id);
+        self.send(watch_request::CREATE, request)
     }
 
-    /// Whether the notes arrive from now on.
+    /// Waits for the server's answer to [`Self::add`]. Returns whether the key is now watched.
     pub(super) async fn confirmed(&mut self, key: &[u8]) -> Result<bool, Status> {
         if self.created.recv().await.unwrap_or(false) {
             return Ok(true);
         }
-        // The watch keeps the login that it began with, and other calls get a new one. So a key that
-        // can be read could be watched over a new connection.
-        match self
-            .channel
-            .call("KV/Range", Message::new().bytes(1, key))
-            .await
-        {
-            Ok(_) => Err(Status::new(UNAVAILABLE, "the login has run out")),
-            Err(status) if status.is_end() => Err(status),
+        // The stream keeps the auth token that it was opened with, while other calls renew theirs. So
+        // if the key can be read, a new connection could watch it.
+        match self.channel.call("KV/Range", range(key)).await {
+            Ok(_) => Err(Status::new(UNAVAILABLE, "the auth token has expired")),
+            Err(status) if status.ends_connection() => Err(status),
             Err(_) => Ok(false),
         }
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Result<(), Status> {
-        match self.numbers.remove(key) {
-            Some(number) => self.send(Message::new().message(2, Message::new().number(1, number))),
-            None => Ok(()),
-        }
+        let Some(id) = self.ids.remove(key) else {
+            return Ok(());
+        };
+        let request = Message::new().number(watch_cancel_request::WATCH_ID, id);
+        self.send(watch_request::CANCEL, request)
     }
 
-    fn send(&mut self, message: Message) -> Result<(), Status> {
-        Ok(self.requests.send_data(framed(&message), false)?)
+    fn send(&mut self, kind: u8, request: Message) -> Result<(), Status> {
+        let request = Message::new().message(kind, request);
+        Ok(self.requests.send_data(framed(&request), false)?)
     }
 }
 
@@ -93,19 +94,20 @@ async fn listen(
     notifier: &Notifier,
     confirm: &UnboundedSender<bool>,
 ) -> Result<(), Status> {
-    const DELETED: i64 = 1;
-    let mut answers = Answers::of(response).await?;
-    while let Some(answer) = answers.next().await? {
-        let answer = Reader(&answer);
-        let (created, cancelled) = (answer.number(3) != 0, answer.number(4) != 0);
-        if created {
-            let _ = confirm.send(!cancelled);
-        } else if cancelled && answer.number(5) != 0 {
-            // It was behind what the store keeps of its past, and may have missed a release.
+    let mut responses = ResponseStream::new(response).await?;
+    while let Some(response) = responses.next().await? {
+        let response = Reader(&response);
+        let canceled = response.flag(watch_response::CANCELED);
+        if response.flag(watch_response::CREATED) {
+            let _ = confirm.send(!canceled);
+        } else if canceled && response.number(watch_response::COMPACT_REVISION) != 0 {
+            // The watch fell behind the history that etcd keeps, and may have missed a release.
             return Err(Status::new(UNAVAILABLE, "a watch was compacted away"));
         }
-        for event in answer.all(11).filter(|event| event.number(1) == DELETED) {
-            notifier.released(event.message(2).bytes(1).to_vec());
+        for change in response.repeated(watch_response::EVENTS) {
+            if change.number(event::TYPE) == event::TYPE_DELETE {
+                notifier.released(change.message(event::KV).bytes(key_value::KEY).to_vec());
+            }
         }
     }
     Ok(())

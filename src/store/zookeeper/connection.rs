@@ -19,9 +19,9 @@ use crate::store::{Notifier, members};
 #[derive(Clone)]
 pub(super) struct Member {
     /// Host and port.
-    pub(super) place: (String, u16),
+    pub(super) place: members::Member,
     /// User name and password.
-    pub(super) account: Option<(String, String)>,
+    pub(super) account: Option<members::Account>,
 }
 
 /// What the servers know a session by, and how long they keep it without a word from us. Whoever
@@ -96,7 +96,7 @@ impl Connection {
         old: Option<&Session>,
         notifier: Option<Notifier>,
     ) -> Result<Option<Connection>, Fault> {
-        let mut tcp = members::connect(&member.place).await?;
+        let mut tcp = member.place.dial().await?;
         let there = tcp.peer_addr().map_err(socket_fault)?;
         // Never for less than was asked for.
         let millis = lasts.as_nanos().div_ceil(1_000_000);
@@ -129,7 +129,7 @@ impl Connection {
             session,
             there,
         };
-        if let Some((username, password)) = &member.account {
+        if let Some(members::Account { username, password }) = &member.account {
             let login = Record::new().int(0).text("digest");
             let login = login.text(format!("{username}:{password}"));
             let login = connection.call(AUTH, login).await;

@@ -15,7 +15,7 @@ use crate::store::Notifier;
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
-pub(crate) struct Locks {
+pub(crate) struct ZookeeperStore {
     pub(super) member: Member,
     pub(super) connection: Connection,
     /// Who is told when this server is of no use.
@@ -35,7 +35,7 @@ pub(super) struct Seen {
 /// So often something is tried that others keep changing.
 const TRIES: usize = 8;
 
-impl Locks {
+impl ZookeeperStore {
     pub(super) async fn answer(&self, op: &Op) -> Reply {
         for _ in 0..TRIES {
             match self.attempt(op).await {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::address::Address;
-use super::members::{self, Form, Members};
+use super::members::{self, Account, Members, UrlSyntax};
 use super::{Notifier, Store};
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
 
@@ -32,11 +32,11 @@ mod tree;
 
 use connection::{ADD_WATCH, Connection, Failure, Member, UNIMPLEMENTED};
 use jute::Record;
-pub(super) use locks::Locks;
+pub(super) use locks::ZookeeperStore;
 
-pub(super) const FORM: Form = Form {
-    port: 2181,
-    secure: None,
+pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
+    default_port: 2181,
+    tls_scheme: None,
     remedy: "write zookeeper://host:2181; give user names and passwords before the host, encoded as in \
              %40 for @",
     address: Address::Zookeeper,
@@ -45,7 +45,7 @@ pub(super) const FORM: Form = Form {
 /// How long a client that is gone counts as one that waits for locks.
 const LASTS: Duration = Duration::from_secs(6);
 
-impl Store for Locks {
+impl Store for ZookeeperStore {
     type Address = Members;
 
     /// Each may need a connection, and a server has 60 for one address as a rule.
@@ -55,14 +55,14 @@ impl Store for Locks {
         members: Members,
         who: Credentials,
         notifier: Notifier,
-    ) -> Result<(Locks, NodeIdentity), Fault> {
-        let account = members::account(who)?;
-        let reach = async |place: &(String, u16)| {
+    ) -> Result<(ZookeeperStore, NodeIdentity), Fault> {
+        let account = Account::from_credentials(who)?;
+        let reach = async |place: &members::Member| {
             let (place, account) = (place.clone(), account.clone());
             reach(Member { place, account }).await
         };
-        let (mut locks, identity) = members.meet(reach).await?;
-        // Only now, since the end of any other connection is no news.
+        let (mut locks, identity) = members.connect_any(reach).await?;
+        // Only now, since the end of any other connection is no notifier.
         let session = Some(&locks.connection.session);
         locks.notifier = Some(notifier.clone());
         let connection = Connection::open(&locks.member, LASTS, session, Some(notifier)).await?;
@@ -103,7 +103,7 @@ impl Store for Locks {
 }
 
 /// Begins a session, for which a majority is needed.
-async fn reach(mut member: Member) -> Result<(Locks, NodeIdentity), Fault> {
+async fn reach(mut member: Member) -> Result<(ZookeeperStore, NodeIdentity), Fault> {
     let connection = Connection::open(&member, LASTS, None, None).await?;
     let connection = connection.ok_or(Fault::from(FaultKind::NotServing))?;
     // An old server hangs up on this, and so on whoever waits for a lock.
@@ -113,8 +113,11 @@ async fn reach(mut member: Member) -> Result<(Locks, NodeIdentity), Fault> {
         return Err(Fault::new(FaultKind::NotSetUp, detail));
     }
     // Each lock has connections of its own: to this server, also while no name can be resolved.
-    member.place = (connection.there.ip().to_string(), connection.there.port());
-    let locks = Locks {
+    member.place = members::Member {
+        host: connection.there.ip().to_string(),
+        port: connection.there.port(),
+    };
+    let locks = ZookeeperStore {
         member,
         connection,
         notifier: None,
@@ -122,7 +125,7 @@ async fn reach(mut member: Member) -> Result<(Locks, NodeIdentity), Fault> {
     let root = locks.root().await.map_err(Failure::fault)?;
     // The same on all members, and on no other cluster.
     let (created, since) = root.born;
-    let identity = members::introduction(format!("{created:x}-{since:x}"));
+    let identity = members::identity(format!("{created:x}-{since:x}"));
     Ok((locks, identity))
 }
 
@@ -163,7 +166,10 @@ mod tests {
             }
         });
         Member {
-            place: ("localhost".to_owned(), port),
+            place: members::Member {
+                host: "localhost".to_owned(),
+                port,
+            },
             account: None,
         }
     }
@@ -171,7 +177,7 @@ mod tests {
     #[tokio::test]
     async fn a_lock_stays_with_the_server_that_was_reached() {
         let (locks, _) = reach(member(0)).await.ok().unwrap();
-        let host = &locks.member.place.0;
+        let host = &locks.member.place.host;
         assert!(host.parse::<IpAddr>().is_ok(), "{host}");
     }
 

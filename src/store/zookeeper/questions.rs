@@ -7,13 +7,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connection::{Failure, GET_CHILDREN, SYNC};
 use super::jute::{Fields, Record};
-use super::locks::Locks;
+use super::locks::ZookeeperStore;
 use super::tree::{Held, ROOT, data, key_of, path};
 use crate::net::dial::socket_fault;
 use crate::proto::{AdminOp, AdminReply, Fault, KeyState, OwnerToken, ServerInfo, printable};
-use crate::store::members;
 
-impl Locks {
+impl ZookeeperStore {
     pub(super) async fn question(&self, admin_op: &AdminOp) -> Result<AdminReply, Failure> {
         Ok(match admin_op {
             AdminOp::Read(keys) => {
@@ -99,7 +98,7 @@ impl Locks {
 
     /// As the member says where it is asked without a session, if it is allowed to.
     async fn version(&self) -> Result<Option<String>, Fault> {
-        let mut tcp = members::connect(&self.member.place).await?;
+        let mut tcp = self.member.place.dial().await?;
         let mut said = String::new();
         tcp.write_all(b"srvr").await.map_err(socket_fault)?;
         tcp.read_to_string(&mut said).await.map_err(socket_fault)?;

@@ -1,4 +1,4 @@
-//! Single requests to a real server.
+//! Single operations against a real server.
 
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -10,11 +10,12 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::proto::Credentials;
+use crate::store::etcd::protobuf::{Message, Reader};
 use crate::store::members::Members;
 use crate::store::{Address, Notifier, ParsedUrl, Store};
 
 /// A server process of its own.
-struct Live {
+struct Server {
     members: Members,
     server: Child,
     _dir: tempfile::TempDir,
@@ -31,14 +32,14 @@ fn reserve() -> Socket {
     socket
 }
 
-impl Drop for Live {
+impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.server.kill();
         let _ = self.server.wait();
     }
 }
 
-impl Live {
+impl Server {
     fn start() -> Self {
         let (ports, dir) = ([reserve(), reserve()], tempfile::tempdir().unwrap());
         let port = |socket: &Socket| socket.local_addr().unwrap().as_socket().unwrap().port();
@@ -61,7 +62,7 @@ impl Live {
         let Address::Etcd(members) = address else {
             panic!("{url}");
         };
-        Live {
+        Server {
             members,
             server: server.unwrap(),
             _dir: dir,
@@ -69,13 +70,13 @@ impl Live {
         }
     }
 
-    async fn session(&self) -> Session {
+    async fn connect(&self) -> EtcdStore {
         loop {
-            // What is said unasked is of no interest here.
+            // These tests ignore notifications.
             let notifier = Notifier(mpsc::unbounded_channel().0);
             let members = self.members.clone();
-            match Session::connect(members, Credentials::default(), notifier).await {
-                Ok((session, _)) => return session,
+            match EtcdStore::connect(members, Credentials::default(), notifier).await {
+                Ok((store, _)) => return store,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }
         }
@@ -93,7 +94,7 @@ fn grant(lock: u8, owner: u8) -> Op {
     }
 }
 
-/// A grant that leaves a wish where the lock is held.
+/// A grant that leaves a waiter mark where the lock is held.
 fn wanted(lock: u8, owner: u8) -> Op {
     let mut op = grant(lock, owner);
     if let Op::Grant { wanted, .. } = &mut op {
@@ -112,21 +113,23 @@ fn token(lock: u8, owner: u8) -> OwnerToken {
     OwnerToken::new(bytes)
 }
 
-/// It may go again at once, and its next lease has the same number.
+/// A retry of the grant uses the same lease id.
 #[tokio::test]
 async fn a_refused_grant_leaves_no_lease_behind() {
     const LOCKS: u8 = 64;
-    let live = Live::start();
-    let mut session = live.session().await;
+    /// The field `leases` of `LeaseLeasesResponse`.
+    const LEASES: u8 = 2;
+    let server = Server::start();
+    let mut store = server.connect().await;
     let grants = |owner| {
         (0..LOCKS)
             .map(|lock| grant(lock, owner))
             .collect::<Vec<_>>()
     };
-    let first = session.serve(&grants(1)).await.unwrap().replies;
+    let first = store.serve(&grants(1)).await.unwrap().replies;
     let granted = |reply: &Reply| matches!(reply, Reply::Granted { stored: Some(_) });
     assert!(first.iter().all(granted), "{first:?}");
-    let second = session.serve(&grants(2)).await.unwrap().replies;
+    let second = store.serve(&grants(2)).await.unwrap().replies;
     let contender = |reply: &Reply| {
         matches!(
             reply,
@@ -137,48 +140,43 @@ async fn a_refused_grant_leaves_no_lease_behind() {
         )
     };
     assert!(second.iter().all(contender), "{second:?}");
-    let leases = session
+    let leases = store
+        .api
         .channel
         .call("Lease/LeaseLeases", Message::new())
         .await;
-    let leases = leases.ok().unwrap();
-    assert_eq!(Reader(&leases).all(2).count(), usize::from(LOCKS));
+    let leases = leases.unwrap();
+    assert_eq!(Reader(&leases).repeated(LEASES).count(), usize::from(LOCKS));
 }
 
-/// It was under way when its member lost the leader, and its release went through another one.
+/// The grant was in flight when its member lost the leader, and the release took another member.
 #[tokio::test]
 async fn a_grant_that_comes_after_its_release_has_no_effect() {
-    let live = Live::start();
-    let session = live.session().await;
+    let server = Server::start();
+    let store = server.connect().await;
     let (key, owner) = (key(1), token(1, 1));
     let late = proposed(None);
-    assert!(session.release(&key, &owner).await.is_ok());
-    let lease = Message::new().number(1, 60).number(2, lease_of(&owner));
-    let made = session.channel.call("Lease/LeaseGrant", lease).await;
+    assert!(store.release(&key, &owner).await.is_ok());
+    let made = store.api.grant_lease(Some(lease_of(&owner)), 60).await;
     assert!(made.is_ok());
-    let taken = session.take(&key, &owner, late, None).await;
-    assert!(matches!(taken, Ok(Taken::TokenTooLow { stored, .. }) if stored >= late));
+    let taken = store
+        .create(&key, &owner, late, RegisterGuard::BelowToken)
+        .await;
+    assert!(
+        matches!(taken, Ok(Creation::TokenTooLow(seen)) if decode_token(seen.as_ref()) >= late)
+    );
 }
 
-#[test]
-fn an_ipv6_address_is_a_place_for_requests() {
-    for host in ["::1", "127.0.0.1", "a.example"] {
-        let origin = super::super::origin("http", host, 2379);
-        assert!(origin.parse::<http::Uri>().is_ok(), "{origin}");
-    }
-}
-
-/// The lease of a lock keeps its length, so that a longer one takes its place.
+/// A longer TTL needs a new lease, to which the label and the waiter mark must move.
 #[tokio::test]
-async fn a_longer_lease_has_all_that_the_one_before_had() {
-    let live = Live::start();
-    let mut session = live.session().await;
+async fn a_replaced_lease_keeps_label_and_waiter_mark() {
+    let server = Server::start();
+    let mut store = server.connect().await;
     let (key, owner) = (key(1), token(1, 1));
-    session.serve(&[grant(1, 1)]).await.unwrap();
-    session.serve(&[wanted(1, 2)]).await.unwrap();
-    let label = Message::new().bytes(1, &label_key(&key)).bytes(2, b"here");
-    let label = label.number(3, lease_of(&owner));
-    session.channel.call("KV/Put", label).await.ok().unwrap();
+    store.serve(&[grant(1, 1)]).await.unwrap();
+    store.serve(&[wanted(1, 2)]).await.unwrap();
+    let label = Txn::new().put(&label_key(&key), b"here", lease_of(&owner));
+    store.api.commit(label).await.unwrap();
     let longer = |ttl_millis| Op::Extend {
         key: Arc::clone(&key),
         owner,
@@ -187,85 +185,83 @@ async fn a_longer_lease_has_all_that_the_one_before_had() {
         token: None,
     };
     for seconds in [120, 30, 180] {
-        let replies = session
+        let replies = store
             .serve(&[longer(seconds * 1000)])
             .await
             .unwrap()
             .replies;
         assert_eq!(replies, [Reply::Renewed]);
     }
-    let lease = session.read(&key).await.ok().unwrap().unwrap().lease;
+    let lease = store.api.get(&key).await.unwrap().unwrap().lease;
     assert_ne!(lease, lease_of(&owner));
-    let lasts = Message::new().number(1, lease);
-    let lasts = session.channel.call("Lease/LeaseTimeToLive", lasts).await;
-    assert!(Reader(&lasts.ok().unwrap()).number(3) > 170);
-    assert!(session.read(&label_key(&key)).await.ok().unwrap().is_some());
+    assert!(store.api.time_to_live(lease).await.unwrap() > 170);
+    assert!(store.api.get(&label_key(&key)).await.unwrap().is_some());
     let until = crate::clock::Instant::FAR;
     let release = || Op::Release {
         key: Arc::clone(&key),
         owner,
         until,
     };
-    // Whoever waits is known over a new lease, too.
+    // The release still learns of the waiter.
     for (deleted, listeners) in [(true, 2), (false, 0)] {
-        let replies = session.serve(&[release()]).await.unwrap().replies;
+        let replies = store.serve(&[release()]).await.unwrap().replies;
         assert_eq!(replies, [Reply::Released { deleted, listeners }]);
     }
 }
 
-/// It has got stuck with its new lease in hand, and goes on when nobody waits for it any more.
+/// The late extension was delayed on an old connection after it had created its new lease.
 #[tokio::test]
 async fn an_extension_that_arrives_late_replaces_no_later_one() {
-    let live = Live::start();
-    let mut session = live.session().await;
+    let server = Server::start();
+    let mut store = server.connect().await;
     let (key, owner) = (key(1), token(1, 1));
-    session.serve(&[grant(1, 1)]).await.unwrap();
-    let before = session.read(&key).await.ok().unwrap().unwrap();
+    store.serve(&[grant(1, 1)]).await.unwrap();
+    let before = store.api.get(&key).await.unwrap().unwrap();
     // One that is longer, and one that is not, over the next connection.
     for seconds in [180, 60] {
-        let session = live.session().await;
-        let before = session.read(&key).await.ok().unwrap().unwrap();
-        let extended = session.extend(&key, &owner, seconds).await;
+        let store = server.connect().await;
+        let before = store.api.get(&key).await.unwrap().unwrap();
+        let extended = store.extend(&key, &owner, seconds).await;
         assert_eq!(extended.ok(), Some(Reply::Renewed));
-        let held = session.read(&key).await.ok().unwrap().unwrap();
-        let late = session.relet(&key, &owner, &before, 120).await;
+        let held = store.api.get(&key).await.unwrap().unwrap();
+        let late = store.replace_lease(&key, &owner, &before, 120).await;
         assert_eq!(late.ok(), Some(false));
-        let after = session.read(&key).await.ok().unwrap().unwrap();
+        let after = store.api.get(&key).await.unwrap().unwrap();
         assert_eq!(after.lease, held.lease);
         // It costs no more than one write for each connection.
-        session.extend(&key, &owner, 60).await.ok().unwrap();
-        let after = session.read(&key).await.ok().unwrap().unwrap();
-        assert_eq!(after.changed, held.changed);
+        store.extend(&key, &owner, 60).await.unwrap();
+        let after = store.api.get(&key).await.unwrap().unwrap();
+        assert_eq!(after.mod_revision, held.mod_revision);
     }
-    let late = session.relet(&key, &owner, &before, 120).await;
+    let late = store.replace_lease(&key, &owner, &before, 120).await;
     assert_eq!(late.ok(), Some(false));
 }
 
-/// The wish would stay for good.
+/// The waiter mark would stay forever.
 #[tokio::test]
-async fn nobody_waits_for_what_ends_with_no_lease() {
-    let live = Live::start();
-    let mut session = live.session().await;
-    let foreign = Message::new().bytes(1, &key(1)).bytes(2, b"theirs");
-    session.channel.call("KV/Put", foreign).await.ok().unwrap();
-    let replies = session.serve(&[wanted(1, 1)]).await.unwrap().replies;
+async fn a_key_without_a_lease_gets_no_waiter_mark() {
+    let server = Server::start();
+    let mut store = server.connect().await;
+    let foreign = Txn::new().put(&key(1), b"theirs", NO_LEASE);
+    store.api.commit(foreign).await.unwrap();
+    let replies = store.serve(&[wanted(1, 1)]).await.unwrap().replies;
     assert_eq!(replies, [Reply::Failed(FaultKind::NotALock.into())]);
-    let wish = session.read(&[&key(1), WISH].concat()).await;
-    assert!(wish.ok().unwrap().is_none());
+    let mark = store.api.get(&waiter_key(&key(1))).await;
+    assert!(mark.unwrap().is_none());
 }
 
 /// Tokens grow from holder to holder, whatever is proposed.
 #[tokio::test]
 async fn a_proposal_that_is_too_low_is_raised() {
-    let live = Live::start();
-    let mut session = live.session().await;
+    let server = Server::start();
+    let mut store = server.connect().await;
     let mut last = 0;
     for (round, proposal) in (1..).zip([1280, 1280, 128, 12_800, 0]) {
         let (owner, mut op) = (token(1, round), grant(1, round));
         if let Op::Grant { proposal: it, .. } = &mut op {
             *it = Some(proposal);
         }
-        let replies = session.serve(&[op]).await.unwrap().replies;
+        let replies = store.serve(&[op]).await.unwrap().replies;
         let [
             Reply::Granted {
                 stored: Some(token),
@@ -285,7 +281,7 @@ async fn a_proposal_that_is_too_low_is_raised() {
             to: last + 128,
             past: false,
         };
-        let replies = session.serve(&[raise]).await.unwrap().replies;
+        let replies = store.serve(&[raise]).await.unwrap().replies;
         assert_eq!(replies, [Reply::Raised(Some(last + 128))]);
         last += 128;
         let until = crate::clock::Instant::FAR;
@@ -294,6 +290,6 @@ async fn a_proposal_that_is_too_low_is_raised() {
             owner,
             until,
         };
-        session.serve(&[release]).await.unwrap();
+        store.serve(&[release]).await.unwrap();
     }
 }

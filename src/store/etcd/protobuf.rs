@@ -1,4 +1,10 @@
-//! Protocol buffers, as far as etcd's messages need them. Fields have the numbers of `rpc.proto`.
+//! The protobuf wire format, as far as etcd's messages need it. All their field numbers are below 16,
+//! so a tag is one byte.
+
+const VARINT: u8 = 0;
+const FIXED_64: u8 = 1;
+const LENGTH_DELIMITED: u8 = 2;
+const FIXED_32: u8 = 5;
 
 /// A message that is being written.
 #[derive(Clone, Debug, Default)]
@@ -10,13 +16,13 @@ impl Message {
     }
 
     pub(super) fn number(mut self, field: u8, number: i64) -> Self {
-        self.0.push(field << 3);
+        self.0.push(field << 3 | VARINT);
         self.varint(number as u64);
         self
     }
 
     pub(super) fn bytes(mut self, field: u8, bytes: &[u8]) -> Self {
-        self.0.push(field << 3 | 2);
+        self.0.push(field << 3 | LENGTH_DELIMITED);
         self.varint(bytes.len() as u64);
         self.0.extend_from_slice(bytes);
         self
@@ -39,7 +45,7 @@ impl Message {
     }
 }
 
-/// A message that is read. What is not there is zero or empty, and nonsense ends it.
+/// A message that is being read. An absent field is zero or empty. Reading stops at malformed bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
@@ -50,7 +56,7 @@ enum Value<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn number(self, field: u64) -> i64 {
+    pub(super) fn number(self, field: u8) -> i64 {
         let number = self.fields(field).find_map(|value| match value {
             Value::Number(number) => Some(number as i64),
             Value::Bytes(_) => None,
@@ -58,39 +64,43 @@ impl<'a> Reader<'a> {
         number.unwrap_or(0)
     }
 
-    pub(super) fn bytes(self, field: u64) -> &'a [u8] {
-        self.all(field).next().unwrap_or_default().0
+    pub(super) fn flag(self, field: u8) -> bool {
+        self.number(field) != 0
     }
 
-    pub(super) fn message(self, field: u64) -> Reader<'a> {
+    pub(super) fn bytes(self, field: u8) -> &'a [u8] {
+        self.repeated(field).next().unwrap_or_default().0
+    }
+
+    pub(super) fn message(self, field: u8) -> Reader<'a> {
         Reader(self.bytes(field))
     }
 
-    /// Each message, or text, of a repeated field.
-    pub(super) fn all(self, field: u64) -> impl Iterator<Item = Reader<'a>> {
+    /// Each message or string of a repeated field.
+    pub(super) fn repeated(self, field: u8) -> impl Iterator<Item = Reader<'a>> {
         self.fields(field).filter_map(|value| match value {
             Value::Bytes(bytes) => Some(Reader(bytes)),
             Value::Number(_) => None,
         })
     }
 
-    fn fields(self, wanted: u64) -> impl Iterator<Item = Value<'a>> {
+    fn fields(self, wanted: u8) -> impl Iterator<Item = Value<'a>> {
         let mut rest = self.0;
         let fields = std::iter::from_fn(move || {
             let tag = varint(&mut rest)?;
-            let value = match tag & 7 {
-                0 => Value::Number(varint(&mut rest)?),
-                1 => Value::Bytes(take(&mut rest, 8)?),
-                2 => {
+            let value = match tag as u8 & 7 {
+                VARINT => Value::Number(varint(&mut rest)?),
+                FIXED_64 => Value::Bytes(take(&mut rest, 8)?),
+                LENGTH_DELIMITED => {
                     let length = varint(&mut rest)?;
                     Value::Bytes(take(&mut rest, length)?)
                 }
-                5 => Value::Bytes(take(&mut rest, 4)?),
+                FIXED_32 => Value::Bytes(take(&mut rest, 4)?),
                 _ => return None,
             };
             Some((tag >> 3, value))
         });
-        fields.filter_map(move |(field, value)| (field == wanted).then_some(value))
+        fields.filter_map(move |(field, value)| (field == u64::from(wanted)).then_some(value))
     }
 }
 
@@ -129,19 +139,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(number: i64, text: Vec<u8>) {
+        fn fields_survive_a_round_trip(number: i64, text: Vec<u8>) {
             let message = Message::new().number(4, number).bytes(5, &text).bytes(5, b"x");
             let reader = Reader(message.as_bytes());
             prop_assert_eq!(reader.number(4), number);
             prop_assert_eq!(reader.bytes(5), &text[..]);
-            prop_assert_eq!(reader.all(5).count(), 2);
+            prop_assert_eq!(reader.repeated(5).count(), 2);
             prop_assert_eq!(reader.number(6), 0);
         }
 
         #[test]
-        fn nonsense_does_no_harm(bytes: Vec<u8>) {
+        fn malformed_bytes_do_not_panic(bytes: Vec<u8>) {
             for field in 0..20 {
-                let _ = (Reader(&bytes).number(field), Reader(&bytes).all(field).count());
+                let _ = (Reader(&bytes).number(field), Reader(&bytes).repeated(field).count());
             }
         }
     }

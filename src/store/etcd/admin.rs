@@ -1,0 +1,141 @@
+//! Admin operations: `status`, `list`, forced release, labels and `check`.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::EtcdStore;
+use super::connect::PROBE_KEY;
+use super::format::seconds;
+use super::grpc::Status;
+use super::locks::MAX_ATTEMPTS;
+use super::txn::{NO_LEASE, Txn};
+use crate::proto::side_keys::{label_key, label_of};
+use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, OwnerToken, ServerInfo, printable};
+
+/// The most keys in one page of a listing.
+const PAGE_SIZE: i64 = 500;
+
+impl EtcdStore {
+    pub(super) async fn admin(&self, admin_op: &AdminOp) -> Result<AdminReply, Status> {
+        Ok(match admin_op {
+            AdminOp::Read(keys) => {
+                let states = keys.iter().map(|key| self.key_state(key));
+                AdminReply::Keys(try_join_all(states).await?)
+            }
+            AdminOp::List { start, from } => self.list(start, from.as_deref()).await?,
+            AdminOp::ForceRelease(key) => AdminReply::Keys(vec![self.force_release(key).await?]),
+            AdminOp::Label {
+                locks,
+                text,
+                lasts,
+                leave,
+            } => {
+                let new_ttl = leave.then_some(*lasts);
+                let labels = locks
+                    .iter()
+                    .map(|(key, owner)| self.label(key, owner, text, new_ttl));
+                let done = try_join_all(labels).await?;
+                AdminReply::Done(done.into_iter().all(|done| done))
+            }
+            AdminOp::Inspect(key) => AdminReply::Server(Box::new(self.inspect(key).await?)),
+            // etcd does not report its time, so this only measures a round trip. A refusal is one too.
+            AdminOp::Time => match self.api.get(PROBE_KEY).await {
+                Err(status) if !status.says("permission denied") => return Err(status),
+                _ => AdminReply::Time(None),
+            },
+        })
+    }
+
+    async fn inspect(&self, key: &[u8]) -> Result<ServerInfo, Status> {
+        // No key is created at revision 1, so this writes nothing. But etcd refuses it for every reason
+        // for which it would refuse a grant.
+        let dry_run = Txn::new().if_created_at(key, 1).put(key, b"", NO_LEASE);
+        let fault = match self.api.commit(dry_run).await {
+            Err(status) if status.ends_connection() => return Err(status),
+            result => result.err().map(Status::fault),
+        };
+        Ok(ServerInfo {
+            product: Some("etcd".into()),
+            version: Some(printable(&self.api.version().await?)),
+            fault,
+            tried: true,
+            ..ServerInfo::default()
+        })
+    }
+
+    async fn key_state(&self, key: &[u8]) -> Result<KeyState, Status> {
+        let label = label_key(key);
+        let (lock, label) = tokio::try_join!(self.api.get(key), self.api.get(&label))?;
+        let Some(lock) = lock else {
+            return Ok(KeyState::Absent);
+        };
+        let left = self.api.time_to_live(lock.lease).await?;
+        let left = Duration::from_secs(left.max(0) as u64);
+        let label = label.and_then(|label| label_of(&lock.value, &label.value));
+        Ok(KeyState::read(&lock.value, Some(left), label))
+    }
+
+    async fn list(&self, prefix: &[u8], from: Option<&[u8]>) -> Result<AdminReply, Status> {
+        let page = self.api.keys(prefix, from.unwrap_or(prefix), PAGE_SIZE);
+        let (names, more) = page.await?;
+        // The next page starts at the smallest key after the last one.
+        let last = names.last().filter(|_| more);
+        let next = last.map(|last| [&last[..], b"\0"].concat());
+        Ok(AdminReply::Names { names, next })
+    }
+
+    /// Deletes exactly the lock whose state it returns. A key that is not a lock is left alone.
+    async fn force_release(&self, key: &[u8]) -> Result<KeyState, Status> {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(lock) = self.api.get(key).await? else {
+                return Ok(KeyState::Absent);
+            };
+            let before = self.key_state(key).await?;
+            if before.owner().is_none() {
+                return Ok(before);
+            }
+            let txn = Txn::new()
+                .if_value(key, &lock.value)
+                .if_lease(key, lock.lease)
+                .delete(key);
+            if self.api.commit(txn).await? {
+                // This deletes the keys beside the lock.
+                self.api.revoke_in_background(lock.lease);
+                return Ok(before);
+            }
+        }
+        Ok(KeyState::Failed(FaultKind::Busy.into()))
+    }
+
+    /// Writes the label of a lock that is this owner's, or deletes it if `text` is empty. With
+    /// `new_ttl`, the lock then expires after that time.
+    async fn label(
+        &self,
+        key: &[u8],
+        owner: &OwnerToken,
+        text: &str,
+        new_ttl: Option<Duration>,
+    ) -> Result<bool, Status> {
+        let Some(mut lock) = self.api.get(key).await? else {
+            return Ok(false);
+        };
+        if let Some(ttl) = new_ttl {
+            let seconds = seconds(ttl.as_millis() as u64);
+            if !self.replace_lease(key, owner, &lock, seconds).await? {
+                return Ok(false);
+            }
+            lock = self.api.get(key).await?.unwrap_or(lock);
+        }
+        let txn = Txn::new().if_value(key, &owner.hex());
+        let txn = match text {
+            "" => txn.delete(&label_key(key)),
+            // The label shares the lock's lease, and so is deleted with it.
+            _ => {
+                let label = format!("{} {text}", owner.text());
+                txn.put(&label_key(key), label.as_bytes(), lock.lease)
+            }
+        };
+        self.api.commit(txn).await
+    }
+}

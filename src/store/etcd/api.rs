@@ -1,0 +1,139 @@
+//! The calls of etcd's KV and Lease services that locks use.
+
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+
+use super::fields::{
+    key_value, lease_grant_request, lease_request, lease_response, range_request, range_response,
+    response, response_header, status_response,
+};
+use super::grpc::{Channel, NOT_FOUND, Status};
+use super::protobuf::{Message, Reader};
+use super::txn::{KeyValue, Txn, TxnResult, range};
+
+/// Typed calls over one connection.
+pub(super) struct Api {
+    pub(super) channel: Channel,
+    /// The store's revision in the first KV response on this connection.
+    first_revision: OnceLock<i64>,
+}
+
+impl Api {
+    pub(super) fn new(channel: Channel) -> Self {
+        Api {
+            channel,
+            first_revision: OnceLock::new(),
+        }
+    }
+
+    async fn call_kv(&self, method: &str, request: Message) -> Result<Bytes, Status> {
+        let reply = self.channel.call(method, request).await?;
+        let header = Reader(&reply).message(response::HEADER);
+        let revision = || header.number(response_header::REVISION);
+        self.first_revision.get_or_init(revision);
+        Ok(reply)
+    }
+
+    /// Whether `pair` was written after this connection got its first response.
+    pub(super) fn is_newer_than_connection(&self, pair: &KeyValue) -> bool {
+        let first = self.first_revision.get();
+        first.is_some_and(|first| pair.mod_revision > *first)
+    }
+
+    /// A linearizable read: the leader confirms with a majority that it still leads.
+    pub(super) async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, Status> {
+        let reply = self.call_kv("KV/Range", range(key)).await?;
+        Ok(KeyValue::first_of(Reader(&reply)))
+    }
+
+    /// Up to `limit` keys with this prefix, starting at `from`, and whether there are more.
+    pub(super) async fn keys(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        limit: i64,
+    ) -> Result<(Vec<Vec<u8>>, bool), Status> {
+        let request = range(from)
+            .bytes(range_request::RANGE_END, &prefix_end(prefix))
+            .number(range_request::LIMIT, limit)
+            .number(range_request::KEYS_ONLY, 1);
+        let reply = self.call_kv("KV/Range", request).await?;
+        let pairs = Reader(&reply).repeated(range_response::KVS);
+        let keys = pairs.map(|pair| pair.bytes(key_value::KEY).to_vec());
+        Ok((keys.collect(), Reader(&reply).flag(range_response::MORE)))
+    }
+
+    pub(super) async fn txn(&self, txn: Txn) -> Result<TxnResult, Status> {
+        let reply = self.call_kv("KV/Txn", txn.into_request()).await?;
+        Ok(TxnResult::read(Reader(&reply)))
+    }
+
+    /// Runs a transaction, and returns whether its conditions held.
+    pub(super) async fn commit(&self, txn: Txn) -> Result<bool, Status> {
+        Ok(self.txn(txn).await?.succeeded)
+    }
+
+    /// Creates a lease and returns its id. Without an `id`, etcd chooses one.
+    pub(super) async fn grant_lease(&self, id: Option<i64>, seconds: i64) -> Result<i64, Status> {
+        let request = Message::new()
+            .number(lease_grant_request::TTL, seconds)
+            .number(lease_grant_request::ID, id.unwrap_or(0));
+        let reply = self.channel.call("Lease/LeaseGrant", request).await?;
+        Ok(Reader(&reply).number(lease_response::ID))
+    }
+
+    /// Restarts a lease's timer. Returns its TTL in seconds, or zero if it has expired.
+    pub(super) async fn keep_alive(&self, lease: i64) -> Result<i64, Status> {
+        let reply = call_lease(&self.channel, "Lease/LeaseKeepAlive", lease).await?;
+        Ok(Reader(&reply).number(lease_response::TTL))
+    }
+
+    /// The seconds that a lease has left, or -1 if it has expired.
+    pub(super) async fn time_to_live(&self, lease: i64) -> Result<i64, Status> {
+        let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
+        Ok(Reader(&reply).number(lease_response::TTL))
+    }
+
+    /// Ends a lease and deletes its keys. A lease that does not exist is no error.
+    pub(super) fn revoke(&self, lease: i64) -> impl Future<Output = Result<(), Status>> + use<> {
+        let channel = self.channel.clone();
+        async move {
+            match call_lease(&channel, "Lease/LeaseRevoke", lease).await {
+                Err(status) if status.code == NOT_FOUND => Ok(()),
+                revoked => revoked.map(drop),
+            }
+        }
+    }
+
+    /// Revokes a lease that no lock needs any more. If that fails, the lease expires by itself.
+    pub(super) fn revoke_in_background(&self, lease: i64) {
+        tokio::spawn(self.revoke(lease));
+    }
+
+    /// The member's version.
+    pub(super) async fn version(&self) -> Result<String, Status> {
+        let reply = self.channel.call("Maintenance/Status", Message::new());
+        let reply = reply.await?;
+        let version = Reader(&reply).bytes(status_response::VERSION);
+        Ok(String::from_utf8_lossy(version).into_owned())
+    }
+}
+
+async fn call_lease(channel: &Channel, method: &str, lease: i64) -> Result<Bytes, Status> {
+    let request = Message::new().number(lease_request::ID, lease);
+    channel.call(method, request).await
+}
+
+/// The first key after all keys with this prefix.
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < 0xff {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    // To etcd, a range that ends with a zero byte has no end.
+    vec![0]
+}

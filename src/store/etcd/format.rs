@@ -1,0 +1,49 @@
+//! How locks are stored in etcd. Released clients read and write the same format.
+
+use super::txn::KeyValue;
+use crate::proto::OwnerToken;
+
+/// The key beside a lock that says that a client waits for it.
+pub(super) fn waiter_key(key: &[u8]) -> Vec<u8> {
+    [key, b":wish"].concat()
+}
+
+/// The id of a lock's first lease. It comes from the end of the owner token, because the tokens of a
+/// lock set have the same beginning.
+pub(super) fn lease_of(owner: &OwnerToken) -> i64 {
+    // The id must be positive. Zero would ask etcd to choose one.
+    (owner.tail() >> 1).max(1) as i64
+}
+
+/// Rounds a TTL up to the whole seconds that leases have.
+pub(super) fn seconds(millis: u64) -> i64 {
+    i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
+}
+
+/// Pads a fencing token with zeros, so that etcd's bytewise comparison orders tokens as numbers.
+pub(super) fn encode_token(token: u64) -> Vec<u8> {
+    format!("{token:016}").into_bytes()
+}
+
+/// The fencing token in a register, or zero if there is none.
+pub(super) fn decode_token(register: Option<&KeyValue>) -> u64 {
+    let text = register.and_then(|it| std::str::from_utf8(&it.value).ok());
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::Head;
+
+    #[test]
+    fn locks_of_one_set_have_different_leases() {
+        let head = Head::new();
+        let [one, other] = [1, 2].map(|own| {
+            let mut bytes = [7; 20];
+            bytes[12] = own;
+            OwnerToken::new(bytes).beginning(&head)
+        });
+        assert_ne!(lease_of(&one), lease_of(&other));
+    }
+}

@@ -1,0 +1,313 @@
+//! Grant, extension and release as etcd transactions.
+//!
+//! A lock is a key whose value is the owner token. The id of its lease is derived from that token, so
+//! any client that knows the token can revoke the lease, even while the grant is still in flight.
+//! Fencing tokens are kept in registers beside the locks, as on Redis (P9).
+
+use super::EtcdStore;
+use super::format::{decode_token, encode_token, lease_of, seconds, waiter_key};
+use super::grpc::{NOT_FOUND, Status};
+use super::txn::{KeyValue, NO_LEASE, Txn};
+use crate::proto::side_keys::label_key;
+use crate::proto::{FaultKind, Op, OwnerToken, Reply};
+use crate::store::replies::{HELD, refused};
+use crate::store::token::{proposed, register};
+
+/// How often a transaction is tried while other clients keep changing the keys that it compares.
+pub(super) const MAX_ATTEMPTS: usize = 8;
+
+/// The result of one attempt to create a lock's key.
+enum Creation {
+    Created,
+    /// The key exists. This is the reply to the grant.
+    Refused(Reply),
+    /// The lock is free, but its register is absent or not below the proposed token.
+    TokenTooLow(Option<KeyValue>),
+}
+
+/// The condition under which a grant may write the register.
+#[derive(Clone, Copy)]
+enum RegisterGuard<'a> {
+    /// The register is below the token. This needs no earlier read.
+    BelowToken,
+    /// The register is as it was read.
+    Unchanged(Option<&'a KeyValue>),
+}
+
+impl EtcdStore {
+    pub(super) async fn execute(&self, op: &Op) -> Result<Reply, Status> {
+        match op {
+            Op::Grant {
+                key,
+                owner,
+                ttl_millis,
+                proposal,
+                wanted,
+                ..
+            } => {
+                if *wanted && let Some(refusal) = self.mark_waiter(key).await? {
+                    return Ok(refusal);
+                }
+                self.grant(key, owner, *ttl_millis, *proposal).await
+            }
+            Op::Extend {
+                key,
+                owner,
+                ttl_millis,
+                ..
+            } => self.extend(key, owner, seconds(*ttl_millis)).await,
+            Op::Raise {
+                key,
+                owner,
+                to,
+                past,
+            } => self.raise(key, owner, *to, *past).await,
+            Op::Release { key, owner, .. } => self.release(key, owner).await,
+            Op::Admin(admin_op) => {
+                let reply = match self.admin(admin_op).await {
+                    Err(status) if status.ends_connection() => return Err(status),
+                    reply => reply.map_err(Status::fault),
+                };
+                Ok(Reply::Admin(Box::new(reply)))
+            }
+            // `serve` has already updated the watches. This store has neither a restart guard nor
+            // shared locks.
+            Op::Subscribe { .. }
+            | Op::Unsubscribe { .. }
+            | Op::RecordFounders { .. }
+            | Op::SetWriterIntent { .. }
+            | Op::ClearWriterIntent { .. } => Ok(Reply::Done),
+        }
+    }
+
+    /// Takes the lock if it is free.
+    async fn grant(
+        &self,
+        key: &[u8],
+        owner: &OwnerToken,
+        ttl_millis: u64,
+        proposal: Option<u64>,
+    ) -> Result<Reply, Status> {
+        let lease = lease_of(owner);
+        let mut token = proposed(proposal);
+        let leased = self.api.grant_lease(Some(lease), seconds(ttl_millis));
+        // The transaction does not wait for the lease, which usually saves a round trip. It yields
+        // first, because etcd often starts with the last of two calls that arrive in one packet.
+        let creation = async {
+            tokio::task::yield_now().await;
+            let guard = RegisterGuard::BelowToken;
+            self.create(key, owner, token, guard).await
+        };
+        let (leased, mut creation) = tokio::join!(leased, creation);
+        leased?;
+        for _ in 0..MAX_ATTEMPTS {
+            let guard = match &creation {
+                Ok(Creation::Created) => {
+                    let stored = proposal.map(|_| token);
+                    return Ok(Reply::Granted { stored });
+                }
+                Ok(Creation::Refused(refusal)) => {
+                    // The lease must be gone before the reply, because a retry of this grant uses
+                    // the same lease id.
+                    self.api.revoke(lease).await?;
+                    return Ok(refusal.clone());
+                }
+                Ok(Creation::TokenTooLow(register)) => {
+                    token = token.max(decode_token(register.as_ref()) + 128);
+                    RegisterGuard::Unchanged(register.as_ref())
+                }
+                // The transaction overtook its lease.
+                Err(status) if status.code == NOT_FOUND => RegisterGuard::BelowToken,
+                Err(status) => return Err(status.clone()),
+            };
+            creation = self.create(key, owner, token, guard).await;
+        }
+        Ok(Reply::Failed(FaultKind::Busy.into()))
+    }
+
+    /// Creates the lock's key and stores the token, if the key is absent and `guard` holds.
+    async fn create(
+        &self,
+        key: &[u8],
+        owner: &OwnerToken,
+        token: u64,
+        guard: RegisterGuard<'_>,
+    ) -> Result<Creation, Status> {
+        let (register, token) = (register(key), encode_token(token));
+        let txn = Txn::new().if_absent(key);
+        let txn = match guard {
+            RegisterGuard::BelowToken => txn.if_value_below(&register, &token),
+            RegisterGuard::Unchanged(seen) => txn.if_unchanged(&register, seen),
+        };
+        let txn = txn
+            .put(key, &owner.hex(), lease_of(owner))
+            .put(&register, &token, NO_LEASE)
+            .else_get(key)
+            .else_get(&register);
+        let result = self.api.txn(txn).await?;
+        if result.succeeded {
+            return Ok(Creation::Created);
+        }
+        Ok(match result.found(0) {
+            Some(lock) => Creation::Refused(refused(OwnerToken::parse(&lock.value), None)),
+            None => Creation::TokenTooLow(result.found(1).cloned()),
+        })
+    }
+
+    /// If the lock is held, records that a client waits for it and returns the refusal.
+    async fn mark_waiter(&self, key: &[u8]) -> Result<Option<Reply>, Status> {
+        let Some(lock) = self.api.get(key).await? else {
+            return Ok(None);
+        };
+        let refusal = refused(OwnerToken::parse(&lock.value), None);
+        // The mark is deleted with the holder's lease. Beside a foreign key it would stay forever.
+        if lock.lease == NO_LEASE {
+            return Ok(Some(refusal));
+        }
+        let txn = Txn::new().if_lease(key, lock.lease);
+        let marked = self.api.commit(txn.put(&waiter_key(key), b"", lock.lease));
+        Ok(marked.await?.then_some(refusal))
+    }
+
+    /// Reads the key's owner, and then renews its lease.
+    ///
+    /// The order matters. A deposed leader still confirms keep-alives, which protects nothing. But the
+    /// read needs a majority, so any other leader was elected after it and has restarted the lease's
+    /// timer since then (P25).
+    async fn extend(&self, key: &[u8], owner: &OwnerToken, seconds: i64) -> Result<Reply, Status> {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(lock) = self.api.get(key).await? else {
+                return Ok(Reply::Absent);
+            };
+            if lock.value != owner.hex() {
+                return Ok(HELD);
+            }
+            let extended = match self.api.keep_alive(lock.lease).await? >= seconds {
+                true => self.fence_old_connections(key, &lock).await?,
+                false => self.replace_lease(key, owner, &lock, seconds).await?,
+            };
+            if extended {
+                return Ok(Reply::Renewed);
+            }
+        }
+        Ok(Reply::Failed(FaultKind::Busy.into()))
+    }
+
+    /// Rewrites the lock unchanged, once for each connection.
+    ///
+    /// A [`replace_lease`](Self::replace_lease) may still be in flight on an earlier connection, with
+    /// a lease whose timer started long ago. This write makes it fail. Returns `false` if it came first.
+    async fn fence_old_connections(&self, key: &[u8], lock: &KeyValue) -> Result<bool, Status> {
+        if self.api.is_newer_than_connection(lock) {
+            return Ok(true);
+        }
+        let txn = Txn::new().if_unchanged(key, Some(lock));
+        match self.api.commit(txn.put(key, &lock.value, lock.lease)).await {
+            // A full store rejects the late write as well.
+            Err(status) if status.says("space exceeded") => Ok(true),
+            written => written,
+        }
+    }
+
+    /// Moves the lock to a new lease, because the TTL of a lease cannot be changed.
+    ///
+    /// Returns `false` if the lock is not this owner's or was written since it was read as `lock`.
+    pub(super) async fn replace_lease(
+        &self,
+        key: &[u8],
+        owner: &OwnerToken,
+        lock: &KeyValue,
+        seconds: i64,
+    ) -> Result<bool, Status> {
+        let lease = self.api.grant_lease(None, seconds).await?;
+        // The keys beside the lock move too, or they would end with the old lease.
+        let (label_key, waiter_key) = (label_key(key), waiter_key(key));
+        let (label, waiter) =
+            tokio::try_join!(self.api.get(&label_key), self.api.get(&waiter_key))?;
+        let mut txn = Txn::new()
+            .if_value(key, &owner.hex())
+            .if_unchanged(key, Some(lock))
+            .if_unchanged(&label_key, label.as_ref())
+            .put(key, &owner.hex(), lease);
+        for (side_key, found) in [(label_key, label), (waiter_key, waiter)] {
+            if let Some(found) = found {
+                txn = txn.put(&side_key, &found.value, lease);
+            }
+        }
+        let moved = self.api.commit(txn).await?;
+        let unused = if moved { lock.lease } else { lease };
+        self.api.revoke_in_background(unused);
+        Ok(moved)
+    }
+
+    /// Raises the register while the lock is this owner's.
+    async fn raise(
+        &self,
+        key: &[u8],
+        owner: &OwnerToken,
+        to: u64,
+        past: bool,
+    ) -> Result<Reply, Status> {
+        let register = register(key);
+        let if_ours = || Txn::new().if_value(key, &owner.hex());
+        for _ in 0..MAX_ATTEMPTS {
+            let read = self.api.txn(if_ours().get(&register)).await?;
+            if !read.succeeded {
+                return Ok(Reply::Raised(None));
+            }
+            let stored = decode_token(read.found(0));
+            let token = to.max(stored + if past { 128 } else { 0 });
+            let txn = if_ours().if_unchanged(&register, read.found(0));
+            let txn = txn.put(&register, &encode_token(token), NO_LEASE);
+            if token == stored || self.api.commit(txn).await? {
+                return Ok(Reply::Raised(Some(token)));
+            }
+        }
+        Ok(Reply::Failed(FaultKind::Busy.into()))
+    }
+
+    /// Revokes the owner's lease, which deletes the lock if it is this owner's and makes a grant that
+    /// is still in flight fail.
+    async fn release(&self, key: &[u8], owner: &OwnerToken) -> Result<Reply, Status> {
+        // This transaction only reads, so the revocation is the only write to disk.
+        let txn = Txn::new().if_value(key, &owner.hex());
+        let read = self.api.txn(txn.get(key).get(&waiter_key(key))).await?;
+        let lock = read.found(0);
+        let lease = lock.map_or(lease_of(owner), |lock| lock.lease);
+        self.api.revoke(lease).await?;
+        if lock.is_none() {
+            match self.fence_late_grant(key).await {
+                Err(status) if status.ends_connection() => return Err(status),
+                // A full store must still release locks.
+                _ => {}
+            }
+        }
+        Ok(Reply::Released {
+            deleted: lock.is_some(),
+            // The number of waiters is not known, so report one beside this client.
+            listeners: if read.found(1).is_some() { 2 } else { 0 },
+        })
+    }
+
+    /// Raises the register to the present time. A grant in flight whose lease does not exist yet, and
+    /// so could not be revoked, then finds its token too low.
+    async fn fence_late_grant(&self, key: &[u8]) -> Result<(), Status> {
+        let register = register(key);
+        for _ in 0..MAX_ATTEMPTS {
+            let seen = self.api.get(&register).await?;
+            let token = encode_token(proposed(None).max(decode_token(seen.as_ref())));
+            let txn = Txn::new().if_unchanged(&register, seen.as_ref());
+            if self
+                .api
+                .commit(txn.put(&register, &token, NO_LEASE))
+                .await?
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! etcd's transactions, and the key-value pairs that they return.
+
+use super::fields::{
+    compare, delete_range_request, key_value, put_request, range_request, range_response, txn_op,
+    txn_request, txn_response,
+};
+use super::protobuf::{Message, Reader};
+
+/// The lease id of a key that never expires.
+pub(super) const NO_LEASE: i64 = 0;
+
+/// A stored key, without its name.
+#[derive(Clone, Debug)]
+pub(super) struct KeyValue {
+    pub(super) value: Vec<u8>,
+    pub(super) lease: i64,
+    /// The revision of the last write to the key.
+    pub(super) mod_revision: i64,
+}
+
+impl KeyValue {
+    /// Reads the first key of a `RangeResponse`.
+    pub(super) fn first_of(response: Reader<'_>) -> Option<Self> {
+        let pair = response.repeated(range_response::KVS).next()?;
+        Some(KeyValue {
+            value: pair.bytes(key_value::VALUE).to_vec(),
+            lease: pair.number(key_value::LEASE),
+            mod_revision: pair.number(key_value::MOD_REVISION),
+        })
+    }
+}
+
+/// A `RangeRequest` for one key.
+pub(super) fn range(key: &[u8]) -> Message {
+    Message::new().bytes(range_request::KEY, key)
+}
+
+/// A transaction: if all conditions hold, its operations run; otherwise its `else_get` reads do.
+#[derive(Default)]
+#[must_use]
+pub(super) struct Txn(Message);
+
+impl Txn {
+    pub(super) fn new() -> Self {
+        Txn::default()
+    }
+
+    /// Adds a `Compare`, which already has the value to compare with.
+    fn condition(self, key: &[u8], target: i64, result: i64, value: Message) -> Self {
+        let condition = value
+            .number(compare::RESULT, result)
+            .number(compare::TARGET, target)
+            .bytes(compare::KEY, key);
+        Txn(self.0.message(txn_request::COMPARE, condition))
+    }
+
+    pub(super) fn if_absent(self, key: &[u8]) -> Self {
+        self.if_created_at(key, 0)
+    }
+
+    pub(super) fn if_created_at(self, key: &[u8], revision: i64) -> Self {
+        let value = Message::new().number(compare::CREATE_REVISION, revision);
+        self.condition(key, compare::TARGET_CREATE, compare::RESULT_EQUAL, value)
+    }
+
+    /// Holds if the key has not been written since it was read as `seen`, or is still absent.
+    pub(super) fn if_unchanged(self, key: &[u8], seen: Option<&KeyValue>) -> Self {
+        let revision = seen.map_or(0, |seen| seen.mod_revision);
+        let value = Message::new().number(compare::MOD_REVISION, revision);
+        self.condition(key, compare::TARGET_MOD, compare::RESULT_EQUAL, value)
+    }
+
+    pub(super) fn if_value(self, key: &[u8], value: &[u8]) -> Self {
+        let value = Message::new().bytes(compare::VALUE, value);
+        self.condition(key, compare::TARGET_VALUE, compare::RESULT_EQUAL, value)
+    }
+
+    /// Compares bytewise, and fails for an absent key.
+    pub(super) fn if_value_below(self, key: &[u8], value: &[u8]) -> Self {
+        let value = Message::new().bytes(compare::VALUE, value);
+        self.condition(key, compare::TARGET_VALUE, compare::RESULT_LESS, value)
+    }
+
+    pub(super) fn if_lease(self, key: &[u8], lease: i64) -> Self {
+        let value = Message::new().number(compare::LEASE, lease);
+        self.condition(key, compare::TARGET_LEASE, compare::RESULT_EQUAL, value)
+    }
+
+    fn operation(self, branch: u8, kind: u8, request: Message) -> Self {
+        let operation = Message::new().message(kind, request);
+        Txn(self.0.message(branch, operation))
+    }
+
+    pub(super) fn put(self, key: &[u8], value: &[u8], lease: i64) -> Self {
+        let request = Message::new()
+            .bytes(put_request::KEY, key)
+            .bytes(put_request::VALUE, value)
+            .number(put_request::LEASE, lease);
+        self.operation(txn_request::SUCCESS, txn_op::PUT, request)
+    }
+
+    pub(super) fn delete(self, key: &[u8]) -> Self {
+        let request = Message::new().bytes(delete_range_request::KEY, key);
+        self.operation(txn_request::SUCCESS, txn_op::DELETE_RANGE, request)
+    }
+
+    pub(super) fn get(self, key: &[u8]) -> Self {
+        self.operation(txn_request::SUCCESS, txn_op::RANGE, range(key))
+    }
+
+    pub(super) fn else_get(self, key: &[u8]) -> Self {
+        self.operation(txn_request::FAILURE, txn_op::RANGE, range(key))
+    }
+
+    pub(super) fn into_request(self) -> Message {
+        self.0
+    }
+}
+
+/// The result of a [`Txn`].
+pub(super) struct TxnResult {
+    /// Whether all conditions held.
+    pub(super) succeeded: bool,
+    /// What the operations of the branch that ran have read, in their order.
+    reads: Vec<Option<KeyValue>>,
+}
+
+impl TxnResult {
+    pub(super) fn read(response: Reader<'_>) -> Self {
+        let operations = response.repeated(txn_response::RESPONSES);
+        let reads = operations.map(|it| KeyValue::first_of(it.message(txn_op::RANGE)));
+        TxnResult {
+            succeeded: response.flag(txn_response::SUCCEEDED),
+            reads: reads.collect(),
+        }
+    }
+
+    /// The key that the operation at `index` found.
+    pub(super) fn found(&self, index: usize) -> Option<&KeyValue> {
+        self.reads.get(index)?.as_ref()
+    }
+}
