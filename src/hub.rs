@@ -147,13 +147,13 @@ impl Hub {
         let bytes = self.nodes[node].outgoing().len();
         if requests > 0 && bytes > 0 {
             let sent = crate::engine::Meter::Sent { requests, bytes };
-            self.engine.meters.count(sent);
+            self.engine.meters().count(sent);
         }
     }
 
     /// What was counted.
     #[cfg(feature = "metrics")]
     pub(crate) fn meters(&mut self) -> &mut crate::engine::Meters {
-        &mut self.engine.meters
+        self.engine.meters()
     }
 }

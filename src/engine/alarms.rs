@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::oneshot;
 
-use super::answer;
+use super::wake::answer;
 use crate::clock::Instant;
 
 #[derive(Default)]

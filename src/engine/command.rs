@@ -1,14 +1,14 @@
-//! What callers ask of the engine, and the claim that a granted lock comes as.
+//! The commands that callers send to the engine, and the claim that they receive for a granted lock.
 
 use std::any::Any;
-use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::Hold;
+use super::hold::Hold;
+use super::id::{LockId, WaiterId};
 use super::pools::{Demand, Registry};
 use super::spec::Spec;
 use crate::clock::Instant;
@@ -16,59 +16,62 @@ use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
 use crate::proto::{AdminOp, Head, NodeStatus, OwnerToken, Reply};
 use crate::quorum::{FencingToken, Timing, Wait};
 
-/// Names one call of `acquire`.
-pub(crate) type WaiterId = NonZeroU64;
-
-/// Names one holder's part of a lease: a lease may have several holders in turn.
+/// Identifies one holder of a lease. A lease may have several holders in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HoldId {
     /// The request that granted the lease.
     pub(crate) grant: u64,
-    /// How many holders it has had before.
+    /// The number of earlier holders.
     pub(crate) holder: u32,
 }
 
-/// What proves that a lease is ours, to whoever takes it over.
+impl HoldId {
+    pub(super) fn lock(self) -> LockId {
+        LockId::of(self.grant)
+    }
+}
+
+/// What a ticket needs to attach a lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Secret {
     pub(crate) owner: OwnerToken,
-    /// No secret, but it belongs to the lease.
+    /// It is not secret, but cannot be read back from the nodes.
     pub(crate) token: FencingToken,
 }
 
 pub(crate) enum Command {
     Acquire(Acquire),
-    /// Several at once, so that one write to each node carries them.
+    /// Several calls together, so that one write to each node carries them.
     AcquireAll(Vec<Acquire>),
-    /// A part of a set: the set is complete.
+    /// A held lock's set is complete.
     Join(Join),
-    /// The caller is gone.
+    /// The caller has dropped its future.
     Cancel(WaiterId),
-    /// The holder lets go. Without a reply nobody waits for the outcome.
+    /// The holder releases the lock. `reply` is `None` if it does not wait for the outcome.
     Release {
         hold: HoldId,
-        reply: Option<oneshot::Sender<Result<(), ReleaseError>>>,
+        reply: Option<ReleaseReply>,
     },
-    /// Whoever has the ticket of this lease keeps it: the caller who took it over has gone.
+    /// The caller who attached this lease has left, so its keys stay for whoever has the ticket.
     Detach(HoldId),
-    /// The holder asks for an extension, by `timing` where it names another TTL.
+    /// The holder asks for an extension, with another TTL if `timing` is given.
     Extend {
         hold: HoldId,
         timing: Option<Timing>,
-        reply: oneshot::Sender<Result<(), ExtendError>>,
+        reply: ExtendReply,
     },
-    /// The holder lets others share the lock from now on.
+    /// The holder becomes a reader.
     Downgrade {
         hold: HoldId,
-        reply: oneshot::Sender<Result<(), ExtendError>>,
+        reply: ExtendReply,
     },
-    /// The holder asks for what proves the lease. With `detach` it lets go without a release.
+    /// The holder asks for the lease's secret. With `detach`, its hold ends and the keys stay.
     Secret {
         hold: HoldId,
         detach: bool,
         reply: oneshot::Sender<Secret>,
     },
-    /// The holder wants to know when less than `before` is left of the validity, or nothing.
+    /// The holder wants to be woken when no more than `before` is left of the validity.
     Warn {
         hold: HoldId,
         before: Duration,
@@ -79,16 +82,16 @@ pub(crate) enum Command {
         at: Instant,
         reply: oneshot::Sender<()>,
     },
-    /// What is known of the nodes, without asking them.
+    /// Reports the state of the nodes, without contacting them.
     Nodes(oneshot::Sender<Vec<NodeStatus>>),
-    /// What an operator asks of one node.
+    /// Sends an operator's request to one node.
     Query {
         node: usize,
         admin_op: AdminOp,
         reply: oneshot::Sender<Reply>,
     },
-    /// Release everything, refuse what comes, and end. The reply is the number of releases that no
-    /// quorum has confirmed.
+    /// Releases all locks, refuses new callers, and ends the engine. The reply is the number of releases that
+    /// no quorum has confirmed.
     Close(oneshot::Sender<usize>),
 }
 
@@ -102,14 +105,14 @@ pub(crate) struct Acquire {
     pub(crate) reply: AcquireReply,
 }
 
-/// What a call of `acquire` is to bring.
+/// What a call of `acquire` is for.
 #[derive(Clone)]
 pub(crate) enum AcquireKind {
     Single,
-    /// This very lease, which is taken over, instead of a new one.
+    /// Attaching the existing lease of a ticket.
     Adopt(Arc<Secret>),
-    /// A set. Its parts have owner tokens that begin alike, so that a split vote falls to the same
-    /// contender in each of them.
+    /// One lock of a set. The owner tokens of a set share a prefix, so that the same contender wins a split
+    /// vote in each of its locks.
     All(Arc<Head>),
     /// One of a group of requests, of which only as many are granted as the demand says.
     Any(Arc<Demand>),
@@ -123,7 +126,7 @@ impl AcquireKind {
         }
     }
 
-    /// Whether the caller has been given what it wants by another call.
+    /// Whether other calls of the same group have met its demand.
     pub(super) fn is_served(&self) -> bool {
         matches!(self, AcquireKind::Any(demand) if demand.is_met())
     }
@@ -135,8 +138,8 @@ impl AcquireKind {
     }
 }
 
-/// A held lock becomes a part of a complete set. The reply is its new claim; none comes where the lock
-/// is lost, or a quorum does not take the token.
+/// Makes a held lock a part of a complete set. The reply is its new claim. The channel is dropped instead if the
+/// lock is lost, or if no quorum stores the set's token.
 pub(crate) struct Join {
     pub(crate) hold: HoldId,
     /// The terms on which the set is held.
@@ -147,13 +150,16 @@ pub(crate) struct Join {
     pub(crate) reply: oneshot::Sender<Claim>,
 }
 
-/// Boxed, since every call that waits keeps room for its answer.
+pub(crate) type ExtendReply = oneshot::Sender<Result<(), ExtendError>>;
+pub(crate) type ReleaseReply = oneshot::Sender<Result<(), ReleaseError>>;
+
+/// The value is boxed, because the channel of every waiting call reserves room for it.
 pub(crate) type AcquireReply = oneshot::Sender<Result<Box<Acquired>, AcquireError>>;
 
-/// A lock that was granted, and how.
+/// A granted lock, and what it took to get it.
 pub(crate) struct Acquired {
     pub(crate) claim: Claim,
-    /// How many rounds it took: none where the lock was handed on inside the client.
+    /// The number of rounds, which is zero if the lock was handed over inside the client.
     pub(crate) rounds: u32,
     /// How many nodes had granted by then.
     pub(crate) votes: usize,
@@ -164,7 +170,7 @@ pub(crate) struct Acquired {
 #[derive(Clone)]
 pub(crate) struct Handle(Arc<Channel>);
 
-/// What the engine's driver wants to be dropped when the callers have gone.
+/// A value that is dropped when the last caller has gone, which wakes the driver.
 pub(crate) type Last = Option<Box<dyn Any + Send + Sync>>;
 
 struct Channel {
@@ -172,12 +178,12 @@ struct Channel {
     waiters: AtomicU64,
     process: u32,
     registry: Registry,
-    /// Dropped last, when the engine can know that nobody is left.
+    /// Declared last, so that the engine finds the channel closed when this wakes it.
     _last: Last,
 }
 
 impl Drop for Channel {
-    /// In a forked child there is no engine to wake: the descriptor for that may be another file's by now.
+    /// A forked child must not wake the engine: it has none, and the descriptor may belong to another file by now.
     fn drop(&mut self) {
         if self.process != std::process::id() {
             let (nobody, _) = mpsc::unbounded_channel();
@@ -199,7 +205,7 @@ impl Handle {
 
     pub(crate) fn new_waiter(&self) -> WaiterId {
         let number = self.0.waiters.fetch_add(1, Ordering::Relaxed);
-        NonZeroU64::new(number).unwrap_or(NonZeroU64::MIN)
+        WaiterId::new(number).unwrap_or(WaiterId::MIN)
     }
 
     /// The value that the callers of this engine share under `key`. The first of them creates it.
@@ -212,8 +218,8 @@ impl Handle {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Puts a command into the engine's queue, and does nothing else. `false` when the engine has
-    /// ended, or lives in another process: a forked child has no thread but the one that forked.
+    /// Queues a command without blocking. Returns `false` if the engine has ended, or if this is a forked child,
+    /// which has only the thread that forked.
     pub(crate) fn send(&self, command: Command) -> bool {
         self.is_of_this_process() && self.0.commands.send(command).is_ok()
     }
@@ -255,26 +261,26 @@ pub(crate) struct Claim {
     pub(crate) token: FencingToken,
     pub(crate) hold: Arc<Hold>,
     pub(super) handle: Handle,
-    /// Dropping it does nothing more: a command has said what becomes of the lease.
+    /// Whether a command has already ended the claim, so that dropping it does nothing.
     pub(super) spent: bool,
-    /// It was taken over with a ticket, and is still on its way: dropping it leaves the lease to
-    /// whoever has the ticket.
-    pub(super) leaves: bool,
+    /// Whether dropping it detaches the lease instead of releasing it. That is so for a ticket's lease until the
+    /// claim has reached its caller.
+    pub(super) detaches: bool,
 }
 
 impl Claim {
-    /// Asks the engine for something about this hold. `false` when there is no engine any more.
+    /// Sends a command about this hold. Returns `false` if the engine has ended.
     pub(crate) fn send(&self, command: Command) -> bool {
         self.handle.send(command)
     }
 
-    /// It has come to its caller.
+    /// The claim has reached its caller.
     pub(crate) fn arrived(&mut self) {
-        self.leaves = false;
+        self.detaches = false;
     }
 
-    /// Makes the lock a part of a complete set, held as `spec` says and under the set's `token`. Comes to
-    /// nothing where the lock is lost, or a quorum does not take the token; then it is released.
+    /// Makes the lock a part of a complete set, with the set's terms and fencing token. If that fails, the lock
+    /// is released and the channel is dropped.
     pub(crate) fn join(self, spec: Spec, token: FencingToken) -> oneshot::Receiver<Claim> {
         let (reply, joined) = oneshot::channel();
         let join = Join {
@@ -288,7 +294,7 @@ impl Claim {
         joined
     }
 
-    /// For whoever only looks at the hold.
+    /// A view of the hold that does not own it.
     pub(crate) fn look(&self) -> WeakClaim {
         WeakClaim {
             id: self.id,
@@ -297,14 +303,14 @@ impl Claim {
         }
     }
 
-    /// Ends the claim by `command`, which says how. `false` when there is no engine any more.
+    /// Ends the claim with `command` instead of a plain release. Returns `false` if the engine has ended.
     pub(crate) fn end(mut self, command: Command) -> bool {
         self.spent = true;
         self.handle.send(command)
     }
 }
 
-/// A look at a hold, and a way to its engine. Keeps neither alive.
+/// A view of a hold and a channel to its engine. It keeps neither the lease nor the engine alive.
 #[derive(Clone)]
 pub(crate) struct WeakClaim {
     pub(crate) id: HoldId,
@@ -319,7 +325,7 @@ impl Drop for Claim {
             return;
         }
         let (hold, reply) = (self.id, None);
-        let (loss, command) = match self.leaves {
+        let (loss, command) = match self.detaches {
             true => (Loss::Detached, Command::Detach(hold)),
             false => (Loss::Released, Command::Release { hold, reply }),
         };

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use super::{Spec, waking};
+use super::spec::Spec;
+use super::wake::waking;
 use crate::clock::{Clock, Instant};
 use crate::error::Loss;
 use crate::quorum::Schedule;
 
 /// One holder's view of a lease. The guard reads it without any I/O, and without waiting for anybody.
 ///
-/// **Invariant:** once somebody has seen the hold as over, it is over for good. A reader that finds
+/// **Invariant:** once somebody has seen the hold as over, it is over permanently. A reader that finds
 /// the deadline passed ends the hold, so that an extension which was decided a moment before cannot
 /// revive it under its eyes.
 #[derive(Debug)]
@@ -27,14 +28,14 @@ pub(crate) struct Hold {
     rare: OnceLock<Box<Rare>>,
 }
 
-/// What most holds do without.
+/// State that most holds do not need, and that is allocated on first use.
 #[derive(Debug, Default)]
 struct Rare {
-    /// Who is woken at the end: each future in a place of its own, since one task may have several.
+    /// The wakers of the futures that wait for the end. Each future has a slot, since one task may have several.
     waiting: Mutex<Slab<Waker>>,
-    /// The holder lets others share the lock.
+    /// Whether the holder has downgraded to a reader.
     shares: AtomicBool,
-    /// A deadline that is not before this is the end of the longest hold.
+    /// The end of `max_hold`. A deadline at or after it is reported as that loss.
     hold_until: Option<Instant>,
 }
 
@@ -112,7 +113,7 @@ impl Hold {
         loop {
             let present = self.deadline.load(SeqCst);
             if present < OVER {
-                // Whoever has ended it may not have come to that yet.
+                // The thread that ended it may not have woken the waiters yet.
                 return self.wake_all();
             }
             if self.end_if(present, loss) {
@@ -198,7 +199,7 @@ impl Hold {
         self.deadline.load(SeqCst) < OVER
     }
 
-    /// The holder lets others share the lock from now on: its fencing token is one of theirs.
+    /// The holder is a reader from now on, with a shared fencing token.
     pub(crate) fn share(&self) {
         let rare = self.rare.get_or_init(Box::default);
         rare.shares.store(true, SeqCst);
@@ -216,13 +217,11 @@ mod tests {
     use std::task::Wake;
 
     use super::*;
-    use crate::Config;
 
     impl Hold {
         /// A hold without an engine, which lasts until a test ends it.
         pub(crate) fn endless() -> Arc<Hold> {
-            let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
-            let terms = crate::api::core::terms(&settings, None, None, None).unwrap();
+            let terms = Arc::new(crate::engine::tests::terms());
             let schedule = Schedule::granted(Clock::Boot.now(), Instant::FAR, None, None);
             let spec = Spec::new("", b"job", false, terms);
             Arc::new(Hold::new(spec, Clock::Boot, &schedule))
@@ -238,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_that_stands_still_among_the_wakers_does_not_stop_the_engine() {
+    fn caller_paused_in_the_waker_mutex_does_not_block_the_engine() {
         let hold = Hold::endless();
         let woken = Arc::new(Woken(AtomicBool::new(false)));
         let waker = Waker::from(Arc::clone(&woken));

@@ -1,4 +1,4 @@
-//! What the engine counts, for people to look at. Nothing decides by it.
+//! The events from which metrics are made. No decision depends on them.
 //!
 //! The engine says what has happened, and [`driver::metrics`](crate::driver) makes metrics of
 //! it on another thread. Without the feature `metrics`, and in a simulation, nothing is kept.
@@ -9,13 +9,12 @@ use crate::error::Loss;
 use crate::proto::FaultKind;
 use crate::quorum::Shortfall;
 
-/// Something that is counted.
+/// An event that is counted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Meter {
-    /// An acquisition has begun; [`Meter::Answered`] or [`Meter::GaveUp`] ends it. Not for
-    /// attached leases.
+    /// An acquisition has begun, and will end with [`Meter::Answered`] or [`Meter::GaveUp`]. Tickets are not counted.
     AcquireStarted,
-    /// An acquisition has its answer. No rounds where the lock was handed on inside the client.
+    /// An acquisition has its answer. A hand-over inside the client takes no rounds.
     Answered {
         ended: Ended,
         rounds: u32,
@@ -25,23 +24,23 @@ pub(crate) enum Meter {
     GaveUp(Ended),
     /// A round is decided.
     Round(Ended),
-    /// Each node has had its say on a round that was granted: so many healthy nodes beyond the quorum have a vote.
+    /// All nodes have answered a successful round, and this many healthy nodes beyond the quorum have a vote.
     Margin(usize),
     /// A round had to raise registers in a second trip.
     SecondTrip,
     /// A node has granted after its round was over.
     LateGrant,
-    /// A node has answered what was asked so long ago, for a round or an extension.
+    /// A node has answered a round or an extension, with this latency.
     NodeAnswered { node: usize, after: Duration },
     /// A request was not sent, or has failed.
     NodeFailed { node: usize, kind: FaultKind },
-    /// A node stands elsewhere than before: a [word](crate::NodeState) for it.
+    /// A node's [state](crate::NodeState) has changed.
     NodeState { node: usize, state: &'static str },
-    /// Somebody holds a lock from now on.
+    /// A hold has begun.
     Held,
-    /// A holder has had its lock for so long. Why, where it was lost.
+    /// A hold has ended after this time. `lost` is the reason if the holder did not end it.
     Released { held: Duration, lost: Option<Loss> },
-    /// A lock was handed on inside the client. Comes beside `Released` and `Held`.
+    /// A lock was handed over inside the client. `Released` and `Held` are counted as well.
     HandedOver,
     /// An extension begins, so long after it was due.
     Extending { late: Duration },
@@ -51,10 +50,10 @@ pub(crate) enum Meter {
     Unconfirmed,
     /// An extension has found the lock to be lost.
     ExtensionLost,
-    /// So much went to a node in one piece.
+    /// This much was sent to a node in one write.
     #[cfg(feature = "metrics")]
     Sent { requests: usize, bytes: usize },
-    /// Stands for what was dropped while the recorder was slow: it would have moved the gauges by so much.
+    /// Events were dropped because the recorder was slow. They would have moved the gauges by this much.
     #[cfg(feature = "metrics")]
     Dropped { waiters: i32, held: i32 },
 }
@@ -67,9 +66,9 @@ pub(crate) enum Ended {
     Unavailable,
     Rejected,
     TooSlow,
-    /// Its caller is gone.
+    /// The caller has left.
     Cancelled,
-    /// The client is.
+    /// The client was closed.
     Closed,
 }
 
@@ -91,7 +90,6 @@ pub(crate) struct Meters {
 }
 
 impl Meters {
-    /// It has happened once more.
     #[inline]
     pub(crate) fn count(&mut self, what: Meter) {
         if cfg!(feature = "metrics")
@@ -101,7 +99,7 @@ impl Meters {
         }
     }
 
-    /// What has happened, for whoever passes it on. From the first call on it is kept, and must be taken at each turn.
+    /// The events so far. They are recorded only after the first call, and must then be drained in every turn.
     #[cfg(feature = "metrics")]
     pub(crate) fn kept(&mut self) -> &mut Vec<Meter> {
         self.kept.get_or_insert_default()

@@ -1,394 +1,499 @@
-//! The locks of one client, from the first caller to the last release.
+//! The locks of one client, as a state machine without I/O.
 //!
-//! ```text
-//!         acquire         there is room               a quorum        release, loss
-//!   Free ─────────► Ready ───────────────────► Asking ────────► Held ──────────────► Free
-//!                     ▲                          │ refused      ▲  │
-//!                     │  a note, or its time     ▼              └──┘ handed to the next caller
-//!                     └─────────────────────── Waiting
-//! ```
+//! The engine is given commands from callers, events from nodes and the time, and it says which requests to
+//! send. This file only dispatches: it finds the lock that an input concerns, and lends its record to a
+//! [`LockContext`], whose methods are the state transitions. To follow one lock, start at [`lock`].
 //!
-//! The first refusal of a lock that somebody holds leads to `Ready` at once: the nodes are asked to tell of it,
-//! and then asked for it once more.
+//! | module | what it owns |
+//! |---|---|
+//! | [`lock`] | no state; the transitions of one lock: acquire, wait, hold, release |
+//! | [`record`] | the state of one lock: its round, its lease, its pending releases, its contention |
+//! | [`table`] | all records, by id and by key |
+//! | [`waiters`] | the pending `acquire` calls, and their order in each lock's wait queue |
+//! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
+//! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
+//! | [`outbox`] | requests, log notices and metrics on their way out |
+//! | [`shutdown`] | whether the client is closing, and what that still waits for |
+//! | [`command`], [`hold`], [`spec`], [`pools`], [`alarms`] | what callers share with the engine |
 //!
-//! Where somebody still waits, the record goes from `Held` to `Ready`: it is the next caller's turn. If other
-//! clients are known to want the lock, it is `Waiting` for a moment before it is `Ready`.
-//!
-//! There is one record for each lock that somebody of this client wants or has, and one more for each caller
-//! who shares it: [`Record`]. This folder tells its life: `acquire.rs` has the callers, `round.rs` the question
-//! to all nodes, `grant.rs` what follows from the grants of a quorum, `waiting.rs` the time while somebody else
-//! has it, `lease.rs` and `extend.rs` the time while it is ours, and `release.rs` the end. `ticket.rs` has how a
-//! lease goes to another guard, `join.rs` how a lock becomes a part of a set, and `shared.rs` those who share a
-//! lock.
-//! `rivals.rs` has what is known of other clients, `nodes.rs` and `clocks.rs` what is known of the nodes, and
-//! `admission.rs` how much is asked of them at once.
-//!
-//! The engine is a plain state machine: it is told commands, events and the time, and says which
-//! requests to send. Where a turn may have begun long ago it looks at its [`Clock`] again, which tests move. It
-//! does no I/O and never waits.
+//! The `now` that methods receive is the start of the driver's turn. The thread may have been descheduled
+//! since, so wherever a stale time would be unsafe, the engine reads its [`Clock`] again.
 
-use std::collections::VecDeque;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
+use crate::error::{AcquireError, Loss};
 use crate::hash::FastMap;
-use crate::proto::{Event, Op, OwnerToken, Reply, Request, RequestId};
-use crate::quorum::{NodeSet, Proposals, Quorum, Trip};
+use crate::proto::{AdminOp, Event, NodeIdentity, Op, Reply, Request, RequestId};
 
-mod acquire;
-mod admission;
 mod alarms;
-mod clocks;
 mod command;
-mod extend;
-mod grant;
 mod hold;
-mod join;
-mod lease;
+mod id;
+mod lock;
 mod meters;
 mod nodes;
 mod notice;
+mod outbox;
+mod parts;
 mod pools;
 mod record;
-mod release;
-mod rivals;
-mod round;
-mod shared;
+mod scheduler;
+mod shutdown;
 mod spec;
-mod ticket;
+mod table;
 mod timers;
-mod waiting;
+mod waiters;
+mod wake;
 
-use admission::{Admission, Job};
 use alarms::Alarms;
 pub(crate) use command::{
-    Acquire, AcquireKind, AcquireReply, Acquired, Claim, Command, Handle, Secret, WaiterId,
-    WeakClaim,
+    Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, WeakClaim,
 };
+use command::{ExtendReply, HoldId};
 pub(crate) use hold::Hold;
+use id::LockId;
+pub(crate) use id::WaiterId;
+use lock::{FollowUp, LockContext};
 #[cfg(feature = "metrics")]
-pub(crate) use meters::Ended;
-pub(crate) use meters::{Meter, Meters};
-use nodes::Nodes;
+pub(crate) use meters::Meters;
+pub(crate) use meters::{Ended, Meter};
+use nodes::{Availability, ClockCheck, Link};
 pub(crate) use notice::Notice;
+pub(crate) use parts::Random;
+use parts::{Due, Parts};
 pub(crate) use pools::Demand;
-use record::{LockId, Locks, Record, State, Waiters};
-use release::Closing;
+use record::{Record, State};
+use scheduler::Job;
 pub(crate) use spec::{EngineConfig, Spec, Terms};
-use timers::Timers;
-
-/// Where chance comes from: the operating system, or a simulation's seed.
-pub(crate) struct Random {
-    /// Fresh owner tokens. `None` where there are no random bytes to be had.
-    pub(crate) owner: Box<dyn FnMut() -> Option<OwnerToken> + Send>,
-    /// Uniform draws over all of `u64`, for jitter.
-    pub(crate) jitter: Box<dyn FnMut() -> u64 + Send>,
-}
-
-/// What falls due at a moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Due {
-    /// The time of a caller is up.
-    Waiter(WaiterId),
-    Lock(LockId),
-}
+use table::LockTable;
+use wake::{answer, drop_reply};
 
 /// The state machine of one client.
 pub(crate) struct Engine {
-    rules: EngineConfig,
-    quorum: Quorum,
-    clock: Clock,
-    random: Random,
-    nodes: Nodes,
-    proposals: Proposals,
-    locks: Locks,
-    waiters: Waiters,
-    timers: Timers<Due>,
-    alarms: Alarms,
-    admission: Admission,
-    /// How long a round takes as a rule: what delays between contenders are measured in.
-    trip: Trip,
-    requests: VecDeque<(usize, Request)>,
-    notices: VecDeque<Notice>,
-    pub(crate) meters: Meters,
+    table: LockTable,
+    /// Operators' queries that wait for their reply.
     queries: FastMap<RequestId, oneshot::Sender<Reply>>,
-    closing: Option<Closing>,
-    last_id: u32,
-    /// Whose wishes ours are, once there is one (P20).
-    wisher: Option<OwnerToken>,
-    /// How many leases stand.
-    held: usize,
-    /// How many releases have not been answered by all their nodes.
-    releasing: usize,
+    alarms: Alarms,
+    /// Declared last, so that `close` returns only after everything else has been dropped.
+    parts: Parts,
 }
 
 impl Engine {
-    pub(crate) fn new(rules: EngineConfig, clock: Clock, random: Random) -> Self {
-        let quorum = Quorum::of(rules.names.len());
+    pub(crate) fn new(config: EngineConfig, clock: Clock, random: Random) -> Self {
         Engine {
-            nodes: Nodes::new(&rules, quorum, clock.now()),
-            proposals: Proposals::new(quorum.nodes(), rules.max_ttl),
-            rules,
-            quorum,
-            clock,
-            random,
-            locks: Locks::default(),
-            waiters: Waiters::default(),
-            timers: Timers::default(),
-            alarms: Alarms::default(),
-            admission: Admission::default(),
-            trip: Trip::default(),
-            requests: VecDeque::new(),
-            notices: VecDeque::new(),
-            meters: Meters::default(),
+            table: LockTable::default(),
             queries: FastMap::default(),
-            closing: None,
-            last_id: 0,
-            wisher: None,
-            held: 0,
-            releasing: 0,
+            alarms: Alarms::default(),
+            parts: Parts::new(config, clock, random),
         }
     }
 
-    /// Takes a command of a caller.
+    /// Handles a caller's command.
     pub(crate) fn command(&mut self, command: Command, now: Instant) {
         match command {
             Command::Acquire(acquire) => self.acquire(acquire, now),
             Command::AcquireAll(all) => all.into_iter().for_each(|it| self.acquire(it, now)),
-            Command::Join(join) => self.join(join, now),
-            Command::Cancel(waiter) => self.cancel(waiter, now),
-            Command::Release { hold, reply } => self.release(hold, reply, now),
-            Command::Detach(hold) => self.detach_lease(hold, now),
+            Command::Cancel(waiter) => {
+                self.with_waiter(waiter, now, |lock| lock.cancel(waiter, now));
+            }
+            Command::Join(join) => self.with_hold(join.hold, now, |lock| lock.join_set(join, now)),
             Command::Extend {
                 hold,
                 timing,
                 reply,
-            } => self.extend_by_hand(hold, timing, reply, now),
+            } => self.with_hold(hold, now, |lock| lock.extend(timing, reply, now)),
             Command::Downgrade { hold, reply } => self.downgrade(hold, reply, now),
-            Command::Secret {
-                hold,
-                detach,
-                reply,
-            } => self.tell_secret(hold, detach, reply, now),
             Command::Warn {
                 hold,
                 before,
                 reply,
-            } => self.warn(hold, before, reply, now),
+            } => self.with_hold(hold, now, |lock| lock.warn(before, reply, now)),
+            Command::Secret {
+                hold,
+                detach,
+                reply,
+            } => self.with_hold(hold, now, |lock| lock.issue_ticket(detach, reply, now)),
+            Command::Detach(hold) => self.with_hold(hold, now, |lock| lock.detach(now)),
+            Command::Release { hold, reply } => {
+                self.with_hold(hold, now, |lock| lock.release(reply, now));
+            }
             Command::Alarm { at, reply } => self.alarms.set(at, reply),
-            Command::Nodes(reply) => answer(reply, self.nodes.statuses(now)),
+            Command::Nodes(reply) => answer(reply, self.parts.nodes.statuses(now)),
             Command::Query {
                 node,
                 admin_op,
                 reply,
-            } => {
-                // What was let go of before goes first (P2).
-                while admin_op.is_about_locks()
-                    && let Some(lock) = self.admission.next_release()
-                {
-                    self.send_release(lock, now);
-                }
-                let id = self.new_id(LockId::NONE);
-                self.queries.insert(id, reply);
-                self.request(node, id, Op::Admin(admin_op));
-            }
+            } => self.query(node, admin_op, reply, now),
             Command::Close(reply) => self.close(reply, now),
         }
     }
 
-    /// Takes an event of a node.
+    /// Handles an event from a node.
     pub(crate) fn event(&mut self, node: usize, event: Event, now: Instant) {
         match event {
-            Event::Reply { id, reply } => self.answered(node, id, reply, now),
-            Event::Time { sent, time } => self.clock_read(node, time, sent, now),
-            Event::Subscribed(key) => self.subscribed(node, &key, now),
-            Event::Notification { key, notification } => self.noted(node, &key, notification, now),
-            change => self.node_changed(node, change, now),
-        }
-    }
-
-    fn answered(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
-        if self.nodes.answered(node, &reply, now) {
-            self.count_states(now);
-        }
-        if let Reply::Failed(fault) | Reply::NotSent(fault) = &reply {
-            let kind = fault.kind();
-            self.meters.count(Meter::NodeFailed { node, kind });
-        }
-        let lock = LockId::of(id);
-        let Some(record) = self.locks.get(lock) else {
-            if let Some(query) = self.queries.remove(&id) {
-                answer(query, reply);
+            Event::Reply { id, reply } => self.on_reply(node, id, reply, now),
+            Event::Subscribed(key) => {
+                self.with_key(&key, now, |lock| lock.on_subscribed(node, now));
             }
-            return;
-        };
-        match &record.state {
-            State::Asking(asking) if asking.id == id => self.voted(lock, node, reply, now),
-            State::Asking(asking) if asking.raising.contains(&id) => {
-                self.raised(lock, node, &reply, now);
+            Event::Notification { key, notification } => {
+                self.with_key(&key, now, |lock| {
+                    lock.on_notification(node, notification, now)
+                });
             }
-            State::Held(lease) if lease.grant == id => self.answered_late(lock, node, &reply, now),
-            State::Held(lease) if lease.extension.as_ref().is_some_and(|it| it.id == id) => {
-                self.extended(lock, node, &reply, now);
-            }
-            State::Held(lease) if lease.joining.as_ref().is_some_and(|it| it.id == id) => {
-                self.joined(lock, node, &reply, now);
-            }
-            _ => {
-                if let Reply::Granted { .. } = reply {
-                    self.meters.count(Meter::LateGrant);
+            Event::Time { sent, time } => self.on_node_time(node, time, sent, now),
+            Event::Wiped => self.on_data_loss(node, now),
+            Event::Ready(identity) => self.change_link(node, Link::Ready, now, |engine| {
+                engine.on_connected(node, identity, now);
+            }),
+            Event::Responsive => self.change_link(node, Link::Ready, now, |_| {}),
+            Event::Silent => self.change_link(node, Link::Silent, now, |engine| {
+                for id in engine.table.ids_where(Record::is_extending) {
+                    engine.with_lock(id, now, |lock| lock.on_node_silent(node, now));
                 }
-                self.released(lock, id, node, &reply, now);
+            }),
+            Event::Disconnected(why) => {
+                self.change_link(node, Link::Connecting(Some(why)), now, |engine| {
+                    (engine.table.records_mut()).for_each(|record| record.on_disconnect(node));
+                });
             }
+            Event::Down(why) => self.change_link(node, Link::Down(why.clone()), now, |engine| {
+                let Parts { nodes, outbox, .. } = &mut engine.parts;
+                if nodes.on_connect_failed(node, why, outbox, now) {
+                    (engine.table.records_mut()).for_each(|record| record.on_node_down(node));
+                }
+            }),
         }
-        self.settle(lock);
     }
 
-    /// Begins what waits to be sent, as far as the nodes have room. Says whether there are requests to send.
+    /// Starts scheduled work, as far as the nodes have capacity. Returns whether there are requests to send.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
-        while let Some(job) = self.admission.next(self.nodes.able(now)) {
-            self.record_founders();
-            let lock = match job {
-                Job::Extend(lock) => {
-                    self.begin_extension(lock, now);
-                    lock
-                }
-                Job::Release(lock) => {
-                    self.send_release(lock, now);
-                    lock
-                }
-                Job::Ask(lock) => {
-                    // Whoever shares the lock asks in a record of its own.
-                    let lock = self.place_to_ask(lock, now);
-                    self.begin_round(lock, now);
-                    lock
-                }
+        while let Some(job) = self.parts.scheduler.next(self.parts.nodes.capability(now)) {
+            self.parts.nodes.record_founders(&mut self.parts.outbox);
+            let found = match job {
+                Job::Extension(id) => self.with_lock(id, now, |lock| lock.start_extension(now)),
+                Job::Release(id) => self.with_lock(id, now, |lock| lock.send_release(now)),
+                Job::Round(id) => self.start_round(id, now),
             };
-            self.settle(lock);
+            if !found {
+                self.parts.scheduler.skipped();
+            }
         }
-        !self.requests.is_empty()
+        self.parts.outbox.has_requests()
     }
 
-    /// Does what is due. All answers that have arrived must be in by then.
+    /// Handles expired timers. Every reply that has arrived must have been passed to [`Engine::event`] first.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        while let Some((moment, due)) = self.timers.due(now) {
+        while let Some((at, due)) = self.parts.timers.due(now) {
             match due {
-                Due::Waiter(waiter) => self.time_is_up(waiter, now),
-                Due::Lock(lock) => {
-                    if let Some(record) = self.locks.get_mut(lock)
-                        && record.timer == moment
-                    {
-                        record.timer = Instant::FAR;
-                        self.wake(lock, now);
-                    }
+                Due::Waiter(id) => self.with_waiter(id, now, |lock| lock.on_deadline(id, now)),
+                Due::Lock(id) if self.table.has_timer(id, at) => {
+                    self.with_lock(id, now, |lock| lock.on_timer(now));
                 }
+                Due::Lock(_) => {}
             }
         }
         self.alarms.fire(now);
-        self.judge_clocks(now);
-        if self.nodes.votes_changed(now) {
-            self.count_states(now);
-            self.judge_all(now);
+        let Parts { nodes, outbox, .. } = &mut self.parts;
+        nodes.suspend_jumped_clocks(outbox, now);
+        if nodes.voters_changed(now) {
+            self.parts.report_node_states(now);
+            self.evaluate_rounds(now);
         }
-        let (locks, waiters) = (&self.locks, &self.waiters);
-        let alive = locks.len() + waiters.len();
-        self.timers.tidy(alive, |moment, due| match due {
-            Due::Waiter(waiter) => waiters.contains_key(waiter),
-            Due::Lock(lock) => locks.get(*lock).is_some_and(|lock| lock.timer == moment),
-        });
-        let ready =
-            |lock| matches!(locks.get(lock), Some(lock) if matches!(lock.state, State::Ready));
-        self.admission.tidy(locks.len(), ready);
+        self.prune();
     }
 
-    /// Something of this lock is due: looks at all that may be.
-    fn wake(&mut self, lock: LockId, now: Instant) {
-        match self.locks.get(lock).map(|record| &record.state) {
-            Some(State::Waiting { until, .. }) if *until <= now => self.end_wait(lock, now),
-            Some(State::Asking(_)) => self.judge(lock, now),
-            Some(State::Held(_)) => self.look_at_lease(lock, now),
-            _ => {}
-        }
-        self.forget_rivals(lock, now);
-        self.settle(lock);
-    }
-
-    /// Sets the timer of a lock to what is due next, and forgets a lock that nobody needs.
-    fn settle(&mut self, lock: LockId) {
-        let Some(record) = self.locks.get_mut(lock) else {
-            return;
-        };
-        if record.is_idle() {
-            self.locks.remove(lock);
-            return;
-        }
-        let due = record.next_due();
-        if due < record.timer {
-            record.timer = due;
-            self.timers.set(due, Due::Lock(lock));
-        }
-    }
-
-    /// When [`Engine::handle_timeout`] must be called.
+    /// When [`Engine::handle_timeout`] must be called next.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        let next = self
+        let timers = self
+            .parts
             .timers
             .next()
             .into_iter()
-            .chain(self.alarms.next())
-            .chain(self.nodes.next_change());
-        next.min()
+            .chain(self.alarms.next());
+        timers.chain(self.parts.nodes.next_change()).min()
     }
 
-    /// The next request to send, and to which node.
+    /// The next request to send, and the node that it goes to.
     pub(crate) fn poll_request(&mut self) -> Option<(usize, Request)> {
-        self.requests.pop_front()
+        self.parts.outbox.poll_request()
     }
 
-    /// The next thing that people should know.
+    /// The next event to log.
     pub(crate) fn poll_notice(&mut self) -> Option<Notice> {
-        self.notices.pop_front()
+        self.parts.outbox.poll_notice()
     }
 
-    fn request(&mut self, node: usize, id: RequestId, op: Op) {
-        self.requests.push_back((node, Request { id, op }));
+    #[cfg(feature = "metrics")]
+    pub(crate) fn meters(&mut self) -> &mut Meters {
+        self.parts.outbox.meters()
     }
 
-    fn ask_nodes(&mut self, nodes: NodeSet, id: RequestId, op: &Op) {
-        for node in nodes.iter() {
-            self.request(node, id, op.clone());
+    /// Whether every release has been passed to the connections.
+    pub(crate) fn releases_sent(&self) -> bool {
+        !self.parts.scheduler.has_releases()
+    }
+
+    /// Whether the client is closed and all of its releases have been answered.
+    pub(crate) fn is_over(&self) -> bool {
+        self.parts.shutdown.is_complete()
+    }
+}
+
+/// Lending records. Every state transition of a lock goes through [`Engine::with_lock`].
+impl Engine {
+    /// Runs `transition` on a lock, then sets the lock's timer, or removes its record if that is idle.
+    /// Returns `false` if the record no longer exists.
+    fn with_lock(
+        &mut self,
+        id: LockId,
+        now: Instant,
+        transition: impl FnOnce(&mut LockContext<'_>),
+    ) -> bool {
+        let Some(records) = self.table.lend(id) else {
+            // The closure may own a reply channel, and dropping that wakes a task.
+            drop_reply(transition);
+            return false;
+        };
+        let mut lock = LockContext::new(id, records, &mut self.parts);
+        transition(&mut lock);
+        let (follow_up, is_idle) = lock.finish();
+        if let Some(follow_up) = follow_up {
+            self.follow_up(id, follow_up, now);
+        }
+        if is_idle {
+            self.table.remove(id);
+        }
+        true
+    }
+
+    /// Runs `transition` if `hold` is the current holder of its lease. Otherwise the hold has ended, its guard
+    /// knows why, and dropping the reply channel tells the caller to look there.
+    fn with_hold(
+        &mut self,
+        hold: HoldId,
+        now: Instant,
+        transition: impl FnOnce(&mut LockContext<'_>),
+    ) {
+        self.with_lock(hold.lock(), now, |lock| match lock.is_held_by(hold) {
+            true => transition(lock),
+            false => drop_reply(transition),
+        });
+    }
+
+    /// Runs `transition` on the lock that a caller waits for, unless the caller has been answered.
+    fn with_waiter(
+        &mut self,
+        waiter: WaiterId,
+        now: Instant,
+        transition: impl FnOnce(&mut LockContext<'_>),
+    ) {
+        if let Some(waiter) = self.parts.waiters.get(waiter) {
+            self.with_lock(waiter.lock(), now, transition);
         }
     }
 
-    /// A new name for requests about `lock`: its place in the table is the lower half.
-    fn new_id(&mut self, lock: LockId) -> RequestId {
-        self.last_id = self.last_id.wrapping_add(1);
-        u64::from(self.last_id) << 32 | u64::from(lock.0)
+    /// Runs `transition` on the lock with this key, if the client still has a record of it.
+    fn with_key(
+        &mut self,
+        key: &[u8],
+        now: Instant,
+        transition: impl FnOnce(&mut LockContext<'_>),
+    ) {
+        if let Some(id) = self.table.find(key) {
+            self.with_lock(id, now, transition);
+        }
     }
 
-    fn chance(&mut self) -> u64 {
-        (self.random.jitter)()
+    /// Continues a transition of the record `from` in another record of the same lock.
+    fn follow_up(&mut self, from: LockId, follow_up: FollowUp, now: Instant) {
+        let Some(key) = self.table.get(from).map(|record| record.key.clone()) else {
+            return broken("a record outlives its follow-up");
+        };
+        match follow_up {
+            FollowUp::StartReader(waiter) => {
+                let reader = self.table.insert_reader(key);
+                self.with_lock(reader, now, |lock| lock.admit_reader(waiter));
+                self.start_round(reader, now);
+            }
+            FollowUp::ResumeQueue => self.with_key(&key, now, |lock| lock.resume_queue(now)),
+            FollowUp::Requeue(refused) => {
+                let main = self.table.find_or_insert(&key);
+                self.with_lock(main, now, |lock| lock.requeue_reader(refused, now));
+            }
+        }
     }
 
-    fn notice(&mut self, notice: Notice) {
-        self.notices.push_back(notice);
+    /// Drops timers and scheduled rounds that no longer concern anybody.
+    fn prune(&mut self) {
+        let (table, waiters) = (&self.table, &self.parts.waiters);
+        let live = table.len() + waiters.len();
+        self.parts.timers.prune(live, |at, due| match *due {
+            Due::Waiter(id) => waiters.get(id).is_some(),
+            Due::Lock(id) => table.has_timer(id, at),
+        });
+        let is_ready = |id| matches!(table.get(id).map(|it| &it.state), Some(State::Ready));
+        self.parts.scheduler.prune(table.len(), is_ready);
     }
 }
 
-/// Gives a caller its answer. A caller who is gone needs none; what is in it takes care of itself.
-fn answer<T>(reply: oneshot::Sender<T>, value: T) {
-    waking(|| drop(reply.send(value)));
+/// Commands and replies that need more of the table than one record.
+impl Engine {
+    fn acquire(&mut self, acquire: Acquire, now: Instant) {
+        if self.parts.shutdown.is_closing() {
+            return answer(acquire.reply, Err(AcquireError::Closed));
+        }
+        let id = self.table.find_or_insert(&acquire.spec.key);
+        self.with_lock(id, now, |lock| lock.acquire(acquire, now));
+    }
+
+    fn start_round(&mut self, id: LockId, now: Instant) -> bool {
+        // A ticket must not attach a lease that this client already holds in another record.
+        let first = self.table.get(id).and_then(|record| record.queue.first());
+        let ticket = first.and_then(|first| self.parts.waiters.get(first)?.ticket_owner());
+        let is_duplicate = ticket.is_some_and(|owner| self.table.has_owner(owner));
+        self.with_lock(id, now, |lock| lock.start_round(is_duplicate, now))
+    }
+
+    /// Turns an exclusive holder into a reader (P19). Its record becomes a reader's record, and the waiters
+    /// move to a new main record.
+    fn downgrade(&mut self, hold: HoldId, reply: ExtendReply, now: Instant) {
+        let main = self.table.split_off_reader(hold, &mut self.parts.waiters);
+        self.with_hold(hold, now, |lock| lock.downgrade(reply, now));
+        if let Some(main) = main {
+            self.with_lock(main, now, |lock| lock.serve_next(now));
+        }
+    }
+
+    fn query(&mut self, node: usize, op: AdminOp, reply: oneshot::Sender<Reply>, now: Instant) {
+        // Earlier releases go first, so that a caller never sees a lock that it has released as held (P2).
+        while op.is_about_locks()
+            && let Some(id) = self.parts.scheduler.next_release()
+        {
+            self.with_lock(id, now, |lock| lock.send_release(now));
+        }
+        let id = self.parts.outbox.new_id(LockId::NONE);
+        self.queries.insert(id, reply);
+        self.parts.outbox.send(node, id, Op::Admin(op));
+    }
+
+    /// Refuses all waiters and releases all locks. The client ends when the nodes have answered.
+    fn close(&mut self, reply: oneshot::Sender<usize>, now: Instant) {
+        self.parts.shutdown.begin(reply);
+        for waiter in self.parts.waiters.drain() {
+            if !waiter.has_ticket() {
+                self.parts.outbox.count(Meter::GaveUp(Ended::Closed));
+            }
+            answer(waiter.reply, Err(AcquireError::Closed));
+        }
+        (self.table.records_mut()).for_each(|record| record.queue = Default::default());
+        for id in self.table.ids_where(|_| true) {
+            self.with_lock(id, now, |lock| lock.close(now));
+        }
+    }
+
+    fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
+        if self.parts.nodes.on_reply(node, &reply, now) {
+            self.parts.report_node_states(now);
+        }
+        if let Reply::Failed(fault) | Reply::NotSent(fault) = &reply {
+            let kind = fault.kind();
+            self.parts.outbox.count(Meter::NodeFailed { node, kind });
+        }
+        if LockId::of(id) != LockId::NONE {
+            self.with_lock(LockId::of(id), now, |lock| {
+                lock.on_reply(node, id, reply, now);
+            });
+        } else if let Some(query) = self.queries.remove(&id) {
+            answer(query, reply);
+        }
+    }
 }
 
-/// Leaves a caller without an answer.
-fn forget<T>(reply: oneshot::Sender<T>) {
-    waking(|| drop(reply));
+/// Changes of a node, which concern all locks.
+impl Engine {
+    /// Records the new state of a node's connection, after `effects` has done what is special to the event.
+    fn change_link(
+        &mut self,
+        node: usize,
+        link: Link,
+        now: Instant,
+        effects: impl FnOnce(&mut Self),
+    ) {
+        let before = self.parts.nodes.availability(now);
+        let had_quorum = self.parts.nodes.quorum_answers();
+        effects(self);
+        self.parts.nodes.set_link(node, link, now);
+        self.parts.report_node_states(now);
+        if had_quorum && !self.parts.nodes.quorum_answers() {
+            (self.table.leases_mut()).for_each(|lease| lease.on_quorum_lost());
+        }
+        if before != Availability::Unavailable && self.parts.nodes.is_unavailable(now) {
+            for id in self.parts.scheduler.rounds().collect::<Vec<_>>() {
+                self.with_lock(id, now, |lock| lock.fail_impatient(now));
+            }
+        }
+    }
+
+    fn on_connected(&mut self, node: usize, identity: NodeIdentity, now: Instant) {
+        let received = self.parts.latest(now);
+        let Parts { nodes, outbox, .. } = &mut self.parts;
+        if nodes.on_connected(node, identity, outbox, now, received) {
+            (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node));
+            self.parts.proposals.forget(node);
+        }
+        self.evaluate_rounds(now);
+    }
+
+    /// A node has lost its data under a live connection (P10).
+    fn on_data_loss(&mut self, node: usize, now: Instant) {
+        // This may end the start-up wait for slow nodes, which must be judged by the votes as they were.
+        self.parts.nodes.availability(now);
+        let received = self.parts.latest(now);
+        self.parts.nodes.suspend(node, received);
+        (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node));
+        self.parts.outbox.notice(Notice::NodeLostData { node });
+    }
+
+    /// Compares a node's clock with ours, to detect a pause that our own clock did not count (P5).
+    fn on_node_time(&mut self, node: usize, time: Duration, sent: Instant, now: Instant) {
+        let received = self.parts.latest(now);
+        self.parts.proposals.read(node, time, sent, received);
+        if !self.parts.nodes.is_clock_ahead(node, time, sent, received) {
+            return;
+        }
+        // A round that spans such a pause cannot tell how long its first keys will last.
+        for id in self.table.ids_where(Record::is_acquiring) {
+            self.with_lock(id, now, |lock| lock.restart_round(now));
+        }
+        let holds_locks = self.parts.leases > 0;
+        if self
+            .parts
+            .nodes
+            .on_clock_ahead(node, holds_locks, sent, now)
+            == ClockCheck::Paused
+        {
+            for id in self.table.ids_where(|record| record.lease().is_some()) {
+                self.with_lock(id, now, |lock| lock.lose(Loss::Frozen, now));
+            }
+        }
+    }
+
+    /// Evaluates every open round again, because the set of nodes with a vote has changed.
+    fn evaluate_rounds(&mut self, now: Instant) {
+        for id in self.table.ids_where(Record::is_acquiring) {
+            self.with_lock(id, now, |lock| lock.on_voters_changed(now));
+        }
+    }
 }
 
-/// Does something that wakes a task. A waker is somebody else's code: if it panics, the engine goes on.
-fn waking(action: impl FnOnce()) {
-    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(action));
+/// Reports a broken invariant. Debug builds, and so all tests, panic. A release build skips the step and goes
+/// on, because the other locks of the client still need their extensions.
+#[track_caller]
+fn broken(invariant: &str) {
+    debug_assert!(false, "broken invariant: {invariant}");
 }
 
 #[cfg(test)]

@@ -1,254 +1,278 @@
-//! What is known of the nodes: whether they answer, whose vote counts, how their clocks stand.
+//! What a client knows about its nodes: whether they answer, whether they have a vote, and how their clocks move.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::acquire::Refusal;
+use super::id::LockId;
 use super::meters::Meter;
-use super::record::LockId;
-use super::{Engine, EngineConfig, Notice};
+use super::notice::Notice;
+use super::outbox::Outbox;
+use super::spec::EngineConfig;
 use crate::clock::Instant;
-use crate::error::{NodeVote, Vote as SeenVote};
-use crate::proto::{
-    AdminReply, Event, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, Reply,
-};
-use crate::quorum::{NewSet, NodeSet, Pace, Quorum, Reading, Roster, Shortfall, Standing};
+use crate::error::{NodeVote, Vote};
+use crate::proto::{AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, Reply};
+use crate::quorum::{NewSet, NodeSet, Pace, Quorum, Reading, Roster, Standing};
 
-/// Whether it is worth asking the nodes for a lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outlook {
-    /// A quorum may answer; or it is certain that it never will, which a round tells best.
-    Open,
-    /// Connections are being made: a quorum may be there soon.
-    Soon,
-    /// Too many nodes are away.
-    Closed,
-}
+/// If a node goes down again within this time of reconnecting, it is the same outage.
+const FLAP: Duration = Duration::from_secs(2);
 
-/// What it is worth asking the nodes for.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Able {
-    /// Their votes may suffice for a lock.
-    pub(super) grant: bool,
-    /// For an extension it is enough that they answer: a key that was ours all the time counts on a
-    /// node without a vote, too (P7).
-    pub(super) extend: bool,
-}
+/// How often a flapping node is worth a warning.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// Whether a node answers.
-#[derive(Clone, Debug)]
-enum Contact {
-    /// The connection is being made, for the first time or after one that ended like this.
-    Connecting(Option<Fault>),
-    Ready,
-    /// It has not answered for longer than the node timeout.
-    Silent,
-    Down(Fault),
-}
+/// How long a node counts as out of memory when only extensions reach it.
+const OUT_OF_MEMORY_FOR: Duration = Duration::from_secs(300);
 
-struct Node {
-    contact: Contact,
-    since: Instant,
-    /// When its last connection was ready.
-    met: Option<Instant>,
-    /// What it answers to every request, if that is an error, and since when.
-    trouble: Option<(Fault, Instant)>,
-    /// When an outage was last worth a warning, and whether the present one was.
-    warned: Option<Instant>,
-    told: bool,
-    /// Where it stood when that was last counted.
-    counted_as: &'static str,
-}
-
-impl Node {
-    /// Whether it refuses what takes memory, as far as is known: an extension takes none.
-    fn is_full(&self, now: Instant) -> bool {
-        let full = |why: &Fault| why.kind() == FaultKind::OutOfMemory;
-        let trouble = self.trouble.as_ref();
-        trouble.is_some_and(|(why, since)| full(why) && now.since(*since) < 5 * REMIND)
-    }
-
-    /// Whoever has served us before may do so again: after a failover, or with the next password.
-    fn refuses_for_good(&self, fault: &Fault) -> bool {
-        let passes = matches!(fault.kind(), FaultKind::Auth | FaultKind::ReadOnly);
-        fault.is_permanent() && !(passes && self.met.is_some())
-    }
-}
-
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     names: Arc<[Arc<str>]>,
     quorum: Quorum,
     node_timeout: Duration,
     restart_delay: Duration,
     nodes: Vec<Node>,
-    pub(super) roster: Roster,
-    /// The nodes that had a vote when open rounds were last looked at for it.
-    judged: NodeSet,
-    pub(super) pace: Pace,
-    /// When the first connections were begun, until all nodes were met; and by when they must be.
-    begun: Option<Instant>,
-    met_by: Option<Instant>,
+    /// Decides which nodes have a vote (P10, P11).
+    roster: Roster,
+    /// The nodes that had a vote when the open rounds were last evaluated for that reason.
+    last_voters: NodeSet,
+    /// Compares the nodes' clocks with ours (P5).
+    pace: Pace,
+    /// When the client began to connect, until the start-up is over.
+    starting_since: Option<Instant>,
+    /// Until when the start-up waits for the slower nodes. It is set when a quorum has connected.
+    starting_until: Option<Instant>,
 }
 
-/// A node that was back for less than this has not been away for a second time.
-const BRIEF: Duration = Duration::from_secs(2);
-
-/// How often a node that comes and goes is worth a warning.
-const REMIND: Duration = Duration::from_secs(60);
-
-/// Whether it says that the node would grant a lock.
-fn grants(answer: &Result<AdminReply, Fault>) -> bool {
-    matches!(answer, Ok(AdminReply::Server(server)) if server.grants())
+struct Node {
+    link: Link,
+    /// When `link` last changed.
+    since: Instant,
+    /// When its last connection became ready.
+    connected_at: Option<Instant>,
+    /// The error with which it answers every request, and since when.
+    error: Option<(Fault, Instant)>,
+    /// When an outage was last logged, and whether the current one has been.
+    warned_at: Option<Instant>,
+    outage_logged: bool,
+    /// The state that the metrics last reported.
+    reported_state: &'static str,
 }
 
+/// The state of the connection to a node.
+#[derive(Clone, Debug)]
+pub(super) enum Link {
+    /// It is being made, for the first time or after one that ended with this fault.
+    Connecting(Option<Fault>),
+    Ready,
+    /// The node has not answered for longer than the node timeout.
+    Silent,
+    Down(Fault),
+}
+
+/// Whether it is worth starting a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Availability {
+    /// A quorum may answer. Also if it certainly never will, because a round gives the best error for that.
+    Available,
+    /// Connections are being made, and there may soon be a quorum.
+    Connecting,
+    /// Too many nodes are down or have no vote.
+    Unavailable,
+}
+
+/// Which requests can currently reach a quorum.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capability {
+    /// Enough nodes answer and have a vote.
+    pub(super) grant: bool,
+    /// Enough nodes answer. A key that has been ours throughout also counts on a node without a vote (P7).
+    pub(super) extend: bool,
+}
+
+/// What a node's clock being ahead of ours means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClockCheck {
+    Inconclusive,
+    /// A quorum of clocks has moved on, so this process was paused.
+    Paused,
+}
+
+impl Node {
+    /// Whether it is known to refuse commands that need memory. Extensions need none, and succeed regardless.
+    fn is_out_of_memory(&self, now: Instant) -> bool {
+        self.error.as_ref().is_some_and(|(why, since)| {
+            why.kind() == FaultKind::OutOfMemory && now.since(*since) < OUT_OF_MEMORY_FOR
+        })
+    }
+
+    /// A node that has served us before may do so again, after a failover or with the next password.
+    fn rejects_permanently(&self, fault: &Fault) -> bool {
+        let may_pass = matches!(fault.kind(), FaultKind::Auth | FaultKind::ReadOnly);
+        fault.is_permanent() && !(may_pass && self.connected_at.is_some())
+    }
+}
+
+/// Who can be asked, and whose answer counts.
 impl Nodes {
-    pub(super) fn new(rules: &EngineConfig, quorum: Quorum, now: Instant) -> Self {
+    pub(super) fn new(config: &EngineConfig, quorum: Quorum, now: Instant) -> Self {
         let node = |_| Node {
-            contact: Contact::Connecting(None),
+            link: Link::Connecting(None),
             since: now,
-            met: None,
-            trouble: None,
-            warned: None,
-            told: false,
-            counted_as: "",
+            connected_at: None,
+            error: None,
+            warned_at: None,
+            outage_logged: false,
+            reported_state: "",
         };
         Nodes {
-            names: Arc::clone(&rules.names),
+            names: Arc::clone(&config.names),
             quorum,
-            node_timeout: rules.node_timeout,
-            restart_delay: rules.restart_delay,
+            node_timeout: config.node_timeout,
+            restart_delay: config.restart_delay,
             nodes: (0..quorum.nodes()).map(node).collect(),
-            roster: Roster::new(quorum, rules.guard, rules.restart_delay),
-            judged: NodeSet::EMPTY,
-            pace: Pace::new(quorum, rules.drift, rules.node_timeout, rules.restart_delay),
-            begun: Some(now),
-            met_by: None,
+            roster: Roster::new(quorum, config.guard, config.restart_delay),
+            last_voters: NodeSet::EMPTY,
+            pace: Pace::new(
+                quorum,
+                config.drift,
+                config.node_timeout,
+                config.restart_delay,
+            ),
+            starting_since: Some(now),
+            starting_until: None,
         }
     }
 
-    fn select(&self, rule: impl Fn(&Node) -> bool) -> NodeSet {
+    pub(super) fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    fn select(&self, filter: impl Fn(&Node) -> bool) -> NodeSet {
         let nodes = self.nodes.iter().enumerate();
-        let fits = nodes.filter(|(_, node)| rule(node));
-        fits.map(|(index, _)| index).collect()
+        let selected = nodes.filter(|(_, node)| filter(node));
+        selected.map(|(index, _)| index).collect()
+    }
+
+    fn ready(&self) -> NodeSet {
+        self.select(|node| matches!(node.link, Link::Ready))
+    }
+
+    /// The nodes that have a connection, even a silent one.
+    pub(super) fn connected(&self) -> NodeSet {
+        self.select(|node| matches!(node.link, Link::Ready | Link::Silent))
+    }
+
+    /// The nodes that requests are sent to.
+    pub(super) fn usable(&self, now: Instant) -> NodeSet {
+        let is_usable = |node: &usize| self.skip_reason(*node, now).is_none();
+        self.quorum.all().iter().filter(is_usable).collect()
     }
 
     /// The nodes that have a vote.
-    pub(super) fn counted(&mut self, now: Instant) -> NodeSet {
+    pub(super) fn voters(&mut self, now: Instant) -> NodeSet {
         self.roster.counted(now)
     }
 
-    /// Those of them whose answers to a round that began at `asked` count.
-    pub(super) fn counted_for(&mut self, asked: Instant, now: Instant) -> NodeSet {
-        self.roster.counted_for(asked, now)
+    /// The nodes whose votes count in a round that began at `started`.
+    pub(super) fn voters_since(&mut self, started: Instant, now: Instant) -> NodeSet {
+        self.roster.counted_for(started, now)
     }
 
-    /// The nodes that have a connection, be they silent or not.
-    pub(super) fn reachable(&self) -> NodeSet {
-        self.select(|node| matches!(node.contact, Contact::Ready | Contact::Silent))
+    /// The number of nodes that have a vote and serve their requests.
+    pub(super) fn healthy(&mut self, now: Instant) -> usize {
+        let serving = self.select(|node| node.error.is_none());
+        self.voters(now).and(self.usable(now)).and(serving).len()
     }
 
-    pub(super) fn outlook(&mut self, now: Instant) -> Outlook {
-        let ready = self.select(|node| matches!(node.contact, Contact::Ready));
-        if self.quorum.reached_by(ready.and(self.counted(now))) {
-            return match self.all_met(now) {
-                true => Outlook::Open,
-                false => Outlook::Soon,
+    pub(super) fn availability(&mut self, now: Instant) -> Availability {
+        let ready = self.ready();
+        if self.quorum.reached_by(ready.and(self.voters(now))) {
+            return match self.is_started(now) {
+                true => Availability::Available,
+                false => Availability::Connecting,
             };
         }
-        if self.is_hopeless() {
-            return Outlook::Open;
+        if self.is_rejected() {
+            return Availability::Available;
         }
-        let soon = self.select(|node| matches!(node.contact, Contact::Connecting(_)));
+        let connecting = self.select(|node| matches!(node.link, Link::Connecting(_)));
+        let candidates = ready.or(connecting);
         let standing = |node| self.roster.standing(node, now);
-        // One that was never met may have a vote, and may show that all the others have one.
-        let unread = soon.iter().any(|node| standing(node) == Standing::Unread);
-        let counted = ready
-            .or(soon)
+        // A node that has never answered may have a vote, and may show that all the others have one.
+        let is_unknown = connecting
+            .iter()
+            .any(|node| standing(node) == Standing::Unread);
+        let voters = candidates
             .iter()
             .filter(|&node| standing(node) == Standing::Counts);
-        let enough = counted.count() >= self.quorum.needed();
-        let reachable = self.quorum.reached_by(ready.or(soon));
-        match reachable && (unread || (enough && !soon.is_empty())) {
-            true => Outlook::Soon,
-            false => Outlook::Closed,
+        let will_suffice = voters.count() >= self.quorum.needed() && !connecting.is_empty();
+        match self.quorum.reached_by(candidates) && (is_unknown || will_suffice) {
+            true => Availability::Connecting,
+            false => Availability::Unavailable,
         }
     }
 
-    /// Whether the nodes had their time to connect for the first time: as long again as a quorum of them
-    /// took. Else the first locks would stand on a bare quorum.
-    fn all_met(&mut self, now: Instant) -> bool {
-        let Some(begun) = self.begun else {
+    /// Whether the start-up is over. Once a quorum has connected, the other nodes get as long again, so that
+    /// the first locks do not rest on a bare quorum (P1).
+    fn is_started(&mut self, now: Instant) -> bool {
+        let Some(since) = self.starting_since else {
             return true;
         };
-        let until = *self.met_by.get_or_insert(now.after(now.since(begun)));
-        let first = |node: &Node| matches!(node.contact, Contact::Connecting(None));
-        if now >= until || self.select(first).is_empty() {
-            (self.begun, self.met_by) = (None, None);
+        let until = *self
+            .starting_until
+            .get_or_insert(now.after(now.since(since)));
+        let is_on_first_try = |node: &Node| matches!(node.link, Link::Connecting(None));
+        if now >= until || self.select(is_on_first_try).is_empty() {
+            (self.starting_since, self.starting_until) = (None, None);
         }
-        self.begun.is_none()
+        self.starting_since.is_none()
     }
 
-    pub(super) fn able(&mut self, now: Instant) -> Able {
-        Able {
-            grant: self.outlook(now) == Outlook::Open,
+    pub(super) fn is_unavailable(&mut self, now: Instant) -> bool {
+        self.availability(now) == Availability::Unavailable
+    }
+
+    pub(super) fn capability(&mut self, now: Instant) -> Capability {
+        Capability {
+            grant: self.availability(now) == Availability::Available,
             extend: self.quorum_answers(),
         }
     }
 
-    fn quorum_answers(&self) -> bool {
-        let ready = self.select(|node| matches!(node.contact, Contact::Ready));
-        self.quorum.reached_by(ready)
+    pub(super) fn quorum_answers(&self) -> bool {
+        self.quorum.reached_by(self.ready())
     }
 
-    pub(super) fn is_closed(&mut self, now: Instant) -> bool {
-        self.outlook(now) == Outlook::Closed
+    /// Whether so many nodes reject this client permanently that waiting is pointless.
+    pub(super) fn is_rejected(&self) -> bool {
+        let rejects =
+            |node: &Node| matches!(&node.link, Link::Down(why) if node.rejects_permanently(why));
+        self.select(rejects).len() > self.quorum.spare()
     }
 
-    /// Whether so many nodes refuse to serve us at all that waiting is of no use.
-    fn is_hopeless(&self) -> bool {
-        let refuses = |node: &Node| matches!(&node.contact, Contact::Down(fault) if node.refuses_for_good(fault));
-        self.select(refuses).len() > self.quorum.spare()
+    /// Whether it is pointless to wait until a node accepts what it has refused with `fault`.
+    pub(super) fn rejects_permanently(&self, node: usize, fault: &Fault) -> bool {
+        self.nodes[node].rejects_permanently(fault)
     }
 
-    /// Whether it is of no use to wait until the node does what it has refused like this.
-    pub(super) fn refuses_for_good(&self, node: usize, fault: &Fault) -> bool {
-        self.nodes[node].refuses_for_good(fault)
-    }
-
-    /// Why a node is not asked, if it is not.
-    pub(super) fn refusal(&self, node: usize, now: Instant) -> Option<Fault> {
+    /// Why a node is not sent requests, if it is not.
+    pub(super) fn skip_reason(&self, node: usize, now: Instant) -> Option<Fault> {
         if let Standing::Twin { .. } = self.roster.standing(node, now) {
-            return Some(self.without_vote(node, now));
+            return Some(self.no_vote_reason(node, now));
         }
-        match &self.nodes[node].contact {
-            Contact::Ready => None,
-            Contact::Silent => Some(self.silent(node, now)),
-            Contact::Down(fault) | Contact::Connecting(Some(fault)) => Some(fault.clone()),
-            Contact::Connecting(None) => Some(Fault::new(FaultKind::Timeout, "no connection yet")),
+        match &self.nodes[node].link {
+            Link::Ready => None,
+            Link::Silent => Some(self.silence(node, now)),
+            Link::Down(fault) | Link::Connecting(Some(fault)) => Some(fault.clone()),
+            Link::Connecting(None) => Some(Fault::new(FaultKind::Timeout, "no connection yet")),
         }
     }
 
-    /// How many nodes have a vote, and grant what they are asked for.
-    pub(super) fn sound(&mut self, now: Instant) -> usize {
-        let votes = self.counted(now).minus(self.refusing(now));
-        let sound = |&node: &usize| self.nodes[node].trouble.is_none();
-        votes.iter().filter(sound).count()
-    }
-
-    /// The nodes that are not asked.
-    pub(super) fn refusing(&self, now: Instant) -> NodeSet {
-        let refuses = |node: &usize| self.refusal(*node, now).is_some();
-        self.quorum.all().iter().filter(refuses).collect()
-    }
-
-    fn silent(&self, node: usize, now: Instant) -> Fault {
+    fn silence(&self, node: usize, now: Instant) -> Fault {
         let silence = self.node_timeout + now.since(self.nodes[node].since);
         let detail = format!("no answer for {} ms", silence.as_millis());
         Fault::new(FaultKind::Timeout, detail)
     }
 
-    /// Why the grant of a node does not count (P10, P11).
-    pub(super) fn without_vote(&self, node: usize, now: Instant) -> Fault {
+    /// Why a node's grant does not count (P10, P11).
+    pub(super) fn no_vote_reason(&self, node: usize, now: Instant) -> Fault {
         match self.roster.standing(node, now) {
             Standing::Twin { of } => {
                 let detail = format!("the same server as {}", self.names[of]);
@@ -279,78 +303,190 @@ impl Nodes {
         Some(why.into())
     }
 
-    /// Each node's part, for an error.
-    pub(super) fn votes(&self, part: impl Fn(usize) -> SeenVote) -> Box<[SeenVote]> {
-        (0..self.names.len()).map(part).collect()
+    /// Writes the founding record of a new set (P27). It goes ahead of the first grant on each connection, so
+    /// every node that holds a key of this client also has the record.
+    pub(super) fn record_founders(&mut self, outbox: &mut Outbox) {
+        let Some(record) = self.roster.take_record() else {
+            return;
+        };
+        let op = Op::RecordFounders {
+            markers: record.markers,
+            complete: record.complete,
+            // By then every founder has its vote because of its age.
+            ttl_millis: self.restart_delay.as_millis() as u64,
+        };
+        let id = outbox.new_id(LockId::NONE);
+        outbox.send_all(record.nodes, id, &op);
+    }
+}
+
+/// Events and time.
+impl Nodes {
+    pub(super) fn set_link(&mut self, node: usize, link: Link, now: Instant) {
+        let node = &mut self.nodes[node];
+        if std::mem::discriminant(&node.link) != std::mem::discriminant(&link) {
+            node.since = now;
+        }
+        node.link = link;
     }
 
-    /// The same with the nodes' names, as a caller gets it.
-    pub(super) fn named(&self, votes: Box<[SeenVote]>) -> Vec<NodeVote> {
+    /// A connection is ready. Returns whether the node has lost its data since the last one.
+    ///
+    /// The age of its data counts from `received`, which may be well after the start of the turn.
+    pub(super) fn on_connected(
+        &mut self,
+        index: usize,
+        identity: NodeIdentity,
+        outbox: &mut Outbox,
+        now: Instant,
+        received: Instant,
+    ) -> bool {
+        if identity.run_id.is_none() && self.roster.standing(index, now) == Standing::Unread {
+            outbox.notice(Notice::NoInfo { node: index });
+        }
+        let reading = Reading {
+            run_id: identity.run_id,
+            since: identity.since,
+            data_age: identity.data_age,
+            founded: identity.founded,
+            marker: identity.marker,
+            founders: identity.founders,
+        };
+        let lost_data = self.roster.read(index, reading, received);
+        let node = &mut self.nodes[index];
+        node.connected_at = Some(now);
+        node.error = None;
+        if std::mem::take(&mut node.outage_logged) {
+            outbox.notice(Notice::NodeBack { node: index });
+        }
+        for node in self.quorum.all().iter() {
+            if let Standing::Twin { of: other } = self.roster.standing(node, now)
+                && (node == index || other == index)
+            {
+                outbox.notice(Notice::SameServer { node, other });
+            }
+        }
+        lost_data
+    }
+
+    /// An attempt to connect has failed. Returns whether this begins an outage.
+    pub(super) fn on_connect_failed(
+        &mut self,
+        index: usize,
+        why: Fault,
+        outbox: &mut Outbox,
+        now: Instant,
+    ) -> bool {
+        let node = &mut self.nodes[index];
+        let is_new = !matches!(node.link, Link::Down(_));
+        let began = if is_new { now } else { node.since };
+        // A flapping node is not logged each time. If it then stays down, a later attempt logs it.
+        let is_flapping = node.connected_at.is_some_and(|it| began.since(it) < FLAP)
+            && node.warned_at.is_some_and(|it| now.since(it) < WARN_EVERY);
+        if !node.outage_logged && !is_flapping {
+            (node.warned_at, node.outage_logged) = (Some(now), true);
+            outbox.notice(Notice::NodeDown { node: index, why });
+        }
+        is_new
+    }
+
+    /// Tracks whether a node answers its requests with errors. Returns whether that has changed.
+    pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, now: Instant) -> bool {
+        let node = &mut self.nodes[node];
+        let had_error = node.error.is_some();
+        match reply {
+            Reply::Failed(fault) => {
+                // These faults concern one key, or this client, and say nothing about the node.
+                let others = [
+                    FaultKind::NotALock,
+                    FaultKind::Register,
+                    FaultKind::Overloaded,
+                ];
+                if !fault.is_silence() && !others.contains(&fault.kind()) {
+                    let since = node.error.take().map_or(now, |(_, since)| since);
+                    node.error = Some((fault.clone(), since));
+                }
+            }
+            Reply::Admin(reply) if matches!(&**reply, Ok(AdminReply::Server(it)) if it.grants()) => {
+                // The probe of `check` does not test for these two.
+                let untested = [FaultKind::WrongSlot, FaultKind::ServerError];
+                node.error
+                    .take_if(|(why, _)| !untested.contains(&why.kind()));
+            }
+            // These succeed on a node that would refuse a grant, or were never sent.
+            Reply::Renewed | Reply::Absent if node.is_out_of_memory(now) => {}
+            Reply::Released { .. } | Reply::Raised(_) | Reply::Admin(_) => {}
+            Reply::NotSent(_) | Reply::Done => {}
+            _ => node.error = None,
+        }
+        had_error != node.error.is_some()
+    }
+
+    /// Takes a node's vote away for the restart delay (P10).
+    pub(super) fn suspend(&mut self, node: usize, now: Instant) {
+        self.roster.suspend(node, now);
+    }
+
+    /// Records a reading of a node's clock. Returns whether it has advanced further than ours can explain.
+    pub(super) fn is_clock_ahead(
+        &mut self,
+        node: usize,
+        time: Duration,
+        sent: Instant,
+        received: Instant,
+    ) -> bool {
+        self.pace.is_ahead(node, time, sent, received)
+    }
+
+    /// Decides what it means that a node's clock, read by a request sent at `sent`, is ahead (P5).
+    pub(super) fn on_clock_ahead(
+        &mut self,
+        node: usize,
+        holds_locks: bool,
+        sent: Instant,
+        now: Instant,
+    ) -> ClockCheck {
+        if !holds_locks && self.pace.due() == Instant::FAR {
+            // No lease spans the gap, so there is no need to wait for the other nodes to confirm it.
+            self.pace.forget_before(sent);
+        } else if self.pace.stood_still(node, now) {
+            return ClockCheck::Paused;
+        }
+        ClockCheck::Inconclusive
+    }
+
+    /// Suspends the nodes whose clocks were set forward. Keys expired early there, and may have been granted again.
+    pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
+        for node in self.pace.set_forward(now).iter() {
+            self.roster.suspend(node, now);
+            outbox.notice(Notice::ClockSet { node });
+        }
+    }
+
+    /// Whether the set of nodes with a vote has changed since the last call.
+    pub(super) fn voters_changed(&mut self, now: Instant) -> bool {
+        if self.starting_until.is_some_and(|until| until <= now) {
+            (self.starting_since, self.starting_until) = (None, None);
+        }
+        let voters = self.voters(now);
+        std::mem::replace(&mut self.last_voters, voters) != voters
+    }
+
+    /// When the passing of time alone next changes something.
+    pub(super) fn next_change(&self) -> Option<Instant> {
+        let started = self.starting_until.unwrap_or(Instant::FAR);
+        let next = self.roster.next_change().min(self.pace.due()).min(started);
+        (next < Instant::FAR).then_some(next)
+    }
+}
+
+/// Reports for callers and operators.
+impl Nodes {
+    pub(super) fn with_names(&self, votes: Box<[Vote]>) -> Vec<NodeVote> {
         let votes = self.names.iter().cloned().zip(votes);
         votes.map(|(node, vote)| NodeVote { node, vote }).collect()
     }
 
-    /// Why no lock is to be had now, without asking anybody.
-    pub(super) fn shortfall(&mut self, now: Instant) -> Refusal {
-        let counted = self.counted(now);
-        let votes = self.votes(|node| match self.refusal(node, now) {
-            Some(fault) => SeenVote::Failed(fault),
-            None if !counted.contains(node) => SeenVote::Failed(self.without_vote(node, now)),
-            None => SeenVote::NotWaitedFor,
-        });
-        match self.is_hopeless() {
-            true => Refusal::new(Shortfall::Rejected, votes, now),
-            false => Refusal::new(Shortfall::Unavailable, votes, now),
-        }
-    }
-
-    /// A node has answered a request. An error that concerns one key alone says nothing of the node.
-    /// Whether it stands elsewhere now.
-    pub(super) fn answered(&mut self, node: usize, reply: &Reply, now: Instant) -> bool {
-        let node = &mut self.nodes[node];
-        let before = node.trouble.is_some();
-        match reply {
-            Reply::Failed(fault) => {
-                let own = !fault.is_silence()
-                    && !matches!(
-                        fault.kind(),
-                        FaultKind::NotALock | FaultKind::Register | FaultKind::Overloaded
-                    );
-                if own {
-                    let since = node.trouble.take().map_or(now, |(_, since)| since);
-                    node.trouble = Some((fault.clone(), since));
-                }
-            }
-            Reply::Admin(answer) if grants(answer) => {
-                // That is more than was tried.
-                let more = [FaultKind::WrongSlot, FaultKind::ServerError];
-                node.trouble.take_if(|(why, _)| !more.contains(&why.kind()));
-            }
-            // These pass where a grant does not; what was not sent was not answered.
-            Reply::Renewed | Reply::Absent if node.is_full(now) => {}
-            Reply::Released { .. } | Reply::Raised(_) | Reply::Admin(_) => {}
-            Reply::NotSent(_) | Reply::Done => {}
-            _ => node.trouble = None,
-        }
-        before != node.trouble.is_some()
-    }
-
-    /// Whether another set of nodes has a vote than when this was last asked.
-    pub(super) fn votes_changed(&mut self, now: Instant) -> bool {
-        if self.met_by.is_some_and(|until| until <= now) {
-            (self.begun, self.met_by) = (None, None);
-        }
-        let counted = self.roster.counted(now);
-        std::mem::replace(&mut self.judged, counted) != counted
-    }
-
-    pub(super) fn next_change(&self) -> Option<Instant> {
-        let met_by = self.met_by.unwrap_or(Instant::FAR);
-        let next = self.roster.next_change().min(self.pace.due()).min(met_by);
-        (next < Instant::FAR).then_some(next)
-    }
-
-    /// What is known of the nodes, for people to look at.
     pub(super) fn statuses(&self, now: Instant) -> Vec<NodeStatus> {
         let status = |(index, name): (usize, &Arc<str>)| {
             let (state, since) = self.state(index, now);
@@ -367,34 +503,44 @@ impl Nodes {
         self.names.iter().enumerate().map(status).collect()
     }
 
+    /// Updates the metrics of the nodes whose state has changed.
+    pub(super) fn report_states(&mut self, now: Instant, outbox: &mut Outbox) {
+        for node in self.quorum.all().iter() {
+            let state = self.state(node, now).0.word();
+            if std::mem::replace(&mut self.nodes[node].reported_state, state) != state {
+                outbox.count(Meter::NodeState { node, state });
+            }
+        }
+    }
+
+    /// A node's state, and since when it has had it.
     fn state(&self, index: usize, now: Instant) -> (NodeState, Instant) {
         let node = &self.nodes[index];
-        // What passes by itself is no exclusion.
-        let out = |why: &Fault| match why.is_permanent() {
+        let failed = |why: &Fault| match why.is_permanent() {
             true => NodeState::Excluded { why: why.clone() },
             false => NodeState::Down { why: why.clone() },
         };
-        match &node.contact {
-            Contact::Connecting(why) => {
+        match &node.link {
+            Link::Connecting(why) => {
                 let why = why.clone();
                 return (NodeState::Connecting { why }, node.since);
             }
-            Contact::Silent => {
-                let why = self.silent(index, now);
+            Link::Silent => {
+                let why = self.silence(index, now);
                 return (NodeState::Suspect { why }, node.since);
             }
-            Contact::Down(why) => return (out(why), node.since),
-            Contact::Ready => {}
+            Link::Down(why) => return (failed(why), node.since),
+            Link::Ready => {}
         }
-        if let Some((why, since)) = &node.trouble {
-            return (out(why), *since);
+        if let Some((why, since)) = &node.error {
+            return (failed(why), *since);
         }
         match self.roster.standing(index, now) {
             Standing::Counts => {
-                let counts_from = self.roster.counts_from(index).filter(|from| *from <= now);
+                let votes_from = self.roster.counts_from(index).filter(|from| *from <= now);
                 (
                     NodeState::Ready,
-                    node.since.max(counts_from.unwrap_or(node.since)),
+                    node.since.max(votes_from.unwrap_or(node.since)),
                 )
             }
             Standing::Young { until } => {
@@ -403,141 +549,10 @@ impl Nodes {
                 (NodeState::Restarting { left }, since)
             }
             Standing::Twin { .. } => {
-                let why = self.without_vote(index, now);
+                let why = self.no_vote_reason(index, now);
                 (NodeState::Excluded { why }, node.since)
             }
             Standing::Unread => (NodeState::Connecting { why: None }, node.since),
         }
-    }
-}
-
-impl Engine {
-    /// A node's connection, or its data, is not what it was.
-    pub(super) fn node_changed(&mut self, index: usize, event: Event, now: Instant) {
-        let (before, answered) = (self.nodes.outlook(now), self.nodes.quorum_answers());
-        let node = &mut self.nodes.nodes[index];
-        let contact = match event {
-            Event::Ready(identity) => {
-                self.meet(index, identity, now);
-                Contact::Ready
-            }
-            Event::Wiped => {
-                self.nodes.roster.suspend(index, now.max(self.clock.now()));
-                self.forget_keys(index);
-                return self.notice(Notice::NodeLostData { node: index });
-            }
-            Event::Silent => {
-                self.do_not_wait_for(index, now);
-                Contact::Silent
-            }
-            Event::Responsive => Contact::Ready,
-            Event::Disconnected(why) => {
-                self.deafen(index);
-                Contact::Connecting(Some(why))
-            }
-            Event::Down(why) => {
-                let news = !matches!(node.contact, Contact::Down(_));
-                let began = if news { now } else { node.since };
-                // It may come and go. If it stays away, that is told all the same, at a later try.
-                let brief = node.met.is_some_and(|met| began.since(met) < BRIEF)
-                    && node.warned.is_some_and(|it| now.since(it) < REMIND);
-                if !node.told && !brief {
-                    (node.warned, node.told) = (Some(now), true);
-                    let why = why.clone();
-                    self.notice(Notice::NodeDown { node: index, why });
-                }
-                if news {
-                    self.deafen(index);
-                    self.give_up_answers(index);
-                }
-                Contact::Down(why)
-            }
-            _ => return,
-        };
-        let node = &mut self.nodes.nodes[index];
-        let same = std::mem::discriminant(&node.contact) == std::mem::discriminant(&contact);
-        if !same {
-            node.since = now;
-        }
-        node.contact = contact;
-        self.count_states(now);
-        if answered && !self.nodes.quorum_answers() {
-            self.fail_queued_extensions();
-        }
-        if before != Outlook::Closed && self.nodes.is_closed(now) {
-            // Callers who do not wait for a quorum to come back hear so now.
-            let asking: Vec<_> = self.admission.asking().collect();
-            for lock in asking {
-                self.fail_impatient(lock, now);
-                self.settle(lock);
-            }
-        }
-    }
-
-    /// Writes the founding record of a new set (P27). It goes ahead of the first grant on each connection, so
-    /// every node that holds a key of this client also has the record.
-    pub(super) fn record_founders(&mut self) {
-        let Some(record) = self.nodes.roster.take_record() else {
-            return;
-        };
-        let op = Op::RecordFounders {
-            markers: record.markers,
-            complete: record.complete,
-            // By then every founder has its vote because of its age.
-            ttl_millis: self.nodes.restart_delay.as_millis() as u64,
-        };
-        let id = self.new_id(LockId::NONE);
-        for node in record.nodes.iter() {
-            self.request(node, id, op.clone());
-        }
-    }
-
-    /// Counts where each node stands, if that has changed.
-    pub(super) fn count_states(&mut self, now: Instant) {
-        // A vote may have begun after the turn did.
-        let now = now.max(self.clock.now());
-        for node in self.quorum.all().iter() {
-            let state = self.nodes.state(node, now).0.word();
-            if std::mem::replace(&mut self.nodes.nodes[node].counted_as, state) != state {
-                self.meters.count(Meter::NodeState { node, state });
-            }
-        }
-    }
-
-    /// A connection is ready: whose vote counts may have changed.
-    fn meet(&mut self, index: usize, identity: NodeIdentity, now: Instant) {
-        if identity.run_id.is_none() && self.nodes.roster.standing(index, now) == Standing::Unread {
-            self.notice(Notice::NoInfo { node: index });
-        }
-        let reading = Reading {
-            run_id: identity.run_id,
-            since: identity.since,
-            data_age: identity.data_age,
-            founded: identity.founded,
-            marker: identity.marker,
-            founders: identity.founders,
-        };
-        // As old as it said it was when that came, perhaps long after the turn had begun.
-        if (self.nodes.roster).read(index, reading, now.max(self.clock.now())) {
-            self.forget_keys(index);
-            self.proposals.forget(index);
-        }
-        let node = &mut self.nodes.nodes[index];
-        node.met = Some(now);
-        node.trouble = None;
-        if std::mem::take(&mut node.told) {
-            self.notice(Notice::NodeBack { node: index });
-        }
-        for other in self.quorum.all().iter() {
-            if let Standing::Twin { of } = self.nodes.roster.standing(other, now)
-                && (other == index || of == index)
-            {
-                self.notice(Notice::SameServer {
-                    node: other,
-                    other: of,
-                });
-            }
-        }
-        self.judge_all(now);
     }
 }

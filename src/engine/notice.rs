@@ -1,5 +1,4 @@
-//! What the engine has to say to people. The driver hands it to a thread that writes logs: nothing
-//! here waits for one.
+//! Events for the log. The driver passes them to a logging thread, so the engine never waits for a subscriber.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,24 +6,24 @@ use std::time::Duration;
 use crate::error::Loss;
 use crate::proto::Fault;
 
-/// Something worth a line in the log. Nodes are given by their place in the list.
+/// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]
 pub(crate) enum Notice {
-    /// A warning. Not repeated while the node keeps coming and going.
+    /// A node is down. This is not repeated while the node is flapping.
     NodeDown { node: usize, why: Fault },
-    /// It serves us again.
+    /// A node that was down is back.
     NodeBack { node: usize },
-    /// Under a live connection.
+    /// A node has lost its data under a live connection.
     NodeLostData { node: usize },
-    /// Its clock was set forward: it has no vote for now.
+    /// A node's clock was set forward, so it has no vote for a while.
     ClockSet { node: usize },
     /// Two configured nodes are one server, and have one vote.
     SameServer { node: usize, other: usize },
     /// The node's age cannot be read, since `INFO` is forbidden.
     NoInfo { node: usize },
-    /// A lock was lost before its holder let go.
+    /// A lock was lost before its holder released it.
     Lost { resource: Arc<[u8]>, loss: Loss },
-    /// A detail: how an extension went.
+    /// The result of an extension, for the debug log.
     Extended {
         resource: Arc<[u8]>,
         renewed: bool,

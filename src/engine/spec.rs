@@ -1,4 +1,4 @@
-//! What a lock is, and the terms on which it is asked for and held.
+//! The settings that the engine works with: those of one lock, and those of the whole client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use crate::proto::key::lock_key;
 use crate::proto::{slot_of, tag};
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing};
 
-/// A lock: under which key, on which terms. Small, and cheap to clone.
+/// A lock's key and terms. It is small and cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
     pub(crate) key: Arc<[u8]>,
-    /// The resource as it was given, where the key has it escaped; else empty.
+    /// The resource name if the key had to escape it, and empty otherwise.
     unescaped: ThinVec<u8>,
     pub(crate) terms: Arc<Terms>,
     /// The number of the key's fencing register.
     pub(crate) register: u16,
-    /// Others may hold it at the same time, if they share it, too.
+    /// Whether the caller is a reader.
     pub(crate) shared: bool,
 }
 
@@ -38,7 +38,7 @@ impl Spec {
         }
     }
 
-    /// What is locked.
+    /// The name of the resource that is locked.
     pub(crate) fn resource(&self) -> &[u8] {
         match self.unescaped.is_empty() {
             true => tag(&self.key),
@@ -52,26 +52,26 @@ impl Spec {
 pub(crate) struct Terms {
     pub(crate) timing: Timing,
     pub(crate) retry: Retry,
-    /// From one extension to the next; `None` where the holder extends by hand.
+    /// The interval of automatic extensions, or `None` if the holder extends manually.
     pub(crate) extend_every: Option<Duration>,
     /// The longest time that one holder may have it.
     pub(crate) max_hold: Option<Duration>,
-    /// How far a lease is handed on inside the client.
+    /// The limits of hand-overs inside the client.
     pub(crate) cohort: Cohort,
 }
 
-/// What holds for all locks of a client.
+/// The settings that apply to all locks of a client.
 #[derive(Clone, Debug)]
 pub(crate) struct EngineConfig {
-    /// How the nodes are called, in their order.
+    /// The names of the nodes, in the order of the node list.
     pub(crate) names: Arc<[Arc<str>]>,
     pub(crate) guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) drift: Drift,
     pub(crate) fencing: bool,
     pub(crate) max_ttl: Duration,
-    /// A request without an answer for so long makes a node a silent one.
+    /// A node that leaves a request unanswered for this long counts as silent.
     pub(crate) node_timeout: Duration,
-    /// The time that a connection may take before a caller who does not wait is told so.
+    /// How long a single try waits for connections to be made.
     pub(crate) patience: Duration,
 }

@@ -1,16 +1,16 @@
-//! Moments at which something is due, earliest first.
+//! The timers of the engine, earliest first.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::clock::Instant;
 
-/// A heap of moments. There is no way to cancel one: whoever is woken looks whether anything is due,
-/// which it must do anyway, and [`Timers::tidy`] drops what has become idle.
+/// A heap of timers. A timer cannot be cancelled: its handler checks whether anything is due, which it must do
+/// anyway, and [`Timers::prune`] drops the obsolete ones.
 #[derive(Debug)]
-pub(super) struct Timers<K> {
+pub(crate) struct Timers<K> {
     heap: BinaryHeap<Reverse<(Instant, K)>>,
-    /// How many moments the last sweep left.
+    /// The number of timers that the last sweep kept.
     kept: usize,
 }
 
@@ -24,19 +24,18 @@ impl<K: Ord> Default for Timers<K> {
 }
 
 impl<K: Ord> Timers<K> {
-    /// Something of `key` is due at `moment`.
     pub(super) fn set(&mut self, moment: Instant, key: K) {
         if moment < Instant::FAR {
             self.heap.push(Reverse((moment, key)));
         }
     }
 
-    /// The earliest moment.
+    /// When the earliest timer fires.
     pub(super) fn next(&self) -> Option<Instant> {
         self.heap.peek().map(|Reverse((moment, _))| *moment)
     }
 
-    /// Takes the earliest key that is due at `now`, and its moment.
+    /// Takes the earliest timer if it is due.
     pub(super) fn due(&mut self, now: Instant) -> Option<(Instant, K)> {
         if self.next()? > now {
             return None;
@@ -44,16 +43,15 @@ impl<K: Ord> Timers<K> {
         self.heap.pop().map(|Reverse(entry)| entry)
     }
 
-    /// Drops the moments at which nothing is due any more, as `alive` says; `keys` is the number of
-    /// keys that anything can be due for.
+    /// Drops the timers that are not `alive`. `keys` is the number of keys that can have a timer.
     ///
-    /// At the head it always does, so that nobody is woken for nothing; further back once the heap has a
-    /// quarter more moments than there are keys, or than it had to keep the last time: so a moment costs the
-    /// same however many there are.
-    pub(super) fn tidy(&mut self, keys: usize, alive: impl Fn(Instant, &K) -> bool) {
+    /// The head of the heap is always cleaned, so that the thread is not woken for nothing. The rest is swept
+    /// only when the heap has grown by a quarter beyond the number of keys, and beyond what the last sweep
+    /// kept, which makes the cost per timer constant.
+    pub(super) fn prune(&mut self, keys: usize, alive: impl Fn(Instant, &K) -> bool) {
         self.kept = self.kept.min(self.heap.len());
         let expected = keys.max(self.kept);
-        if self.heap.len() > IDLE + expected + expected / 4 {
+        if self.heap.len() > PRUNE_SLACK + expected + expected / 4 {
             self.heap
                 .retain(|Reverse((moment, key))| alive(*moment, key));
             self.kept = self.heap.len();
@@ -66,8 +64,8 @@ impl<K: Ord> Timers<K> {
     }
 }
 
-/// So many idle moments are not worth looking for.
-const IDLE: usize = 256;
+/// Up to this many obsolete timers are not worth a sweep.
+const PRUNE_SLACK: usize = 256;
 
 #[cfg(test)]
 mod tests {
@@ -78,22 +76,22 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_moment_at_the_head_wakes_nobody() {
+    fn obsolete_timer_at_the_head_is_dropped() {
         let mut timers = Timers::default();
         (1..=4).for_each(|key| timers.set(at(key), key));
-        timers.tidy(4, |_, &key| key > 2);
+        timers.prune(4, |_, &key| key > 2);
         assert_eq!(timers.next(), Some(at(3)));
         let due: Vec<_> = std::iter::from_fn(|| timers.due(at(9))).collect();
         assert_eq!(due, [(at(3), 3), (at(4), 4)]);
     }
 
     #[test]
-    fn a_crowd_with_several_moments_each_is_not_swept_every_time() {
+    fn several_timers_per_key_do_not_cause_a_sweep_each_time() {
         let mut timers = Timers::default();
         let looks = std::cell::Cell::new(0);
         for moment in 0..30_000 {
             timers.set(at(moment), moment);
-            timers.tidy(10_000, |_, _| {
+            timers.prune(10_000, |_, _| {
                 looks.set(looks.get() + 1);
                 true
             });
@@ -107,8 +105,8 @@ mod tests {
         timers.set(at(0), 0);
         for key in 1..100_000 {
             timers.set(at(key), key);
-            timers.tidy(2, |_, &other| other == 0 || other == key);
-            assert!(timers.heap.len() <= IDLE + 9);
+            timers.prune(2, |_, &other| other == 0 || other == key);
+            assert!(timers.heap.len() <= PRUNE_SLACK + 9);
         }
         assert_eq!(timers.next(), Some(at(0)));
     }

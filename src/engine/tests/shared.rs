@@ -39,7 +39,7 @@ fn shared_callers_ask_side_by_side_and_hold_together() {
     let releases = scene.requests();
     assert_eq!(kinds(&releases), "LLLLLLLLL");
     scene.answer(&releases, took);
-    assert_eq!(scene.engine.locks.len(), 0);
+    assert_eq!(scene.engine.table.len(), 0);
 }
 
 #[test]
@@ -278,7 +278,7 @@ fn who_tries_while_another_looks_is_not_told_what_was_true_before() {
 }
 
 #[test]
-fn a_wish_ends_with_the_last_round_of_whoever_had_it() {
+fn writer_intent_ends_with_its_callers_last_round() {
     for cancelled in [true, false] {
         let mut scene = Scene::new();
         let (id, _outcome) = scene.acquire_on(terms(), Wait::For(ms(900)));
@@ -297,8 +297,9 @@ fn a_wish_ends_with_the_last_round_of_whoever_had_it() {
         } else {
             // Its time is up while the round is on.
             scene.clock.set(scene.now().after(ms(40)));
-            scene.engine.time_is_up(id, scene.clock.now());
-            scene.engine.waiters.get_mut(&id).unwrap().deadline = scene.clock.now();
+            let now = scene.now();
+            (scene.engine).with_waiter(id, now, |lock| lock.on_deadline(id, now));
+            scene.engine.parts.waiters.get_mut(id).unwrap().deadline = scene.clock.now();
             scene.answer(&look, shared_by_others);
         }
         let next = kinds(&scene.requests());
@@ -327,7 +328,7 @@ fn a_ticket_opens_a_shared_lock_for_nobody_else() {
 }
 
 #[test]
-fn a_wish_is_not_forgotten_while_its_caller_waits() {
+fn writer_intent_lasts_while_its_caller_waits() {
     let mut scene = Scene::new();
     drop(scene.held());
     scene.turn();
@@ -348,7 +349,7 @@ fn a_wish_is_not_forgotten_while_its_caller_waits() {
 
 /// It comes back in line behind the one who has the wish.
 #[test]
-fn nor_does_it_stay_after_the_round_of_another_shared_caller() {
+fn writer_intent_ends_after_the_round_of_a_later_reader() {
     let mut scene = Scene::new();
     let (_first, _second) = (scene.share(Wait::Forever), scene.share(Wait::Forever));
     scene.turn();
@@ -487,6 +488,6 @@ fn tries_that_are_answered_elsewhere_are_not_kept_in_the_line() {
         });
         scene.after(ms(10));
     }
-    let overdue = scene.engine.locks.iter_mut();
-    assert_eq!(overdue.map(|(_, it)| it.overdue.len()).sum::<usize>(), 0);
+    let overdue = scene.engine.table.records_mut();
+    assert_eq!(overdue.map(|it| it.overdue.len()).sum::<usize>(), 0);
 }

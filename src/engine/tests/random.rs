@@ -1,5 +1,5 @@
-//! Callers, nodes and time by chance. Whatever happens: in the end every caller has had an answer, no
-//! key is left, and the engine remembers nothing.
+//! Random sequences of calls, faults and delays. In the end every caller must have an answer, no key may be
+//! left, and the engine must have no state.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -220,7 +220,7 @@ impl Play {
     fn new(seed: u64) -> Self {
         let mut scene = Scene::new();
         let mut draws = StdRng::seed_from_u64(!seed);
-        scene.engine.random.jitter = Box::new(move || draws.random());
+        scene.engine.parts.random.jitter = Box::new(move || draws.random());
         let node = || Node {
             connected: true,
             ..Node::default()
@@ -474,10 +474,21 @@ fn whatever_happens_everybody_is_answered_and_nothing_is_left() {
             0,
             "seed {seed}: keys"
         );
-        assert_eq!(engine.locks.len(), 0, "seed {seed}: records");
-        assert_eq!(engine.waiters.len(), 0, "seed {seed}");
-        assert_eq!((engine.held, engine.releasing), (0, 0), "seed {seed}");
-        assert_eq!(engine.admission.open(), 0, "seed {seed}: jobs under way");
+        assert_eq!(engine.table.len(), 0, "seed {seed}: records");
+        assert_eq!(engine.parts.waiters.len(), 0, "seed {seed}");
+        assert_eq!(
+            (
+                engine.parts.leases,
+                engine.parts.shutdown.pending_releases()
+            ),
+            (0, 0),
+            "seed {seed}"
+        );
+        assert_eq!(
+            engine.parts.scheduler.in_flight(),
+            0,
+            "seed {seed}: jobs under way"
+        );
         assert_eq!(engine.next_timeout(), None, "seed {seed}");
     }
 }

@@ -1,7 +1,7 @@
 //! A held lock becomes a part of a set (P16, P17).
 
 use super::*;
-use crate::quorum::{BLOCK, FencingToken};
+use crate::quorum::BLOCK;
 
 /// Joins a set whose token is so much larger than the lock's own.
 fn join(scene: &mut Scene, won: Acquired, more: u64) -> oneshot::Receiver<Claim> {

@@ -1,0 +1,299 @@
+//! Acquiring a lock, from the call to the guard.
+//!
+//! ```text
+//!   acquire ─► serve_next ─► schedule_round ─► start_round ─► on_vote* ─► evaluate_round ─► on_granted ─► deliver
+//!                                  ▲                                            │ failed
+//!                                  └──────────────── wait.rs ◄──────────────────┘
+//! ```
+
+use std::sync::Arc;
+
+use super::LockContext;
+use crate::clock::Instant;
+use crate::engine::broken;
+use crate::engine::command::{Acquire, Acquired};
+use crate::engine::id::WaiterId;
+use crate::engine::meters::{Ended, Meter};
+use crate::engine::parts::Due;
+use crate::engine::record::{Decision, Lease, PendingRound, Refusal, State};
+use crate::engine::waiters::{Position, Unqueued, Waiter};
+use crate::engine::wake::answer;
+use crate::error::Vote;
+use crate::proto::{FaultKind, Reply};
+use crate::quorum::{Shortfall, Wait};
+
+impl LockContext<'_> {
+    /// Queues a new caller, and starts to serve it if it is the first.
+    pub(in crate::engine) fn acquire(&mut self, mut acquire: Acquire, now: Instant) {
+        self.catch_up(now);
+        let (id, wait, shared) = (acquire.id, acquire.wait, acquire.spec.shared);
+        // All waiters share the record's copy of the key.
+        acquire.spec.key = Arc::clone(&self.record.key);
+        let waiter = Box::new(Waiter::new(acquire, self.id, now));
+        let (deadline, has_ticket) = (waiter.deadline, waiter.has_ticket());
+        // Whatever happens to the lock, the caller gets an answer in time. A single try has no time of its own,
+        // so it is given as long as connecting may take.
+        let answer_by = match now < deadline {
+            true => deadline,
+            false => now.after(self.parts.config.patience),
+        };
+        self.parts.timers.set(answer_by, Due::Waiter(id));
+        if has_ticket {
+            self.enqueue_ticket(Unqueued { id, waiter }, now);
+        } else {
+            self.parts.outbox.count(Meter::AcquireStarted);
+            self.enqueue(Unqueued { id, waiter }, Position::Back);
+        }
+
+        let skips_wait = has_ticket || shared && self.may_join_readers(id);
+        let yields = wait == Wait::InTurn && !shared && self.has_rivals();
+        match self.record.state {
+            State::Free | State::Waiting { .. } if yields => {
+                let nodes = &self.parts.nodes;
+                let refusal =
+                    Refusal::new(Shortfall::Contended, nodes, now, |_| Vote::NotWaitedFor);
+                self.refuse(id, refusal, now);
+            }
+            State::Free => self.serve_next(now),
+            State::Waiting { .. } if skips_wait => self.schedule_round(now),
+            _ if now >= deadline => self.on_deadline(id, now),
+            _ => {}
+        }
+    }
+
+    /// Ends a lease or a round that ran out while the process was paused, so that a new caller is not answered
+    /// from stale state.
+    fn catch_up(&mut self, now: Instant) {
+        self.poll_lease(now);
+        self.detach_if_abandoned(now);
+        if self
+            .record
+            .round()
+            .is_some_and(|round| round.expires() <= now)
+        {
+            self.evaluate_round(now);
+            self.record.refusal = None;
+        }
+    }
+
+    pub(super) fn enqueue(&mut self, waiter: Unqueued, position: Position) {
+        (self.record.queue).insert(waiter, position, self.id, &mut self.parts.waiters);
+    }
+
+    fn has_rivals(&mut self) -> bool {
+        self.contention().is_some_and(|it| it.has_rivals())
+    }
+
+    /// The lock may be free, so the first caller asks for it. If other clients are known to wait, it first
+    /// yields to them for a random time.
+    pub(in crate::engine) fn serve_next(&mut self, now: Instant) {
+        let (rtt, jitter) = (self.parts.rtt.mean(), self.parts.jitter());
+        self.dismiss_served(now);
+        let Some(first) = self.first_waiter() else {
+            return self.on_queue_empty(now);
+        };
+        // Readers take the lock from nobody, since a waiting writer blocks them (P20). Overdue callers wait for
+        // the next round's result, and cannot wait much longer.
+        let deadline = first.deadline;
+        let can_yield = now < deadline && !first.spec.shared && self.record.overdue.is_empty();
+        let longest = self.parts.config.node_timeout;
+        match self.contention() {
+            Some(contention) if can_yield && contention.has_rivals() => {
+                let delay = contention.yield_for(rtt, longest, jitter, now);
+                self.sleep_until(now.after(delay).min(deadline));
+            }
+            _ => self.schedule_round(now),
+        }
+    }
+
+    /// Dismisses callers at the head of the queue who wanted any one of several locks and have received another.
+    pub(super) fn dismiss_served(&mut self, now: Instant) {
+        while self
+            .first_waiter()
+            .is_some_and(|first| first.kind.is_served())
+            && let Some(first) = self.record.queue.first()
+        {
+            self.give_up(first, now);
+        }
+    }
+
+    /// Asks the scheduler for a round, which starts when the nodes have capacity for it.
+    pub(super) fn schedule_round(&mut self, now: Instant) {
+        self.record.state = State::Ready;
+        self.parts.scheduler.push_round(self.id);
+        if self.parts.nodes.is_unavailable(now) {
+            self.fail_impatient(now);
+        }
+    }
+
+    /// Asks all nodes for the lock on behalf of the first caller (P1). `is_duplicate` says that the caller has a
+    /// ticket for a lease that this client already holds.
+    pub(in crate::engine) fn start_round(&mut self, is_duplicate: bool, now: Instant) {
+        let is_ready = matches!(self.record.state, State::Ready);
+        let Some(first) = self.first_waiter().filter(|_| is_ready) else {
+            // The caller has left while the round was waiting in the scheduler.
+            return self.parts.scheduler.skipped();
+        };
+        if first.spec.shared && !self.record.is_reader {
+            return self.start_reader(now);
+        }
+        let request = (first.spec.clone(), first.kind.clone());
+        let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
+            self.parts.scheduler.skipped();
+            let vote = |_| Vote::Failed(FaultKind::Randomness.into());
+            let refusal = Refusal::new(Shortfall::Rejected, &self.parts.nodes, now, vote);
+            return self.on_refused(refusal, None, now);
+        };
+        let contended =
+            (self.contention()).is_some_and(|it| it.on_round_start(round.contender_id()));
+        match is_duplicate {
+            true => round.refuse(self.parts.quorum),
+            false => round.send(contended, self.parts, now),
+        }
+        self.record.state = State::Acquiring(round);
+        self.evaluate_round(now);
+    }
+
+    pub(super) fn on_vote(&mut self, node: usize, reply: Reply, now: Instant) {
+        if let (Reply::Held { .. }, Some(contention)) = (&reply, self.contention()) {
+            contention.on_refusal(node);
+        }
+        let Some(round) = self.record.round_mut() else {
+            return broken("a vote is routed to its round");
+        };
+        if round.on_vote(node, reply, self.parts, now) {
+            self.evaluate_open_round(now);
+        }
+    }
+
+    pub(in crate::engine) fn on_voters_changed(&mut self, now: Instant) {
+        self.evaluate_open_round(now);
+    }
+
+    /// Evaluates the round unless it has expired. An expired round is left to its timer, which fires in this
+    /// turn after all replies have been counted. Otherwise the first reply that a paused process reads would
+    /// fail the round, although the replies behind it arrived in time.
+    pub(super) fn evaluate_open_round(&mut self, now: Instant) {
+        if self
+            .record
+            .round()
+            .is_some_and(|round| now < round.expires())
+        {
+            self.evaluate_round(now);
+        }
+    }
+
+    pub(super) fn evaluate_round(&mut self, now: Instant) {
+        let Some(round) = self.record.round_mut() else {
+            return broken("only a round in flight is evaluated");
+        };
+        match round.decide(self.parts, now) {
+            Decision::Pending => {}
+            Decision::Granted { deadline, token } => self.on_granted(deadline, token, now),
+            Decision::Failed(why) => self.on_round_failed(why, now),
+        }
+    }
+
+    /// Takes the round out of the record, if one is in flight, and frees its slot in the scheduler.
+    pub(super) fn end_round(&mut self, now: Instant) -> Option<Box<PendingRound>> {
+        let round = self.record.take_round()?;
+        let timeout = round.spec().terms.timing.node_timeout();
+        (self.parts.scheduler).finished(now.since(round.started()), timeout);
+        Some(round)
+    }
+
+    /// Rolls the round back and schedules a new one.
+    pub(in crate::engine) fn restart_round(&mut self, now: Instant) {
+        if let Some(round) = self.end_round(now) {
+            self.roll_back(&round, now);
+            self.schedule_round(now);
+        }
+    }
+
+    /// A quorum has granted the lock and stored its fencing token.
+    fn on_granted(&mut self, deadline: Instant, token: u64, now: Instant) {
+        let Some(round) = self.end_round(now) else {
+            return broken("only a round in flight is granted");
+        };
+        if let Some(sample) = round.rtt_sample(now) {
+            self.parts.rtt.took(sample);
+        }
+        self.parts.outbox.count(Meter::Round(Ended::Granted));
+        self.dismiss_served(now);
+        let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {
+            // The caller has left, and the next one, if any, wants the lock on other terms.
+            self.roll_back(&round, now);
+            return self.serve_next(now);
+        };
+        let lease = Lease::new(&round, first.spec.clone(), deadline, token, self.parts, now);
+        self.record.state = State::Held(lease);
+        self.record.refusal = None;
+        let is_reader = self.record.is_reader;
+        if let Some(contention) = self.contention() {
+            contention.on_granted(is_reader, now);
+        }
+        self.clear_writer_intent(false);
+        self.deliver(round.tally().granted().len(), now);
+        self.answer_overdue(now);
+        self.resume_queue(now);
+    }
+
+    /// Gives the lease to the first caller. `votes` is zero after a hand-over inside the client.
+    ///
+    /// If the caller has stopped waiting, the claim is dropped on the way, which releases the lock.
+    pub(super) fn deliver(&mut self, votes: usize, now: Instant) {
+        let waiter = self
+            .record
+            .queue
+            .first()
+            .and_then(|first| self.remove_waiter(first, now));
+        let (Some(waiter), Some(lease)) = (waiter, self.record.lease()) else {
+            return broken("a lease is delivered to the first caller");
+        };
+        let Some(handle) = waiter.handle.upgrade() else {
+            // The client has been dropped and will release what it holds, but a ticket's lease is not its own.
+            if waiter.has_ticket() {
+                self.detach(now);
+            }
+            return;
+        };
+        let mut claim = lease.claim(handle);
+        claim.detaches = waiter.has_ticket();
+        waiter.kind.serve();
+        let (rounds, waited) = (
+            waiter.rounds() + u32::from(votes > 0),
+            now.since(waiter.entered),
+        );
+        if !waiter.has_ticket() {
+            self.parts.outbox.count(Meter::Answered {
+                ended: Ended::Granted,
+                rounds,
+                waited,
+            });
+        }
+        let won = Acquired {
+            claim,
+            rounds,
+            votes,
+            waited,
+        };
+        answer(waiter.reply, Ok(Box::new(won)));
+    }
+
+    /// The caller has dropped its future. A round that nobody else waits for is rolled back.
+    pub(in crate::engine) fn cancel(&mut self, id: WaiterId, now: Instant) {
+        let Some(waiter) = self.remove_waiter(id, now) else {
+            return broken("a pending waiter is in its lock's queue");
+        };
+        if !waiter.has_ticket() {
+            self.parts.outbox.count(Meter::GaveUp(Ended::Cancelled));
+        }
+        if self.record.queue.first().is_none()
+            && let Some(round) = self.end_round(now)
+        {
+            self.roll_back(&round, now);
+            self.on_queue_empty(now);
+            self.resume_queue(now);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Holding a lock: extending the lease (P7), and telling the holder of a loss (P8).
+//!
+//! ```text
+//!   poll_lease, or extend ─► start_extension ─► replies ─► evaluate_extension ─┬─► a later deadline
+//!        ▲      │ expired                                                      ├─► lose
+//!        │      └─► lose                                                       │
+//!        └────────────────────────────── a short delay ◄────── no quorum ──────┘
+//! ```
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::LockContext;
+use crate::clock::Instant;
+use crate::engine::broken;
+use crate::engine::command::{ExtendReply, Join};
+use crate::engine::notice::Notice;
+use crate::engine::record::JoinStep;
+use crate::engine::wake::answer;
+use crate::error::Loss;
+use crate::quorum::Timing;
+
+impl LockContext<'_> {
+    /// Does what is due for the lease, if the lock is held: ends it at its deadline, or schedules an extension.
+    pub(super) fn poll_lease(&mut self, now: Instant) {
+        if let Some(loss) = (self.record.lease_mut()).and_then(|lease| lease.poll(self.parts, now))
+        {
+            self.lose(loss, now);
+        }
+    }
+
+    /// The holder asks for an extension, with another TTL if `timing` is given.
+    pub(in crate::engine) fn extend(
+        &mut self,
+        timing: Option<Timing>,
+        reply: ExtendReply,
+        now: Instant,
+    ) {
+        let Some(lease) = self.record.lease_mut() else {
+            return broken("only a holder extends");
+        };
+        lease.request_extension(timing, reply);
+        lease.schedule_requested(self.parts, now);
+        self.poll_lease(now);
+    }
+
+    /// Sends an extension that the scheduler has let through.
+    pub(in crate::engine) fn start_extension(&mut self, now: Instant) {
+        // The lease may have run out while the extension waited for capacity or for a quorum (P5).
+        let now = self.parts.latest(now);
+        self.poll_lease(now);
+        let lease = self.record.lease_mut();
+        match lease.is_some_and(|lease| lease.start_extension(self.parts, now)) {
+            true => self.evaluate_extension(now),
+            false => self.parts.scheduler.skipped(),
+        }
+    }
+
+    /// `node` hangs, so the extension in flight is decided without it.
+    pub(in crate::engine) fn on_node_silent(&mut self, node: usize, now: Instant) {
+        if let Some(lease) = self.record.lease_mut() {
+            lease.on_node_silent(node);
+            self.evaluate_extension(now);
+        }
+    }
+
+    pub(super) fn evaluate_extension(&mut self, now: Instant) {
+        let Some(lease) = self.record.lease_mut() else {
+            return broken("only a lease has an extension");
+        };
+        let Some(extended) = lease.decide_extension(self.parts, now) else {
+            return;
+        };
+        match extended.loss {
+            Some(loss) => self.lose(loss, now),
+            None => {
+                lease.schedule_requested(self.parts, now);
+                self.poll_lease(now);
+            }
+        }
+        if let Some((reply, result)) = extended.reply {
+            answer(reply, result);
+        }
+    }
+
+    /// The holder wants to be woken when no more than `before` is left of the validity.
+    pub(in crate::engine) fn warn(
+        &mut self,
+        before: Duration,
+        reply: oneshot::Sender<()>,
+        now: Instant,
+    ) {
+        let Some(lease) = self.record.lease_mut() else {
+            return broken("only a holder is warned");
+        };
+        lease.add_warning(before, reply);
+        self.poll_lease(now);
+    }
+
+    /// The lock's set is complete, so the lease takes on the set's fencing token and terms (P16, P17).
+    pub(in crate::engine) fn join_set(&mut self, join: Join, now: Instant) {
+        let Some(lease) = self.record.lease_mut() else {
+            return broken("only a held lock joins a set");
+        };
+        let step = lease.start_join(join, self.parts, now);
+        self.on_join_step(step, now);
+    }
+
+    pub(super) fn on_join_step(&mut self, step: JoinStep, now: Instant) {
+        if let JoinStep::Failed = step {
+            self.release_keys(Loss::Released, None, now);
+        }
+    }
+
+    /// The lease has ended before its holder released it. No node has to confirm that (P8).
+    pub(in crate::engine) fn lose(&mut self, loss: Loss, now: Instant) {
+        let Some(lease) = self.record.lease() else {
+            return broken("only a held lock is lost");
+        };
+        let hold = lease.hold();
+        hold.end(loss);
+        // The guard may have found another reason first.
+        let loss = hold.loss().unwrap_or(loss);
+        let resource = hold.spec().resource().into();
+        self.parts.outbox.notice(Notice::Lost { resource, loss });
+        self.release_keys(loss, None, now);
+    }
+}

@@ -1,0 +1,155 @@
+//! The life of one lock, as state transitions on its record.
+//!
+//! ```text
+//!         acquire          the nodes have capacity             a quorum         release, loss
+//!   Free ─────────► Ready ─────────────────────────► Acquiring ────────► Held ───────────────► Free
+//!                     ▲                                  │ refused       ▲  │
+//!                     │  a notification, or a timer      ▼               └──┘ handed to the next caller
+//!                     └────────────────────────────── Waiting
+//! ```
+//!
+//! Read the files in this order:
+//!
+//! | file | from | to |
+//! |---|---|---|
+//! | [`acquire`] | the call | the guard |
+//! | [`wait`] | a refusal | the next round, or an error |
+//! | [`hold`] | the grant | extensions, or a loss |
+//! | [`release`] | the end of a hold | a hand-over, or the deletion of the keys |
+//!
+//! [`shared`] and [`ticket`] add the special cases of readers and of leases that move between guards.
+
+use super::broken;
+use super::command::HoldId;
+use super::id::LockId;
+use super::meters::Meter;
+use super::parts::{Due, Parts};
+use super::record::{Contention, LeaseRequest, Record, State};
+use super::table::Lent;
+use super::waiters::{Unqueued, Waiter};
+use crate::clock::Instant;
+use crate::proto::{Reply, RequestId};
+
+mod acquire;
+mod hold;
+mod release;
+mod shared;
+mod ticket;
+mod wait;
+
+use shared::RefusedReader;
+
+/// One lock's record and the engine's parts, borrowed for the handling of one event.
+pub(super) struct LockContext<'a> {
+    id: LockId,
+    record: &'a mut Record,
+    /// For a reader's record, the lock's main record if there is one. It has the lock's [`Contention`].
+    main: Option<&'a mut Record>,
+    parts: &'a mut Parts,
+    follow_up: Option<FollowUp>,
+}
+
+/// The rest of a transition, which the engine runs in another record of the same lock. Only readers need this.
+pub(super) enum FollowUp {
+    /// Give this reader a record of its own, and start its round there.
+    StartReader(Unqueued),
+    /// A reader's round has ended, so the callers behind it in the main record may go on.
+    ResumeQueue,
+    /// Put a refused reader back into the main record's queue.
+    Requeue(RefusedReader),
+}
+
+impl<'a> LockContext<'a> {
+    pub(super) fn new(id: LockId, Lent { record, main }: Lent<'a>, parts: &'a mut Parts) -> Self {
+        LockContext {
+            id,
+            record,
+            main,
+            parts,
+            follow_up: None,
+        }
+    }
+
+    /// Ends the loan, and sets the record's timer. Returns the follow-up, and whether the record can be removed.
+    pub(super) fn finish(self) -> (Option<FollowUp>, bool) {
+        let due = self.record.next_due();
+        if due < self.record.timer {
+            self.record.timer = due;
+            self.parts.timers.set(due, Due::Lock(self.id));
+        }
+        let is_idle = self.record.is_idle();
+        debug_assert!(!is_idle || self.record.queue.first().is_none());
+        (self.follow_up, is_idle)
+    }
+
+    /// Routes a node's reply to the request that waits for it.
+    pub(super) fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
+        match &mut self.record.state {
+            State::Acquiring(round) if round.id() == id => return self.on_vote(node, reply, now),
+            State::Acquiring(round) if round.is_raise(id) => {
+                round.on_raise(node, &reply, self.parts);
+                return self.evaluate_open_round(now);
+            }
+            State::Held(lease) => match lease.request(id) {
+                Some(LeaseRequest::Grant) => {
+                    return lease.on_late_vote(node, &reply, self.parts, now);
+                }
+                Some(LeaseRequest::Extension) => {
+                    // The reply may have arrived long after the turn began, even after the lease ended.
+                    let now = self.parts.latest(now);
+                    lease.on_extension_reply(node, &reply, self.parts, now);
+                    return self.evaluate_extension(now);
+                }
+                Some(LeaseRequest::Join) => {
+                    let step = lease.on_join_reply(node, &reply, self.parts, now);
+                    return self.on_join_step(step, now);
+                }
+                None => {}
+            },
+            _ => {}
+        }
+        // It answers a release, or a request whose round or lease is over.
+        if let Reply::Granted { .. } = reply {
+            self.parts.outbox.count(Meter::LateGrant);
+        }
+        self.on_release_reply(node, id, &reply, now);
+    }
+
+    /// The record's timer has fired. Timers cannot be cancelled, so it may be that nothing is due.
+    pub(super) fn on_timer(&mut self, now: Instant) {
+        self.record.timer = Instant::FAR;
+        match self.record.state {
+            State::Waiting { until, .. } if until <= now => self.end_wait(now),
+            State::Acquiring(_) => self.evaluate_round(now),
+            State::Held(_) => self.poll_lease(now),
+            _ => {}
+        }
+        self.expire_contention(now);
+    }
+
+    pub(super) fn is_held_by(&self, hold: HoldId) -> bool {
+        self.record.is_held_by(hold)
+    }
+
+    fn first_waiter(&self) -> Option<&Waiter> {
+        self.parts.waiters.get(self.record.queue.first()?)
+    }
+
+    /// The lock's main record. A reader may have none.
+    fn main_record(&mut self) -> Option<&mut Record> {
+        match self.record.is_reader {
+            true => self.main.as_deref_mut(),
+            false => Some(self.record),
+        }
+    }
+
+    fn contention(&mut self) -> Option<&mut Contention> {
+        self.main_record()?.contention.as_deref_mut()
+    }
+
+    fn follow_with(&mut self, follow_up: FollowUp) {
+        if self.follow_up.replace(follow_up).is_some() {
+            broken("a transition has at most one follow-up");
+        }
+    }
+}

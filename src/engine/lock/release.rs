@@ -1,0 +1,142 @@
+//! Releasing a lock (P6), rolling back a round (P3), and closing.
+//!
+//! ```text
+//!   release ─┬─► hand_over, to the next caller of this client
+//!            └─► release_keys ─► send_release ─► on_release_reply*
+//!                    roll_back ──────┘
+//! ```
+
+use std::sync::Arc;
+
+use thin_vec::ThinVec;
+
+use super::LockContext;
+use crate::clock::Instant;
+use crate::engine::broken;
+use crate::engine::command::ReleaseReply;
+use crate::engine::record::{Contention, PendingRelease, PendingRound, State};
+use crate::engine::wake::answer;
+use crate::error::Loss;
+use crate::proto::{Reply, RequestId};
+
+impl LockContext<'_> {
+    /// The holder is done. `reply` is given the outcome, if the holder waits for it.
+    pub(in crate::engine) fn release(&mut self, reply: Option<ReleaseReply>, now: Instant) {
+        if !self.hand_over(now) {
+            self.release_keys(Loss::Released, reply, now);
+        } else if let Some(reply) = reply {
+            answer(reply, Ok(()));
+        }
+    }
+
+    /// Hands the lease to the next caller of this client without asking the nodes (P12). Returns `false` if it
+    /// must be released instead.
+    fn hand_over(&mut self, now: Instant) -> bool {
+        let now = self.parts.latest(now);
+        self.dismiss_served(now);
+        let next = self
+            .first_waiter()
+            .filter(|next| !next.has_ticket() && !next.spec.shared);
+        let (Some(next), Some(lease)) = (next.map(|it| it.spec.clone()), self.record.lease_mut())
+        else {
+            return false;
+        };
+        if !lease.can_hand_over(&next, now) {
+            return false;
+        }
+        lease.hand_over(next, self.parts, now);
+        self.deliver(0, now);
+        true
+    }
+
+    /// Ends the lease, schedules the deletion of its keys, and serves the next caller.
+    pub(super) fn release_keys(&mut self, why: Loss, reply: Option<ReleaseReply>, now: Instant) {
+        let Some(mut lease) = self.record.take_lease() else {
+            return broken("only a held lock is released");
+        };
+        let earlier_loss = lease.hold().loss();
+        lease.end(why, self.parts, now);
+        self.push_release(PendingRelease::of_lease(
+            &lease,
+            earlier_loss,
+            reply,
+            self.parts,
+            now,
+        ));
+        if let Some(contention) = &mut self.record.contention {
+            contention.refresh(now);
+        }
+        self.parts.scheduler.push_release(self.id);
+        self.serve_next(now);
+    }
+
+    /// Deletes the keys that a round may have set. This bypasses the scheduler, because rivals wait for it.
+    pub(super) fn roll_back(&mut self, round: &PendingRound, now: Instant) {
+        if let Some(rollback) = PendingRelease::of_round(round, self.parts.quorum, now) {
+            self.push_release(rollback);
+            self.send_release(now);
+        }
+    }
+
+    fn push_release(&mut self, release: PendingRelease) {
+        self.record.releases.push(release);
+        self.parts.shutdown.on_release_queued();
+    }
+
+    /// Sends the oldest release that has not been sent.
+    pub(in crate::engine) fn send_release(&mut self, now: Instant) {
+        let Some(release) = self.record.releases.iter_mut().find(|it| it.id().is_none()) else {
+            return broken("each release is sent once");
+        };
+        let (id, key) = (
+            self.parts.outbox.new_id(self.id),
+            Arc::clone(&self.record.key),
+        );
+        release.send(id, key, self.parts, now);
+    }
+
+    /// Handles a reply if it belongs to one of the lock's releases.
+    pub(super) fn on_release_reply(
+        &mut self,
+        node: usize,
+        id: RequestId,
+        reply: &Reply,
+        now: Instant,
+    ) {
+        let has_vote = self.parts.nodes.voters(now).contains(node);
+        let now = self.parts.latest(now);
+        let releases = &mut self.record.releases;
+        let Some(index) = releases.iter().position(|it| it.id() == Some(id)) else {
+            return;
+        };
+        if releases[index].on_reply(node, reply, has_vote, self.parts, now) {
+            releases.remove(index);
+            if releases.is_empty() {
+                // Free the memory, since the lock may be awaited or held for long.
+                *releases = ThinVec::new();
+            }
+        }
+        let quorum = self.parts.quorum;
+        if let (&Reply::Released { listeners, .. }, Some(main)) = (reply, self.main_record())
+            && (listeners > 0 || main.contention.is_some())
+        {
+            let contention = main
+                .contention
+                .get_or_insert_with(|| Contention::new(quorum));
+            contention.on_released(id, node, listeners, now);
+        }
+    }
+
+    /// The client is closing and has refused all waiters. Whatever the lock has on the nodes is removed.
+    pub(in crate::engine) fn close(&mut self, now: Instant) {
+        if let Some(round) = self.end_round(now) {
+            self.roll_back(&round, now);
+        }
+        self.detach_if_abandoned(now);
+        if self.record.lease().is_some() {
+            self.release_keys(Loss::Closed, None, now);
+        }
+        self.clear_writer_intent(true);
+        self.record.state = State::Free;
+    }
+}

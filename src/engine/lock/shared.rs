@@ -1,0 +1,200 @@
+//! Shared locks: several readers may hold a lock at once (P18 to P20).
+//!
+//! ```text
+//!   main record      in the queue ─► start_reader          requeue_reader ─► waits like any caller
+//!                                         │                      ▲
+//!   reader's record                  admit_reader ─► round ─► on_reader_refused
+//!                                                      └────► Held
+//! ```
+//!
+//! Readers and writers wait in the one queue of the main record. A reader at its head moves to a record of its
+//! own, so that others can ask and hold beside it. After a refusal only one reader asks again, on behalf of
+//! all. The main record never has a shared lease, and shared leases are never handed over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use thin_vec::ThinVec;
+
+use super::{FollowUp, LockContext};
+use crate::clock::Instant;
+use crate::engine::broken;
+use crate::engine::command::ExtendReply;
+use crate::engine::id::WaiterId;
+use crate::engine::record::{Contention, Refusal, State};
+use crate::engine::waiters::{Position, Unqueued};
+use crate::proto::{Op, OwnerToken};
+use crate::quorum::{Contested, Failed, Next};
+
+/// A reader on its way back to the main record.
+pub(in crate::engine) struct RefusedReader {
+    reader: Unqueued,
+    refusal: Refusal,
+    contest: Option<Contested>,
+}
+
+/// Readers.
+impl LockContext<'_> {
+    pub(super) fn is_first_a_reader(&self) -> bool {
+        self.first_waiter().is_some_and(|first| first.spec.shared)
+    }
+
+    /// Whether a new reader may ask at once: it is first in the queue, and no round was refused lately.
+    pub(super) fn may_join_readers(&self, reader: WaiterId) -> bool {
+        self.record.queue.first() == Some(reader) && self.record.refusal.is_none()
+    }
+
+    fn pop_first(&mut self) -> Option<Unqueued> {
+        let first = self.record.queue.first()?;
+        self.record.queue.remove(first, &mut self.parts.waiters)
+    }
+
+    /// Takes the first caller, a reader, out of the main record, so that its round starts in its own.
+    pub(super) fn start_reader(&mut self, now: Instant) {
+        let Some(reader) = self.pop_first() else {
+            return broken("a round starts for the first caller");
+        };
+        let was_refused = self.record.refusal.take().is_some();
+        // A writer that set an intent has left, or is behind this reader. A reader with a ticket has only
+        // overtaken it, and is no new reader.
+        if !reader.waiter.has_ticket() {
+            self.clear_writer_intent(true);
+        }
+        if self.record.queue.first().is_none() {
+            self.record.overdue = ThinVec::new();
+        }
+        if !was_refused && self.is_first_a_reader() {
+            self.schedule_round(now);
+        } else {
+            // The next caller waits for the reader's result, but no longer than a round, as the reader may leave.
+            self.sleep_until(now.after(reader.waiter.spec.terms.timing.node_timeout()));
+        }
+        self.follow_with(FollowUp::StartReader(reader));
+    }
+
+    /// Receives a reader in its new record.
+    pub(in crate::engine) fn admit_reader(&mut self, reader: Unqueued) {
+        self.enqueue(reader, Position::Back);
+        self.record.state = State::Ready;
+    }
+
+    /// A round has ended without a refusal, so the callers who waited for its result go on.
+    pub(in crate::engine) fn resume_queue(&mut self, now: Instant) {
+        let state = self.main_record().map(|main| &main.state);
+        if !matches!(state, Some(State::Waiting { listens: false, .. })) {
+            return;
+        }
+        if self.record.is_reader {
+            return self.follow_with(FollowUp::ResumeQueue);
+        }
+        self.record.refusal = None;
+        self.end_wait(now);
+    }
+
+    /// Whether this is a reader's record, and another reader of this client was admitted after `time`.
+    pub(super) fn reader_admitted_after(&mut self, time: Instant) -> bool {
+        self.record.is_reader
+            && self
+                .contention()
+                .is_some_and(|it| it.admitted_reader_after(time))
+    }
+
+    /// Sends a refused reader back to the main record, unless it has left.
+    pub(super) fn on_reader_refused(&mut self, refusal: Refusal, contest: Option<Contested>) {
+        self.record.overdue.clear();
+        if let Some(reader) = self.pop_first() {
+            self.follow_with(FollowUp::Requeue(RefusedReader {
+                reader,
+                refusal,
+                contest,
+            }));
+        }
+    }
+
+    /// Receives a refused reader in the main record, as near to the front as possible.
+    pub(in crate::engine) fn requeue_reader(&mut self, refused: RefusedReader, now: Instant) {
+        let RefusedReader {
+            reader,
+            refusal,
+            contest,
+        } = refused;
+        if let State::Free | State::Waiting { listens: false, .. } = self.record.state {
+            self.enqueue(reader, Position::Front);
+            return self.on_refused(refusal, contest, now);
+        }
+        // Another caller is being served, so all that matters now is whether the reader gives up.
+        let failed = Failed {
+            why: refusal.why(),
+            contest,
+            subscribed: false,
+            listening: false,
+            freed: false,
+            trip: Duration::ZERO,
+        };
+        let id = reader.id;
+        self.enqueue(reader, Position::Second);
+        self.record.refusal = Some(Box::new(refusal));
+        if self.next_step(id, &failed, now) == Next::GiveUp {
+            self.give_up(id, now);
+        }
+    }
+
+    /// The holder becomes a reader from this moment, whatever the nodes answer to the extension that tells
+    /// them (P19).
+    pub(in crate::engine) fn downgrade(&mut self, reply: ExtendReply, now: Instant) {
+        if let Some(lease) = self.record.lease_mut() {
+            lease.share();
+        }
+        self.extend(None, reply, now);
+    }
+}
+
+/// Writer intents: a waiting writer blocks new readers (P20).
+impl LockContext<'_> {
+    /// Blocks new readers until the first caller's next round, which starts at `until` or earlier.
+    pub(super) fn set_writer_intent(&mut self, until: Instant, now: Instant) {
+        let parts = &mut *self.parts;
+        if parts.intent_owner.is_none() {
+            parts.intent_owner = (parts.random.owner)().map(OwnerToken::wishing);
+        }
+        // Without randomness there is no intent, which only costs fairness.
+        let Some(owner) = parts.intent_owner else {
+            return;
+        };
+        let contention = &mut self.record.contention;
+        (contention.get_or_insert_with(|| Contention::new(parts.quorum))).set_intent();
+        let intent = Op::SetWriterIntent {
+            key: Arc::clone(&self.record.key),
+            owner,
+            ttl_millis: (until.since(now) + parts.config.node_timeout).as_millis() as u64,
+        };
+        parts.broadcast(self.id, &intent);
+    }
+
+    /// Removes this record's writer intent, if it has one. With `notify`, blocked readers are woken.
+    pub(super) fn clear_writer_intent(&mut self, notify: bool) {
+        if let (Some(owner), Some(contention)) =
+            (self.parts.intent_owner, &mut self.record.contention)
+            && contention.clear_intent()
+        {
+            let (key, tell) = (Arc::clone(&self.record.key), notify);
+            self.parts
+                .broadcast(self.id, &Op::ClearWriterIntent { key, owner, tell });
+        }
+    }
+
+    /// A caller has left the queue. If it was waiting for readers and the next one is a reader, that one need
+    /// not wait.
+    pub(super) fn unblock_next_reader(&mut self, now: Instant) {
+        let record = &*self.record;
+        let waited_for_readers = record.contention.as_ref().is_some_and(|it| it.has_intent())
+            || record.refusal.as_ref().is_some_and(|it| it.is_by_readers());
+        if waited_for_readers
+            && self.is_first_a_reader()
+            && let State::Waiting { until, .. } = &mut self.record.state
+        {
+            *until = now;
+            self.clear_writer_intent(true);
+        }
+    }
+}

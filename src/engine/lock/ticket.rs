@@ -1,0 +1,88 @@
+//! Tickets: a lease that moves to another guard, in this client or another.
+//!
+//! ```text
+//!   Held ─► issue_ticket ─► detach ─► a ticket ─► acquire ─► a round that extends the keys ─► Held
+//!                              ▲                                                               │
+//!                              └──────────────────── the caller has left ◄─────────────────────┘
+//! ```
+
+use tokio::sync::oneshot;
+
+use super::LockContext;
+use crate::clock::Instant;
+use crate::engine::broken;
+use crate::engine::command::Secret;
+use crate::engine::record::{Lease, Refusal};
+use crate::engine::waiters::{Position, Unqueued};
+use crate::engine::wake::{answer, drop_reply};
+use crate::error::Loss;
+use crate::proto::OwnerToken;
+
+impl LockContext<'_> {
+    /// Gives the holder the secret of its lease. With `detach`, the keys are left for whoever has the ticket.
+    pub(in crate::engine) fn issue_ticket(
+        &mut self,
+        detach: bool,
+        reply: oneshot::Sender<Secret>,
+        now: Instant,
+    ) {
+        let Some(lease) = self.record.lease() else {
+            return broken("only a holder gets a ticket");
+        };
+        let (secret, is_valid) = (lease.secret(), lease.hold().valid_until().is_some());
+        if detach && (reply.is_closed() || !is_valid) {
+            // Nobody will be able to attach the lease, so it is released after all.
+            drop_reply(reply);
+            return self.release_keys(Loss::Released, None, now);
+        }
+        if detach {
+            self.detach(now);
+        }
+        answer(reply, secret);
+    }
+
+    /// Ends the lease without deleting its keys.
+    pub(in crate::engine) fn detach(&mut self, now: Instant) {
+        let Some(mut lease) = self.record.take_lease() else {
+            return broken("only a held lock is detached");
+        };
+        lease.end(Loss::Detached, self.parts, now);
+        self.serve_next(now);
+    }
+
+    /// Detaches a lease whose caller left before it arrived. It belongs to whoever else has the ticket.
+    pub(super) fn detach_if_abandoned(&mut self, now: Instant) {
+        if self.record.lease().is_some_and(Lease::is_abandoned) {
+            self.detach(now);
+        }
+    }
+
+    /// A caller with a ticket goes before all others. A single try that it overtakes is still answered after
+    /// the next round.
+    pub(super) fn enqueue_ticket(&mut self, waiter: Unqueued, now: Instant) {
+        if self
+            .first_waiter()
+            .is_some_and(|first| first.deadline <= now)
+        {
+            self.record.overdue.extend(self.record.queue.first());
+        }
+        self.enqueue(waiter, Position::Front);
+    }
+
+    /// The lease of `owner` could not be attached. That concerns only the callers with its ticket.
+    pub(super) fn on_ticket_refused(&mut self, owner: OwnerToken, refusal: Refusal, now: Instant) {
+        let waiters = &self.parts.waiters;
+        let ticket = |id| Some(waiters.get(id)?.kind.adopts()?.owner);
+        let queue = self.record.queue.iter(waiters);
+        let refused: Vec<_> = queue.filter(|&id| ticket(id) == Some(owner)).collect();
+        self.record.refusal = Some(Box::new(refusal));
+        for id in refused {
+            self.give_up(id, now);
+        }
+        self.record.refusal = None;
+        match self.record.is_reader {
+            true => self.resume_queue(now),
+            false => self.serve_next(now),
+        }
+    }
+}

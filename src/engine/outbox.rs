@@ -1,0 +1,61 @@
+//! What leaves the engine: requests for the nodes, notices for the log, and metrics.
+
+use std::collections::VecDeque;
+
+use super::id::LockId;
+use super::meters::{Meter, Meters};
+use super::notice::Notice;
+use crate::proto::{Op, Request, RequestId};
+use crate::quorum::NodeSet;
+
+#[derive(Default)]
+pub(crate) struct Outbox {
+    requests: VecDeque<(usize, Request)>,
+    notices: VecDeque<Notice>,
+    meters: Meters,
+    sequence: u32,
+}
+
+impl Outbox {
+    /// A new id for a request about `lock`. The copies of a request to several nodes share one id.
+    pub(super) fn new_id(&mut self, lock: LockId) -> RequestId {
+        self.sequence = self.sequence.wrapping_add(1);
+        lock.request(self.sequence)
+    }
+
+    pub(super) fn send(&mut self, node: usize, id: RequestId, op: Op) {
+        self.requests.push_back((node, Request { id, op }));
+    }
+
+    pub(super) fn send_all(&mut self, nodes: NodeSet, id: RequestId, op: &Op) {
+        for node in nodes.iter() {
+            self.send(node, id, op.clone());
+        }
+    }
+
+    pub(super) fn notice(&mut self, notice: Notice) {
+        self.notices.push_back(notice);
+    }
+
+    #[inline]
+    pub(super) fn count(&mut self, meter: Meter) {
+        self.meters.count(meter);
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    pub(super) fn poll_request(&mut self) -> Option<(usize, Request)> {
+        self.requests.pop_front()
+    }
+
+    pub(super) fn poll_notice(&mut self) -> Option<Notice> {
+        self.notices.pop_front()
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(super) fn meters(&mut self) -> &mut Meters {
+        &mut self.meters
+    }
+}

@@ -1,0 +1,94 @@
+//! The parts of the engine that all locks use. They are lent to each state transition, beside the lock's record.
+
+use super::id::{LockId, WaiterId};
+use super::nodes::Nodes;
+use super::outbox::Outbox;
+use super::scheduler::Scheduler;
+use super::shutdown::Shutdown;
+use super::spec::EngineConfig;
+use super::timers::Timers;
+use super::waiters::Waiters;
+use crate::clock::{Clock, Instant};
+use crate::proto::{Op, OwnerToken};
+use crate::quorum::{Proposals, Quorum, Trip};
+
+/// The source of randomness: the operating system, or a simulation's seed.
+pub(crate) struct Random {
+    /// Returns a fresh owner token, or `None` if no random bytes are available.
+    pub(crate) owner: Box<dyn FnMut() -> Option<OwnerToken> + Send>,
+    /// Returns a uniformly distributed `u64`, for jitter.
+    pub(crate) jitter: Box<dyn FnMut() -> u64 + Send>,
+}
+
+/// What a timer is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Due {
+    /// A caller's deadline.
+    Waiter(WaiterId),
+    /// The next thing that is due in a lock's record.
+    Lock(LockId),
+}
+
+pub(crate) struct Parts {
+    pub(super) config: EngineConfig,
+    pub(super) quorum: Quorum,
+    pub(super) clock: Clock,
+    pub(super) random: Random,
+    pub(super) nodes: Nodes,
+    /// Chooses the fencing tokens that rounds propose (P9).
+    pub(super) proposals: Proposals,
+    pub(super) waiters: Waiters,
+    pub(super) scheduler: Scheduler,
+    pub(super) timers: Timers<Due>,
+    pub(super) outbox: Outbox,
+    /// The usual duration of a round. Delays between contenders are multiples of it.
+    pub(super) rtt: Trip,
+    /// The owner token of this client's writer intents (P20), created on first use.
+    pub(super) intent_owner: Option<OwnerToken>,
+    /// The number of leases that the client holds.
+    pub(super) leases: usize,
+    pub(super) shutdown: Shutdown,
+}
+
+impl Parts {
+    pub(super) fn new(config: EngineConfig, clock: Clock, random: Random) -> Self {
+        let quorum = Quorum::of(config.names.len());
+        Parts {
+            nodes: Nodes::new(&config, quorum, clock.now()),
+            proposals: Proposals::new(quorum.nodes(), config.max_ttl),
+            config,
+            quorum,
+            clock,
+            random,
+            waiters: Waiters::default(),
+            scheduler: Scheduler::default(),
+            timers: Timers::default(),
+            outbox: Outbox::default(),
+            rtt: Trip::default(),
+            intent_owner: None,
+            leases: 0,
+            shutdown: Shutdown::default(),
+        }
+    }
+
+    /// Reads the clock again. `now` is the start of the turn, and the thread may have been descheduled since.
+    pub(super) fn latest(&self, now: Instant) -> Instant {
+        now.max(self.clock.now())
+    }
+
+    pub(super) fn jitter(&mut self) -> u64 {
+        (self.random.jitter)()
+    }
+
+    /// Sends all nodes a request whose replies do not matter.
+    pub(super) fn broadcast(&mut self, lock: LockId, op: &Op) {
+        let id = self.outbox.new_id(lock);
+        self.outbox.send_all(self.quorum.all(), id, op);
+    }
+
+    /// Updates the metrics of the nodes' states.
+    pub(super) fn report_node_states(&mut self, now: Instant) {
+        // A node may have regained its vote after the turn began.
+        self.nodes.report_states(self.latest(now), &mut self.outbox);
+    }
+}

@@ -1,0 +1,134 @@
+//! One extension of a lease: every node is asked to keep the key for longer (P7).
+//!
+//! An extension needs no timeout of its own. Each node answers, or is reported as silent, or its connection ends.
+
+use crate::clock::Instant;
+use crate::engine::command::ExtendReply;
+use crate::engine::meters::Meter;
+use crate::engine::parts::Parts;
+use crate::proto::{Reply, RequestId};
+use crate::quorum::{Extension, NodeSet, Outcome, Presence, Quorum, Renewal, Timing};
+
+/// An extension that is in flight, or that is decided while some nodes have yet to answer.
+pub(super) struct PendingExtension {
+    id: RequestId,
+    votes: Extension,
+    /// Until when a key lasts that this extension has renewed.
+    until: Instant,
+    /// The nodes that have not lost their data since it began. A key that is missing there was deleted.
+    intact: NodeSet,
+    /// The nodes that have not answered.
+    silent: NodeSet,
+    decided: bool,
+    /// The holder's reply channel, if the holder asked for this extension.
+    reply: Option<ExtendReply>,
+}
+
+impl PendingExtension {
+    /// An extension that is sent to the nodes in `asked`. The others count as failed.
+    pub(super) fn new(
+        id: RequestId,
+        (quorum, asked): (Quorum, NodeSet),
+        timing: Timing,
+        reply: Option<ExtendReply>,
+        now: Instant,
+    ) -> Box<Self> {
+        let mut votes = Extension::begin(now, quorum, timing);
+        for node in quorum.all().minus(asked).iter() {
+            votes.vote(node, Renewal::Failed);
+        }
+        Box::new(PendingExtension {
+            id,
+            votes,
+            until: timing.deadline(now),
+            intact: quorum.all(),
+            silent: asked,
+            decided: false,
+            reply,
+        })
+    }
+
+    /// Counts a node's reply, and updates where the key is known to be.
+    pub(super) fn on_reply(
+        &mut self,
+        node: usize,
+        reply: &Reply,
+        presence: &mut Presence,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        let has_vote = parts.nodes.voters(now).contains(node);
+        let renewal = match reply {
+            Reply::Renewed | Reply::Restored => {
+                let was_missing = presence.is_missing(node);
+                match presence.stands(node, self.until, has_vote, now) {
+                    false => Renewal::Uncounted,
+                    true if was_missing && *reply == Reply::Restored => Renewal::Mended,
+                    true => Renewal::Renewed,
+                }
+            }
+            // On a node without a vote (P10) a rival's key counts for nothing, and will be rolled back.
+            Reply::Held { .. } if has_vote => Renewal::Taken,
+            Reply::Absent if self.intact.contains(node) => Renewal::Deleted,
+            _ => Renewal::Failed,
+        };
+        self.votes.vote(node, renewal);
+        self.silent.remove(node);
+        // The end of a connection is no answer from the node, which is not known to be down yet either.
+        match reply {
+            Reply::NotSent(_) => {}
+            Reply::Failed(fault) if fault.is_silence() => {}
+            _ => presence.heard(node),
+        }
+        match renewal {
+            Renewal::Renewed | Renewal::Mended | Renewal::Uncounted => presence.found(node),
+            Renewal::Deleted => presence.missed(node, has_vote),
+            Renewal::Taken => presence.taken(node),
+            Renewal::Failed => {}
+        }
+        let after = now.since(self.started());
+        parts.outbox.count(Meter::NodeAnswered { node, after });
+    }
+
+    /// Stops waiting for a node that hangs, so that the extension can end and be retried. A late reply still
+    /// tells where the key is.
+    pub(super) fn on_node_silent(&mut self, node: usize) {
+        self.votes.vote(node, Renewal::Failed);
+    }
+
+    pub(super) fn on_data_loss(&mut self, node: usize) {
+        self.intact.remove(node);
+    }
+
+    /// The outcome so far, for a lease that ends at `deadline`.
+    pub(super) fn decide(&mut self, deadline: Instant, now: Instant) -> Outcome {
+        let outcome = self.votes.outcome(now, deadline);
+        self.decided |= outcome != Outcome::Open;
+        outcome
+    }
+
+    pub(super) fn take_reply(&mut self) -> Option<ExtendReply> {
+        self.reply.take()
+    }
+
+    pub(super) fn id(&self) -> RequestId {
+        self.id
+    }
+
+    pub(super) fn started(&self) -> Instant {
+        self.votes.started()
+    }
+
+    pub(super) fn renewed_nodes(&self) -> usize {
+        self.votes.renewed().len()
+    }
+
+    pub(super) fn is_decided(&self) -> bool {
+        self.decided
+    }
+
+    /// Whether it is decided and no reply is outstanding.
+    pub(super) fn is_complete(&self) -> bool {
+        self.decided && self.silent.is_empty()
+    }
+}

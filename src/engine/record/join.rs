@@ -1,0 +1,93 @@
+//! Raising a held lock's fencing register to the token of its set (P16).
+//!
+//! All locks of a set share the largest token that any of them was granted. The registers of the others must
+//! store it first, because the next holder of any one of them needs a larger token.
+
+use std::sync::Arc;
+
+use crate::clock::Instant;
+use crate::engine::command::Join;
+use crate::engine::parts::Parts;
+use crate::proto::{Op, OwnerToken, Reply, RequestId};
+use crate::quorum::{NodeSet, Quorum};
+
+pub(super) struct PendingJoin {
+    id: RequestId,
+    /// The number that each register must reach.
+    target: u64,
+    /// The nodes that stored it while the key there was ours.
+    stored: NodeSet,
+    silent: NodeSet,
+    join: Join,
+}
+
+/// How far a lock has come in joining its set.
+pub(crate) enum JoinStep {
+    Pending,
+    Joined,
+    /// No quorum has stored the set's token, so the lock must be released.
+    Failed,
+}
+
+impl PendingJoin {
+    pub(super) fn send(
+        id: RequestId,
+        join: Join,
+        owner: OwnerToken,
+        target: u64,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> Box<Self> {
+        // A number far ahead of a node's clock would not survive a loss of its data, unless it is in another
+        // register already, in which case this one makes nothing worse. Stores without a clock lose no data.
+        let voters = parts.nodes.voters(now);
+        let is_safe = |&node: &usize| {
+            let limit = parts.proposals.limit(node, now);
+            parts.proposals.has_seen(target) || limit.is_none_or(|limit| target <= limit)
+        };
+        let nodes = voters.iter().filter(is_safe).collect();
+        let raise = Op::Raise {
+            key: Arc::clone(&join.spec.key),
+            owner,
+            to: target,
+            past: false,
+        };
+        parts.outbox.send_all(nodes, id, &raise);
+        Box::new(PendingJoin {
+            id,
+            target,
+            stored: NodeSet::EMPTY,
+            silent: nodes,
+            join,
+        })
+    }
+
+    pub(super) fn id(&self) -> RequestId {
+        self.id
+    }
+
+    pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, parts: &mut Parts) {
+        self.silent.remove(node);
+        if let Reply::Raised(Some(number)) = *reply {
+            if number >= self.target {
+                self.stored.insert(node);
+            }
+            parts.proposals.saw(self.join.spec.register, number);
+        }
+    }
+
+    pub(super) fn step(&self, quorum: Quorum, voters: NodeSet) -> JoinStep {
+        let stored = self.stored.and(voters);
+        if quorum.reached_by(stored) {
+            JoinStep::Joined
+        } else if quorum.reached_by(stored.or(self.silent)) {
+            JoinStep::Pending
+        } else {
+            JoinStep::Failed
+        }
+    }
+
+    pub(super) fn into_join(self) -> Join {
+        self.join
+    }
+}

@@ -1,0 +1,586 @@
+//! A lease: a granted lock, until it ends. It keeps the deadline (P4, P8), extends it (P7), and may pass
+//! through several holders of the same client (P12).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thin_vec::ThinVec;
+use tokio::sync::oneshot;
+
+use super::PendingRound;
+use super::extension::PendingExtension;
+use super::join::{JoinStep, PendingJoin};
+use crate::clock::Instant;
+use crate::engine::broken;
+use crate::engine::command::{Claim, ExtendReply, Handle, HoldId, Join, Secret};
+use crate::engine::hold::Hold;
+use crate::engine::id::LockId;
+use crate::engine::meters::Meter;
+use crate::engine::notice::Notice;
+use crate::engine::parts::Parts;
+use crate::engine::spec::Spec;
+use crate::engine::wake::answer;
+use crate::error::{ExtendError, Loss};
+use crate::proto::{Op, OwnerToken, Reply, RequestId};
+use crate::quorum::backoff::part;
+use crate::quorum::{
+    BLOCK, Cause, FencingToken, NodeSet, Outcome, Presence, Schedule, Step, Timing, block_end,
+};
+
+/// A client with this many leases spreads their first extensions over time.
+const SPREAD_FROM: usize = 64;
+
+pub(crate) struct Lease {
+    /// The request that granted it.
+    grant: RequestId,
+    owner: OwnerToken,
+    /// The current holder's fencing token, or zero without fencing. Successive holders use the numbers of the
+    /// grant's block in order (P9).
+    token: u64,
+    /// What the current holder's guard sees.
+    hold: Arc<Hold>,
+    /// The number of earlier holders.
+    holder: u32,
+    /// When the current holder received it.
+    held_since: Instant,
+    schedule: Schedule,
+    /// Where the key is known to be.
+    presence: Presence,
+    /// When the key will have expired on all nodes, unless it is extended.
+    keys_expire: Instant,
+    /// The start of the round that granted it, from which validity is measured (P4).
+    started: Instant,
+    /// The nodes that have not answered that round yet.
+    silent: NodeSet,
+    /// Whether it was attached with a ticket. The rest of its block of tokens is then unknown.
+    attached: bool,
+    extension: Option<Box<PendingExtension>>,
+    /// Extensions that the holder has requested and that have not started, each with its TTL if it names one.
+    /// Boxed because most leases have none.
+    #[allow(clippy::box_collection)]
+    requested: Option<Box<VecDeque<(Option<Timing>, ExtendReply)>>>,
+    /// Callers to wake when the validity falls to a threshold, sorted by threshold.
+    warnings: ThinVec<(Duration, oneshot::Sender<()>)>,
+    join: Option<Box<PendingJoin>>,
+}
+
+/// The requests whose replies go to a lease.
+pub(crate) enum LeaseRequest {
+    Grant,
+    Extension,
+    Join,
+}
+
+/// How an extension has ended.
+pub(crate) struct Extended {
+    /// The loss of the lock that it has revealed, if any.
+    pub(crate) loss: Option<Loss>,
+    /// The holder's reply, if it asked for the extension. It must be sent after the loss has been recorded, so
+    /// that the guard agrees with it.
+    pub(crate) reply: Option<(ExtendReply, Result<(), ExtendError>)>,
+}
+
+/// Granting.
+impl Lease {
+    /// The lease that `round` has won for a caller with `spec`. See [`Decision::Granted`](super::Decision).
+    pub(crate) fn new(
+        round: &PendingRound,
+        spec: Spec,
+        deadline: Instant,
+        token: u64,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> Box<Self> {
+        let (quorum, tally, started) = (parts.quorum, round.tally(), round.started());
+        let terms = &spec.terms;
+        let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
+        if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_FROM) {
+            // Leases that were acquired together have consecutive ids, which swapping the bytes scatters.
+            schedule.hasten(part(every / 2, round.id().swap_bytes()), every);
+        }
+        let voters = parts.nodes.voters_since(started, now);
+        let mut presence = Presence::granted(quorum, tally.granted(), voters, deadline);
+        let (token, keys_expire) = if round.attaches() {
+            // The previous holder may have reached other nodes, and extended the lease by up to `max_ttl`.
+            presence.may_be_on(quorum.all());
+            let longest = parts.config.max_ttl;
+            (
+                token,
+                now.after(longest + parts.config.drift.allowance(longest)),
+            )
+        } else {
+            presence.may_be_on(tally.owed());
+            ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
+        };
+        parts.leases += 1;
+        parts.outbox.count(Meter::Held);
+        let lease = Box::new(Lease {
+            grant: round.id(),
+            owner: round.owner(),
+            token,
+            hold: Arc::new(Hold::new(spec, parts.clock.clone(), &schedule)),
+            holder: 0,
+            held_since: now,
+            schedule,
+            presence,
+            keys_expire,
+            started,
+            silent: quorum.all().minus(tally.answered()),
+            attached: round.attaches(),
+            extension: None,
+            requested: None,
+            warnings: ThinVec::new(),
+            join: None,
+        });
+        lease.report_margin(parts, now);
+        lease
+    }
+
+    /// Which of the lease's requests has this id.
+    pub(crate) fn request(&self, id: RequestId) -> Option<LeaseRequest> {
+        if id == self.grant {
+            Some(LeaseRequest::Grant)
+        } else if self.extension.as_ref().is_some_and(|it| it.id() == id) {
+            Some(LeaseRequest::Extension)
+        } else if self.join.as_ref().is_some_and(|it| it.id() == id) {
+            Some(LeaseRequest::Join)
+        } else {
+            None
+        }
+    }
+
+    /// Handles a reply to the round that arrives after its quorum.
+    pub(crate) fn on_late_vote(
+        &mut self,
+        node: usize,
+        reply: &Reply,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        let has_vote = parts.nodes.voters(now).contains(node);
+        self.silent.remove(node);
+        if let Reply::Granted { .. } | Reply::Renewed = reply {
+            let until = self.hold.spec().terms.timing.deadline(self.started);
+            self.presence.found(node);
+            self.presence.stands(node, until, has_vote, now);
+        }
+        let after = now.since(self.started);
+        parts.outbox.count(Meter::NodeAnswered { node, after });
+        self.report_margin(parts, now);
+    }
+
+    /// Once all nodes have answered the round, reports how many healthy nodes there are beyond the quorum.
+    /// Sets of one or two nodes never have any.
+    fn report_margin(&self, parts: &mut Parts, now: Instant) {
+        if parts.quorum.spare() > 0 && self.silent.is_empty() {
+            let margin = (parts.nodes.healthy(now)).saturating_sub(parts.quorum.needed());
+            parts.outbox.count(Meter::Margin(margin));
+        }
+    }
+
+    pub(crate) fn hold(&self) -> &Hold {
+        &self.hold
+    }
+
+    pub(crate) fn hold_id(&self) -> HoldId {
+        HoldId {
+            grant: self.grant,
+            holder: self.holder,
+        }
+    }
+
+    /// The current holder's claim, which releases the lock when it is dropped.
+    pub(crate) fn claim(&self, handle: Handle) -> Claim {
+        Claim {
+            id: self.hold_id(),
+            token: self.secret().token,
+            hold: Arc::clone(&self.hold),
+            handle,
+            spent: false,
+            detaches: false,
+        }
+    }
+
+    pub(crate) fn secret(&self) -> Secret {
+        let token = FencingToken::from_u64(self.token);
+        Secret {
+            owner: self.owner,
+            token: if self.owner.is_shared() {
+                token.shared()
+            } else {
+                token
+            },
+        }
+    }
+
+    /// Whether it was attached for a caller who left before it arrived. That caller's `Detach` command may
+    /// still be queued behind another `Acquire` with the same ticket.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.hold.loss() == Some(Loss::Detached)
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        self.schedule.deadline()
+    }
+
+    pub(crate) fn keys_expire(&self) -> Instant {
+        self.keys_expire
+    }
+
+    /// The nodes that may have the key.
+    pub(crate) fn touched_nodes(&self) -> NodeSet {
+        self.presence.touched()
+    }
+
+    /// Whether `node` has confirmed the key.
+    pub(crate) fn is_on(&self, node: usize) -> bool {
+        self.presence.is_known(node)
+    }
+
+    /// The last number of the token's block, or `None` without fencing.
+    fn block_end(&self) -> Option<u64> {
+        (self.token > 0).then(|| block_end(self.token))
+    }
+}
+
+/// Validity and extension.
+impl Lease {
+    /// When [`Lease::poll`] has something to do.
+    pub(crate) fn next_due(&self) -> Instant {
+        let warning = (self.warnings.last()).map(|(before, _)| self.deadline().before(*before));
+        self.schedule.due().min(warning.unwrap_or(Instant::FAR))
+    }
+
+    /// Sends the warnings that are due, and schedules an extension if one is. Returns the loss if the lease has
+    /// run out, which is checked before anything is extended (P5).
+    pub(crate) fn poll(&mut self, parts: &mut Parts, now: Instant) -> Option<Loss> {
+        let left = self.deadline().since(now);
+        while self
+            .warnings
+            .last()
+            .is_some_and(|(before, _)| *before >= left)
+            && let Some((_, reply)) = self.warnings.pop()
+        {
+            answer(reply, ());
+        }
+        match self.schedule.step(now) {
+            Step::Lost(Cause::Expired) => return Some(Loss::Expired),
+            Step::Lost(Cause::MaxHold) => return Some(Loss::MaxHold),
+            Step::Extend => {
+                let late = now.since(self.schedule.due());
+                parts.outbox.count(Meter::Extending { late });
+                self.schedule_extension(parts);
+            }
+            Step::Sleep(_) => {}
+        }
+        None
+    }
+
+    /// Wakes `reply` once no more than `before` is left of the validity, or the lease has ended.
+    pub(crate) fn add_warning(&mut self, before: Duration, reply: oneshot::Sender<()>) {
+        if self.warnings.len() == self.warnings.capacity() {
+            // Drop the warnings of callers who have left. Doubling the capacity keeps this amortised.
+            self.warnings.retain(|(_, reply)| !reply.is_closed());
+            self.warnings.reserve(self.warnings.len() + 4);
+        }
+        let index = self.warnings.partition_point(|(other, _)| *other <= before);
+        self.warnings.insert(index, (before, reply));
+    }
+
+    fn schedule_extension(&mut self, parts: &mut Parts) {
+        (parts.scheduler).push_extension(LockId::of(self.grant), self.deadline());
+        self.schedule.begin();
+    }
+
+    /// Queues an extension that the holder has asked for. They run one after another.
+    pub(crate) fn request_extension(&mut self, timing: Option<Timing>, reply: ExtendReply) {
+        (self.requested.get_or_insert_default()).push_back((timing, reply));
+    }
+
+    /// Schedules the next requested extension, unless one is under way. While no quorum answers, the requests
+    /// fail at once.
+    pub(crate) fn schedule_requested(&mut self, parts: &mut Parts, now: Instant) {
+        let is_requested = self.requested.as_ref().is_some_and(|it| !it.is_empty());
+        if !parts.nodes.capability(now).extend {
+            self.fail_requested(ExtendError::Unconfirmed);
+        } else if is_requested && !self.schedule.extending() {
+            self.schedule_extension(parts);
+        }
+    }
+
+    fn fail_requested(&mut self, error: ExtendError) {
+        for (_, reply) in self.requested.take().into_iter().flat_map(|it| *it) {
+            answer(reply, Err(error.clone()));
+        }
+    }
+
+    /// Whether an extension is in flight and undecided.
+    pub(crate) fn is_extending(&self) -> bool {
+        self.extension.as_ref().is_some_and(|it| !it.is_decided())
+    }
+
+    /// Sends the scheduled extension to all usable nodes. Returns `false` if none is scheduled: the job was
+    /// for an earlier lease with the same lock id.
+    pub(crate) fn start_extension(&mut self, parts: &mut Parts, now: Instant) -> bool {
+        if !self.schedule.extending() || self.is_extending() {
+            return false;
+        }
+        let (timing, reply) = (self.requested.as_mut())
+            .and_then(|it| it.pop_front())
+            .unzip();
+        let terms = &self.hold.spec().terms;
+        // A shorter TTL could run out before the next automatic extension.
+        let lasts = |it: &Timing| terms.extend_every.is_none() || it.ttl() >= terms.timing.ttl();
+        let timing = timing.flatten().filter(lasts).unwrap_or(terms.timing);
+        let (id, quorum) = (parts.outbox.new_id(LockId::of(self.grant)), parts.quorum);
+        let (usable, confirmed) = (parts.nodes.usable(now), self.presence.known(quorum));
+        for node in usable.iter() {
+            self.presence.asked(node);
+            let extend = Op::Extend {
+                key: Arc::clone(&self.hold.spec().key),
+                owner: self.owner,
+                ttl_millis: timing.ttl_millis(),
+                // If a node has confirmed the key and has not lost its data since, a missing key was deleted
+                // on purpose and must not come back.
+                restore: !confirmed.contains(node),
+                token: self.block_end(),
+            };
+            parts.outbox.send(node, id, extend);
+        }
+        self.keys_expire = self.keys_expire.max(timing.gone(now));
+        self.extension = Some(PendingExtension::new(
+            id,
+            (quorum, usable),
+            timing,
+            reply,
+            now,
+        ));
+        true
+    }
+
+    pub(crate) fn on_extension_reply(
+        &mut self,
+        node: usize,
+        reply: &Reply,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        let Some(extension) = &mut self.extension else {
+            return broken("an extension's reply is routed to it");
+        };
+        extension.on_reply(node, reply, &mut self.presence, parts, now);
+        self.drop_complete_extension();
+    }
+
+    /// Frees the memory of a finished extension, since the lease may be held for long.
+    fn drop_complete_extension(&mut self) {
+        self.extension.take_if(|extension| extension.is_complete());
+    }
+
+    /// Evaluates the extension in flight, and moves the deadline if it has succeeded. Returns `None` while it
+    /// is undecided.
+    pub(crate) fn decide_extension(&mut self, parts: &mut Parts, now: Instant) -> Option<Extended> {
+        let extension = self.extension.as_mut().filter(|it| !it.is_decided())?;
+        let jitter = parts.jitter();
+        let (left, started) = (self.schedule.deadline().since(now), extension.started());
+        let outcome = extension.decide(self.schedule.deadline(), now);
+        let terms = &self.hold.spec().terms;
+        let renewed = match outcome {
+            Outcome::Open => return None,
+            Outcome::Renewed { deadline } => {
+                self.schedule
+                    .renewed(now, started, deadline, terms.extend_every)
+                    && self.hold.extend(self.schedule.deadline())
+            }
+            Outcome::Deleted | Outcome::Taken | Outcome::Unknown => {
+                let delay = (terms.extend_every).map(|_| retry_delay(&terms.timing, jitter));
+                self.schedule.unknown(now, delay);
+                false
+            }
+        };
+        let ended = self.hold.loss();
+        let (meter, loss) = match outcome {
+            // A dropped guard has also ended its hold, but that is no loss: its release is on the way.
+            Outcome::Renewed { .. } => (Meter::Renewed { left }, ended.filter(|it| !it.is_own())),
+            Outcome::Deleted => (Meter::ExtensionLost, Some(Loss::Deleted)),
+            Outcome::Taken => (Meter::ExtensionLost, Some(Loss::Taken)),
+            Outcome::Unknown | Outcome::Open => (Meter::Unconfirmed, None),
+        };
+        let took = now.since(started);
+        parts.scheduler.finished(took, parts.config.node_timeout);
+        parts.outbox.count(meter);
+        parts.outbox.notice(Notice::Extended {
+            resource: self.hold.spec().resource().into(),
+            renewed,
+            votes: extension.renewed_nodes(),
+            took,
+            validity: self.hold.remaining(),
+        });
+        let result = match loss.or(ended) {
+            _ if renewed => Ok(()),
+            Some(loss) => Err(ExtendError::Lost(loss)),
+            None => Err(ExtendError::Unconfirmed),
+        };
+        let reply = extension.take_reply().map(|reply| (reply, result));
+        self.drop_complete_extension();
+        Some(Extended { loss, reply })
+    }
+
+    pub(crate) fn on_node_silent(&mut self, node: usize) {
+        if let Some(extension) = self.extension.as_mut().filter(|it| !it.is_decided()) {
+            extension.on_node_silent(node);
+        }
+    }
+
+    /// `node` is down, and will not answer what it was asked.
+    pub(crate) fn on_node_down(&mut self, node: usize) {
+        self.presence.heard(node);
+    }
+
+    /// `node` has lost its keys or is a new process, so its earlier confirmations mean nothing.
+    pub(crate) fn on_data_loss(&mut self, node: usize) {
+        self.presence.forget(node);
+        if let Some(extension) = &mut self.extension {
+            extension.on_data_loss(node);
+        }
+    }
+
+    /// No quorum answers any more, so requested extensions cannot start.
+    pub(crate) fn on_quorum_lost(&mut self) {
+        if !self.is_extending() {
+            self.fail_requested(ExtendError::Unconfirmed);
+        }
+    }
+}
+
+/// Changing holders, and the end.
+impl Lease {
+    /// Makes the holder a reader. The nodes learn of it with the next extension (P19).
+    pub(crate) fn share(&mut self) {
+        self.owner = self.owner.sharing();
+    }
+
+    /// Takes on the fencing token of a complete set, and raises the registers if it is in another block (P16).
+    pub(crate) fn start_join(&mut self, join: Join, parts: &mut Parts, now: Instant) -> JoinStep {
+        let (id, before) = (
+            parts.outbox.new_id(LockId::of(self.grant)),
+            self.block_end(),
+        );
+        // From now on an extension that restores a key also raises its register to this token.
+        self.token = self.token.max(join.token.into());
+        let target = block_end(self.token);
+        if before.is_none_or(|before| before == target) {
+            self.finish_join(join, parts, now);
+            return JoinStep::Joined;
+        }
+        self.join = Some(PendingJoin::send(id, join, self.owner, target, parts, now));
+        self.decide_join(parts, now)
+    }
+
+    pub(crate) fn on_join_reply(
+        &mut self,
+        node: usize,
+        reply: &Reply,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> JoinStep {
+        if let Some(join) = &mut self.join {
+            join.on_reply(node, reply, parts);
+        }
+        self.decide_join(parts, now)
+    }
+
+    fn decide_join(&mut self, parts: &mut Parts, now: Instant) -> JoinStep {
+        let Some(join) = self.join.take() else {
+            broken("a join is decided once");
+            return JoinStep::Pending;
+        };
+        let step = join.step(parts.quorum, parts.nodes.voters(now));
+        match step {
+            JoinStep::Joined => self.finish_join(join.into_join(), parts, now),
+            // A failed join is dropped with the lease, which tells its caller.
+            JoinStep::Pending | JoinStep::Failed => self.join = Some(join),
+        }
+        step
+    }
+
+    /// Makes the set the holder. If it has gone meanwhile, the dropped claim releases the lock.
+    fn finish_join(&mut self, join: Join, parts: &Parts, now: Instant) {
+        self.replace_holder(join.spec, parts, now);
+        if let Some(handle) = join.handle.upgrade() {
+            answer(join.reply, self.claim(handle));
+        }
+    }
+
+    /// Whether the lease may go to a caller with `next` without asking the nodes (P12).
+    pub(crate) fn can_hand_over(&self, next: &Spec, now: Instant) -> bool {
+        let (ours, theirs) = (&self.hold.spec().terms, &next.terms);
+        ours.timing == theirs.timing
+            && ours.extend_every == theirs.extend_every
+            // Without automatic extension the next holder would get only the rest of a TTL.
+            && ours.extend_every.is_some()
+            && self.holder < ours.cohort.max_handoffs
+            && now < self.started.after(ours.cohort.max_time)
+            && !self.attached
+            // The holder may have extended it for longer than the next one asked for.
+            && self.keys_expire <= theirs.timing.gone(now)
+            // Each holder needs a number of the grant's block, and the last number is for readers.
+            && (self.token == 0 || (self.token + 1) % BLOCK != 0)
+            && self.schedule.is_sound(now, &ours.timing)
+    }
+
+    /// Ends the current hold, and begins one for the next caller with the next fencing token.
+    pub(crate) fn hand_over(&mut self, next: Spec, parts: &mut Parts, now: Instant) {
+        self.hold.end(Loss::Released);
+        self.answer_holder(Loss::Released);
+        self.token += u64::from(self.token > 0);
+        let held = now.since(std::mem::replace(&mut self.held_since, now));
+        self.replace_holder(next, parts, now);
+        parts.outbox.count(Meter::Released { held, lost: None });
+        parts.outbox.count(Meter::HandedOver);
+        parts.outbox.count(Meter::Held);
+    }
+
+    fn replace_holder(&mut self, spec: Spec, parts: &Parts, now: Instant) {
+        self.holder += 1;
+        let (extends, max_hold) = (spec.terms.extend_every.is_some(), spec.terms.max_hold);
+        self.schedule.handed_over(now, extends, max_hold);
+        self.hold = Arc::new(Hold::new(spec, parts.clock.clone(), &self.schedule));
+    }
+
+    /// Ends the lease. The hold ends first, so that a holder who is woken here finds the reason in its guard.
+    pub(crate) fn end(&mut self, why: Loss, parts: &mut Parts, now: Instant) {
+        self.hold.end(why);
+        let why = self.hold.loss().unwrap_or(why);
+        self.answer_holder(why);
+        if let Some(extension) = self.extension.take().filter(|it| !it.is_decided()) {
+            let took = now.since(extension.started());
+            parts.scheduler.finished(took, parts.config.node_timeout);
+        }
+        parts.leases -= 1;
+        let (held, lost) = (
+            now.since(self.held_since),
+            Some(why).filter(|it| !it.is_own()),
+        );
+        parts.outbox.count(Meter::Released { held, lost });
+    }
+
+    /// Answers everything that the holder still waits for, because its hold has ended.
+    fn answer_holder(&mut self, why: Loss) {
+        for (_, reply) in std::mem::take(&mut self.warnings) {
+            answer(reply, ());
+        }
+        if let Some(reply) = self.extension.as_mut().and_then(|it| it.take_reply()) {
+            answer(reply, Err(ExtendError::Lost(why)));
+        }
+        self.fail_requested(ExtendError::Lost(why));
+    }
+}
+
+/// The delay before a failed extension is retried. It is a fraction of the node timeout, so that several
+/// attempts fit into the remaining validity, and random, so that clients do not retry in step.
+fn retry_delay(timing: &Timing, jitter: u64) -> Duration {
+    let longest = timing.node_timeout() / 2;
+    longest / 2 + part(longest / 2, jitter)
+}

@@ -1,0 +1,180 @@
+//! The state of one lock. The types here keep their own books; the transitions between them are in
+//! [`lock`](super::lock).
+
+use std::sync::Arc;
+
+use thin_vec::ThinVec;
+
+use super::command::HoldId;
+use super::id::WaiterId;
+use super::waiters::WaitQueue;
+use crate::clock::Instant;
+use crate::proto::OwnerToken;
+
+mod contention;
+mod extension;
+mod join;
+mod lease;
+mod refusal;
+mod release;
+mod round;
+
+pub(super) use contention::Contention;
+pub(super) use join::JoinStep;
+pub(super) use lease::{Lease, LeaseRequest};
+pub(super) use refusal::Refusal;
+pub(super) use release::PendingRelease;
+pub(super) use round::{Decision, PendingRound};
+
+/// What a client knows about one lock that it wants or holds.
+///
+/// Each lock has one *main* record, where all of its callers wait. A reader gets a record of its own while it
+/// asks and holds, so that several readers can do so at once (P18).
+pub(crate) struct Record {
+    pub(super) key: Arc<[u8]>,
+    /// Whether this is one reader's record instead of the main one.
+    pub(super) is_reader: bool,
+    pub(super) state: State,
+    /// The callers in order of arrival. Rounds are only ever made for the first one.
+    pub(super) queue: WaitQueue,
+    /// Callers whose deadline passed during a round. They are answered when it ends.
+    pub(super) overdue: ThinVec<WaiterId>,
+    /// Releases that wait to be sent or to be answered.
+    pub(super) releases: ThinVec<PendingRelease>,
+    /// What is known about other clients that want the lock. Only a main record has it.
+    pub(super) contention: Option<Box<Contention>>,
+    /// Why the last round failed.
+    pub(super) refusal: Option<Box<Refusal>>,
+    /// The time of this record's earliest timer.
+    pub(super) timer: Instant,
+}
+
+pub(crate) enum State {
+    /// The client neither holds the lock nor asks for it.
+    Free,
+    /// The first caller waits until a time, or with `listens` for an earlier notification of a release.
+    Waiting {
+        until: Instant,
+        listens: bool,
+    },
+    /// The first caller's round waits in the scheduler.
+    Ready,
+    /// A round is in flight.
+    Acquiring(Box<PendingRound>),
+    Held(Box<Lease>),
+}
+
+impl Record {
+    pub(super) fn new(key: Arc<[u8]>) -> Self {
+        Record {
+            key,
+            is_reader: false,
+            state: State::Free,
+            queue: WaitQueue::default(),
+            overdue: ThinVec::new(),
+            releases: ThinVec::new(),
+            contention: None,
+            refusal: None,
+            timer: Instant::FAR,
+        }
+    }
+
+    /// When the record next needs a timer.
+    pub(super) fn next_due(&self) -> Instant {
+        let state = match &self.state {
+            State::Free | State::Ready => Instant::FAR,
+            State::Waiting { until, .. } => *until,
+            State::Acquiring(round) => round.expires(),
+            State::Held(lease) => lease.next_due(),
+        };
+        let contention = self.contention.as_ref().map(|it| it.expires());
+        state.min(contention.unwrap_or(Instant::FAR))
+    }
+
+    /// Whether the record can be removed. Its contention must expire first, which ends the subscription.
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.state, State::Free) && self.releases.is_empty() && self.contention.is_none()
+    }
+
+    pub(super) fn round(&self) -> Option<&PendingRound> {
+        match &self.state {
+            State::Acquiring(round) => Some(round),
+            _ => None,
+        }
+    }
+
+    pub(super) fn round_mut(&mut self) -> Option<&mut PendingRound> {
+        match &mut self.state {
+            State::Acquiring(round) => Some(round),
+            _ => None,
+        }
+    }
+
+    pub(super) fn lease(&self) -> Option<&Lease> {
+        match &self.state {
+            State::Held(lease) => Some(lease),
+            _ => None,
+        }
+    }
+
+    pub(super) fn lease_mut(&mut self) -> Option<&mut Lease> {
+        match &mut self.state {
+            State::Held(lease) => Some(lease),
+            _ => None,
+        }
+    }
+
+    /// Takes the round out, if one is in flight, and leaves the record `Free`.
+    pub(super) fn take_round(&mut self) -> Option<Box<PendingRound>> {
+        match std::mem::replace(&mut self.state, State::Free) {
+            State::Acquiring(round) => return Some(round),
+            other => self.state = other,
+        }
+        None
+    }
+
+    /// Takes the lease out, if the lock is held, and leaves the record `Free`.
+    pub(super) fn take_lease(&mut self) -> Option<Box<Lease>> {
+        match std::mem::replace(&mut self.state, State::Free) {
+            State::Held(lease) => return Some(lease),
+            other => self.state = other,
+        }
+        None
+    }
+
+    pub(super) fn is_acquiring(&self) -> bool {
+        self.round().is_some()
+    }
+
+    pub(super) fn is_extending(&self) -> bool {
+        self.lease().is_some_and(Lease::is_extending)
+    }
+
+    pub(super) fn is_held_by(&self, hold: HoldId) -> bool {
+        self.lease().is_some_and(|lease| lease.hold_id() == hold)
+    }
+
+    /// Whether the record's lease or round has this owner token, shared or not.
+    pub(super) fn has_owner(&self, owner: OwnerToken) -> bool {
+        match &self.state {
+            State::Held(lease) => lease.secret().owner.is(&owner) && !lease.is_abandoned(),
+            State::Acquiring(round) => round.owner().is(&owner),
+            _ => false,
+        }
+    }
+
+    /// The connection to `node` has ended, so no notifications come from there until the next one.
+    pub(super) fn on_disconnect(&mut self, node: usize) {
+        if let Some(contention) = &mut self.contention {
+            contention.on_disconnect(node);
+        }
+    }
+
+    /// `node` cannot be reached, and will not answer what it was asked.
+    pub(super) fn on_node_down(&mut self, node: usize) {
+        self.on_disconnect(node);
+        if let Some(lease) = self.lease_mut() {
+            lease.on_node_down(node);
+        }
+    }
+}

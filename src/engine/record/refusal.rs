@@ -1,0 +1,84 @@
+//! Why a lock could not be acquired, and the error that a caller gets for it.
+
+use crate::clock::Instant;
+use crate::engine::nodes::Nodes;
+use crate::engine::parts::Parts;
+use crate::engine::waiters::Waiter;
+use crate::error::{AcquireError, Attempt, Headline, Vote};
+use crate::quorum::Shortfall;
+
+#[derive(Clone)]
+pub(crate) struct Refusal {
+    why: Shortfall,
+    /// What each node said, in the order of the node list.
+    votes: Box<[Vote]>,
+    at: Instant,
+}
+
+impl Refusal {
+    pub(crate) fn new(
+        why: Shortfall,
+        nodes: &Nodes,
+        now: Instant,
+        vote: impl Fn(usize) -> Vote,
+    ) -> Self {
+        let votes = (0..nodes.len()).map(vote).collect();
+        Refusal {
+            why,
+            votes,
+            at: now,
+        }
+    }
+
+    /// The refusal for a caller who cannot even ask, because too few nodes are usable.
+    pub(crate) fn no_quorum(nodes: &mut Nodes, now: Instant) -> Self {
+        let voters = nodes.voters(now);
+        let why = match nodes.is_rejected() {
+            true => Shortfall::Rejected,
+            false => Shortfall::Unavailable,
+        };
+        Refusal::new(why, nodes, now, |node| match nodes.skip_reason(node, now) {
+            Some(fault) => Vote::Failed(fault),
+            None if !voters.contains(node) => Vote::Failed(nodes.no_vote_reason(node, now)),
+            None => Vote::NotWaitedFor,
+        })
+    }
+
+    pub(crate) fn why(&self) -> Shortfall {
+        self.why
+    }
+
+    pub(crate) fn at(&self) -> Instant {
+        self.at
+    }
+
+    /// Whether readers held the lock on some node.
+    pub(crate) fn is_by_readers(&self) -> bool {
+        (self.votes.iter()).any(|vote| matches!(vote, Vote::Shared { .. }))
+    }
+
+    /// The error for `waiter`. `held_here` says that another caller of this client holds the lock.
+    pub(crate) fn into_error(
+        self,
+        waiter: &Waiter,
+        held_here: bool,
+        parts: &Parts,
+        now: Instant,
+    ) -> AcquireError {
+        let (headline, error): (_, fn(Box<Attempt>) -> AcquireError) = match self.why {
+            Shortfall::Contended => (Headline::Contended, AcquireError::Contended),
+            Shortfall::Unavailable => (Headline::Unavailable, AcquireError::Unavailable),
+            Shortfall::Rejected => (Headline::Rejected, AcquireError::Rejected),
+            Shortfall::TooSlow => (Headline::TooSlow, AcquireError::TooSlow),
+        };
+        error(Box::new(Attempt {
+            headline,
+            resource: waiter.spec.resource().into(),
+            votes: parts.nodes.with_names(self.votes),
+            needed: parts.quorum.needed(),
+            rounds: waiter.rounds(),
+            waited: now.since(waiter.entered),
+            held_here,
+        }))
+    }
+}

@@ -1,0 +1,166 @@
+//! A release that waits to be sent or to be answered (P3, P6).
+
+use std::sync::Arc;
+
+use super::PendingRound;
+use crate::clock::Instant;
+use crate::engine::command::ReleaseReply;
+use crate::engine::parts::Parts;
+use crate::engine::wake::answer;
+use crate::error::{Loss, ReleaseError};
+use crate::proto::{Op, OwnerToken, Reply, RequestId};
+use crate::quorum::{NodeSet, Quorum};
+
+pub(crate) struct PendingRelease {
+    /// `None` until it is sent.
+    id: Option<RequestId>,
+    owner: OwnerToken,
+    targets: NodeSet,
+    /// The end of the lease's validity. A key that is missing before then was deleted.
+    valid_until: Instant,
+    /// When the keys have expired on all nodes, which makes the release unnecessary.
+    expired_at: Instant,
+    deleted: NodeSet,
+    /// The nodes that had no key of ours.
+    absent: NodeSet,
+    /// Those of `absent` that could have voted for another client during our lease (P10).
+    lost_on: NodeSet,
+    failed: NodeSet,
+    /// When it began to occupy a slot of the scheduler, until it is decided. A rollback takes no slot.
+    job: Option<Instant>,
+    reply: Option<ReleaseReply>,
+    /// Why the lock was lost before it was released, if it was.
+    loss: Option<Loss>,
+}
+
+impl PendingRelease {
+    fn new(owner: OwnerToken, targets: NodeSet, valid_until: Instant, expired_at: Instant) -> Self {
+        PendingRelease {
+            id: None,
+            owner,
+            targets,
+            valid_until,
+            expired_at,
+            deleted: NodeSet::EMPTY,
+            absent: NodeSet::EMPTY,
+            lost_on: NodeSet::EMPTY,
+            failed: NodeSet::EMPTY,
+            job: None,
+            reply: None,
+            loss: None,
+        }
+    }
+
+    /// The release of a lease that has ended. `loss` is why the holder had lost it before, if it had.
+    pub(crate) fn of_lease(
+        lease: &super::Lease,
+        loss: Option<Loss>,
+        reply: Option<ReleaseReply>,
+        parts: &Parts,
+        now: Instant,
+    ) -> Self {
+        // A node without a connection is left out only if it was never asked for this lease.
+        let targets = lease.touched_nodes().or(parts.nodes.connected());
+        let owner = lease.secret().owner;
+        PendingRelease {
+            failed: parts.quorum.all().minus(targets),
+            job: Some(now),
+            reply,
+            loss,
+            ..Self::new(owner, targets, lease.deadline(), lease.keys_expire())
+        }
+    }
+
+    /// The rollback of a round, for all nodes that were asked and did not refuse. `None` if there are none.
+    pub(crate) fn of_round(round: &PendingRound, quorum: Quorum, now: Instant) -> Option<Self> {
+        let targets = round.tally().owed();
+        let expired_at = round.spec().terms.timing.gone(now);
+        (!round.attaches() && !targets.is_empty()).then(|| PendingRelease {
+            absent: quorum.all().minus(targets),
+            ..Self::new(round.owner(), targets, now, expired_at)
+        })
+    }
+
+    pub(crate) fn id(&self) -> Option<RequestId> {
+        self.id
+    }
+
+    pub(crate) fn send(&mut self, id: RequestId, key: Arc<[u8]>, parts: &mut Parts, now: Instant) {
+        self.id = Some(id);
+        // The time spent in the scheduler must not count as latency of the nodes.
+        self.job = self.job.map(|_| now);
+        let (owner, until) = (self.owner, self.expired_at);
+        let release = Op::Release { key, owner, until };
+        parts.outbox.send_all(self.targets, id, &release);
+    }
+
+    /// Counts a node's reply, and answers the caller as soon as the outcome is certain. Returns whether all
+    /// nodes have now answered. `has_vote` is about that node.
+    pub(crate) fn on_reply(
+        &mut self,
+        node: usize,
+        reply: &Reply,
+        has_vote: bool,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> bool {
+        let (quorum, is_valid) = (parts.quorum, now < self.valid_until);
+        match reply {
+            Reply::Released { deleted: true, .. } => self.deleted.insert(node),
+            Reply::Released { .. } => {
+                self.absent.insert(node);
+                // After the end of validity a missing key has simply expired.
+                if has_vote && is_valid {
+                    self.lost_on.insert(node);
+                }
+            }
+            _ => self.failed.insert(node),
+        }
+        let is_complete = self.confirmed().or(self.failed) == quorum.all();
+        let released = if is_valid {
+            self.deleted
+        } else {
+            self.confirmed()
+        };
+        // The outcome is certain when a quorum has released the lock, when so many keys were missing that we
+        // had no quorum, or when so many nodes have failed that neither can be established.
+        let is_certain = quorum.reached_by(released)
+            || self.lost_on.len() > quorum.spare()
+            || self.failed.len() > quorum.spare()
+            || is_complete;
+        if is_certain {
+            if let Some(reply) = self.reply.take() {
+                answer(reply, self.outcome(quorum));
+            }
+            if let Some(started) = self.job.take() {
+                (parts.scheduler).finished(now.since(started), parts.config.node_timeout);
+            }
+        }
+        if is_complete {
+            (parts.shutdown).on_release_complete(quorum.reached_by(self.confirmed()));
+        }
+        is_complete
+    }
+
+    /// The nodes that are known to have no key of ours.
+    fn confirmed(&self) -> NodeSet {
+        self.deleted.or(self.absent)
+    }
+
+    fn outcome(&self, quorum: Quorum) -> Result<(), ReleaseError> {
+        if let Some(loss) = self.loss {
+            return Err(ReleaseError::Lost(loss));
+        }
+        if self.lost_on.len() > quorum.spare() {
+            return Err(ReleaseError::Lost(Loss::Deleted));
+        }
+        match quorum.reached_by(self.confirmed()) {
+            true => Ok(()),
+            false => Err(ReleaseError::Unconfirmed {
+                confirmed: self.confirmed().len(),
+                needed: quorum.needed(),
+                nodes: quorum.nodes(),
+            }),
+        }
+    }
+}

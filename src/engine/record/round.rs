@@ -1,0 +1,407 @@
+//! A round in flight: every node is asked for the lock, its votes are counted (P1), and a fencing token is
+//! agreed (P9). The rules themselves are in [`quorum`](crate::quorum).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::Refusal;
+use crate::clock::Instant;
+use crate::engine::command::AcquireKind;
+use crate::engine::id::LockId;
+use crate::engine::meters::Meter;
+use crate::engine::parts::Parts;
+use crate::engine::spec::Spec;
+use crate::engine::waiters::Waiter;
+use crate::error::Vote as ReportedVote;
+use crate::proto::{ContenderId, Fault, FaultKind, Op, OwnerToken, Reply, RequestId};
+use crate::quorum::{
+    Agreement, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall, Verdict, Vote,
+};
+
+/// How often one round asks the nodes that refused again, after a split vote.
+const MAX_RETRIES: u32 = 4;
+
+pub(crate) struct PendingRound {
+    id: RequestId,
+    owner: OwnerToken,
+    spec: Spec,
+    tally: Round,
+    /// Whether the round attaches an existing lease. Its keys were there before, so it never rolls back.
+    attaches: bool,
+    /// What each node said, for the caller's error.
+    reported: SmallVec<[Option<ReportedVote>; 5]>,
+    /// Which rivals the refusals name.
+    contest: Contest,
+    retries: u32,
+    /// Finds the fencing token. `None` without fencing, and when a lease is attached.
+    fence: Option<Fence>,
+    /// The proposed fencing token, or the token of the lease that is attached.
+    proposal: u64,
+    /// The requests that raise fencing registers in a second round trip.
+    raises: SmallVec<[RequestId; 1]>,
+}
+
+/// The result of a round so far.
+pub(crate) enum Decision {
+    Pending,
+    /// `token` is the last number of the block that the grant owns, or the token of an attached lease.
+    Granted {
+        deadline: Instant,
+        token: u64,
+    },
+    Failed(Shortfall),
+}
+
+impl PendingRound {
+    /// Prepares a round for a caller. Returns `None` if there is no randomness for an owner token.
+    pub(crate) fn new(
+        lock: LockId,
+        (spec, kind): (Spec, AcquireKind),
+        parts: &mut Parts,
+        now: Instant,
+    ) -> Option<Box<Self>> {
+        let (id, quorum) = (parts.outbox.new_id(lock), parts.quorum);
+        let mut owner = match &kind {
+            AcquireKind::Adopt(secret) => secret.owner,
+            AcquireKind::All(head) => (parts.random.owner)()?.beginning(head),
+            AcquireKind::Single | AcquireKind::Any(_) => (parts.random.owner)()?,
+        };
+        if spec.shared {
+            owner = owner.sharing();
+        }
+        let fencing = parts.config.fencing && kind.adopts().is_none();
+        let proposal = match kind.adopts() {
+            Some(secret) => secret.token.into(),
+            None if fencing => parts.proposals.next(spec.register, now),
+            None => 0,
+        };
+        let reach = parts.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
+        Some(Box::new(PendingRound {
+            id,
+            owner,
+            tally: Round::begin(now, quorum, spec.terms.timing),
+            attaches: kind.adopts().is_some(),
+            reported: SmallVec::from_elem(None, quorum.nodes()),
+            contest: Contest::new(quorum, contender_id(owner, &spec)),
+            retries: 0,
+            fence: fencing.then(|| Fence::new(quorum, proposal, reach)),
+            proposal,
+            raises: SmallVec::new(),
+            spec,
+        }))
+    }
+
+    /// Sends the request to every usable node. `contended` says that other clients may want the lock.
+    pub(crate) fn send(&mut self, contended: bool, parts: &mut Parts, now: Instant) {
+        for node in parts.quorum.all().iter() {
+            if let Some(fault) = parts.nodes.skip_reason(node, now) {
+                self.count(node, Reply::NotSent(fault), parts);
+            } else {
+                self.tally.hand(node);
+                self.request(node, contended, parts, now);
+            }
+        }
+    }
+
+    /// Fails the round without asking, as if every node had refused.
+    pub(crate) fn refuse(&mut self, quorum: Quorum) {
+        for node in quorum.all().iter() {
+            self.tally.not_sent(node, Vote::Refused);
+        }
+    }
+
+    fn request(&self, node: usize, wanted: bool, parts: &mut Parts, now: Instant) {
+        let (key, owner) = (Arc::clone(&self.spec.key), self.owner);
+        let ttl_millis = self.spec.terms.timing.ttl_millis();
+        let op = if self.attaches {
+            Op::Extend {
+                key,
+                owner,
+                ttl_millis,
+                restore: false,
+                token: None,
+            }
+        } else {
+            // Zero lets the node choose, if our proposal is too far ahead of its clock.
+            let fits = parts.proposals.may_send(node, self.proposal, now);
+            let proposal = if fits { self.proposal } else { 0 };
+            Op::Grant {
+                key,
+                owner,
+                ttl_millis,
+                slot: self.spec.register,
+                proposal: self.fence.is_some().then_some(proposal),
+                wanted,
+            }
+        };
+        parts.outbox.send(node, self.id, op);
+    }
+
+    /// Asks one node again, in the form whose refusal names the holder. Returns `false` if it is too late for
+    /// that, or the node is unusable.
+    fn request_again(&self, node: usize, parts: &mut Parts, now: Instant) -> bool {
+        let possible = parts.nodes.skip_reason(node, now).is_none() && now < self.expires();
+        if possible {
+            self.request(node, true, parts, now);
+        }
+        possible
+    }
+
+    /// Handles a node's reply to the request. Returns `false` if the node is asked again instead.
+    pub(crate) fn on_vote(
+        &mut self,
+        node: usize,
+        reply: Reply,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> bool {
+        let is_anonymous = matches!(
+            reply,
+            Reply::Held {
+                contender: None,
+                ..
+            }
+        );
+        if is_anonymous && !self.attaches && self.request_again(node, parts, now) {
+            return false;
+        }
+        if let Reply::Granted {
+            stored: Some(stored),
+        } = reply
+        {
+            parts.proposals.saw(self.spec.register, stored);
+        }
+        self.count(node, reply, parts);
+        let after = now.since(self.started());
+        parts.outbox.count(Meter::NodeAnswered { node, after });
+        true
+    }
+
+    /// Counts a reply as a vote, and keeps it for the caller's error.
+    fn count(&mut self, node: usize, reply: Reply, parts: &Parts) {
+        let failure = |fault| match parts.nodes.rejects_permanently(node, fault) {
+            true => Vote::Rejected,
+            false => Vote::Failed,
+        };
+        let (vote, reported) = match reply {
+            Reply::Granted { stored } => {
+                if let Some(fence) = &mut self.fence {
+                    fence.granted(node, stored);
+                }
+                (Vote::Granted, ReportedVote::Granted)
+            }
+            Reply::Renewed => (Vote::Granted, ReportedVote::Granted),
+            Reply::Held { contender, left } => {
+                if let Some(contender) = contender {
+                    self.contest.refused(node, contender, left);
+                }
+                let reported = match contender {
+                    Some(it) if it == OwnerToken::SHARED.head() => ReportedVote::Shared { left },
+                    Some(it) if it == OwnerToken::WISH.head() => ReportedVote::Reserved { left },
+                    _ => ReportedVote::Held { left },
+                };
+                (Vote::Refused, reported)
+            }
+            Reply::Absent => (Vote::Refused, ReportedVote::Absent),
+            Reply::NotSent(ref fault) => {
+                self.tally.not_sent(node, failure(fault));
+                self.reported[node].get_or_insert(ReportedVote::Failed(fault.clone()));
+                return;
+            }
+            Reply::Failed(ref fault) => (failure(fault), ReportedVote::Failed(fault.clone())),
+            _ => (
+                Vote::Failed,
+                ReportedVote::Failed(FaultKind::Protocol.into()),
+            ),
+        };
+        self.tally.vote(node, vote);
+        self.reported[node].get_or_insert(reported);
+    }
+
+    /// Handles a node's reply to the raise of its fencing register.
+    pub(crate) fn on_raise(&mut self, node: usize, reply: &Reply, parts: &mut Parts) {
+        if let Some(fence) = &mut self.fence {
+            match reply {
+                Reply::Raised(number) => fence.raised(node, *number),
+                _ => fence.unraised(node),
+            }
+        }
+        match reply {
+            Reply::Raised(Some(number)) => parts.proposals.saw(self.spec.register, *number),
+            Reply::Raised(None) => {
+                let detail = "its key was gone when its register was raised";
+                let fault = Fault::new(FaultKind::Register, detail);
+                self.reported[node] = Some(ReportedVote::Failed(fault));
+                self.tally.revoke(node);
+            }
+            Reply::Failed(fault) | Reply::NotSent(fault) => {
+                self.reported[node] = Some(ReportedVote::Failed(fault.clone()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Evaluates the votes so far, and sends further requests if the result depends on them.
+    pub(crate) fn decide(&mut self, parts: &mut Parts, now: Instant) -> Decision {
+        let voters = parts.nodes.voters_since(self.started(), now);
+        match self.tally.verdict(now, voters) {
+            Verdict::Open => Decision::Pending,
+            Verdict::Granted { deadline } => self.agree_on_token(voters, deadline, parts, now),
+            Verdict::Failed(Shortfall::Contended) if self.retry_split(parts, now) => {
+                Decision::Pending
+            }
+            // A ticket's lease is lost only if too many nodes say that they do not have it.
+            Verdict::Failed(Shortfall::Contended)
+                if self.attaches && self.tally.refused().len() <= parts.quorum.spare() =>
+            {
+                Decision::Failed(Shortfall::Unavailable)
+            }
+            Verdict::Failed(why) => Decision::Failed(why),
+        }
+    }
+
+    /// A quorum has granted the lock. It is ours once a quorum has also stored one fencing token.
+    fn agree_on_token(
+        &mut self,
+        voters: NodeSet,
+        deadline: Instant,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> Decision {
+        let Some(fence) = &mut self.fence else {
+            let token = self.proposal;
+            return Decision::Granted { deadline, token };
+        };
+        let silent = parts.quorum.all().minus(self.tally.answered());
+        let awaited = silent.or(self.tally.granted().minus(voters));
+        loop {
+            match fence.decide(voters, awaited) {
+                Agreement::Token(token) => return Decision::Granted { deadline, token },
+                Agreement::Raise { to, past, nodes } => {
+                    parts.outbox.count(Meter::SecondTrip);
+                    let id = parts.outbox.new_id(LockId::of(self.id));
+                    self.raises.push(id);
+                    let raise = Op::Raise {
+                        key: Arc::clone(&self.spec.key),
+                        owner: self.owner,
+                        to,
+                        past,
+                    };
+                    parts.outbox.send_all(nodes, id, &raise);
+                }
+                Agreement::Open if now < self.tally.expires() => return Decision::Pending,
+                Agreement::Open | Agreement::Impossible => {
+                    return Decision::Failed(Shortfall::Unavailable);
+                }
+            }
+        }
+    }
+
+    /// After a split vote, the contender with the most nodes keeps them and asks the others again, while its
+    /// rivals roll back (P12). Returns whether this round does so.
+    fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
+        let leads = matches!(self.contest(), Contested::Split { first: true, .. });
+        if !leads || self.retries >= MAX_RETRIES || self.attaches {
+            return false;
+        }
+        let mut asked = false;
+        for node in self.tally.refused().iter() {
+            if self.request_again(node, parts, now) {
+                self.tally.ask_again(node);
+                self.reported[node] = None;
+                asked = true;
+            }
+        }
+        self.retries += u32::from(asked);
+        asked
+    }
+
+    /// Explains a failed round, node by node.
+    pub(crate) fn refusal(&self, why: Shortfall, parts: &mut Parts, now: Instant) -> Refusal {
+        let voters = parts.nodes.voters_since(self.started(), now);
+        let raising = self.fence.as_ref().map_or(NodeSet::EMPTY, Fence::raising);
+        let timeout = |what: &str| ReportedVote::Failed(Fault::new(FaultKind::Timeout, what));
+        Refusal::new(why, &parts.nodes, now, |node| match &self.reported[node] {
+            Some(ReportedVote::Granted) if !voters.contains(node) => {
+                ReportedVote::Failed(parts.nodes.no_vote_reason(node, now))
+            }
+            Some(ReportedVote::Granted) if raising.contains(node) => {
+                timeout("no answer to the raise of its fencing register")
+            }
+            Some(vote) => vote.clone(),
+            None if now >= self.expires() => {
+                let limit = self.spec.terms.timing.node_timeout().as_millis();
+                timeout(&format!("no answer within {limit} ms"))
+            }
+            None => ReportedVote::NotWaitedFor,
+        })
+    }
+
+    /// Whether `waiter` asks for exactly what this round was started for. The caller who started it may have
+    /// left since.
+    pub(crate) fn suits(&self, waiter: &Waiter) -> bool {
+        let ticket = waiter.kind.adopts().map(|secret| secret.owner);
+        ticket == self.attaches.then_some(self.owner)
+            && waiter.spec.shared == self.spec.shared
+            && waiter.spec.terms == self.spec.terms
+    }
+
+    /// The round's duration, if it was a single round trip. Any time beyond the node timeout was a pause of
+    /// this process, and says nothing about the network.
+    pub(crate) fn rtt_sample(&self, now: Instant) -> Option<Duration> {
+        let elapsed = now.since(self.started());
+        (self.retries == 0).then(|| elapsed.min(self.spec.terms.timing.node_timeout()))
+    }
+
+    /// Whether a rival has a quorum, or the vote is split.
+    pub(crate) fn contest(&self) -> Contested {
+        self.contest.standing(self.tally.granted())
+    }
+
+    /// The name under which notifications refer to this round's keys.
+    pub(crate) fn contender_id(&self) -> ContenderId {
+        contender_id(self.owner, &self.spec)
+    }
+
+    pub(crate) fn id(&self) -> RequestId {
+        self.id
+    }
+
+    pub(crate) fn is_raise(&self, id: RequestId) -> bool {
+        self.raises.contains(&id)
+    }
+
+    pub(crate) fn owner(&self) -> OwnerToken {
+        self.owner
+    }
+
+    pub(crate) fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    pub(crate) fn attaches(&self) -> bool {
+        self.attaches
+    }
+
+    pub(crate) fn tally(&self) -> &Round {
+        &self.tally
+    }
+
+    pub(crate) fn started(&self) -> Instant {
+        self.tally.started()
+    }
+
+    pub(crate) fn expires(&self) -> Instant {
+        self.tally.expires()
+    }
+}
+
+/// Other clients see all readers of a lock as one holder.
+fn contender_id(owner: OwnerToken, spec: &Spec) -> ContenderId {
+    match spec.shared {
+        true => OwnerToken::SHARED.head(),
+        false => owner.head(),
+    }
+}

@@ -1,0 +1,188 @@
+//! Limits how much work is in flight at the nodes.
+//!
+//! A node answers in order, so whatever queues inside a server delays everything behind it, including the
+//! extension of a held lock. The scheduler therefore keeps no more in flight than the nodes answer well within
+//! the node timeout, and starts waiting work by priority: extensions, then releases, then rounds. That also
+//! keeps the requests about one lock in order (P2), since its release goes before its next round.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::time::Duration;
+
+use super::id::LockId;
+use super::nodes::Capability;
+use crate::clock::Instant;
+use crate::hash::FastSet;
+
+/// Work that a lock waits to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Job {
+    Extension(LockId),
+    Release(LockId),
+    Round(LockId),
+}
+
+#[derive(Debug)]
+pub(crate) struct Scheduler {
+    /// Ordered by the end of the lease, because a short lease cannot wait behind thousands of long ones.
+    extensions: BinaryHeap<Reverse<(Instant, LockId)>>,
+    releases: VecDeque<LockId>,
+    rounds: VecDeque<LockId>,
+    /// The number of jobs in flight.
+    in_flight: usize,
+    /// The limit of jobs in flight. It grows while replies are quick, and shrinks while they are slow.
+    window: f32,
+}
+
+const MIN_WINDOW: f32 = 32.0;
+const MAX_WINDOW: f32 = 1024.0;
+
+/// Up to this many abandoned rounds are not worth a sweep.
+const PRUNE_SLACK: usize = 256;
+
+impl Default for Scheduler {
+    fn default() -> Self {
+        Scheduler {
+            extensions: BinaryHeap::new(),
+            releases: VecDeque::new(),
+            rounds: VecDeque::new(),
+            in_flight: 0,
+            window: 2.0 * MIN_WINDOW,
+        }
+    }
+}
+
+impl Scheduler {
+    /// Queues the extension of a lease that ends at `deadline`.
+    pub(super) fn push_extension(&mut self, lock: LockId, deadline: Instant) {
+        self.extensions.push(Reverse((deadline, lock)));
+    }
+
+    pub(super) fn push_release(&mut self, lock: LockId) {
+        self.releases.push_back(lock);
+    }
+
+    pub(super) fn has_releases(&self) -> bool {
+        !self.releases.is_empty()
+    }
+
+    pub(super) fn push_round(&mut self, lock: LockId) {
+        self.rounds.push_back(lock);
+    }
+
+    /// Takes the next job. It is in flight until [`Scheduler::finished`] or [`Scheduler::skipped`] is called.
+    pub(super) fn next(&mut self, can: Capability) -> Option<Job> {
+        if self.in_flight as f32 >= self.window {
+            return None;
+        }
+        // Without a quorum extensions and rounds are not worth sending.
+        let extension = can.extend.then(|| self.extensions.pop()).flatten();
+        let round = |rounds: &mut VecDeque<LockId>| can.grant.then(|| rounds.pop_front());
+        let job = extension
+            .map(|Reverse((_, lock))| Job::Extension(lock))
+            .or_else(|| self.releases.pop_front().map(Job::Release))
+            .or_else(|| round(&mut self.rounds).flatten().map(Job::Round));
+        self.in_flight += usize::from(job.is_some());
+        job
+    }
+
+    /// Takes the next release, even if the window is full.
+    pub(super) fn next_release(&mut self) -> Option<LockId> {
+        if self.in_flight as f32 >= MAX_WINDOW {
+            return None;
+        }
+        let lock = self.releases.pop_front()?;
+        self.in_flight += 1;
+        Some(lock)
+    }
+
+    /// Drops abandoned rounds once there are many, as happens when callers come and go during an outage.
+    /// `ready` says whether a lock still waits for its round.
+    pub(super) fn prune(&mut self, locks: usize, ready: impl Fn(LockId) -> bool) {
+        if self.rounds.len() > PRUNE_SLACK + 2 * locks {
+            let mut seen = FastSet::default();
+            self.rounds.retain(|&lock| ready(lock) && seen.insert(lock));
+        }
+    }
+
+    /// The locks that wait for their round.
+    pub(super) fn rounds(&self) -> impl Iterator<Item = LockId> {
+        self.rounds.iter().copied()
+    }
+
+    /// A job was decided after `took`, out of a time limit of `budget`.
+    pub(super) fn finished(&mut self, took: Duration, budget: Duration) {
+        let full = self.in_flight as f32 >= self.window / 2.0;
+        if took > budget / 2 {
+            self.window = (self.window - 0.5).max(MIN_WINDOW);
+        } else if full && took < budget / 4 {
+            self.window = (self.window + 1.0).min(MAX_WINDOW);
+        }
+        debug_assert!(self.in_flight > 0, "a job ends once");
+        self.in_flight = self.in_flight.saturating_sub(1);
+    }
+
+    #[cfg(test)]
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    /// A job turned out to be unnecessary, and nothing was sent.
+    pub(super) fn skipped(&mut self) {
+        debug_assert!(self.in_flight > 0, "a job ends once");
+        self.in_flight = self.in_flight.saturating_sub(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: Capability = Capability {
+        grant: true,
+        extend: true,
+    };
+
+    #[test]
+    fn extensions_go_before_releases_and_releases_before_grants() {
+        let mut scheduler = Scheduler::default();
+        let [asked, released, extended] = [0, 1, 2].map(LockId);
+        scheduler.push_round(asked);
+        scheduler.push_release(released);
+        scheduler.push_extension(extended, Instant::FAR);
+        let jobs: Vec<_> = std::iter::from_fn(|| scheduler.next(ALL)).collect();
+        assert_eq!(
+            jobs,
+            [
+                Job::Extension(extended),
+                Job::Release(released),
+                Job::Round(asked)
+            ]
+        );
+    }
+
+    #[test]
+    fn the_window_follows_the_answers() {
+        let mut scheduler = Scheduler::default();
+        (0..20_000).for_each(|lock| scheduler.push_round(LockId(lock)));
+        let budget = Duration::from_millis(100);
+        for (took, window) in [(budget / 10, MAX_WINDOW), (budget, MIN_WINDOW)] {
+            for _ in 0..5_000 {
+                while scheduler.next(ALL).is_some() {}
+                scheduler.finished(took, budget);
+            }
+            while scheduler.next(ALL).is_some() {}
+            assert_eq!(scheduler.in_flight(), window as usize);
+        }
+    }
+
+    #[test]
+    fn a_short_lease_is_extended_before_thousands_of_long_ones() {
+        let mut scheduler = Scheduler::default();
+        for lock in 0..10_000 {
+            scheduler.push_extension(LockId(lock), Instant::from_nanos(10_000_000_000));
+        }
+        scheduler.push_extension(LockId(10_000), Instant::from_nanos(1_000_000_000));
+        assert_eq!(scheduler.next(ALL), Some(Job::Extension(LockId(10_000))));
+    }
+}

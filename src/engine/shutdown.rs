@@ -1,0 +1,52 @@
+//! Closing a client: it ends once all of its releases have been answered.
+
+use tokio::sync::oneshot;
+
+use super::wake::answer;
+
+#[derive(Default)]
+pub(crate) struct Shutdown {
+    /// The callers of `close`. The client is closing if there is one.
+    replies: Vec<oneshot::Sender<usize>>,
+    /// The number of releases that some node has yet to answer.
+    pending: usize,
+    /// The number of releases that have ended without a quorum since the client began to close.
+    unconfirmed: usize,
+}
+
+impl Shutdown {
+    pub(super) fn begin(&mut self, reply: oneshot::Sender<usize>) {
+        self.replies.push(reply);
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_closing() && self.pending == 0
+    }
+
+    pub(super) fn on_release_queued(&mut self) {
+        self.pending += 1;
+    }
+
+    pub(super) fn on_release_complete(&mut self, confirmed: bool) {
+        self.pending -= 1;
+        self.unconfirmed += usize::from(self.is_closing() && !confirmed);
+    }
+
+    #[cfg(test)]
+    pub(super) fn pending_releases(&self) -> usize {
+        self.pending
+    }
+}
+
+impl Drop for Shutdown {
+    /// `close` returns when the engine is dropped, which the driver does after everything has been sent.
+    fn drop(&mut self) {
+        for reply in self.replies.drain(..) {
+            answer(reply, self.unconfirmed);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The lock table: the records of a client, by id and by key.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use slab::Slab;
+
+use super::command::HoldId;
+use super::id::LockId;
+use super::record::{Lease, Record};
+use super::waiters::Waiters;
+use crate::clock::Instant;
+use crate::proto::OwnerToken;
+
+#[derive(Default)]
+pub(super) struct LockTable {
+    records: Slab<Record>,
+    /// The main record of each key. Lock names may come from untrusted input, so the hash is keyed.
+    by_key: HashTable<LockId>,
+    hasher: RandomState,
+}
+
+/// A record that is lent out for one state transition.
+pub(super) struct Lent<'a> {
+    pub(super) record: &'a mut Record,
+    /// For a reader's record, the main record of the same lock, if there is one.
+    pub(super) main: Option<&'a mut Record>,
+}
+
+impl LockTable {
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    pub(super) fn get(&self, id: LockId) -> Option<&Record> {
+        self.records.get(id.0 as usize)
+    }
+
+    pub(super) fn lend(&mut self, id: LockId) -> Option<Lent<'_>> {
+        let record = self.get(id)?;
+        let main = record.is_reader.then(|| self.find(&record.key)).flatten();
+        match main {
+            Some(main) => {
+                let (record, main) = self.records.get2_mut(id.0 as usize, main.0 as usize)?;
+                let main = Some(main);
+                Some(Lent { record, main })
+            }
+            None => {
+                let record = self.records.get_mut(id.0 as usize)?;
+                Some(Lent { record, main: None })
+            }
+        }
+    }
+
+    /// The main record of the lock with this key.
+    pub(super) fn find(&self, key: &[u8]) -> Option<LockId> {
+        let has_key = |id: &LockId| self.get(*id).is_some_and(|record| *record.key == *key);
+        let found = self.by_key.find(self.hasher.hash_one(key), has_key);
+        found.copied()
+    }
+
+    pub(super) fn find_or_insert(&mut self, key: &Arc<[u8]>) -> LockId {
+        if let Some(id) = self.find(key) {
+            return id;
+        }
+        let id = self.insert(Record::new(Arc::clone(key)));
+        let (records, hasher) = (&self.records, &self.hasher);
+        let hash = |id: &LockId| hasher.hash_one(&records[id.0 as usize].key);
+        self.by_key.insert_unique(hash(&id), id, hash);
+        id
+    }
+
+    /// Adds a record for one reader. It is found by its id only.
+    pub(super) fn insert_reader(&mut self, key: Arc<[u8]>) -> LockId {
+        let mut record = Record::new(key);
+        record.is_reader = true;
+        self.insert(record)
+    }
+
+    fn insert(&mut self, record: Record) -> LockId {
+        // A record takes hundreds of bytes, so a client has fewer than 2^32 of them.
+        LockId(self.records.insert(record) as u32)
+    }
+
+    /// Turns the main record in which `hold` has its lease into a reader's record, and returns the new main
+    /// record that takes over its waiters. The lease cannot move instead, since its id is in the guard.
+    ///
+    /// Returns `None` if the hold has ended or is already shared.
+    pub(super) fn split_off_reader(
+        &mut self,
+        hold: HoldId,
+        waiters: &mut Waiters,
+    ) -> Option<LockId> {
+        let id = hold.lock();
+        let main_id = LockId(self.records.vacant_key() as u32);
+        let record = self.records.get_mut(id.0 as usize)?;
+        if record.is_reader || !record.is_held_by(hold) {
+            return None;
+        }
+        record.is_reader = true;
+        let mut main = Record::new(Arc::clone(&record.key));
+        main.queue = std::mem::take(&mut record.queue);
+        main.overdue = std::mem::take(&mut record.overdue);
+        main.contention = record.contention.take();
+        main.queue.move_to(main_id, waiters);
+        let hash = self.hasher.hash_one(&main.key);
+        self.insert(main);
+        *self.by_key.find_mut(hash, |&it| it == id)? = main_id;
+        Some(main_id)
+    }
+
+    pub(super) fn remove(&mut self, id: LockId) {
+        let Some(record) = self.records.try_remove(id.0 as usize) else {
+            return super::broken("a record is removed once");
+        };
+        let hash = self.hasher.hash_one(&record.key);
+        if let Ok(entry) = self.by_key.find_entry(hash, |&it| it == id) {
+            entry.remove();
+        }
+    }
+
+    /// Whether a timer that was set for `at` is still the one that the record waits for.
+    pub(super) fn has_timer(&self, id: LockId, at: Instant) -> bool {
+        self.get(id).is_some_and(|record| record.timer == at)
+    }
+
+    /// Whether a lease with this owner token is held or being attached, apart from the record that is about to
+    /// ask for it.
+    pub(super) fn has_owner(&self, owner: OwnerToken) -> bool {
+        // An exclusive ticket asks in the main record, so only a reader's record can have its lease: after a
+        // downgrade that the ticket does not know of.
+        let candidates = self.records.iter().map(|(_, record)| record);
+        let mut candidates = candidates.filter(|record| owner.is_shared() || record.is_reader);
+        candidates.any(|record| record.has_owner(owner))
+    }
+
+    pub(super) fn ids_where(&self, filter: impl Fn(&Record) -> bool) -> Vec<LockId> {
+        let records = self.records.iter().filter(|(_, record)| filter(record));
+        records.map(|(index, _)| LockId(index as u32)).collect()
+    }
+
+    pub(super) fn records_mut(&mut self) -> impl Iterator<Item = &mut Record> {
+        self.records.iter_mut().map(|(_, record)| record)
+    }
+
+    pub(super) fn leases_mut(&mut self) -> impl Iterator<Item = &mut Lease> {
+        self.records_mut().filter_map(Record::lease_mut)
+    }
+}

@@ -1,0 +1,224 @@
+//! Rounds, from the call to the guard or the error.
+
+use super::*;
+
+#[test]
+fn two_of_three_grants_are_the_lock_and_its_token_is_the_proposal() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::Forever);
+    let requests = scene.requests();
+    assert_eq!(kinds(&requests), "GGG");
+    scene.answer(&requests[..1], took);
+    assert!(outcome.try_recv().is_err(), "one is none");
+    scene.answer(&requests[2..], took);
+    let won = outcome.try_recv().unwrap().unwrap();
+    assert!(won.claim.hold.valid_until().is_some());
+    assert_eq!((won.rounds, won.votes), (1, 2));
+    let Op::Grant {
+        proposal: Some(proposal),
+        ..
+    } = requests[0].1.op
+    else {
+        panic!("{requests:?}");
+    };
+    assert_eq!(
+        u64::from(won.claim.token),
+        proposal - 127,
+        "the first of its block"
+    );
+}
+
+#[test]
+fn a_single_try_hears_who_is_in_the_way_and_takes_back_what_it_set() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(0)));
+    let requests = scene.requests();
+    scene.answer(&requests[..1], took);
+    scene.answer(&requests[1..], held_by_another);
+    // By plain commands nobody says who has it: the two are asked by a script.
+    let again = scene.requests();
+    assert_eq!(kinds(&again), "GG");
+    scene.answer(&again, held_by_another);
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(&error, AcquireError::Contended(_)), "{error}");
+    let rollback = scene.requests();
+    assert_eq!(kinds(&rollback), "L");
+    assert_eq!(rollback[0].0, 0);
+    scene.answer(&rollback, took);
+    assert_eq!(scene.engine.table.len(), 0);
+}
+
+#[test]
+fn a_cold_client_waits_for_its_connections_and_a_round_begins_after_them() {
+    let mut scene = Scene::unconnected();
+    let mut outcome = scene.acquire(Wait::For(ms(0)));
+    scene.after(ms(900));
+    assert_eq!(kinds(&scene.requests()), "");
+    assert!(outcome.try_recv().is_err());
+    scene.connect(0);
+    scene.connect(2);
+    // The third has as long again as a quorum took.
+    scene.after(ms(899));
+    assert_eq!(kinds(&scene.requests()), "");
+    scene.after(ms(1));
+    let requests = scene.requests();
+    assert_eq!(kinds(&requests), "GG");
+    scene.answer(&requests, took);
+    let won = outcome.try_recv().unwrap().unwrap();
+    assert_eq!(won.claim.hold.remaining(), ms(999));
+}
+
+#[test]
+fn without_a_quorum_a_single_try_hears_so_at_once_and_a_patient_caller_waits() {
+    let mut scene = Scene::new();
+    let mut patient = scene.acquire(Wait::For(ms(5000)));
+    let requests = scene.requests();
+    scene.answer(&requests, |_, _| {
+        Reply::Failed(FaultKind::ConnectionLost.into())
+    });
+    let refused = || Fault::from(FaultKind::ConnectionRefused);
+    (0..2).for_each(|node| scene.event(node, Event::Down(refused())));
+    scene.requests();
+    let mut hasty = scene.acquire(Wait::For(ms(0)));
+    scene.after(ms(500));
+    let error = hasty.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
+    assert_eq!(kinds(&scene.requests()), "", "nobody is asked in vain");
+    scene.connect(1);
+    let requests = scene.requests();
+    assert_eq!(kinds(&requests), "GG");
+    scene.answer(&requests, took);
+    assert!(patient.try_recv().unwrap().is_ok());
+}
+
+#[test]
+fn cancelled_caller_rolls_back_its_round() {
+    let mut scene = Scene::new();
+    let (id, outcome) = scene.acquire_on(terms(), Wait::Forever);
+    assert_eq!(kinds(&scene.requests()), "GGG");
+    drop(outcome);
+    scene.handle.send(Command::Cancel(id));
+    scene.turn();
+    let rollback = scene.requests();
+    assert_eq!(kinds(&rollback), "LLL");
+    scene.answer(&rollback, took);
+    assert_eq!(scene.engine.table.len(), 0);
+}
+
+#[test]
+fn a_caller_whose_round_cannot_begin_any_more_hears_so_when_its_time_is_up() {
+    let mut scene = Scene::new();
+    let (_, mut outcome) = scene.enter(terms(), Wait::For(ms(3000)), None);
+    let command = scene.commands.try_recv().unwrap();
+    let now = scene.now();
+    scene.engine.command(command, now);
+    // In the same turn, before anything was sent.
+    for node in 0..2 {
+        scene.engine.event(node, Event::Down(refused()), now);
+    }
+    scene.after(ms(3000));
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
+    assert_eq!(scene.engine.table.len(), 0);
+}
+
+#[test]
+fn two_simultaneous_tries_are_both_answered_at_once() {
+    let mut scene = Scene::new();
+    let (_, mut one) = scene.enter(terms(), Wait::For(ms(0)), None);
+    let (_, mut other) = scene.enter(terms(), Wait::For(ms(0)), None);
+    scene.turn();
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    let _won = one.try_recv().unwrap().unwrap();
+    let error = other.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+}
+
+#[test]
+fn a_single_try_hears_at_once_that_the_last_node_to_come_has_no_vote() {
+    let mut scene = Scene::unconnected();
+    scene.guard();
+    scene.connect(0);
+    let restarted = |node: usize| NodeIdentity {
+        run_id: Some(format!("later {node}").into()),
+        since: ms(2),
+        data_age: ms(0),
+        founded: ms(1_000_000),
+        ..NodeIdentity::default()
+    };
+    scene.event(1, Event::Ready(restarted(1)));
+    let mut outcome = scene.acquire(Wait::For(ms(0)));
+    assert!(outcome.try_recv().is_err(), "the third may have a vote");
+    scene.event(2, Event::Ready(restarted(2)));
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
+}
+
+#[test]
+fn nothing_is_kept_of_a_lock_that_nobody_could_ask_for() {
+    let mut scene = Scene::unconnected();
+    let mut outcome = scene.acquire(Wait::For(ms(0)));
+    (0..2).for_each(|node| scene.event(node, Event::Down(refused())));
+    assert!(outcome.try_recv().unwrap().is_err());
+    assert_eq!(scene.engine.table.len(), 0);
+}
+
+#[test]
+fn failed_tries_leave_no_state() {
+    let mut scene = Scene::new();
+    (0..2).for_each(|node| scene.event(node, Event::Down(refused())));
+    for _ in 0..10_000 {
+        let mut outcome = scene.acquire(Wait::For(ms(0)));
+        assert!(outcome.try_recv().unwrap().is_err());
+    }
+    assert!(scene.engine.parts.scheduler.rounds().count() < 1000);
+    assert_eq!(scene.engine.table.len(), 0);
+}
+
+#[test]
+fn rollback_counts_as_confirmed_at_close() {
+    let mut scene = Scene::new();
+    let _outcome = scene.acquire(Wait::Forever);
+    let requests = scene.requests();
+    scene.answer(&requests[1..2], held_for(ms(700)));
+    let (reply, mut closed) = oneshot::channel();
+    scene.handle.send(Command::Close(reply));
+    scene.turn();
+    let rollback = scene.requests();
+    assert_eq!(kinds(&rollback), "LL");
+    scene.answer(&rollback[..1], took);
+    scene.answer(&rollback[1..], lost);
+    assert!(scene.engine.is_over());
+    drop(scene);
+    assert_eq!(closed.try_recv(), Ok(0), "two of three have no key");
+}
+
+#[test]
+fn a_grant_counts_as_soon_as_its_node_has_a_vote() {
+    let mut scene = Scene::new();
+    scene.guard();
+    for node in 0..3 {
+        // The guard waits for five seconds.
+        let age = if node == 1 { 4990 } else { 1_000_000 };
+        let identity = NodeIdentity {
+            run_id: Some(format!("server {node}").into()),
+            since: ms(1),
+            data_age: ms(age),
+            founded: ms(1_000_000),
+            ..NodeIdentity::default()
+        };
+        scene.event(node, Event::Ready(identity));
+    }
+    let mut outcome = scene.acquire(Wait::Forever);
+    let requests = scene.requests();
+    scene.answer(&requests[..2], took);
+    assert!(outcome.try_recv().is_err());
+    assert_eq!(scene.engine.next_timeout(), Some(scene.now().after(ms(10))));
+    let now = scene.now().after(ms(10));
+    scene.clock.set(now);
+    // What waits to be sent is looked at first.
+    scene.engine.begin(now);
+    scene.turn();
+    assert!(outcome.try_recv().unwrap().is_ok());
+}

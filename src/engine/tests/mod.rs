@@ -1,0 +1,329 @@
+//! Each test builds a [`Scene`], feeds the engine events by hand, and checks the requests that follow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::*;
+use crate::clock::ManualClock;
+use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeIdentity, Notification, OwnerToken};
+use crate::quorum::{
+    Cohort, Drift, FencingToken, Jitter, Quorum, RestartGuard, Retry, Timing, Wait,
+};
+
+mod acquire;
+mod clocks;
+mod extend;
+mod nodes;
+mod random;
+mod release;
+mod sets;
+mod shared;
+mod tickets;
+mod wait;
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// Three nodes, a TTL of a second and no drift. Time passes as the test says.
+struct Scene {
+    engine: Engine,
+    clock: ManualClock,
+    handle: Handle,
+    commands: mpsc::UnboundedReceiver<Command>,
+}
+
+type Outcome = oneshot::Receiver<Result<Box<Acquired>, AcquireError>>;
+
+pub(super) fn terms() -> Terms {
+    let drift = Drift::new(0.0, ms(0)).expect("no drift");
+    Terms {
+        timing: Timing::new(ms(1000), drift, ms(50), ms(0)).expect("a second"),
+        retry: Retry {
+            delay: ms(20),
+            max_delay: ms(20),
+            jitter: Jitter::None,
+            attempts: None,
+        },
+        extend_every: Some(ms(300)),
+        max_hold: None,
+        cohort: Cohort {
+            max_handoffs: 4,
+            max_time: ms(200),
+        },
+    }
+}
+
+impl Scene {
+    /// Nodes that are connected and have their votes.
+    fn new() -> Self {
+        let mut scene = Scene::unconnected();
+        (0..3).for_each(|node| scene.connect(node));
+        scene
+    }
+
+    fn unconnected() -> Self {
+        let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
+        let rules = EngineConfig {
+            names: ["a", "b", "c"].map(Arc::from).into(),
+            guard: RestartGuard::Off,
+            restart_delay: ms(5000),
+            drift: Drift::new(0.0, ms(0)).expect("no drift"),
+            fencing: true,
+            max_ttl: ms(60_000),
+            node_timeout: ms(50),
+            patience: ms(2000),
+        };
+        let mut last = 0;
+        let random = Random {
+            owner: Box::new(move || {
+                last += 1;
+                Some(OwnerToken::new([last; 20]))
+            }),
+            jitter: Box::new(|| 0),
+        };
+        let (sender, commands) = mpsc::unbounded_channel();
+        Scene {
+            engine: Engine::new(rules, Clock::Manual(clock.clone()), random),
+            clock,
+            handle: Handle::new(sender, None),
+            commands,
+        }
+    }
+
+    fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    fn connect(&mut self, node: usize) {
+        let identity = NodeIdentity {
+            run_id: Some(format!("server {node}").into()),
+            since: ms(1),
+            data_age: ms(1_000_000),
+            founded: ms(1_000_000),
+            ..NodeIdentity::default()
+        };
+        let sent = self.now();
+        let time = Duration::from_secs(1_000);
+        self.event(node, Event::Time { sent, time });
+        self.event(node, Event::Ready(identity));
+    }
+
+    fn event(&mut self, node: usize, event: Event) {
+        let now = self.now();
+        self.engine.event(node, event, now);
+        self.engine.begin(now);
+    }
+
+    fn after(&mut self, span: Duration) {
+        self.clock.set(self.now().after(span));
+        self.turn();
+    }
+
+    /// What callers have sent meanwhile, and what is due.
+    fn turn(&mut self) {
+        let now = self.now();
+        while let Ok(command) = self.commands.try_recv() {
+            self.engine.command(command, now);
+        }
+        self.engine.handle_timeout(now);
+        self.engine.begin(now);
+    }
+
+    fn acquire(&mut self, wait: Wait) -> Outcome {
+        self.acquire_on(terms(), wait).1
+    }
+
+    fn acquire_on(&mut self, terms: Terms, wait: Wait) -> (WaiterId, Outcome) {
+        let caller = self.enter(terms, wait, None);
+        self.turn();
+        caller
+    }
+
+    /// A caller has put a command into the queue, where it waits for the next turn.
+    fn enter(&mut self, terms: Terms, wait: Wait, adopts: Option<Secret>) -> (WaiterId, Outcome) {
+        self.enter_for("job", false, terms, wait, adopts)
+    }
+
+    fn enter_for(
+        &mut self,
+        name: &str,
+        shared: bool,
+        terms: Terms,
+        wait: Wait,
+        adopts: Option<Secret>,
+    ) -> (WaiterId, Outcome) {
+        let (reply, outcome) = oneshot::channel();
+        let id = self.handle.new_waiter();
+        let acquire = Acquire {
+            id,
+            spec: Spec::new("", name.as_bytes(), shared, Arc::new(terms)),
+            wait,
+            kind: adopts.map_or(AcquireKind::Single, |secret| {
+                AcquireKind::Adopt(secret.into())
+            }),
+            handle: self.handle.downgrade(),
+            reply,
+        };
+        assert!(self.handle.send(Command::Acquire(acquire)));
+        (id, outcome)
+    }
+
+    /// The requests since the last look.
+    fn requests(&mut self) -> Vec<(usize, Request)> {
+        std::iter::from_fn(|| self.engine.poll_request()).collect()
+    }
+
+    /// Answers these requests, each by what `reply` says.
+    fn answer(&mut self, requests: &[(usize, Request)], reply: impl Fn(usize, &Op) -> Reply) {
+        for (node, Request { id, op }) in requests {
+            let (id, reply) = (*id, reply(*node, op));
+            self.event(*node, Event::Reply { id, reply });
+        }
+    }
+
+    /// A lock that all nodes have granted.
+    fn held(&mut self) -> Acquired {
+        let mut outcome = self.acquire(Wait::Forever);
+        let requests = self.requests();
+        assert_eq!(requests.len(), 3);
+        self.answer(&requests, took);
+        *outcome.try_recv().expect("an answer").expect("the lock")
+    }
+}
+
+/// The node sets the key and takes the proposal.
+fn took(_: usize, op: &Op) -> Reply {
+    match op {
+        Op::Grant { proposal, .. } => Reply::Granted { stored: *proposal },
+        Op::Extend { .. } => Reply::Renewed,
+        Op::Release { .. } => Reply::Released {
+            deleted: true,
+            listeners: 0,
+        },
+        Op::Raise { to, .. } => Reply::Raised(Some(*to)),
+        _ => Reply::Done,
+    }
+}
+
+/// Somebody has the key for so long, and every node says so at once, also to plain commands.
+fn held_for(left: Duration) -> impl Fn(usize, &Op) -> Reply {
+    move |node, op| match op {
+        Op::Grant { .. } => Reply::Held {
+            contender: Some(9),
+            left: Some(left),
+        },
+        other => took(node, other),
+    }
+}
+
+fn held_by_another(_: usize, op: &Op) -> Reply {
+    match op {
+        Op::Grant { wanted: true, .. } => Reply::Held {
+            contender: Some(9),
+            left: Some(ms(700)),
+        },
+        Op::Grant { .. } => Reply::Held {
+            contender: None,
+            left: None,
+        },
+        other => took(0, other),
+    }
+}
+
+fn kinds(requests: &[(usize, Request)]) -> String {
+    let kind = |op: &Op| match op {
+        Op::Grant { .. } => 'G',
+        Op::Raise { .. } => 'R',
+        Op::Extend { .. } => 'E',
+        Op::Release { .. } => 'L',
+        Op::Subscribe { .. } => 'S',
+        Op::Unsubscribe { .. } => 'U',
+        Op::Admin(_) => 'Q',
+        Op::SetWriterIntent { .. } => 'W',
+        Op::ClearWriterIntent { .. } => 'V',
+        Op::RecordFounders { .. } => 'F',
+    };
+    requests.iter().map(|(_, it)| kind(&it.op)).collect()
+}
+
+fn refused() -> Fault {
+    FaultKind::ConnectionRefused.into()
+}
+
+fn lost(_: usize, _: &Op) -> Reply {
+    Reply::Failed(FaultKind::ConnectionLost.into())
+}
+
+impl Scene {
+    fn extend(&mut self, won: &Acquired, timing: Option<Timing>) -> oneshot::Receiver<Extended> {
+        let (reply, outcome) = oneshot::channel();
+        let hold = won.claim.id;
+        won.claim.send(Command::Extend {
+            hold,
+            timing,
+            reply,
+        });
+        self.turn();
+        outcome
+    }
+
+    /// A caller of ours is refused until it has nothing to do but listen and wait. Takes 100 ms.
+    fn wait_for_the_holder(&mut self) {
+        for _ in 0..5 {
+            let requests = self.requests();
+            let nodes = 3 * usize::from(kinds(&requests).contains('S'));
+            self.answer(&requests, held_for(ms(1500)));
+            for node in 0..nodes {
+                self.event(node, Event::Subscribed(Arc::from(&b"{job}"[..])));
+            }
+            self.after(ms(20));
+        }
+        assert_eq!(kinds(&self.requests()), "");
+    }
+
+    /// Nodes that nobody has met, with the restart guard.
+    fn guard(&mut self) {
+        let mut rules = self.engine.parts.config.clone();
+        rules.guard = RestartGuard::Auto;
+        self.engine.parts.nodes = super::nodes::Nodes::new(&rules, Quorum::of(3), self.now());
+    }
+
+    /// Notes say that another client waits for the lock.
+    fn crowd(&mut self) {
+        let won = self.held();
+        drop(won);
+        self.turn();
+        let releases = self.requests();
+        self.answer(&releases, |_, _| Reply::Released {
+            deleted: true,
+            listeners: 1,
+        });
+    }
+}
+
+type Extended = Result<(), ExtendError>;
+
+fn timing(ttl: u64) -> Timing {
+    let drift = Drift::new(0.0, ms(0)).expect("no drift");
+    Timing::new(ms(ttl), drift, ms(50), ms(0)).expect("times that fit")
+}
+
+/// What proves a lease to whoever takes it over.
+fn secret(byte: u8) -> Option<Secret> {
+    Some(Secret {
+        owner: OwnerToken::new([byte; 20]),
+        token: FencingToken::from_u64(128),
+    })
+}
+
+fn ttls(requests: &[(usize, Request)]) -> Vec<u64> {
+    let ttl = |(_, request): &(usize, Request)| match request.op {
+        Op::Extend { ttl_millis, .. } => ttl_millis,
+        _ => 0,
+    };
+    requests.iter().map(ttl).collect()
+}

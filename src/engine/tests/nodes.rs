@@ -1,0 +1,91 @@
+//! The state of the nodes, as callers and the log see it.
+
+use super::*;
+
+#[test]
+fn a_node_that_grants_nothing_is_down_although_it_answers_an_operator() {
+    let mut scene = Scene::new();
+    let _outcome = scene.acquire(Wait::For(ms(0)));
+    let grants = scene.requests();
+    let full = |_: usize, _: &Op| Reply::Failed(FaultKind::OutOfMemory.into());
+    scene.answer(&grants[..1], full);
+    let (reply, mut values) = oneshot::channel();
+    let admin_op = AdminOp::Time;
+    scene.handle.send(Command::Query {
+        node: 0,
+        admin_op,
+        reply,
+    });
+    scene.turn();
+    let query = scene.requests();
+    let time = || Reply::Admin(Box::new(Ok(AdminReply::Time(None))));
+    scene.answer(&query, |_, _| time());
+    assert_eq!(values.try_recv(), Ok(time()));
+    let (reply, mut nodes) = oneshot::channel();
+    scene.handle.send(Command::Nodes(reply));
+    scene.turn();
+    let nodes = nodes.try_recv().expect("an answer");
+    let why = nodes[0].state().why().map(Fault::kind);
+    assert_eq!(why, Some(FaultKind::OutOfMemory), "{nodes:?}");
+}
+
+#[test]
+fn a_node_that_is_heard_of_in_a_late_turn_has_no_vote_too_early() {
+    let mut scene = Scene::unconnected();
+    scene.guard();
+    let turn = scene.now();
+    // The thread stood still between the clock and the socket.
+    scene.clock.set(turn.after(ms(1000)));
+    let identity = NodeIdentity {
+        run_id: Some("server".into()),
+        since: ms(1),
+        data_age: ms(4990),
+        founded: ms(1_000_000),
+        ..NodeIdentity::default()
+    };
+    scene.engine.event(1, Event::Ready(identity), turn);
+    let nodes = &mut scene.engine.parts.nodes;
+    assert!(!nodes.voters(turn.after(ms(1009))).contains(1));
+    assert!(nodes.voters(turn.after(ms(1010))).contains(1));
+}
+
+#[test]
+fn a_node_that_dies_again_soon_is_told_of_if_it_stays_away() {
+    let mut scene = Scene::new();
+    let mut told = 0;
+    let mut look = |scene: &mut Scene| {
+        while let Some(notice) = scene.engine.poll_notice() {
+            told += u32::from(matches!(notice, Notice::NodeDown { node: 0, .. }));
+        }
+        told
+    };
+    scene.after(ms(5000));
+    scene.event(0, Event::Down(refused()));
+    scene.connect(0);
+    scene.after(ms(1000));
+    scene.event(0, Event::Disconnected(refused()));
+    scene.event(0, Event::Down(refused()));
+    assert_eq!(look(&mut scene), 1, "it may be back soon");
+    scene.after(ms(61_000));
+    (0..2).for_each(|_| scene.event(0, Event::Down(refused())));
+    assert_eq!(look(&mut scene), 2);
+}
+
+/// An extension needs no memory.
+#[test]
+fn a_full_node_is_down_although_it_extends() {
+    let mut scene = Scene::new();
+    let _won = scene.held();
+    let _other = scene.enter_for("other", false, terms(), Wait::For(ms(0)), None);
+    scene.turn();
+    let grants = scene.requests();
+    scene.answer(&grants[..1], |_, _| {
+        Reply::Failed(FaultKind::OutOfMemory.into())
+    });
+    scene.after(ms(300));
+    let extensions = scene.requests();
+    scene.answer(&extensions, took);
+    let nodes = scene.engine.parts.nodes.statuses(scene.now());
+    let why = nodes[0].state().why().map(Fault::kind);
+    assert_eq!(why, Some(FaultKind::OutOfMemory), "{nodes:?}");
+}

@@ -1,0 +1,199 @@
+//! Releasing, handing over inside the client, and closing (P6, P12).
+
+use super::*;
+
+/// P2: who has let go of a lock is not told that it is held.
+#[test]
+fn a_question_about_locks_follows_the_releases_before_it() {
+    let mut scene = Scene::new();
+    drop(scene.held());
+    let (reply, _answer) = oneshot::channel();
+    let admin_op = AdminOp::Read(vec![b"job".to_vec()]);
+    scene.handle.send(Command::Query {
+        node: 0,
+        admin_op,
+        reply,
+    });
+    scene.turn();
+    assert_eq!(kinds(&scene.requests()), "LLLQ");
+}
+
+#[test]
+fn a_dropped_claim_releases_the_lock_everywhere_and_nothing_is_left() {
+    let mut scene = Scene::new();
+    drop(scene.held());
+    scene.turn();
+    let releases = scene.requests();
+    assert_eq!(kinds(&releases), "LLL");
+    scene.answer(&releases, took);
+    assert_eq!(scene.engine.table.len(), 0);
+    assert_eq!(scene.engine.parts.shutdown.pending_releases(), 0);
+    scene.after(ms(10_000));
+    assert_eq!(scene.engine.next_timeout(), None);
+}
+
+#[test]
+fn the_next_caller_gets_the_lock_without_a_round_trip_and_a_larger_token() {
+    let mut scene = Scene::new();
+    let first = scene.held();
+    let mut next = scene.acquire(Wait::Forever);
+    let token = first.claim.token;
+    drop(first);
+    scene.turn();
+    assert_eq!(kinds(&scene.requests()), "");
+    let second = next.try_recv().unwrap().unwrap();
+    assert!(second.claim.token > token);
+    assert_eq!((second.rounds, second.votes), (0, 0));
+}
+
+#[test]
+fn closing_refuses_callers_releases_holders_and_waits_for_the_nodes() {
+    let mut scene = Scene::new();
+    let won = scene.held();
+    let mut waiting = scene.acquire(Wait::Forever);
+    let (reply, mut first) = oneshot::channel();
+    let (again, mut second) = oneshot::channel();
+    scene.handle.send(Command::Close(reply));
+    scene.handle.send(Command::Close(again));
+    scene.turn();
+    assert!(matches!(
+        waiting.try_recv().unwrap(),
+        Err(AcquireError::Closed)
+    ));
+    assert_eq!(won.claim.hold.loss(), Some(Loss::Closed));
+    assert!(!scene.engine.is_over());
+    let releases = scene.requests();
+    assert_eq!(kinds(&releases), "LLL");
+    scene.answer(&releases, took);
+    assert!(scene.engine.is_over());
+    let mut late = scene.acquire(Wait::Forever);
+    assert!(matches!(
+        late.try_recv().unwrap(),
+        Err(AcquireError::Closed)
+    ));
+    drop(scene);
+    assert_eq!((first.try_recv(), second.try_recv()), (Ok(0), Ok(0)));
+}
+
+#[test]
+fn a_release_tells_when_a_quorum_has_confirmed_it_and_when_none_can() {
+    for (lost, expected) in [(1, true), (2, false)] {
+        let mut scene = Scene::new();
+        let claim = scene.held().claim;
+        let (reply, mut outcome) = oneshot::channel();
+        let (hold, reply) = (claim.id, Some(reply));
+        assert!(claim.end(Command::Release { hold, reply }));
+        scene.turn();
+        let releases = scene.requests();
+        scene.answer(&releases, |node, op| match node < lost {
+            true => Reply::Failed(FaultKind::Busy.into()),
+            false => took(node, op),
+        });
+        let outcome = outcome.try_recv().unwrap();
+        match expected {
+            true => assert_eq!(outcome, Ok(())),
+            false => assert!(matches!(outcome, Err(ReleaseError::Unconfirmed { .. }))),
+        }
+    }
+}
+
+/// The thread stood still between its look at the clock and the nodes' answers.
+#[test]
+fn a_lease_that_is_extended_after_its_end_is_not_handed_on() {
+    let mut scene = Scene::new();
+    let quick = || Terms {
+        extend_every: Some(ms(100)),
+        ..terms()
+    };
+    let (_, mut outcome) = scene.acquire_on(quick(), Wait::Forever);
+    let grants = scene.requests();
+    scene.answer(&grants, took);
+    let won = outcome.try_recv().unwrap().unwrap();
+    let (_, mut next) = scene.acquire_on(quick(), Wait::Forever);
+    scene.after(ms(100));
+    let extensions = scene.requests();
+    assert_eq!(kinds(&extensions), "EEE");
+    let turn = scene.now();
+    scene.clock.set(turn.after(ms(950)));
+    drop(won);
+    for (node, Request { id, .. }) in extensions {
+        let reply = Reply::Renewed;
+        scene.engine.event(node, Event::Reply { id, reply }, turn);
+    }
+    while let Ok(command) = scene.commands.try_recv() {
+        scene.engine.command(command, turn);
+    }
+    assert!(next.try_recv().is_err(), "somebody else may have had it");
+}
+
+#[test]
+fn a_lease_is_not_handed_on_beyond_the_numbers_that_it_owns() {
+    let mut scene = Scene::new();
+    let generous = || {
+        let mut terms = terms();
+        terms.cohort.max_handoffs = 1000;
+        terms
+    };
+    let (_, mut outcome) = scene.acquire_on(generous(), Wait::Forever);
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    let mut won = outcome.try_recv().unwrap().unwrap();
+    let first = u64::from(won.claim.token);
+    // The last one belongs to those who share the lock.
+    for turn in 1..127 {
+        let (_, mut next) = scene.acquire_on(generous(), Wait::Forever);
+        drop(won);
+        scene.turn();
+        won = next.try_recv().unwrap().unwrap();
+        assert_eq!(u64::from(won.claim.token), first + turn);
+    }
+    let (_, mut next) = scene.acquire_on(generous(), Wait::Forever);
+    drop(won);
+    scene.turn();
+    assert!(next.try_recv().is_err());
+    assert_eq!(kinds(&scene.requests()), "LLLGGG");
+}
+
+#[test]
+fn a_former_holder_releases_nothing() {
+    let mut scene = Scene::new();
+    let first = scene.held();
+    let former = first.claim.id;
+    let mut next = scene.acquire(Wait::Forever);
+    drop(first);
+    scene.turn();
+    let next = next.try_recv().unwrap().unwrap();
+    let (hold, reply) = (former, None);
+    scene.handle.send(Command::Release { hold, reply });
+    scene.turn();
+    assert!(next.claim.hold.valid_until().is_some());
+    assert_eq!(kinds(&scene.requests()), "");
+}
+
+/// The keys have run out by then, and nobody has deleted them.
+#[test]
+fn a_release_that_arrives_after_the_lease_has_lost_nothing() {
+    let mut scene = Scene::new();
+    let by_hand = Terms {
+        extend_every: None,
+        ..terms()
+    };
+    let mut outcome = scene.acquire_on(by_hand, Wait::Forever).1;
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    let won = *outcome.try_recv().unwrap().unwrap();
+    scene.after(ms(990));
+    let (reply, mut released) = oneshot::channel();
+    let (hold, reply) = (won.claim.id, Some(reply));
+    won.claim.end(Command::Release { hold, reply });
+    scene.turn();
+    let releases = scene.requests();
+    scene.after(ms(20));
+    let gone = Reply::Released {
+        deleted: false,
+        listeners: 0,
+    };
+    // Nobody waits for the last node.
+    scene.answer(&releases[..2], |_, _| gone.clone());
+    assert_eq!(released.try_recv(), Ok(Ok(())));
+}

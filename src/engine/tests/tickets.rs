@@ -1,0 +1,205 @@
+//! Attaching a lease with a ticket.
+
+use super::*;
+
+#[test]
+fn a_caller_overtaken_by_a_ticket_hears_when_its_time_is_up() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(100)));
+    let round = scene.requests();
+    let (_, mut ticket) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    scene.turn();
+    scene.answer(&round, took);
+    let requests = scene.requests();
+    assert_eq!(kinds(&requests), "LLLEEE");
+    scene.answer(&requests, took);
+    let _won = ticket.try_recv().unwrap().unwrap();
+    scene.after(ms(100));
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+}
+
+#[test]
+fn a_single_try_overtaken_by_a_ticket_hears_at_once() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(0)));
+    let round = scene.requests();
+    let (_, _ticket) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    scene.turn();
+    scene.answer(&round, took);
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+}
+
+#[test]
+fn a_patient_caller_overtaken_by_a_ticket_waits_on() {
+    let mut scene = Scene::new();
+    let mut counting = terms();
+    counting.retry.attempts = std::num::NonZeroU32::new(5);
+    let (_, mut outcome) = scene.acquire_on(counting, Wait::Forever);
+    let round = scene.requests();
+    let (_, mut ticket) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    scene.turn();
+    scene.answer(&round, took);
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    let won = ticket.try_recv().unwrap().unwrap();
+    assert!(outcome.try_recv().is_err(), "no answer yet");
+    drop(won);
+    scene.turn();
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    assert!(outcome.try_recv().unwrap().is_ok());
+}
+
+#[test]
+fn caller_behind_a_failed_ticket_does_not_yield() {
+    let mut scene = Scene::new();
+    scene.crowd();
+    let (_, _patient) = scene.enter(terms(), Wait::Forever, None);
+    let (_, _stale) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    scene.turn();
+    let take_over = scene.requests();
+    assert_eq!(kinds(&take_over), "EEE");
+    let mut single = scene.acquire(Wait::For(ms(0)));
+    scene.answer(&take_over, |_, _| Reply::Absent);
+    let round = scene.requests();
+    scene.answer(&round, took);
+    let error = single.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+}
+
+#[test]
+fn a_ticket_that_is_over_is_nobody_elses_refusal() {
+    for wait in [ms(0), ms(5000)] {
+        let mut scene = Scene::new();
+        let (_, mut stale) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+        scene.turn();
+        let take_over = scene.requests();
+        let mut other = scene.acquire(Wait::For(wait));
+        let (_, mut good) = scene.enter(terms(), Wait::For(ms(0)), secret(88));
+        scene.turn();
+        scene.answer(&take_over, |_, _| Reply::Absent);
+        let refused = stale.try_recv().unwrap().err().unwrap();
+        assert!(matches!(refused, AcquireError::Contended(_)), "{refused}");
+        let take_over = scene.requests();
+        assert_eq!(kinds(&take_over), "EEE");
+        scene.answer(&take_over, |_, _| Reply::Absent);
+        assert!(good.try_recv().unwrap().is_err());
+        let round = scene.requests();
+        assert_eq!(kinds(&round), "GGG");
+        scene.answer(&round, took);
+        assert!(other.try_recv().unwrap().is_ok(), "{wait:?}");
+    }
+}
+
+#[test]
+fn a_ticket_takes_over_no_lease_but_its_own() {
+    let mut scene = Scene::new();
+    let (first, _outcome) = scene.enter(terms(), Wait::Forever, secret(77));
+    scene.turn();
+    let round = scene.requests();
+    let (_, mut other) = scene.enter(terms(), Wait::Forever, secret(88));
+    scene.handle.send(Command::Cancel(first));
+    scene.turn();
+    scene.answer(&round, took);
+    assert!(other.try_recv().is_err());
+    let own = scene.requests();
+    assert!(
+        matches!(own[0].1.op, Op::Extend { owner, .. } if owner == OwnerToken::new([88; 20])),
+        "{own:?}"
+    );
+}
+
+#[test]
+fn a_lease_that_nobody_came_for_may_be_taken_over_at_once() {
+    for shared in [false, true] {
+        let mut scene = Scene::new();
+        let owner = OwnerToken::new([77; 20]);
+        let secret = Secret {
+            owner: if shared { owner.sharing() } else { owner },
+            token: crate::quorum::FencingToken::from_u64(128),
+        };
+        let take_over = |scene: &mut Scene| {
+            scene
+                .enter_for("job", shared, terms(), Wait::For(ms(0)), Some(secret))
+                .1
+        };
+        let first = take_over(&mut scene);
+        scene.turn();
+        let round = scene.requests();
+        drop(first);
+        // The next one asks before the engine hears what became of the first.
+        let mut next = take_over(&mut scene);
+        scene.answer(&round, took);
+        scene.turn();
+        let round = scene.requests();
+        assert_eq!(kinds(&round), "EEE");
+        scene.answer(&round, took);
+        let won = next.try_recv().unwrap().unwrap();
+        assert!(won.claim.hold.valid_until().is_some(), "shared: {shared}");
+    }
+}
+
+#[test]
+fn close_leaves_an_abandoned_ticket_lease_alone() {
+    let mut scene = Scene::new();
+    let (_, given_up) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    scene.turn();
+    let round = scene.requests();
+    drop(given_up);
+    // Ahead of the word that nobody came.
+    let (reply, _closed) = oneshot::channel();
+    scene.handle.send(Command::Close(reply));
+    scene.answer(&round, took);
+    scene.turn();
+    assert_eq!(kinds(&scene.requests()), "");
+}
+
+#[test]
+fn ticket_is_not_refused_by_another_callers_round() {
+    let mut scene = Scene::new();
+    let mut other = scene.acquire(Wait::Forever);
+    let round = scene.requests();
+    let secret = Secret {
+        owner: OwnerToken::new([99; 20]),
+        token: FencingToken::from_u64(640),
+    };
+    let (_, mut taken_over) = scene.enter(terms(), Wait::For(ms(0)), Some(secret));
+    scene.turn();
+    scene.answer(&round, held_by_another);
+    // The node says whose the key is when it is asked by the script.
+    let by_script = scene.requests();
+    scene.answer(&by_script, held_by_another);
+    let requests = scene.requests();
+    let own = |(_, request): &(usize, Request)| match request.op {
+        Op::Extend { owner, .. } => owner == secret.owner,
+        _ => false,
+    };
+    let own: Vec<_> = requests.into_iter().filter(own).collect();
+    assert_eq!(own.len(), 3);
+    scene.answer(&own, took);
+    let won = taken_over.try_recv().unwrap().unwrap();
+    assert_eq!(won.claim.token, secret.token);
+    assert!(other.try_recv().is_err(), "waits on");
+}
+
+#[test]
+fn a_ticket_that_could_not_be_tried_is_nobody_elses_refusal() {
+    let mut scene = Scene::new();
+    let _waits = scene.acquire(Wait::Forever);
+    scene.wait_for_the_holder();
+    let (_, mut outcome) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+    let now = scene.now();
+    while let Ok(command) = scene.commands.try_recv() {
+        scene.engine.command(command, now);
+    }
+    // The nodes have no room for its round.
+    let now = now.after(ms(2000));
+    scene.clock.set(now);
+    scene.engine.handle_timeout(now);
+    let error = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
+}

@@ -1,0 +1,176 @@
+//! Waiting for a lock that another client holds (P12).
+
+use super::*;
+
+#[test]
+fn waiter_subscribes_and_retries_on_release() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::Forever);
+    let refuse = |scene: &mut Scene| {
+        let requests = scene.requests();
+        scene.answer(&requests, held_by_another);
+        kinds(&requests)
+    };
+    assert_eq!(refuse(&mut scene), "GGG");
+    assert_eq!(refuse(&mut scene), "GGG", "who is it?");
+    // One has not said yet whether it set the key. All are to tell of the lock from now on, and are
+    // asked once more in case it was freed meanwhile.
+    assert_eq!(refuse(&mut scene), "LSSSGGG");
+    let key: Arc<[u8]> = Arc::from(&b"{job}"[..]);
+    (0..3).for_each(|node| scene.event(node, Event::Subscribed(Arc::clone(&key))));
+    scene.after(ms(21));
+    refuse(&mut scene);
+    // What one has not answered is taken back; beyond that nothing is asked meanwhile.
+    assert_eq!(kinds(&scene.requests()), "L");
+    for node in 0..2 {
+        let (key, notification) = (Arc::clone(&key), Notification::Released);
+        scene.event(node, Event::Notification { key, notification });
+    }
+    scene.after(ms(0));
+    let requests = scene.requests();
+    assert_eq!(kinds(&requests), "GGG");
+    scene.answer(&requests, took);
+    assert!(outcome.try_recv().unwrap().is_ok());
+}
+
+#[test]
+fn callers_whose_time_is_up_are_answered_without_asking_anybody() {
+    let mut scene = Scene::new();
+    let won = scene.held();
+    let mut waiting: Vec<Outcome> = (0..1000)
+        .map(|_| scene.acquire(Wait::For(ms(100))))
+        .collect();
+    scene.after(ms(100));
+    for outcome in &mut waiting {
+        let error = outcome.try_recv().unwrap().err().unwrap();
+        assert!(
+            matches!(&error, AcquireError::Contended(it) if it.is_held_here()),
+            "{error}"
+        );
+    }
+    assert_eq!(kinds(&scene.requests()), "");
+    assert!(won.claim.hold.valid_until().is_some());
+}
+
+#[test]
+fn a_caller_in_a_crowd_waits_no_longer_than_it_said() {
+    let mut scene = Scene::new();
+    scene.engine.parts.random.jitter = Box::new(|| u64::MAX);
+    scene.crowd();
+    let _outcome = scene.acquire(Wait::For(ms(1)));
+    assert_eq!(kinds(&scene.requests()), "", "others may be first");
+    scene.after(ms(1));
+    assert_eq!(kinds(&scene.requests()), "GGG", "its one round");
+}
+
+#[test]
+fn deadline_after_a_pause_gets_one_more_round() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(1000)));
+    scene.wait_for_the_holder();
+    scene.after(ms(4000));
+    let requests = scene.requests();
+    scene.answer(&requests, took);
+    outcome.try_recv().unwrap().expect("the lock, free by now");
+}
+
+/// The client has been told of the release, and leaves others a moment.
+#[test]
+fn deadline_right_after_a_release_gets_one_more_round() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::For(ms(1000)));
+    scene.wait_for_the_holder();
+    scene.engine.parts.random.jitter = Box::new(|| u64::MAX);
+    scene.after(ms(895));
+    scene.engine.parts.rtt.took(ms(80));
+    for node in 0..2 {
+        let (key, notification) = (Arc::from(&b"{job}"[..]), Notification::Released);
+        scene.event(node, Event::Notification { key, notification });
+    }
+    assert_eq!(kinds(&scene.requests()), "", "it leaves others a moment");
+    scene.after(ms(5));
+    let requests = scene.requests();
+    assert_eq!(kinds(&requests), "GGG");
+    scene.answer(&requests, took);
+    outcome.try_recv().unwrap().expect("the lock, free by now");
+}
+
+/// Who waits in line leaves it to others; who tries does not.
+#[test]
+fn a_caller_who_can_wait_does_not_try_where_others_wait() {
+    let mut scene = Scene::new();
+    scene.crowd();
+    let mut outcome = scene.acquire(Wait::InTurn);
+    let refused = outcome.try_recv().unwrap().err().unwrap();
+    assert!(matches!(refused, AcquireError::Contended(_)), "{refused}");
+    assert_eq!(kinds(&scene.requests()), "");
+    let _outcome = scene.acquire(Wait::For(ms(0)));
+    assert_eq!(kinds(&scene.requests()), "GGG");
+}
+
+/// No node has said anything of it.
+#[test]
+fn yielded_turn_is_not_a_refusal_for_other_callers() {
+    let mut scene = Scene::new();
+    scene.crowd();
+    scene.engine.parts.rtt.took(ms(80));
+    let _left = scene.acquire(Wait::InTurn);
+    let _outcome = scene.acquire(Wait::For(ms(5)));
+    scene.after(ms(5));
+    assert_eq!(kinds(&scene.requests()), "GGG");
+}
+
+/// To leave a lock to others is no round.
+#[test]
+fn a_caller_who_counts_its_rounds_leaves_others_their_turn() {
+    let mut scene = Scene::new();
+    scene.crowd();
+    let mut limited = terms();
+    limited.retry.attempts = std::num::NonZeroU32::new(9);
+    let _outcome = scene.acquire_on(limited, Wait::Forever);
+    assert_eq!(kinds(&scene.requests()), "");
+    scene.after(ms(10));
+    assert_eq!(kinds(&scene.requests()), "GGG");
+}
+
+/// The node that answers last may have no connection to whoever waits.
+#[test]
+fn one_node_that_knows_nobody_hides_no_crowd() {
+    let mut scene = Scene::new();
+    drop(scene.held());
+    scene.turn();
+    let releases = scene.requests();
+    scene.answer(&releases, |node, _| Reply::Released {
+        deleted: true,
+        listeners: u32::from(node < 2),
+    });
+    let _outcome = scene.acquire(Wait::Forever);
+    assert_eq!(kinds(&scene.requests()), "");
+}
+
+/// After a failover the name may lead to the replica for a while; after a change of password the next one may
+/// come late.
+#[test]
+fn waiter_outlasts_rejection_by_nodes_that_served_before() {
+    for kind in [FaultKind::ReadOnly, FaultKind::Auth] {
+        for met in [true, false] {
+            let mut scene = Scene::unconnected();
+            if met {
+                (0..3).for_each(|node| scene.connect(node));
+            }
+            let mut outcome = scene.acquire(Wait::Forever);
+            let requests = scene.requests();
+            scene.answer(&requests, |_, _| Reply::Failed(kind.into()));
+            for node in 0..3 {
+                scene.event(node, Event::Disconnected(kind.into()));
+                scene.event(node, Event::Down(kind.into()));
+            }
+            scene.after(ms(5000));
+            match outcome.try_recv() {
+                Ok(Err(AcquireError::Rejected(_))) => assert!(!met, "{kind:?}"),
+                Err(_) => assert!(met, "{kind:?}"),
+                other => panic!("{kind:?}: {:?}", other.map(|it| it.err())),
+            }
+        }
+    }
+}

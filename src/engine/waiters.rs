@@ -1,0 +1,199 @@
+//! The pending `acquire` calls of a client, and the wait queue that orders them for each lock.
+
+use super::broken;
+use super::command::{Acquire, AcquireKind, AcquireReply, WeakHandle};
+use super::id::{LockId, WaiterId};
+use super::spec::Spec;
+use crate::clock::Instant;
+use crate::hash::FastMap;
+use crate::proto::OwnerToken;
+use crate::quorum::{Acquisition, Failed, Next, Wait};
+
+/// One pending call of `acquire`.
+pub(crate) struct Waiter {
+    /// The record in whose queue it waits.
+    lock: LockId,
+    previous: Option<WaiterId>,
+    next: Option<WaiterId>,
+    pub(super) spec: Spec,
+    pub(super) kind: AcquireKind,
+    pub(super) entered: Instant,
+    /// When its wait ends. It is still given the result of a round that is in flight by then.
+    pub(super) deadline: Instant,
+    acquisition: Acquisition,
+    pub(super) handle: WeakHandle,
+    pub(super) reply: AcquireReply,
+}
+
+impl Waiter {
+    pub(super) fn new(acquire: Acquire, lock: LockId, now: Instant) -> Self {
+        Waiter {
+            lock,
+            previous: None,
+            next: None,
+            spec: acquire.spec,
+            kind: acquire.kind,
+            entered: now,
+            deadline: match acquire.wait {
+                Wait::For(limit) => now.after(limit),
+                Wait::Forever => Instant::FAR,
+                Wait::InTurn => now,
+            },
+            acquisition: Acquisition::default(),
+            handle: acquire.handle,
+            reply: acquire.reply,
+        }
+    }
+
+    pub(super) fn lock(&self) -> LockId {
+        self.lock
+    }
+
+    /// The number of rounds that have failed for this caller.
+    pub(super) fn rounds(&self) -> u32 {
+        self.acquisition.rounds()
+    }
+
+    /// Whether it may wait for a notification. A single try may not, nor a caller with `retry.attempts`.
+    pub(super) fn is_patient(&self, now: Instant) -> bool {
+        now < self.deadline && self.spec.terms.retry.attempts.is_none()
+    }
+
+    /// Whether it attaches an existing lease instead of asking for a new one.
+    pub(super) fn has_ticket(&self) -> bool {
+        self.kind.adopts().is_some()
+    }
+
+    /// The owner token of the lease that it attaches.
+    pub(super) fn ticket_owner(&self) -> Option<OwnerToken> {
+        let owner = self.kind.adopts()?.owner;
+        Some(if self.spec.shared {
+            owner.sharing()
+        } else {
+            owner
+        })
+    }
+
+    /// Counts a failed round, and decides what the caller does next.
+    pub(super) fn on_round_failed(&mut self, failed: &Failed, jitter: u64, now: Instant) -> Next {
+        let (retry, ttl) = (&self.spec.terms.retry, self.spec.terms.timing.ttl());
+        let next = self.acquisition.failed(now, failed, retry, ttl, jitter);
+        match now < self.deadline {
+            true => next,
+            false => Next::GiveUp,
+        }
+    }
+}
+
+/// All waiters of a client.
+#[derive(Default)]
+pub(crate) struct Waiters(FastMap<WaiterId, Box<Waiter>>);
+
+impl Waiters {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn get(&self, id: WaiterId) -> Option<&Waiter> {
+        self.0.get(&id).map(|waiter| &**waiter)
+    }
+
+    pub(super) fn get_mut(&mut self, id: WaiterId) -> Option<&mut Waiter> {
+        self.0.get_mut(&id).map(|waiter| &mut **waiter)
+    }
+
+    /// Removes all waiters. The caller must reset every [`WaitQueue`].
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Box<Waiter>> {
+        self.0.drain().map(|(_, waiter)| waiter)
+    }
+}
+
+/// A waiter that is in no queue: it has just arrived, or moves between two records.
+pub(crate) struct Unqueued {
+    pub(super) id: WaiterId,
+    pub(super) waiter: Box<Waiter>,
+}
+
+/// Where a waiter enters a queue.
+#[derive(Clone, Copy)]
+pub(super) enum Position {
+    Front,
+    /// Behind the waiter that is being served.
+    Second,
+    Back,
+}
+
+/// The waiters for one lock, in order of arrival.
+///
+/// It is a doubly linked list through the waiters, so every operation takes constant time and an empty queue
+/// allocates nothing.
+#[derive(Default)]
+pub(crate) struct WaitQueue {
+    first: Option<WaiterId>,
+    last: Option<WaiterId>,
+}
+
+impl WaitQueue {
+    pub(super) fn first(&self) -> Option<WaiterId> {
+        self.first
+    }
+
+    pub(super) fn iter(&self, waiters: &Waiters) -> impl Iterator<Item = WaiterId> {
+        std::iter::successors(self.first, |&id| waiters.get(id)?.next)
+    }
+
+    /// Adds a waiter to this queue, which is that of the record `lock`.
+    pub(super) fn insert(
+        &mut self,
+        Unqueued { id, mut waiter }: Unqueued,
+        position: Position,
+        lock: LockId,
+        waiters: &mut Waiters,
+    ) {
+        let previous = match position {
+            Position::Front => None,
+            Position::Second => self.first,
+            Position::Back => self.last,
+        };
+        let next = match previous.and_then(|previous| waiters.get(previous)) {
+            Some(previous) => previous.next,
+            None => self.first,
+        };
+        waiter.lock = lock;
+        waiters.0.insert(id, waiter);
+        self.link(previous, Some(id), waiters);
+        self.link(Some(id), next, waiters);
+    }
+
+    /// Removes a waiter of this queue, unless it has been answered already.
+    pub(super) fn remove(&mut self, id: WaiterId, waiters: &mut Waiters) -> Option<Unqueued> {
+        let waiter = waiters.0.remove(&id)?;
+        debug_assert_eq!(waiter.previous.is_none(), self.first == Some(id));
+        self.link(waiter.previous, waiter.next, waiters);
+        Some(Unqueued { id, waiter })
+    }
+
+    /// Tells all waiters that this queue now belongs to the record `lock`.
+    pub(super) fn move_to(&self, lock: LockId, waiters: &mut Waiters) {
+        let mut next = self.first;
+        while let Some(id) = next {
+            let Some(waiter) = waiters.get_mut(id) else {
+                return broken("a queue lists only pending waiters");
+            };
+            waiter.lock = lock;
+            next = waiter.next;
+        }
+    }
+
+    /// Makes two waiters neighbours. `None` stands for the end of the queue.
+    fn link(&mut self, previous: Option<WaiterId>, next: Option<WaiterId>, waiters: &mut Waiters) {
+        match previous.and_then(|id| waiters.get_mut(id)) {
+            Some(previous) => previous.next = next,
+            None => self.first = next,
+        }
+        match next.and_then(|id| waiters.get_mut(id)) {
+            Some(next) => next.previous = previous,
+            None => self.last = previous,
+        }
+    }
+}
