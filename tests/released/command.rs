@@ -1,0 +1,178 @@
+//! The command as scripts see it: subcommands, flags, variables, exit statuses and JSON fields.
+//!
+//! `samples/command_24c49e4.txt` records what the released command did in each scenario. Today's command must do
+//! all of that, and may print more.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use serde_json::Value;
+use support::Cluster;
+
+const RECORD: &str = include_str!("samples/command_24c49e4.txt");
+
+/// Shell commands, which run in this order. `held` is held by somebody else, and nothing listens at `$DOWN`.
+const SCENARIOS: &[&str] = &[
+    "$Q --version",
+    "$Q --help",
+    "$Q --no-such-flag",
+    "$Q sql | grep -q quorumlock_lease",
+    "$Q completions bash >/dev/null && $Q man >/dev/null && $Q man run >/dev/null",
+    "$Q --json --config empty.toml config",
+    "$Q --json --config missing.toml config",
+    "QUORUMLOCK_CONFIG=missing.toml $Q config",
+    "QUORUMLOCK_TLL=1s $Q --json config >/dev/null",
+    "$Q run --ttl 20s --wait forever --grace 1s --quiet a true",
+    "$Q run -q --if-held fail b -- sh -c 'exit 7'",
+    "$Q run -v c sh -c 'kill $$'",
+    "$Q --json run --verbose d true",
+    "$Q run e sh -c 'test $QUORUMLOCK_RESOURCE = e -a $QUORUMLOCK_FENCING_TOKEN -gt 0'",
+    "$Q run --permits 1 f sh -c 'test $QUORUMLOCK_RESOURCE = f/0'",
+    "$Q run --also g h $Q status g",
+    "$Q run --shared i $Q --json status i",
+    "$Q run --at-least 50s --label words kept true",
+    "$Q --json status kept",
+    "$Q --json list kept",
+    "$Q --json run --wait 0s kept true",
+    "$Q --json release kept",
+    "$Q --json release --force kept",
+    "$Q --json release --force free",
+    "$Q --json status free",
+    "$Q --json status split",
+    "$Q run --wait 0s --if-held skip held false",
+    "$Q --json run j ./missing",
+    "$Q --json run k ./empty.toml",
+    "$Q --json run --ttl 1 l true",
+    "$Q --json run m $Q release --force m >/dev/null",
+    "$Q --json --node $DOWN run --wait 0s n true",
+    "$Q --json --node $DOWN status n",
+    "$Q --json --node $DOWN list",
+    "$Q --json --node $DOWN release --force n",
+    "$Q --json --node $DOWN check",
+    // The verdict on healthy nodes depends on the machine's load.
+    "$Q --json check || true",
+];
+
+/// Fields whose values are words that programs compare.
+const KEYWORDS: [&str; 4] = ["event", "state", "from", "kind"];
+
+/// A command without the settings of whoever runs the tests.
+pub fn isolated(program: impl AsRef<Path>) -> Command {
+    let mut command = Command::new(program.as_ref());
+    command
+        .env_clear()
+        .envs(std::env::var("PATH").map(|path| ("PATH", path)));
+    command.stdin(Stdio::null());
+    command
+}
+
+pub fn today() -> Command {
+    isolated(env!("CARGO_BIN_EXE_quorumlock"))
+}
+
+/// Adds a line for each field of `value`, with its type.
+fn describe(path: &str, value: &Value, facts: &mut BTreeSet<String>) {
+    facts.insert(path.to_owned());
+    let kind = match value {
+        Value::Null => return,
+        Value::Bool(_) => "boolean",
+        Value::Number(_) => "number",
+        Value::String(word)
+            if KEYWORDS
+                .iter()
+                .any(|key| path.ends_with(&format!(".{key}"))) =>
+        {
+            word
+        }
+        Value::String(_) => "string",
+        Value::Array(items) => {
+            let path = format!("{path}[]");
+            return items.iter().for_each(|item| describe(&path, item, facts));
+        }
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                // Some maps have the addresses of nodes as their keys.
+                let name = if name.contains(':') { "NODE" } else { name };
+                describe(&format!("{path}.{name}"), field, facts);
+            }
+            return;
+        }
+    };
+    facts.insert(format!("{path}: {kind}"));
+}
+
+/// What `program` does in each scenario.
+fn observe(program: &Path) -> Vec<(&'static str, BTreeSet<String>)> {
+    let nodes = Cluster::start(3);
+    let lasts = Some(Duration::from_secs(60));
+    for (index, node) in nodes.iter().enumerate() {
+        node.probe()
+            .set_raw("quorumlock:{held}", "ab".repeat(20), lasts);
+        node.probe()
+            .set_raw("quorumlock:{split}", format!("a{index}").repeat(20), lasts);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("empty.toml"), "").unwrap();
+    let down = format!("unix://{}/down.sock", directory.path().display());
+    let run = |scenario: &&'static str| {
+        let mut shell = isolated("sh");
+        shell.args(["-c", scenario]).current_dir(&directory);
+        shell.env("Q", program).env("DOWN", &down);
+        shell.env("QUORUMLOCK_NODES", nodes.urls().join(","));
+        let output = shell.env("QUORUMLOCK_NODE_TIMEOUT", "2s").output().unwrap();
+        let mut facts = BTreeSet::from([format!("status {}", output.status.code().unwrap_or(-1))]);
+        for (stream, bytes) in [("stdout", output.stdout), ("stderr", output.stderr)] {
+            let text = String::from_utf8_lossy(&bytes).replace(&down[7..], "down:0");
+            let values = serde_json::Deserializer::from_str(&text).into_iter();
+            for value in values.map_while(Result::ok) {
+                describe(stream, &value, &mut facts);
+            }
+        }
+        (*scenario, facts)
+    };
+    SCENARIOS.iter().map(run).collect()
+}
+
+fn assert_matches_record(program: &Path) {
+    let (observed, mut missing) = (observe(program), Vec::new());
+    let sections: Vec<&str> = RECORD.split("\n\n").collect();
+    assert_eq!(sections.len(), observed.len());
+    for (section, (scenario, facts)) in sections.into_iter().zip(observed) {
+        let mut lines = section.lines();
+        assert_eq!(lines.next(), Some(scenario));
+        let lost = lines.map(str::trim).filter(|fact| !facts.contains(*fact));
+        missing.extend(lost.map(|fact| format!("{scenario}: expected {fact}")));
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+#[test]
+fn flags_exit_statuses_and_json_fields_are_those_of_24c49e4() {
+    assert_matches_record(Path::new(env!("CARGO_BIN_EXE_quorumlock")));
+}
+
+#[test]
+#[ignore = "writes the record, after a scenario was added"]
+fn record_the_released_command() {
+    let section = |(scenario, facts): (&str, BTreeSet<String>)| {
+        // A line with a type, or one about a field below, implies the bare line.
+        let is_implied = |fact: &String| {
+            let below = |other: &String| {
+                other
+                    .strip_prefix(fact)
+                    .is_some_and(|rest| rest.starts_with([':', '.', '[']))
+            };
+            facts.iter().any(below)
+        };
+        let lines = facts.iter().filter(|fact| !is_implied(fact));
+        lines.fold(format!("{scenario}\n"), |text, fact| {
+            format!("{text}    {fact}\n")
+        })
+    };
+    let observed = observe(crate::side_by_side::released_command());
+    let sections: Vec<String> = observed.into_iter().map(section).collect();
+    let path = "../../tests/released/samples/command_24c49e4.txt";
+    std::fs::write(path, sections.join("\n")).unwrap();
+}

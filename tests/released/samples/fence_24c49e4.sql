@@ -1,0 +1,13 @@
+-- The highest fencing tokens that each resource has seen.
+--
+-- Run it once, by whatever runs your migrations; running it again changes nothing. The table
+-- belongs into the database of the tables it protects, since the check must commit with the write.
+-- A row is 40 to 80 bytes and stays for good: delete those of resources that are gone, and whose
+-- names do not come back.
+CREATE TABLE IF NOT EXISTS quorumlock_fence (
+    -- The resource's name as the lock knows it: any bytes, text as UTF-8.
+    resource bytea PRIMARY KEY CHECK (octet_length(resource) BETWEEN 1 AND 2000),
+    -- Of holders who had the lock alone, and of those who shared it; 0 before the first.
+    highest bigint NOT NULL CHECK (highest >= 0),
+    shared bigint NOT NULL DEFAULT 0 CHECK (shared >= 0)
+);
