@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
-use crate::config::Settings;
+use crate::config::{Location, Settings};
 use crate::connection;
 use crate::driver::{self, Peer, Setup};
 use crate::engine::{Command, EngineConfig, Handle, Random, Terms};
@@ -37,7 +37,13 @@ impl Source {
     /// The servers that `settings` name, under a thread of the client's own.
     pub(crate) fn servers(settings: &Settings) -> Self {
         let names = settings.node_names().into_iter().map(Arc::from);
-        let targets = settings.targets().into_iter().map(Peer::Server);
+        let targets = settings.nodes.iter().map(|node| {
+            let target = node.target(&settings.hooks);
+            match node.location.clone() {
+                Location::Redis(endpoint) => Peer::Redis(target, endpoint),
+                Location::Store(address) => Peer::Store(target, address),
+            }
+        });
         let mut set = settings.node_names();
         set.sort_unstable();
         Source {
@@ -180,8 +186,8 @@ impl Core {
         };
         let node = |peer: &Peer| {
             let database = match peer {
-                Peer::Server(target) => target.database,
-                Peer::Memory(_) => 0,
+                Peer::Redis(target, _) => target.database,
+                Peer::Store(..) | Peer::Memory(_) => 0,
             };
             let settings = connection::Settings {
                 keyspace: Keyspace {

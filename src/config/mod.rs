@@ -34,6 +34,7 @@ use crate::error::{ConfigError, Origin};
 use crate::net::hook::{Connected, Credentials, Hooks};
 
 pub(crate) use check::{check_resource, check_shared};
+pub(crate) use node::Location;
 pub use node::Node;
 pub(crate) use settings::Settings;
 pub(crate) use value::show;

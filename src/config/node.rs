@@ -157,9 +157,9 @@ impl Node {
         address.username = address.username.or_else(|| self.username.clone());
         address.password = address.password.or_else(|| self.passwords.first().cloned());
         let has_files = self.files != TlsFiles::default();
-        let files = match &mut address.endpoint {
-            Endpoint::Tls { files, .. } => Some(files),
-            Endpoint::Store(address) => address.tls(),
+        let files = match &mut address.location {
+            Location::Redis(Endpoint::Tls { files, .. }) => Some(files),
+            Location::Store(address) => address.tls(),
             _ => None,
         };
         let is_tls = files.is_some();
@@ -214,12 +214,19 @@ impl fmt::Debug for Node {
     }
 }
 
+/// Where a node is, and which kind of store it is.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Redis(Endpoint),
+    Store(crate::store::Address),
+}
+
 /// A node that a client can connect to.
 #[derive(Clone)]
 pub(crate) struct NodeAddress {
     /// `host:port` or `unix:/path`, and the database unless it is 0: for people to read.
     pub(crate) name: String,
-    pub(super) endpoint: Endpoint,
+    pub(crate) location: Location,
     pub(super) database: i64,
     pub(super) username: Option<String>,
     pub(super) password: Option<Password>,
@@ -231,7 +238,6 @@ impl NodeAddress {
         let password = self.password.clone();
         Target {
             name: self.name.clone(),
-            endpoint: self.endpoint.clone(),
             database: self.database,
             username: self.username.clone(),
             password: Arc::new(move || password.as_ref().map(Password::read).transpose()),
@@ -243,7 +249,7 @@ impl NodeAddress {
     pub(super) fn of_store(parsed: ParsedUrl) -> Self {
         NodeAddress {
             name: parsed.name,
-            endpoint: Endpoint::Store(parsed.address),
+            location: Location::Store(parsed.address),
             database: 0,
             username: parsed.username,
             password: parsed.password.map(Password::Given),
@@ -252,8 +258,8 @@ impl NodeAddress {
 
     /// Takes in another member of the same store. `false` where it is none.
     pub(super) fn join(&mut self, other: &NodeAddress) -> bool {
-        let joined = match (&mut self.endpoint, &other.endpoint) {
-            (Endpoint::Store(address), Endpoint::Store(other)) => address.join(other),
+        let joined = match (&mut self.location, &other.location) {
+            (Location::Store(address), Location::Store(other)) => address.join(other),
             _ => false,
         };
         if joined {
@@ -264,23 +270,23 @@ impl NodeAddress {
 
     /// Whether it is another store than Redis, which decides by itself.
     pub(super) fn is_store(&self) -> bool {
-        matches!(self.endpoint, Endpoint::Store(_))
+        matches!(self.location, Location::Store(_))
     }
 
     /// Whether both are plainly one server, whatever the database. Names are not resolved.
     pub(super) fn is_server_of(&self, other: &NodeAddress) -> bool {
-        let place = |address: &NodeAddress| match &address.endpoint {
-            Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. } => {
+        let place = |address: &NodeAddress| match &address.location {
+            Location::Redis(Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. }) => {
                 let host = host.trim_end_matches('.').to_ascii_lowercase();
                 let local = matches!(&*host, "127.0.0.1" | "::1" | "0.0.0.0");
                 (if local { "localhost".into() } else { host }, *port)
             }
             // Collecting the parts drops doubled slashes.
-            Endpoint::Unix { path } => {
+            Location::Redis(Endpoint::Unix { path }) => {
                 let path: PathBuf = path.components().collect();
                 (path.display().to_string(), 0)
             }
-            Endpoint::Store(_) => (address.name.clone(), 0),
+            Location::Store(_) => (address.name.clone(), 0),
         };
         place(self) == place(other)
     }

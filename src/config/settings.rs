@@ -6,7 +6,6 @@ use super::node::NodeAddress;
 use super::table::Values;
 use super::value::{Range, Value, show};
 use crate::error::{ConfigError, Origin};
-use crate::net::dial::Target;
 use crate::net::hook::Hooks;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
 
@@ -147,12 +146,6 @@ impl Settings {
     /// The nodes for people to read, in the order of the configuration.
     pub(crate) fn node_names(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.name.clone()).collect()
-    }
-
-    /// Where the nodes are, in the order of the configuration.
-    pub(crate) fn targets(&self) -> Vec<Target> {
-        let target = |node: &NodeAddress| node.target(&self.hooks);
-        self.nodes.iter().map(target).collect()
     }
 }
 

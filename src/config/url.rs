@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
-use super::node::{NodeAddress, Password};
+use super::node::{Location, NodeAddress, Password};
 use crate::error::ConfigError;
 use crate::net::dial::{Endpoint, TlsFiles};
 use crate::store;
@@ -80,7 +80,7 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
     }
     Ok(NodeAddress {
         name,
-        endpoint,
+        location: Location::Redis(endpoint),
         database,
         username,
         password: password.map(Password::Given),

@@ -1,4 +1,4 @@
-//! One node's transport: makes the connection that the node asks for, and carries its bytes.
+//! One node's transport: opens and closes sockets as its [`Connection`] asks, and carries the bytes.
 
 use std::future::Future;
 use std::io;
@@ -11,16 +11,18 @@ use tokio::runtime::Handle;
 
 use crate::clock::Instant;
 use crate::connection::{Connection, Transport};
-use crate::net::dial::{Dialling, Endpoint, Target, Tries, dial, socket_fault};
+use crate::net::dial::{DialAttempts, Dialling, Endpoint, Target, dial, socket_fault};
 use crate::net::socket::Socket;
 use crate::proto::{Credentials, Fault, FaultKind};
-use crate::store::{StoreEvent, Worker};
+use crate::store::{Address, StoreEvent, Worker};
 
 /// Where a node is.
 #[derive(Clone)]
 pub(crate) enum Peer {
-    Server(Target),
-    /// A server in memory, which gives a connection at each call.
+    Redis(Target, Endpoint),
+    /// A store other than Redis, which connects on a thread of its own.
+    Store(Target, Address),
+    /// An in-memory server. Each call opens a connection.
     #[cfg_attr(not(feature = "test-util"), expect(dead_code))]
     Memory(Arc<dyn Fn() -> Box<dyn Socket> + Send + Sync>),
 }
@@ -28,11 +30,12 @@ pub(crate) enum Peer {
 pub(super) struct Link {
     peer: Peer,
     state: State,
-    /// Something was written and may not have left yet.
+    /// Whether written bytes may still be buffered.
     unflushed: bool,
-    /// Writing has failed. What the server has said before its end is read first: it may say why.
-    deaf: Option<Fault>,
-    tries: Arc<Tries>,
+    /// A failed write. It is reported after the remaining input was read, since the server may have said why it
+    /// closed.
+    write_fault: Option<Fault>,
+    attempts: Arc<DialAttempts>,
 }
 
 enum State {
@@ -40,15 +43,15 @@ enum State {
     Dialling(Dialling, Instant),
     Opening(Box<dyn Socket>, Credentials),
     Open(Box<dyn Socket>),
-    /// Another store than Redis, on a thread of its own.
+    /// The thread of a store other than Redis.
     Store(Worker),
 }
 
-/// What blocks for ever keeps its thread for ever. With so many of them no more is begun.
-const MOST_TRIES: usize = 4;
+/// The most attempts that may run at once, since one that blocks indefinitely keeps its thread.
+const MAX_ATTEMPTS: usize = 4;
 
 /// The most reads in a row. Then the other nodes and the engine have their turn.
-const READS: usize = 16;
+const MAX_READS: usize = 16;
 
 impl Link {
     pub(super) fn new(peer: Peer) -> Self {
@@ -56,12 +59,12 @@ impl Link {
             peer,
             state: State::Closed,
             unflushed: false,
-            deaf: None,
-            tries: Arc::default(),
+            write_fault: None,
+            attempts: Arc::default(),
         }
     }
 
-    /// Takes in what has arrived. `true` if there may be more.
+    /// Passes what has arrived to the connection. Returns `true` if there may be more.
     pub(super) fn receive(
         &mut self,
         node: &mut Connection,
@@ -84,14 +87,14 @@ impl Link {
         now: Instant,
         context: &mut Context<'_>,
     ) -> Result<bool, Fault> {
-        if let State::Dialling(dialling, until) = &mut self.state {
-            match Pin::new(&mut dialling.made).poll(context) {
-                Poll::Ready(made) => {
+        if let State::Dialling(dialling, deadline) = &mut self.state {
+            match Pin::new(&mut dialling.result).poll(context) {
+                Poll::Ready(result) => {
                     let panicked = |_| Fault::new(FaultKind::Unreachable, "its thread has ended");
-                    let (socket, credentials) = made.map_err(panicked)??;
+                    let (socket, credentials) = result.map_err(panicked)??;
                     self.state = State::Opening(socket, credentials);
                 }
-                Poll::Pending if *until <= now => return Err(dialling.too_late()),
+                Poll::Pending if *deadline <= now => return Err(dialling.timeout_fault()),
                 Poll::Pending => return Ok(false),
             }
         }
@@ -109,7 +112,7 @@ impl Link {
             State::Store(worker) => return receive_from_store(worker, node, now, context),
             _ => return Ok(false),
         };
-        for _ in 0..READS {
+        for _ in 0..MAX_READS {
             match socket.poll_read(context, node.room()) {
                 Poll::Ready(Ok(0)) => {
                     let detail = "the server closed the connection";
@@ -118,29 +121,29 @@ impl Link {
                 Poll::Ready(Ok(count)) => node.received(count, now),
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Poll::Ready(Err(error)) => return Err(socket_fault(error)),
-                Poll::Pending => return self.deaf.take().map_or(Ok(false), Err),
+                Poll::Pending => return self.write_fault.take().map_or(Ok(false), Err),
             }
         }
         Ok(true)
     }
 
-    /// Does what the node wants: connects, closes, writes. `true` if that has news for the node.
+    /// Connects, closes and writes as the connection asks. Returns `true` if another turn is needed.
     pub(super) fn send(
         &mut self,
         node: &mut Connection,
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
-        let mut news = false;
-        while let Some(wish) = node.poll_transport() {
+        let mut changed = false;
+        while let Some(request) = node.poll_transport() {
             self.state = State::Closed;
-            if let Transport::Connect { within } = wish {
-                (self.unflushed, self.deaf) = (false, None);
+            if let Transport::Connect { within } = request {
+                (self.unflushed, self.write_fault) = (false, None);
                 match self.connect(within, now) {
                     Ok(state) => self.state = state,
                     Err(fault) => node.disconnected(fault, now),
                 }
-                news = true;
+                changed = true;
             }
         }
         let socket = match &mut self.state {
@@ -149,43 +152,44 @@ impl Link {
                 if let Some(batch) = node.next_batch(worker.max_batch(), now) {
                     worker.send(batch);
                 }
-                return news;
+                return changed;
             }
-            _ => return news,
+            _ => return changed,
         };
-        if self.deaf.is_none()
+        if self.write_fault.is_none()
             && let Err(error) = write(&mut **socket, node, &mut self.unflushed, context)
         {
-            self.deaf = Some(socket_fault(error));
+            self.write_fault = Some(socket_fault(error));
             return true;
         }
-        news
+        changed
     }
 
     fn connect(&self, within: Duration, now: Instant) -> Result<State, Fault> {
         match &self.peer {
             Peer::Memory(server) => Ok(State::Opening(server(), Credentials::default())),
-            Peer::Server(_) if Arc::strong_count(&self.tries) > MOST_TRIES => {
-                let detail = format!("{MOST_TRIES} tries to connect have not come back");
+            _ if Arc::strong_count(&self.attempts) > MAX_ATTEMPTS => {
+                let detail = format!("{MAX_ATTEMPTS} tries to connect have not come back");
                 Err(Fault::new(FaultKind::Timeout, detail))
             }
-            Peer::Server(target) => {
-                let a_try = Arc::clone(&self.tries);
-                if let Endpoint::Store(address) = &target.endpoint {
-                    return Ok(State::Store(address.open(target, a_try)));
-                }
-                let dialling = dial(target.clone(), within, Handle::current(), a_try);
-                // A little sooner than the node gives up, who cannot say how far it has come.
+            Peer::Store(target, address) => Ok(State::Store(
+                address.open(target, Arc::clone(&self.attempts)),
+            )),
+            Peer::Redis(target, endpoint) => {
+                let (reactor, attempts) = (Handle::current(), Arc::clone(&self.attempts));
+                let dialling = dial(target.clone(), endpoint.clone(), within, reactor, attempts);
+                // This times out just before the connection does, because only the attempt knows which stage it
+                // reached.
                 Ok(State::Dialling(dialling, now.after(within - within / 64)))
             }
         }
     }
 
-    /// When [`Link::receive`] has something to do though nothing wakes it.
+    /// When [`Link::receive`] must be called although nothing wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match &self.state {
             State::Closed | State::Store(_) => None,
-            State::Dialling(_, until) => Some(*until),
+            State::Dialling(_, deadline) => Some(*deadline),
             State::Opening(socket, _) | State::Open(socket) => socket.next_arrival(),
         }
     }
@@ -250,9 +254,9 @@ mod tests {
 
     use super::*;
 
-    /// Credentials that never come, as from a named pipe.
+    /// The password never arrives, as when its file is a named pipe.
     #[tokio::test]
-    async fn what_blocks_for_ever_takes_so_many_threads_and_no_more() {
+    async fn blocked_attempts_use_a_bounded_number_of_threads() {
         let (end, wait) = mpsc::channel::<()>();
         let wait = Mutex::new(wait);
         let blocks = move || {
@@ -263,21 +267,21 @@ mod tests {
             host: "127.0.0.1".to_owned(),
             port: 1,
         };
-        let link = Link::new(Peer::Server(Target {
+        let target = Target {
             name: "pipe".to_owned(),
-            endpoint,
             database: 0,
             username: None,
             password: Arc::new(blocks),
             hooks: Default::default(),
-        }));
+        };
+        let link = Link::new(Peer::Redis(target, endpoint));
         let connect = || link.connect(Duration::from_secs(2), Instant::from_nanos(0));
-        // Whoever has gone away is not connected.
-        let tries: Vec<_> = (0..MOST_TRIES).map(|_| connect().ok()).collect();
-        assert!(tries.iter().all(Option::is_some));
+        // An attempt that is dropped would end, so keep them all.
+        let attempts: Vec<_> = (0..MAX_ATTEMPTS).map(|_| connect().ok()).collect();
+        assert!(attempts.iter().all(Option::is_some));
         let fault = connect().err().map(|fault| fault.kind());
         assert_eq!(fault, Some(FaultKind::Timeout));
-        // What has ended counts no more.
+        // Attempts that have ended no longer count.
         drop(end);
         while connect().is_err() {
             tokio::task::yield_now().await;

@@ -11,7 +11,7 @@ use crate::engine::Notice;
 use crate::error::Printable;
 
 /// How many lines may wait. What does not fit is dropped, and the next line says how many.
-const WAITING: usize = 1024;
+const MAX_QUEUED: usize = 1024;
 
 /// The log of one client. Its thread starts with the first line.
 pub(super) struct Logs {
@@ -21,7 +21,7 @@ pub(super) struct Logs {
 }
 
 impl Logs {
-    /// Over nodes with these names.
+    /// Creates the log for nodes with these names.
     pub(super) fn new(names: Arc<[Arc<str>]>) -> Self {
         Logs {
             names,
@@ -35,7 +35,7 @@ impl Logs {
         if matches!(notice, Notice::Extended { .. })
             && listens_to_more.contains(&LevelFilter::current())
         {
-            // Nobody would see it, and it would take a warning's place.
+            // The subscriber would filter it out, and it could displace a warning in the queue.
             return;
         }
         let names = &self.names;
@@ -44,7 +44,7 @@ impl Logs {
             Ok(()) => self.missed = 0,
             Err(why) => {
                 self.missed += 1;
-                // A subscriber that panicked took the thread along: the next line starts another.
+                // A subscriber's panic has ended the thread. The next line starts a new one.
                 self.lines
                     .take_if(|_| matches!(why, TrySendError::Disconnected(_)));
             }
@@ -53,7 +53,7 @@ impl Logs {
 }
 
 fn start(names: Arc<[Arc<str>]>) -> SyncSender<(Notice, usize)> {
-    let (sender, lines) = sync_channel(WAITING);
+    let (sender, lines) = sync_channel(MAX_QUEUED);
     let run = move || {
         for (notice, missed) in lines {
             if missed > 0 {
@@ -62,7 +62,7 @@ fn start(names: Arc<[Arc<str>]>) -> SyncSender<(Notice, usize)> {
             write(notice, &names);
         }
     };
-    // Without a thread nobody takes the lines, and they are dropped.
+    // If the thread cannot start, the lines are dropped.
     let _ = thread::Builder::new()
         .name("quorumlock-log".into())
         .spawn(run);

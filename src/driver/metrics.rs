@@ -10,23 +10,23 @@ use crate::hash::FastMap;
 use crate::metrics::{self as table, Kind, Metric};
 use crate::proto::{FaultKind, NodeState};
 
-/// The way to the recorder.
-pub(super) struct Counting {
+/// The queue from the client's thread to the recorder's thread.
+pub(super) struct Reporter {
     counted: Arc<Mutex<Vec<Meter>>>,
     thread: Option<Thread>,
 }
 
-/// So much may wait for the thread. Then it is [condensed](condense).
-const MOST: usize = 100_000;
+/// The most events that may be queued before they are [condensed](condense).
+const MAX_QUEUED: usize = 100_000;
 
-/// A buffer is kept for so many.
-const KEPT: usize = 4096;
+/// The capacity that a drained buffer keeps.
+const BUFFER_CAPACITY: usize = 4096;
 
-/// After each look the thread rests, so that a busy engine need not wake it at every turn.
-const REST: Duration = Duration::from_millis(5);
+/// The thread sleeps after each batch, so that a busy engine need not wake it at every turn.
+const PAUSE: Duration = Duration::from_millis(5);
 
-impl Counting {
-    /// Over nodes with these names.
+impl Reporter {
+    /// Starts the thread, for nodes with these names.
     pub(super) fn start(names: Arc<[Arc<str>]>) -> Self {
         let counted = Arc::new(Mutex::new(Vec::new()));
         let theirs = Arc::clone(&counted);
@@ -34,22 +34,22 @@ impl Counting {
             .name("quorumlock-count".into())
             .spawn(move || run(names, &theirs));
         let thread = thread.ok().map(|it| it.thread().clone());
-        Counting { counted, thread }
+        Reporter { counted, thread }
     }
 
-    /// Passes on what was counted.
+    /// Queues the engine's events for the recorder.
     pub(super) fn take(&self, meters: &mut Meters) {
         let kept = meters.kept();
         if kept.is_empty() {
             return;
         }
         if Arc::strong_count(&self.counted) == 1 {
-            // The thread has ended, or never was.
+            // The thread has ended, or never started.
             return kept.clear();
         }
         let mut counted = lock(&self.counted);
         let sleeps = counted.is_empty();
-        if counted.len() >= MOST {
+        if counted.len() >= MAX_QUEUED {
             condense(&mut counted);
         }
         counted.append(kept);
@@ -64,14 +64,15 @@ impl Counting {
     }
 }
 
-impl Drop for Counting {
+impl Drop for Reporter {
     fn drop(&mut self) {
         drop(std::mem::take(&mut self.counted));
         self.wake();
     }
 }
 
-/// Drops what a slow recorder has not taken, except what gauges need: otherwise they would stay wrong for good.
+/// Drops the events that a slow recorder has not taken, except their effect on gauges, which would otherwise stay
+/// wrong permanently.
 fn condense(counted: &mut Vec<Meter>) {
     let (mut waiters, mut held, mut states) = (0, 0, FastMap::default());
     for meter in counted.drain(..) {
@@ -92,23 +93,23 @@ fn condense(counted: &mut Vec<Meter>) {
     counted.extend(states.into_values());
 }
 
-/// The recorder's thread has it only to swap a buffer.
+/// The recorder's thread holds this lock only to swap the buffer.
 fn lock(counted: &Mutex<Vec<Meter>>) -> MutexGuard<'_, Vec<Meter>> {
     counted.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Until nobody counts any more.
+/// Reports events until the client has ended.
 fn run(names: Arc<[Arc<str>]>, counted: &Arc<Mutex<Vec<Meter>>>) {
     let mut series = AllSeries::new(names);
     let mut batch = Vec::new();
     loop {
-        // Before the look: what is counted last is seen.
+        // This is read before the swap, so that the last events are not missed.
         let is_over = Arc::strong_count(counted) == 1;
         std::mem::swap(&mut batch, &mut *lock(counted));
         if !batch.is_empty() {
             batch.drain(..).for_each(|meter| series.count(meter));
-            batch.shrink_to(KEPT);
-            thread::sleep(REST);
+            batch.shrink_to(BUFFER_CAPACITY);
+            thread::sleep(PAUSE);
         } else if is_over {
             return;
         } else {
@@ -117,7 +118,7 @@ fn run(names: Arc<[Arc<str>]>, counted: &Arc<Mutex<Vec<Meter>>>) {
     }
 }
 
-/// What tells the series of one metric apart.
+/// The label value that distinguishes the series of one metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Value {
     None,
@@ -176,17 +177,17 @@ impl Series {
     }
 }
 
-/// The series of one client, found once.
+/// The series of one client, each registered once.
 struct AllSeries {
     names: Arc<[Arc<str>]>,
     known: FastMap<(&'static str, Option<usize>, Value), Series>,
-    /// Where each node stands.
+    /// The last reported state of each node.
     states: Vec<Option<&'static str>>,
 }
 
 impl AllSeries {
-    /// Those that are known are there from the start, at zero: what is first seen at one has not
-    /// increased.
+    /// Registers all known series at zero, since Prometheus sees no increase in a counter that first appears at
+    /// one.
     fn new(names: Arc<[Arc<str>]>) -> Self {
         let nodes = names.len();
         let mut all = AllSeries {
@@ -340,7 +341,7 @@ impl Drop for AllSeries {
 }
 
 impl Value {
-    /// As labels have it: `ConnectionRefused` is `connection_refused`.
+    /// The label's text, in snake case: `ConnectionRefused` is `connection_refused`.
     fn text(self) -> String {
         let name = match self {
             Value::None => String::new(),

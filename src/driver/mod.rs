@@ -1,16 +1,16 @@
-//! The thread of a client, with its I/O.
+//! The client's thread, which does the I/O.
 //!
 //! ```text
 //!   callers ── commands ──►┐                          ┌──► logs, metrics: threads that
 //!                          ├─ Driver::poll ─ Hub::turn┤    nobody waits for
-//!   sockets, alarm ───────►┘   one future, no tasks   └──► sockets
+//!   sockets, timer ───────►┘   one future, no tasks   └──► sockets
 //!      ▲
 //!      └── made by short-lived threads that may block
 //! ```
 //!
-//! Everything that belongs to a client lives in one future on one thread, which never waits for
-//! anything but the operating system. What others wrote and what may block runs elsewhere: name
-//! lookups, files, the user's hooks, log subscribers and metric recorders.
+//! All state of a client lives in one future on one thread, which waits only for the operating system. Foreign
+//! code and anything that may block run elsewhere: name lookups, files, the user's hooks, log subscribers and
+//! metric recorders.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -24,27 +24,27 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::{unconstrained, yield_now};
 
-use self::alarm::Alarm;
 use self::link::Link;
 use self::logs::Logs;
-use self::lookout::Lookout;
+use self::spin::SpinPolicy;
+use self::timer::Timer;
 use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
 use crate::engine::{Command, EngineConfig, Handle, Random};
 use crate::hub::Hub;
 
-mod alarm;
 mod link;
 mod logs;
-mod lookout;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod spin;
+mod timer;
 
 #[cfg(feature = "test-util")]
 pub(crate) use crate::net::socket::Socket;
 pub(crate) use link::Peer;
 
-/// What a client is made of.
+/// Everything that the thread needs to start.
 pub(crate) struct Setup {
     pub(crate) clock: Clock,
     pub(crate) rules: EngineConfig,
@@ -56,11 +56,11 @@ pub(crate) struct Setup {
 /// gone.
 ///
 /// # Errors
-/// The operating system gives no thread, or no event queue.
+/// The operating system refuses a thread or an event queue.
 pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
     let (sender, commands) = mpsc::unbounded_channel();
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let (parting, sent) = blocking::channel();
+    let (barrier, sent) = blocking::channel();
     let (give, given) = blocking::channel::<Runtime>();
     let run = move || {
         let Ok(runtime) = given.recv() else {
@@ -68,49 +68,51 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
         };
         IS_DRIVER.set(true);
         runtime.block_on(async {
-            let mut driver = Driver::new(setup, commands, parting);
-            // tokio would interrupt a task that reads much: the turns are short by themselves.
+            let mut driver = Driver::new(setup, commands, barrier);
+            // tokio's cooperative budget is not needed, since each turn is bounded.
             unconstrained(poll_fn(|context| driver.poll(context))).await;
         });
     };
     let thread = std::thread::Builder::new();
     if let Err(error) = thread.name("quorumlock".into()).spawn(run) {
-        // In the caller's runtime, to drop another one would be a panic.
+        // Dropping a runtime inside the caller's runtime would panic.
         runtime.shutdown_background();
         return Err(error);
     }
     let _ = give.send(runtime);
-    let parting = Parting {
+    let barrier = ReleaseBarrier {
         sent: Mutex::new(sent),
         process: std::process::id(),
     };
-    Ok(Handle::new(sender, Some(Box::new(parting))))
+    Ok(Handle::new(sender, Some(Box::new(barrier))))
 }
 
-/// The end of a client: whoever drops it last waits until the releases are sent. A program may end right after it
-/// has dropped its last guard, and the client's thread ends with it.
-struct Parting {
-    /// Ends when all releases are sent.
+/// Blocks the drop of a client's last handle until its releases are sent. A program may exit right after dropping
+/// its last guard, which ends the client's thread too.
+struct ReleaseBarrier {
+    /// It disconnects when all releases are sent.
     sent: Mutex<blocking::Receiver<()>>,
     process: u32,
 }
 
-/// It takes microseconds, or a round trip after many releases, unless a node hangs or the machine is busy.
-const LIMIT: Duration = Duration::from_millis(500);
+/// The longest wait for releases. They take microseconds, or one round trip if there are many, unless a node hangs
+/// or the machine is busy.
+const RELEASE_WAIT: Duration = Duration::from_millis(500);
 
 thread_local! {
     /// Whether this is the thread of a client.
     static IS_DRIVER: Cell<bool> = const { Cell::new(false) };
 }
 
-impl Drop for Parting {
+impl Drop for ReleaseBarrier {
     fn drop(&mut self) {
-        // A forked child has no such thread. A client's thread waits neither for itself nor for another client.
+        // A forked child has no such thread, and a client's thread must wait neither for itself nor for another
+        // client.
         let ours = self.process == std::process::id() && !IS_DRIVER.get();
         if let Ok(sent) = self.sent.get_mut()
             && ours
         {
-            let _ = sent.recv_timeout(LIMIT);
+            let _ = sent.recv_timeout(RELEASE_WAIT);
         }
     }
 }
@@ -119,34 +121,35 @@ struct Driver {
     hub: Hub,
     clock: Clock,
     commands: mpsc::UnboundedReceiver<Command>,
-    /// There are callers left.
-    called: bool,
-    lookout: Lookout,
-    /// The client is closed, or nobody is left.
+    /// Whether any handle of the client is left.
+    has_handles: bool,
+    spin: SpinPolicy,
+    /// Whether the client is closed, or has no handles and no work left.
     ended: bool,
-    /// Dropped when they have gone and all releases are sent.
-    parting: Option<blocking::Sender<()>>,
+    /// It is dropped once the handles are gone and all releases are sent, which ends [`ReleaseBarrier`]'s wait.
+    barrier: Option<blocking::Sender<()>>,
     links: Vec<Link>,
-    alarm: Alarm,
-    /// When the next turn is due, and by which time it is judged if that was before.
+    timer: Timer,
+    /// When the next timeout is due.
     due: Option<Instant>,
-    late: Option<Instant>,
+    /// The time of a turn that was put off in order to poll the operating system first.
+    deferred_now: Option<Instant>,
     logs: Logs,
     #[cfg(feature = "metrics")]
-    counting: metrics::Counting,
+    reporter: metrics::Reporter,
 }
 
-/// The most commands at one look.
-const COMMANDS: usize = 1024;
+/// The most commands that are taken from the queue at once.
+const MAX_COMMANDS: usize = 1024;
 
-/// After so long the sockets are read again, however many calls come that need no node.
-const LONGEST_WORK: Duration = Duration::from_micros(250);
+/// After this time the sockets are read again, however many calls arrive that need no node.
+const MAX_WORK: Duration = Duration::from_micros(250);
 
 impl Driver {
     fn new(
         setup: Setup,
         commands: mpsc::UnboundedReceiver<Command>,
-        parting: blocking::Sender<()>,
+        barrier: blocking::Sender<()>,
     ) -> Self {
         let Setup {
             clock,
@@ -155,40 +158,39 @@ impl Driver {
             random,
         } = setup;
         #[cfg(feature = "metrics")]
-        let counting = metrics::Counting::start(rules.names.clone());
+        let reporter = metrics::Reporter::start(rules.names.clone());
         let logs = Logs::new(rules.names.clone());
         let (peers, nodes): (Vec<_>, _) = nodes.into_iter().unzip();
         #[cfg_attr(not(feature = "metrics"), allow(unused_mut))]
         let mut hub = Hub::new(rules, nodes, clock.clone(), random);
-        // From here on the engine keeps what it counts: also what the first command does.
+        // This switches the engine's counters on, so that the first command is counted too.
         #[cfg(feature = "metrics")]
-        counting.take(hub.meters());
+        reporter.take(hub.meters());
         Driver {
             hub,
             commands,
-            called: true,
-            lookout: Lookout::new(std::thread::available_parallelism().map_or(1, usize::from)),
+            has_handles: true,
+            spin: SpinPolicy::new(std::thread::available_parallelism().map_or(1, usize::from)),
             ended: false,
-            parting: Some(parting),
+            barrier: Some(barrier),
             links: peers.into_iter().map(Link::new).collect(),
-            alarm: Alarm::new(clock.clone()),
+            timer: Timer::new(clock.clone()),
             clock,
             due: None,
-            late: None,
+            deferred_now: None,
             logs,
             #[cfg(feature = "metrics")]
-            counting,
+            reporter,
         }
     }
 
-    /// One turn: takes in what has arrived, lets the hub work, sends what came of it. Ready when
-    /// the client has ended.
+    /// One turn: reads the sockets, runs the hub, and writes its output. It is ready when the client has ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.ended {
-            return self.turn_away(context);
+            return self.drain_commands(context);
         }
         let Some(now) = self.begin_turn() else {
-            return soon(context);
+            return yield_turn(context);
         };
         let mut more = false;
         for (index, link) in self.links.iter_mut().enumerate() {
@@ -202,55 +204,55 @@ impl Driver {
             self.hub.count_sent(index);
             more |= link.send(self.hub.node(index), now, context);
         }
-        if !self.called && self.hub.releases_sent() {
-            self.parting = None;
+        if !self.has_handles && self.hub.releases_sent() {
+            self.barrier = None;
         }
         while let Some(notice) = self.hub.poll_notice() {
             self.logs.write(notice);
         }
         #[cfg(feature = "metrics")]
-        self.counting.take(self.hub.meters());
+        self.reporter.take(self.hub.meters());
         if self.ended {
-            return self.turn_away(context);
+            return self.drain_commands(context);
         }
         let links = self.links.iter().filter_map(Link::next_timeout);
         self.due = links.chain(self.hub.next_timeout()).min();
-        if self.alarm.poll(self.due, context).is_ready() || more {
-            return soon(context);
+        if self.timer.poll(self.due, context).is_ready() || more {
+            return yield_turn(context);
         }
-        // Whoever calls after this look wakes the thread.
+        // This registers the waker, so a later command wakes the thread.
         self.take_commands(context);
         match self.hub.is_called() {
-            true => soon(context),
+            true => yield_turn(context),
             false => Poll::Pending,
         }
     }
 
-    /// Lets the hub work, and again for callers who have called meanwhile: one write then carries all of it.
-    /// While no node has anything to answer, it may spin for the next call. Returns the time of the last turn.
+    /// Runs the hub, and again for commands that arrived meanwhile, so that one write carries all requests. While
+    /// no reply is outstanding, it may spin for the next command. Returns the time of the last turn.
     fn work(&mut self, mut now: Instant) -> Instant {
-        // A test's clock may stand still.
+        // Spinning needs real time, since a test's clock may stand still.
         let real = || Clock::Boot.now();
         let begin = real();
         if self.hub.is_called() {
-            self.lookout.called(begin);
+            self.spin.on_call(begin);
         }
         self.ended = !self.hub.turn(now);
-        self.lookout.worked(real());
+        self.spin.on_work_done(real());
         while !self.ended {
-            self.take_commands(&mut unheard());
+            self.take_commands(&mut noop_context());
             if self.hub.is_called() {
                 let later = self.clock.now();
-                // Where something has fallen due, the operating system is asked first what has arrived.
+                // If a timeout is due, the sockets are read first, since the reply may be there.
                 if self.hub.next_timeout().is_some_and(|due| due <= later) {
                     break;
                 }
-                self.lookout.called(real());
+                self.spin.on_call(real());
                 (self.ended, now) = (!self.hub.turn(later), later);
-                self.lookout.worked(real());
+                self.spin.on_work_done(real());
             }
             let time = real();
-            if !self.hub.is_idle() || time.since(begin) >= LONGEST_WORK || !self.lookout.spins(time)
+            if !self.hub.is_idle() || time.since(begin) >= MAX_WORK || !self.spin.should_spin(time)
             {
                 break;
             }
@@ -259,42 +261,42 @@ impl Driver {
         now
     }
 
-    /// Takes in the callers' commands, and then reads the clock. The turn is judged by that time, which is
-    /// never before a call.
+    /// Takes the queued commands, and then reads the clock, so that a turn's time is never before one of its
+    /// calls.
     ///
-    /// `None` if something has fallen due. After a stall of the process, answers may have been here before
-    /// that: so the operating system is asked first what has arrived, and the next call gives the time.
+    /// Returns `None` if a timeout is due. After a pause of the process, replies may have arrived before it. So
+    /// the operating system is polled first, and the next call returns the time.
     fn begin_turn(&mut self) -> Option<Instant> {
-        if let Some(now) = self.late.take() {
+        if let Some(now) = self.deferred_now.take() {
             return Some(now);
         }
-        self.take_commands(&mut unheard());
+        self.take_commands(&mut noop_context());
         let now = self.clock.now();
         if self.due.is_some_and(|due| due <= now) {
-            self.late = Some(now);
+            self.deferred_now = Some(now);
             return None;
         }
         Some(now)
     }
 
-    /// The client has ended. A command may still be on its way into the queue: were that dropped before it
-    /// is there, its caller would wait for ever.
-    fn turn_away(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Drains the queue after the client has ended. A command may still be on its way in, and its caller would
+    /// wait forever if the queue were dropped first.
+    fn drain_commands(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.commands.close();
         while ready!(self.commands.poll_recv(context)).is_some() {}
         Poll::Ready(())
     }
 
-    /// As many as there are, up to a limit: [`Hub::is_called`] says whether there were any.
+    /// Passes queued commands to the hub, up to a limit. [`Hub::is_called`] tells whether there were any.
     fn take_commands(&mut self, context: &mut Context<'_>) {
-        for _ in 0..COMMANDS {
-            if !self.called {
+        for _ in 0..MAX_COMMANDS {
+            if !self.has_handles {
                 return;
             }
             match self.commands.poll_recv(context) {
                 Poll::Ready(Some(command)) => self.hub.command(command),
                 Poll::Ready(None) => {
-                    self.called = false;
+                    self.has_handles = false;
                     self.hub.abandoned();
                 }
                 Poll::Pending => return,
@@ -303,13 +305,13 @@ impl Driver {
     }
 }
 
-/// For a look at the queue after which nobody need wake the thread.
-fn unheard() -> Context<'static> {
+/// A context for polling the queue without registering for a wake-up.
+fn noop_context() -> Context<'static> {
     Context::from_waker(Waker::noop())
 }
 
-/// The next turn follows as soon as the operating system was asked what has arrived.
-fn soon(context: &mut Context<'_>) -> Poll<()> {
+/// Schedules the next turn for right after the runtime has polled the operating system.
+fn yield_turn(context: &mut Context<'_>) -> Poll<()> {
     let _ = pin!(yield_now()).poll(context);
     Poll::Pending
 }
@@ -323,8 +325,8 @@ mod tests {
 
     use super::*;
 
-    /// Drops the end of a client when it is woken, and tells how long that took.
-    struct Last(Mutex<Option<Parting>>, blocking::Sender<Duration>);
+    /// A waker that drops a barrier, and reports how long that took.
+    struct Last(Mutex<Option<ReleaseBarrier>>, blocking::Sender<Duration>);
 
     impl Wake for Last {
         fn wake(self: Arc<Self>) {
@@ -334,11 +336,12 @@ mod tests {
         }
     }
 
-    /// As where a set of two clients is lost: the thread of one releases the other's part, and may be its last caller.
+    /// This happens when a set over two clients is lost: one client's thread releases the other's part, and may
+    /// hold its last handle.
     #[test]
     fn the_thread_of_one_client_does_not_wait_for_the_end_of_another() {
         let (_never, sent) = blocking::channel();
-        let other = Parting {
+        let other = ReleaseBarrier {
             sent: Mutex::new(sent),
             process: std::process::id(),
         };
@@ -349,6 +352,6 @@ mod tests {
         let lost = pin!(guard.lost());
         assert!(lost.poll(&mut Context::from_waker(&waker)).is_pending());
         block_on(guard.release()).unwrap();
-        assert!(took.try_recv().unwrap() < LIMIT);
+        assert!(took.try_recv().unwrap() < RELEASE_WAIT);
     }
 }

@@ -1,7 +1,7 @@
-//! Makes connections, each on a thread that ends with it.
+//! Dials Redis servers, each attempt on a short-lived thread.
 //!
-//! Host names, password files, certificates and the user's hooks may block for ever. Here they hold
-//! up one node, and neither the client nor its end.
+//! Name lookups, password files, certificates and the user's hooks may block indefinitely. On a thread of their
+//! own they delay one node, and neither the client nor its shutdown.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -21,27 +21,25 @@ use super::hook::{Hooks, Stream};
 use super::socket::Socket;
 use super::tls;
 use crate::proto::{Credentials, Fault, FaultKind};
-use crate::store;
 
 /// Reads the password, or says why it cannot be read.
 pub(crate) type ReadPassword = dyn Fn() -> Result<Option<String>, String> + Send + Sync;
 
-/// Where a node is, and who we are there.
+/// A node's name, and how to log in to it.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// For errors and logs; never holds a secret.
+    /// The name in errors and logs. It contains no secret.
     pub(crate) name: String,
-    pub(crate) endpoint: Endpoint,
     pub(crate) database: i64,
     pub(crate) username: Option<String>,
-    /// Read anew for every connection: passwords may change.
+    /// It is called for every connection, since passwords may change.
     pub(crate) password: Arc<ReadPassword>,
-    /// What is made by code of the user's instead.
+    /// The user's functions that replace dialling or the password.
     pub(crate) hooks: Hooks,
 }
 
 impl Target {
-    /// Who to log in as: read, or asked of the user's hook.
+    /// Reads the credentials, or asks the user's hook for them.
     pub(crate) async fn credentials(&self) -> Result<Credentials, Fault> {
         let denied = |detail: String| Fault::new(FaultKind::Auth, detail);
         let (username, password) = match &self.hooks.credentials {
@@ -52,7 +50,7 @@ impl Target {
                     .strip_suffix(&database)
                     .filter(|_| self.database != 0);
                 let given = hook(place.unwrap_or(&self.name).to_owned()).await;
-                // Whoever has the credentials may be away for a moment.
+                // The source of the credentials may be unavailable for a moment, so this fault is temporary.
                 let given = given.map_err(|error| denied(error.to_string()).passing())?;
                 (given.username, Some(given.password))
             }
@@ -63,7 +61,7 @@ impl Target {
     }
 }
 
-/// The address of a node.
+/// The address of a Redis server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Tcp {
@@ -78,8 +76,6 @@ pub(crate) enum Endpoint {
     Unix {
         path: PathBuf,
     },
-    /// Another store than Redis, which makes its connections by itself.
-    Store(store::Address),
 }
 
 /// PEM files for a `rediss://` node; without a CA file the system's roots are trusted.
@@ -90,59 +86,61 @@ pub(crate) struct TlsFiles {
     pub(crate) key: Option<PathBuf>,
 }
 
-/// A connection on which nothing has been said, and who we are on it.
-pub(crate) type Made = (Box<dyn Socket>, Credentials);
+/// A new connection, and the credentials to log in with.
+pub(crate) type Dialled = (Box<dyn Socket>, Credentials);
 
-/// A connection that is being made.
+/// A connection attempt in progress.
 pub(crate) struct Dialling {
-    pub(crate) made: oneshot::Receiver<Result<Made, Fault>>,
+    pub(crate) result: oneshot::Receiver<Result<Dialled, Fault>>,
     stage: Arc<AtomicU8>,
     within: Duration,
 }
 
 impl Dialling {
-    /// What to say if it has come no further in all its time.
-    pub(crate) fn too_late(&self) -> Fault {
+    /// The fault for an attempt that has run out of time. It names the stage that did not finish.
+    pub(crate) fn timeout_fault(&self) -> Fault {
         let (kind, what) = STAGES[usize::from(self.stage.load(Relaxed))];
         let limit = self.within.as_millis();
         Fault::new(kind, format!("{what} within {limit} ms"))
     }
 }
 
-/// How far a connection has come, as an index into [`STAGES`].
-const ASKING: u8 = 0;
+/// The stages of an attempt, as indices into [`STAGES`].
+const READING_CREDENTIALS: u8 = 0;
 const RESOLVING: u8 = 1;
-const REACHING: u8 = 2;
-const SECURING: u8 = 3;
+const CONNECTING: u8 = 2;
+const HANDSHAKING: u8 = 3;
 const STAGES: [(FaultKind, &str); 4] = [
     (FaultKind::Timeout, "no credentials"),
     (FaultKind::Timeout, "no address for the host name"),
     (FaultKind::Timeout, "no connection"),
-    // A server without TLS waits for the rest of what it takes for a command.
+    // A server without TLS takes the handshake for the start of a command, and waits for the rest.
     (FaultKind::Tls, "not a TLS port? No handshake"),
 ];
 
-/// What the tries to connect to one node share: the addresses that one of them got too late for itself, and
-/// when. Each has a clone until its thread ends.
-pub(crate) type Tries = Mutex<Option<(Instant, Vec<SocketAddr>)>>;
+/// State that the connection attempts to one node share: addresses that were resolved too late for their own
+/// attempt, and when. Each attempt's thread holds an `Arc` of it, so the reference count is the number of running
+/// attempts.
+pub(crate) type DialAttempts = Mutex<Option<(Instant, Vec<SocketAddr>)>>;
 
-/// For how long the next try may use them: an address may be another server's after that.
-const FRESH: Duration = Duration::from_secs(5);
+/// How long a late lookup may be reused. After that, an address may belong to another server.
+const LOOKUP_LIFETIME: Duration = Duration::from_secs(5);
 
-/// Begins to connect. The socket will belong to `reactor`, the runtime of the client's thread.
+/// Starts a connection attempt. The socket is registered with `reactor`, the runtime of the client's thread.
 pub(crate) fn dial(
     target: Target,
+    endpoint: Endpoint,
     within: Duration,
     reactor: Handle,
-    tries: Arc<Tries>,
+    attempts: Arc<DialAttempts>,
 ) -> Dialling {
-    let (mut reply, made) = oneshot::channel();
-    let stage = Arc::new(AtomicU8::new(ASKING));
+    let (mut reply, result) = oneshot::channel();
+    let stage = Arc::new(AtomicU8::new(READING_CREDENTIALS));
     let dialler = Dialler {
-        until: Instant::now() + within,
+        deadline: Instant::now() + within,
         stage: Arc::clone(&stage),
         reactor,
-        tries,
+        attempts,
     };
     let run = move || {
         let runtime = match Builder::new_current_thread().enable_all().build() {
@@ -152,102 +150,104 @@ pub(crate) fn dial(
                 return;
             }
         };
-        let made = runtime.block_on(async {
+        let result = runtime.block_on(async {
             tokio::select! {
                 biased;
-                // Nobody waits for it any more.
+                // The driver has abandoned the attempt.
                 () = reply.closed() => Err(FaultKind::Timeout.into()),
-                made = dialler.make(&target) => made,
+                result = dialler.connect(&target, &endpoint) => result,
             }
         });
-        let _ = reply.send(made);
-        // A name that a hook looks up cannot be stopped, and is not waited for.
+        let _ = reply.send(result);
+        // A hook's name lookup cannot be cancelled, so do not wait for it.
         runtime.shutdown_background();
     };
-    // Without a thread the reply is dropped, which says enough.
+    // If the thread cannot start, `reply` is dropped, which the driver reports as a fault.
     let _ = thread::Builder::new()
         .name("quorumlock-dial".into())
         .spawn(run);
     Dialling {
-        made,
+        result,
         stage,
         within,
     }
 }
 
 struct Dialler {
-    until: Instant,
+    deadline: Instant,
     stage: Arc<AtomicU8>,
     reactor: Handle,
-    tries: Arc<Tries>,
+    attempts: Arc<DialAttempts>,
 }
 
 impl Dialler {
-    async fn make(&self, target: &Target) -> Result<Made, Fault> {
+    async fn connect(&self, target: &Target, endpoint: &Endpoint) -> Result<Dialled, Fault> {
         let credentials = target.credentials().await?;
-        let socket: Box<dyn Socket> = match &target.endpoint {
-            Endpoint::Tcp { host, port } => match self.reach(target, host, *port).await? {
-                Stream::Tcp(tcp) => Box::new(self.adopt(tcp)?),
+        let socket: Box<dyn Socket> = match endpoint {
+            Endpoint::Tcp { host, port } => match self.open_stream(target, host, *port).await? {
+                Stream::Tcp(tcp) => Box::new(self.register_tcp(tcp)?),
                 #[cfg(unix)]
-                Stream::Unix(unix) => self.adopt_unix(unix)?,
+                Stream::Unix(unix) => self.register_unix(unix)?,
             },
             Endpoint::Tls { host, port, files } => {
                 #[cfg_attr(not(unix), allow(irrefutable_let_patterns))]
-                let Stream::Tcp(tcp) = self.reach(target, host, *port).await? else {
+                let Stream::Tcp(tcp) = self.open_stream(target, host, *port).await? else {
                     let detail = "TLS is laid over TCP only, and connect_with gave something else";
                     return Err(Fault::new(FaultKind::Tls, detail));
                 };
-                self.stage.store(SECURING, Relaxed);
-                Box::new(tls::handshake(self.adopt(tcp)?, host, files, &[]).await?)
+                self.stage.store(HANDSHAKING, Relaxed);
+                Box::new(tls::handshake(self.register_tcp(tcp)?, host, files, &[]).await?)
             }
             #[cfg(unix)]
             Endpoint::Unix { path } => {
-                self.stage.store(REACHING, Relaxed);
-                self.adopt_unix(UnixStream::connect(path).map_err(socket_fault)?)?
+                self.stage.store(CONNECTING, Relaxed);
+                self.register_unix(UnixStream::connect(path).map_err(socket_fault)?)?
             }
             #[cfg(not(unix))]
             Endpoint::Unix { .. } => return Err(FaultKind::Unreachable.into()),
-            Endpoint::Store(_) => return Err(FaultKind::Unreachable.into()),
         };
         Ok((socket, credentials))
     }
 
     /// Connects to a host, whose name is resolved anew each time.
-    async fn reach(&self, target: &Target, host: &str, port: u16) -> Result<Stream, Fault> {
+    async fn open_stream(&self, target: &Target, host: &str, port: u16) -> Result<Stream, Fault> {
         let connected = if let Some(hook) = &target.hooks.connect {
-            self.stage.store(REACHING, Relaxed);
+            self.stage.store(CONNECTING, Relaxed);
             hook((host.to_owned(), port)).await.map_err(socket_fault)?
         } else {
             self.stage.store(RESOLVING, Relaxed);
             let addresses = self.resolve(host, port)?;
-            self.stage.store(REACHING, Relaxed);
-            // One share more than there are addresses is for what comes after.
+            self.stage.store(CONNECTING, Relaxed);
+            // Each address gets an equal share of the time, and one share is kept for TLS and the login.
             let shares = u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX);
-            let left = self.until.saturating_duration_since(Instant::now());
-            reach(&addresses, left / shares).await?.into()
+            let left = self.deadline.saturating_duration_since(Instant::now());
+            connect_any(&addresses, left / shares).await?.into()
         };
         connected.0.map_err(socket_fault)
     }
 
-    /// It may block for long, and this try counts until it comes back.
+    /// Looks up a name. This may block for long, and the attempt counts as running until it returns.
     fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Fault> {
-        let late = || self.tries.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, addresses)) = late().take().filter(|(at, _)| at.elapsed() < FRESH) {
+        let late = || self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, addresses)) = late()
+            .take()
+            .filter(|(at, _)| at.elapsed() < LOOKUP_LIFETIME)
+        {
             return Ok(addresses);
         }
         let addresses = (host, port).to_socket_addrs().map_err(unresolved)?;
         let (addresses, now): (Vec<_>, _) = (addresses.collect(), Instant::now());
-        if now >= self.until {
-            // Nobody waits for this try any more. A slow name server would hold up the next one, too.
+        if now >= self.deadline {
+            // This attempt has timed out. Keep the result, or a slow name server would fail the next one too.
             *late() = Some((now, addresses.clone()));
         }
         Ok(addresses)
     }
 
-    fn adopt(&self, tcp: TcpStream) -> Result<tokio::net::TcpStream, Fault> {
+    fn register_tcp(&self, tcp: TcpStream) -> Result<tokio::net::TcpStream, Fault> {
         let adopt = || {
             tcp.set_nonblocking(true)?;
-            tune(&SockRef::from(&tcp))?;
+            configure_tcp(&SockRef::from(&tcp))?;
             let _reactor = self.reactor.enter();
             tokio::net::TcpStream::from_std(tcp)
         };
@@ -255,7 +255,7 @@ impl Dialler {
     }
 
     #[cfg(unix)]
-    fn adopt_unix(&self, unix: UnixStream) -> Result<Box<dyn Socket>, Fault> {
+    fn register_unix(&self, unix: UnixStream) -> Result<Box<dyn Socket>, Fault> {
         let _reactor = self.reactor.enter();
         let adopted = unix.set_nonblocking(true);
         let adopted = adopted.and_then(|()| tokio::net::UnixStream::from_std(unix));
@@ -263,9 +263,9 @@ impl Dialler {
     }
 }
 
-/// No delay for small writes, and probes that find out while nothing is said that the server vanished, or
-/// that a firewall has forgotten the connection.
-pub(crate) fn tune(tcp: &SockRef<'_>) -> io::Result<()> {
+/// Disables Nagle's algorithm, and enables keepalive probes, which detect on an idle connection that the server is
+/// gone or that a firewall has dropped its state.
+pub(crate) fn configure_tcp(tcp: &SockRef<'_>) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(5))
         .with_interval(Duration::from_secs(1));
@@ -275,18 +275,18 @@ pub(crate) fn tune(tcp: &SockRef<'_>) -> io::Result<()> {
     tcp.set_tcp_keepalive(&keepalive)
 }
 
-/// Tries one address after the other. Each but the last has so long for it: an address of a network that
-/// swallows everything leaves the others their turn.
-pub(crate) async fn reach(
+/// DialAttempts the addresses in order. Each but the last is limited to `limit`, so that an address that drops all
+/// packets leaves time for the others.
+pub(crate) async fn connect_any(
     addresses: &[SocketAddr],
-    turn: Duration,
+    limit: Duration,
 ) -> Result<tokio::net::TcpStream, Fault> {
     let (last, others) = addresses.split_last().ok_or(FaultKind::Unresolved)?;
-    // What the first one says: the last may be of a network that this machine does not have.
+    // The first error is reported, since the last address may be of an IP version that this machine lacks.
     let mut why = None;
     for address in others {
         let connected = tokio::net::TcpStream::connect(address);
-        let connected = tokio::time::timeout(turn, connected).await;
+        let connected = tokio::time::timeout(limit, connected).await;
         match connected.unwrap_or_else(|late| Err(late.into())) {
             Ok(tcp) => return Ok(tcp),
             Err(error) => why = why.or(Some(error)),
@@ -296,15 +296,15 @@ pub(crate) async fn reach(
     connected.map_err(|error| socket_fault(why.unwrap_or(error)))
 }
 
-/// A host name has no address.
+/// The fault for a failed name lookup.
 pub(crate) fn unresolved(error: io::Error) -> Fault {
     Fault::new(FaultKind::Unresolved, error.to_string())
 }
 
-/// The class of a socket's error.
+/// Classifies a socket's error.
 pub(crate) fn socket_fault(error: io::Error) -> Fault {
     let kind = match error.kind() {
-        _ if tls::is_of_tls(&error) => FaultKind::Tls,
+        _ if tls::is_tls_error(&error) => FaultKind::Tls,
         io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => FaultKind::ConnectionRefused,
         io::ErrorKind::ConnectionReset
         | io::ErrorKind::ConnectionAborted

@@ -11,7 +11,7 @@ use futures::future::LocalBoxFuture;
 
 type Hook<A, T> = Arc<dyn Fn(A) -> LocalBoxFuture<'static, io::Result<T>> + Send + Sync>;
 
-/// What the user has given. It runs on the thread that makes a connection, and may block.
+/// The user's functions. They run on the dialling thread, and may block.
 #[derive(Clone, Default)]
 pub(crate) struct Hooks {
     /// Makes a connection to a host and port.
@@ -44,7 +44,7 @@ impl fmt::Debug for Hooks {
 /// ```
 pub struct Connected(pub(crate) io::Result<Stream>);
 
-/// A socket that belongs to no runtime.
+/// A socket that is not registered with any runtime.
 pub(crate) enum Stream {
     Tcp(TcpStream),
     #[cfg(unix)]

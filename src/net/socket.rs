@@ -1,4 +1,4 @@
-//! The connection to one server, whatever it is made of.
+//! A connection to one server, over any transport.
 
 use std::io;
 use std::pin::Pin;
@@ -11,36 +11,43 @@ use crate::proto::Fault;
 
 /// A connection that is read and written without waiting, on the client's thread.
 ///
-/// Sockets of tokio are such connections. A server in memory has its own kind, which it hands out
-/// by [`Peer::Memory`](super::Peer).
+/// tokio's sockets implement it, and so do the connections to in-memory servers.
 pub(crate) trait Socket: Send {
     /// Ready when the connection is made, or cannot be.
     fn poll_open(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Fault>> {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads what has arrived. No bytes at all are the end of the connection.
-    fn poll_read(&mut self, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>>;
+    /// Reads what has arrived. Zero bytes mean that the connection has ended.
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>>;
 
-    /// Takes as much of `bytes` as there is place for.
+    /// Writes as much of `bytes` as the socket's buffer accepts.
     fn poll_write(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
 
-    /// Sends what was taken and has not left yet.
+    /// Sends what is still buffered, as TLS may do.
     fn poll_flush(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    /// When something arrives that nobody is woken for: servers in memory may have a latency.
+    /// When data will arrive without a wake-up. In-memory servers simulate latency this way.
     fn next_arrival(&self) -> Option<Instant> {
         None
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {
-    fn poll_read(&mut self, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
-        let mut room = ReadBuf::new(room);
-        ready!(AsyncRead::poll_read(Pin::new(self), context, &mut room))?;
-        Poll::Ready(Ok(room.filled().len()))
+    fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let mut buffer = ReadBuf::new(buffer);
+        ready!(AsyncRead::poll_read(Pin::new(self), context, &mut buffer))?;
+        Poll::Ready(Ok(buffer.filled().len()))
     }
 
     fn poll_write(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
@@ -61,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    /// A program whose main is not Rust's, or that wants it so, dies of this signal.
+    /// SIGPIPE kills a program that does not ignore it, such as one whose `main` is not written in Rust.
     #[tokio::test]
     async fn a_server_that_has_hung_up_raises_no_signal() {
         let mut signals = SigSet::empty();

@@ -3,7 +3,7 @@
 #[cfg(all(feature = "tls", feature = "postgres"))]
 pub(crate) use enabled::config;
 #[cfg(feature = "tls")]
-pub(crate) use enabled::{handshake, is_of_tls};
+pub(crate) use enabled::{handshake, is_tls_error};
 
 #[cfg(feature = "tls")]
 mod enabled {
@@ -96,25 +96,24 @@ mod enabled {
         Fault::new(FaultKind::Tls, error.to_string())
     }
 
-    /// rustls reports what it dislikes as an I/O error that wraps its own; so does a peer that
-    /// answers in plain text.
+    /// rustls wraps its errors in I/O errors. A peer that answers in plain text causes one too, or an early end.
     fn handshake_fault(error: io::Error) -> Fault {
-        match is_of_tls(&error) || error.kind() == io::ErrorKind::UnexpectedEof {
+        match is_tls_error(&error) || error.kind() == io::ErrorKind::UnexpectedEof {
             true => fault(error),
             false => socket_fault(error),
         }
     }
 
-    /// Whether TLS has failed, and not the socket below it. With TLS 1.3 a client hears only after
-    /// the handshake that its certificate, or the lack of one, is not accepted.
-    pub(crate) fn is_of_tls(error: &io::Error) -> bool {
+    /// Whether TLS failed, and not the socket below it. With TLS 1.3, a client learns only after the handshake
+    /// that its certificate is missing or refused.
+    pub(crate) fn is_tls_error(error: &io::Error) -> bool {
         let inner = error.get_ref();
         inner.is_some_and(|inner| inner.is::<rustls::Error>())
     }
 }
 
 #[cfg(not(feature = "tls"))]
-pub(crate) use disabled::{handshake, is_of_tls};
+pub(crate) use disabled::{handshake, is_tls_error};
 
 /// Without the feature a `rediss://` URL is a configuration error long before this.
 #[cfg(not(feature = "tls"))]
@@ -126,7 +125,7 @@ mod disabled {
     use crate::net::dial::TlsFiles;
     use crate::proto::{Fault, FaultKind};
 
-    pub(crate) fn is_of_tls(_error: &io::Error) -> bool {
+    pub(crate) fn is_tls_error(_error: &io::Error) -> bool {
         false
     }
 

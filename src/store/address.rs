@@ -12,7 +12,7 @@ use super::postgres;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
 use crate::error::ConfigError;
-use crate::net::dial::{Target, TlsFiles, Tries};
+use crate::net::dial::{DialAttempts, Target, TlsFiles};
 
 /// The address of a store other than Redis.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl Address {
         not(any(feature = "etcd", feature = "postgres", feature = "zookeeper")),
         expect(unused_variables)
     )]
-    pub(crate) fn open(&self, target: &Target, attempt: Arc<Tries>) -> Worker {
+    pub(crate) fn open(&self, target: &Target, attempt: Arc<DialAttempts>) -> Worker {
         match *self {
             #[cfg(feature = "postgres")]
             Address::Postgres(ref address) => {

@@ -12,7 +12,7 @@ use url::Url;
 
 use super::address::{Address, ParsedUrl};
 use crate::error::ConfigError;
-use crate::net::dial::{TlsFiles, reach, socket_fault, tune, unresolved};
+use crate::net::dial::{TlsFiles, configure_tcp, connect_any, socket_fault, unresolved};
 use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
 
 /// The configured members of a cluster.
@@ -174,8 +174,8 @@ impl Member {
     pub(super) async fn dial(&self) -> Result<TcpStream, Fault> {
         let addresses = tokio::net::lookup_host((&*self.host, self.port)).await;
         let addresses: Vec<_> = addresses.map_err(unresolved)?.collect();
-        let tcp = reach(&addresses, ADDRESS_TIMEOUT).await?;
-        tune(&SockRef::from(&tcp)).map_err(socket_fault)?;
+        let tcp = connect_any(&addresses, ADDRESS_TIMEOUT).await?;
+        configure_tcp(&SockRef::from(&tcp)).map_err(socket_fault)?;
         Ok(tcp)
     }
 }

@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::{Notifier, Store, StoreEvent};
-use crate::net::dial::{Target, Tries};
+use crate::net::dial::{DialAttempts, Target};
 use crate::proto::{Fault, FaultKind, Op};
 
 /// The driver's handle on a store's thread. Dropping it ends the connection and the thread.
@@ -28,7 +28,7 @@ impl Worker {
     pub(super) fn spawn<S: Store>(
         address: &S::Address,
         target: &Target,
-        attempt: Arc<Tries>,
+        attempt: Arc<DialAttempts>,
     ) -> Worker {
         let (batches, inbox) = mpsc::unbounded_channel();
         let (outbox, events) = mpsc::unbounded_channel();

@@ -78,7 +78,8 @@ fn every_url_scheme_and_every_key_of_a_node_is_accepted() {
     Config::new(["unix:///run/redis.sock"]).validate().unwrap();
     let keys = "username password password_env password_file ca_file cert_file key_file";
     for key in keys.split(' ') {
-        let _ = Config::from_toml(&format!("nodes = [{{ url = 'rediss://a', {key} = 'x' }}]")).expect(key);
+        let _ = Config::from_toml(&format!("nodes = [{{ url = 'rediss://a', {key} = 'x' }}]"))
+            .expect(key);
     }
 }
 

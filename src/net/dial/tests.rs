@@ -27,17 +27,17 @@ fn silent() -> (SocketAddr, Vec<Socket>) {
 async fn an_address_that_says_nothing_leaves_the_next_one_its_turn() {
     let (dead, _kept) = silent();
     let turn = Duration::from_millis(250);
-    let alone = tokio::time::timeout(turn, reach(&[dead], turn)).await;
+    let alone = tokio::time::timeout(turn, connect_any(&[dead], turn)).await;
     assert!(alone.is_err(), "it is not silent");
     let alive = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [dead, alive.local_addr().unwrap()];
-    let stream = reach(&addresses, turn).await.unwrap();
+    let stream = connect_any(&addresses, turn).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), addresses[1]);
 }
 
 #[tokio::test]
 async fn without_any_address_the_name_is_not_resolved() {
-    let fault = reach(&[], Duration::ZERO).await.unwrap_err();
+    let fault = connect_any(&[], Duration::ZERO).await.unwrap_err();
     assert_eq!(fault.kind(), FaultKind::Unresolved);
 }
 
@@ -51,6 +51,6 @@ async fn a_server_that_is_down_is_not_blamed_on_the_network() {
     // No connection leads there.
     let nowhere: SocketAddr = ([255, 255, 255, 255], closed.port()).into();
     let turn = Duration::from_millis(250);
-    let fault = reach(&[closed, nowhere], turn).await.unwrap_err();
+    let fault = connect_any(&[closed, nowhere], turn).await.unwrap_err();
     assert_eq!(fault.kind(), FaultKind::ConnectionRefused, "{fault}");
 }

@@ -1,7 +1,7 @@
-//! Wakes the client's thread at a moment of its clock.
+//! Wakes the client's thread at a deadline of its clock.
 //!
-//! On Linux that is a timerfd of the boot-time clock: it goes off on resume for all that fell due
-//! while the machine slept, which a timer of tokio sleeps through.
+//! On Linux it is a timerfd of the boot-time clock, which fires on resume if the deadline passed during a suspend.
+//! tokio's timers do not count that time.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,8 +13,8 @@ use tokio::time::Sleep;
 
 use crate::clock::{Clock, Instant};
 
-/// An alarm that is set again and again.
-pub(super) struct Alarm {
+/// A timer that is re-armed for each deadline.
+pub(super) struct Timer {
     kind: Kind,
     clock: Clock,
     armed: Option<Instant>,
@@ -28,27 +28,26 @@ enum Kind {
     Manual(BoxFuture<'static, watch::Receiver<()>>),
 }
 
-/// Where the machine's sleep cannot be slept through exactly, the clock is looked at this often.
-const LOOK: std::time::Duration = std::time::Duration::from_millis(50);
+/// Without a timerfd the clock is read this often, so that a suspend is noticed soon.
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
-impl Alarm {
-    /// An alarm of `clock`, inside a runtime.
+impl Timer {
+    /// A timer of `clock`. It must be created inside a runtime.
     pub(super) fn new(clock: Clock) -> Self {
         let kind = match &clock {
-            Clock::Manual(hands) => Kind::Manual(moved(hands.moves())),
+            Clock::Manual(manual) => Kind::Manual(moved(manual.moves())),
             Clock::Boot => Kind::boot(),
         };
-        Alarm {
+        Timer {
             kind,
             clock,
             armed: None,
         }
     }
 
-    /// Ready when `next` has come; else the task is woken then.
+    /// Ready once `next` has passed; otherwise the task is woken then.
     ///
-    /// An earlier moment that is set already stays: it wakes the thread for nothing, which is
-    /// cheaper than a system call at every command.
+    /// An earlier deadline stays armed. The needless wake-up is cheaper than a system call for every command.
     pub(super) fn poll(&mut self, next: Option<Instant>, context: &mut Context<'_>) -> Poll<()> {
         if let Some(next) = next.filter(|&next| self.armed.is_none_or(|armed| next < armed)) {
             self.armed = Some(next);
@@ -73,7 +72,7 @@ fn moved(mut moves: watch::Receiver<()>) -> BoxFuture<'static, watch::Receiver<(
     let moved = async move {
         match moves.changed().await {
             Ok(()) => moves,
-            // Nobody has the clock any more.
+            // The clock was dropped, and will never move again.
             Err(_) => std::future::pending().await,
         }
     };
@@ -86,19 +85,19 @@ impl Kind {
         if let Ok(timer) = linux::create() {
             return Kind::Timerfd(timer);
         }
-        Kind::Sleep(Box::pin(tokio::time::sleep(LOOK)))
+        Kind::Sleep(Box::pin(tokio::time::sleep(POLL_INTERVAL)))
     }
 
-    fn set(&mut self, moment: Instant, clock: &Clock) {
+    fn set(&mut self, deadline: Instant, clock: &Clock) {
         #[cfg(target_os = "linux")]
         if let Kind::Timerfd(timer) = self {
-            if linux::set(timer, moment).is_ok() {
+            if linux::set(timer, deadline).is_ok() {
                 return;
             }
-            *self = Kind::Sleep(Box::pin(tokio::time::sleep(LOOK)));
+            *self = Kind::Sleep(Box::pin(tokio::time::sleep(POLL_INTERVAL)));
         }
         if let Kind::Sleep(sleep) = self {
-            let left = moment.since(clock.now()).min(LOOK);
+            let left = deadline.since(clock.now()).min(POLL_INTERVAL);
             sleep.as_mut().reset(tokio::time::Instant::now() + left);
         }
     }
@@ -138,9 +137,9 @@ mod linux {
         AsyncFd::new(timer)
     }
 
-    pub(super) fn set(timer: &AsyncFd<OwnedFd>, moment: Instant) -> io::Result<()> {
+    pub(super) fn set(timer: &AsyncFd<OwnedFd>, deadline: Instant) -> io::Result<()> {
         // Zero would disarm the timer.
-        let nanos = moment.as_nanos().max(1);
+        let nanos = deadline.as_nanos().max(1);
         let once = Itimerspec {
             it_interval: spec(0),
             it_value: spec(nanos),
@@ -161,7 +160,7 @@ mod linux {
     pub(super) fn poll(timer: &AsyncFd<OwnedFd>, context: &mut Context<'_>) -> Poll<()> {
         loop {
             let Ok(mut readiness) = ready!(timer.poll_read_ready(context)) else {
-                // The runtime ends.
+                // The runtime is shutting down.
                 return Poll::Pending;
             };
             let mut count = [0; 8];
@@ -184,26 +183,26 @@ mod tests {
     use crate::clock::ManualClock;
 
     #[tokio::test]
-    async fn it_rings_at_the_moment_and_not_before() {
+    async fn timer_fires_at_its_deadline_and_not_before() {
         let clock = Clock::Boot;
-        let mut alarm = Alarm::new(clock.clone());
+        let mut timer = Timer::new(clock.clone());
         for millis in [30, 5] {
             let next = clock.now().after(Duration::from_millis(millis));
-            poll_fn(|context| alarm.poll(Some(next), context)).await;
+            poll_fn(|context| timer.poll(Some(next), context)).await;
             assert!(clock.now() >= next);
         }
     }
 
     #[tokio::test]
-    async fn a_clock_that_was_moved_before_it_was_set_rings_at_once() {
-        let hands = ManualClock::new(Instant::from_nanos(1));
-        let mut alarm = Alarm::new(Clock::Manual(hands.clone()));
+    async fn timer_fires_at_once_if_a_manual_clock_passed_the_deadline() {
+        let manual = ManualClock::new(Instant::from_nanos(1));
+        let mut timer = Timer::new(Clock::Manual(manual.clone()));
         let next = Some(Instant::from_nanos(10));
-        let mut ring = || poll_fn(|context| alarm.poll(next, context)).now_or_never();
+        let mut ring = || poll_fn(|context| timer.poll(next, context)).now_or_never();
         assert_eq!(ring(), None);
-        hands.set(Instant::from_nanos(9));
+        manual.set(Instant::from_nanos(9));
         assert_eq!(ring(), None);
-        hands.set(Instant::from_nanos(10));
+        manual.set(Instant::from_nanos(10));
         assert_eq!(ring(), Some(()));
         assert_eq!(ring(), Some(()));
     }
