@@ -10,7 +10,7 @@ use super::value::show;
 use super::{Config, NODES};
 use crate::error::{ConfigError, Origin};
 use crate::proto::key;
-use crate::quorum::nodes::MOST_NODES;
+use crate::quorum::nodes::MAX_NODES;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Wait};
 
 const MAX_PREFIX_LEN: usize = 1024;
@@ -73,8 +73,8 @@ impl Config {
             let error = ConfigError::new("no node is given", remedy);
             return Err(error.of(NODES, "", &self.nodes_origin));
         }
-        if count > MOST_NODES {
-            let error = ConfigError::new(format!("are more than {MOST_NODES}"), "5 are usual");
+        if count > MAX_NODES {
+            let error = ConfigError::new(format!("are more than {MAX_NODES}"), "5 are usual");
             return Err(error.of(NODES, &format!("{count} nodes"), &self.nodes_origin));
         }
         let mut addresses: Vec<NodeAddress> = Vec::with_capacity(count);

@@ -11,7 +11,7 @@ use super::spec::EngineConfig;
 use crate::clock::Instant;
 use crate::error::{NodeVote, Vote};
 use crate::proto::{AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, Reply};
-use crate::quorum::{NewSet, NodeSet, Pace, Quorum, Reading, Roster, Standing};
+use crate::quorum::{ClockMonitor, NewSet, NodeSet, Quorum, Reading, Roster, Standing};
 
 /// If a node goes down again within this time of reconnecting, it is the same outage.
 const FLAP: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub(crate) struct Nodes {
     /// The nodes that had a vote when the open rounds were last evaluated for that reason.
     last_voters: NodeSet,
     /// Compares the nodes' clocks with ours (P5).
-    pace: Pace,
+    pace: ClockMonitor,
     /// When the client began to connect, until the start-up is over.
     starting_since: Option<Instant>,
     /// Until when the start-up waits for the slower nodes. It is set when a quorum has connected.
@@ -129,7 +129,7 @@ impl Nodes {
             nodes: (0..quorum.nodes()).map(node).collect(),
             roster: Roster::new(quorum, config.guard, config.restart_delay),
             last_voters: NodeSet::EMPTY,
-            pace: Pace::new(
+            pace: ClockMonitor::new(
                 quorum,
                 config.drift,
                 config.node_timeout,
@@ -449,7 +449,7 @@ impl Nodes {
         if !holds_locks && self.pace.due() == Instant::FAR {
             // No lease spans the gap, so there is no need to wait for the other nodes to confirm it.
             self.pace.forget_before(sent);
-        } else if self.pace.stood_still(node, now) {
+        } else if self.pace.is_local_pause(node, now) {
             return ClockCheck::Paused;
         }
         ClockCheck::Inconclusive
@@ -457,7 +457,7 @@ impl Nodes {
 
     /// Suspends the nodes whose clocks were set forward. Keys expired early there, and may have been granted again.
     pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
-        for node in self.pace.set_forward(now).iter() {
+        for node in self.pace.take_jumped(now).iter() {
             self.roster.suspend(node, now);
             outbox.notice(Notice::ClockSet { node });
         }

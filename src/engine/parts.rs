@@ -10,7 +10,7 @@ use super::timers::Timers;
 use super::waiters::Waiters;
 use crate::clock::{Clock, Instant};
 use crate::proto::{Op, OwnerToken};
-use crate::quorum::{Proposals, Quorum, Trip};
+use crate::quorum::{Proposals, Quorum, RttEstimator};
 
 /// The source of randomness: the operating system, or a simulation's seed.
 pub(crate) struct Random {
@@ -42,7 +42,7 @@ pub(crate) struct Parts {
     pub(super) timers: Timers<Due>,
     pub(super) outbox: Outbox,
     /// The usual duration of a round. Delays between contenders are multiples of it.
-    pub(super) rtt: Trip,
+    pub(super) rtt: RttEstimator,
     /// The owner token of this client's writer intents (P20), created on first use.
     pub(super) intent_owner: Option<OwnerToken>,
     /// The number of leases that the client holds.
@@ -64,7 +64,7 @@ impl Parts {
             scheduler: Scheduler::default(),
             timers: Timers::default(),
             outbox: Outbox::default(),
-            rtt: Trip::default(),
+            rtt: RttEstimator::default(),
             intent_owner: None,
             leases: 0,
             shutdown: Shutdown::default(),

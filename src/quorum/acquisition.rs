@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use super::backoff::{Retry, part};
-use super::contest::Standing as Contested;
+use super::backoff::{Retry, fraction};
+use super::contest::Contested;
 use super::round::Shortfall;
 use crate::clock::Instant;
 
@@ -41,7 +41,7 @@ pub(crate) struct Failed {
     /// A quorum reported a release while the round was running.
     pub(crate) freed: bool,
     /// How long a round takes.
-    pub(crate) trip: Duration,
+    pub(crate) rtt: Duration,
 }
 
 /// What to do after a failed round.
@@ -102,16 +102,16 @@ impl Acquisition {
             .filter(|_| retry.attempts.is_none() && failed.why == Shortfall::Contended);
         match contest {
             Some(Contested::Split { rivals, .. }) => {
-                let delay = self.after_split(rivals, failed.trip, random);
+                let delay = self.after_split(rivals, failed.rtt, random);
                 Next::RetryAt(now.after(delay))
             }
             Some(Contested::Held { free }) if failed.listening => {
                 self.splits = 0;
                 if failed.freed {
-                    let delay = part(failed.trip * 2, random);
+                    let delay = fraction(failed.rtt * 2, random);
                     return Next::RetryAt(now.after(delay));
                 }
-                Next::Await(next_look(now, free, ttl, failed.trip, random))
+                Next::Await(next_check(now, free, ttl, failed.rtt, random))
             }
             Some(Contested::Held { .. }) if !failed.subscribed => Next::Listen,
             _ => {
@@ -124,25 +124,25 @@ impl Acquisition {
 
     /// The loser of a split vote picks one of `rivals + 1` slots of two round trips each. The number of slots
     /// doubles with each further split.
-    fn after_split(&mut self, rivals: u32, trip: Duration, random: u64) -> Duration {
+    fn after_split(&mut self, rivals: u32, rtt: Duration, random: u64) -> Duration {
         let turns = rivals.saturating_add(1).saturating_mul(2);
         let turns = turns.saturating_mul(1u32.checked_shl(self.splits).unwrap_or(u32::MAX));
         self.splits = self.splits.saturating_add(1);
-        part(trip * turns.min(MAX_DELAY_RTTS), random)
+        fraction(rtt * turns.min(MAX_DELAY_RTTS), random)
     }
 }
 
 /// When to check a held lock again if no notification arrives. An expiry publishes nothing, so this is when the
 /// holder's keys have expired on a quorum.
-pub(crate) fn next_look(
+pub(crate) fn next_check(
     now: Instant,
     free: Option<Duration>,
     ttl: Duration,
-    trip: Duration,
+    rtt: Duration,
     random: u64,
 ) -> Instant {
     let poll = POLL.max(ttl / 3);
-    let free = free.map_or(poll, |free| free + MILLISECOND + part(trip * 2, random));
+    let free = free.map_or(poll, |free| free + MILLISECOND + fraction(rtt * 2, random));
     now.after(free.min(poll))
 }
 
@@ -177,7 +177,7 @@ mod tests {
             subscribed: false,
             listening: false,
             freed: false,
-            trip: ms(1),
+            rtt: ms(1),
         }
     }
 

@@ -37,14 +37,14 @@ impl Retry {
         let whole = self.delay.saturating_mul(factor).min(self.max_delay);
         match self.jitter {
             Jitter::None => whole,
-            Jitter::Full => part(whole, random),
-            Jitter::Equal => whole / 2 + part(whole / 2, random),
+            Jitter::Full => fraction(whole, random),
+            Jitter::Equal => whole / 2 + fraction(whole / 2, random),
         }
     }
 }
 
 /// `random / 2^64` of `whole`, in whole nanoseconds.
-pub(crate) fn part(whole: Duration, random: u64) -> Duration {
+pub(crate) fn fraction(whole: Duration, random: u64) -> Duration {
     let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
     // A product of two 64-bit numbers, shifted by 64, fits 64 bits.
     Duration::from_nanos(((u128::from(nanos) * u128::from(random)) >> 64) as u64)
@@ -92,8 +92,8 @@ mod tests {
             let whole = Duration::from_nanos(whole);
             let equal = retry(whole, whole, Jitter::Equal).backoff(0, random);
             prop_assert!(equal >= whole / 2);
-            prop_assert!(part(whole, random) <= whole);
-            prop_assert_eq!(part(whole, 0), Duration::ZERO);
+            prop_assert!(fraction(whole, random) <= whole);
+            prop_assert_eq!(fraction(whole, 0), Duration::ZERO);
         }
     }
 }

@@ -17,7 +17,7 @@ pub(crate) type ContenderId = u32;
 
 /// How the votes of a contended round are spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum Contested {
     /// Another client has a quorum. Unless it extends its lease, a quorum of keys has expired after `free`.
     Held { free: Option<Duration> },
     /// No contender has a quorum, and `rivals` others were seen. `first` means that none has more nodes than
@@ -57,7 +57,7 @@ impl Contest {
     }
 
     /// What the refusals amount to, when the nodes in `granted` are ours.
-    pub(crate) fn standing(&self, granted: NodeSet) -> Standing {
+    pub(crate) fn standing(&self, granted: NodeSet) -> Contested {
         let seen = || self.refusals.iter().enumerate();
         let refusals = seen().filter_map(|(node, refusal)| Some((node, (*refusal)?)));
         let refusals: SmallVec<[(usize, Refusal); 5]> = refusals
@@ -75,14 +75,14 @@ impl Contest {
         }
         let best = rivals.iter().copied().max().unwrap_or((0, 0));
         if best.0 >= self.quorum.needed() {
-            return Standing::Held {
+            return Contested::Held {
                 free: self.free(
                     granted.len(),
                     refusals.iter().map(|(_, refusal)| refusal.left),
                 ),
             };
         }
-        Standing::Split {
+        Contested::Split {
             rivals: u32::try_from(rivals.len()).unwrap_or(u32::MAX),
             first: !granted.is_empty() && (granted.len(), self.me) > best,
         }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     /// What ME sees whose keys are on `ours`, of five; the others are of these rivals.
-    fn standing(ours: &[usize], others: &[(usize, ContenderId)]) -> Standing {
+    fn standing(ours: &[usize], others: &[(usize, ContenderId)]) -> Contested {
         let mut contest = Contest::new(Quorum::of(5), ME);
         for &(node, contender) in others {
             contest.refused(node, contender, Some(ms(100 * node as u64)));
@@ -127,16 +127,16 @@ mod tests {
         let all = [(0, 7), (1, 7), (2, 7), (3, 7), (4, 7)];
         assert_eq!(
             standing(&[], &all),
-            Standing::Held {
+            Contested::Held {
                 free: Some(ms(200))
             }
         );
         // Two are ours already: with the first of its keys there are three.
         let free = Some(ms(200));
-        assert_eq!(standing(&[0, 1], &all[2..]), Standing::Held { free });
+        assert_eq!(standing(&[0, 1], &all[2..]), Contested::Held { free });
         // Two are silent, and may hold anything.
         let free = Some(ms(300));
-        assert_eq!(standing(&[], &all[1..4]), Standing::Held { free });
+        assert_eq!(standing(&[], &all[1..4]), Contested::Held { free });
     }
 
     #[test]
@@ -146,13 +146,13 @@ mod tests {
         contest.refused(1, 7, Some(ms(5)));
         assert_eq!(
             contest.standing(NodeSet::EMPTY),
-            Standing::Held { free: None }
+            Contested::Held { free: None }
         );
     }
 
     #[test]
     fn the_plurality_is_first_and_a_tie_falls_to_the_larger_token() {
-        let split = |rivals, first| Standing::Split { rivals, first };
+        let split = |rivals, first| Contested::Split { rivals, first };
         assert_eq!(standing(&[0, 1], &[(2, 7), (3, 8), (4, 9)]), split(3, true));
         assert_eq!(standing(&[0, 1], &[(2, 7), (3, 7), (4, 9)]), split(2, true));
         assert_eq!(
@@ -183,7 +183,7 @@ mod tests {
                         of => contest.refused(node as usize, of, None),
                     }
                 }
-                matches!(contest.standing(ours), Standing::Split { first: true, .. })
+                matches!(contest.standing(ours), Contested::Split { first: true, .. })
             });
             assert_eq!(first.count(), 1, "{code}");
         }
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn what_was_refused_once_and_is_ours_now_does_not_count_against_us() {
-        let split = Standing::Split {
+        let split = Contested::Split {
             rivals: 1,
             first: true,
         };

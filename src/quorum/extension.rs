@@ -10,7 +10,7 @@ pub(crate) enum Renewal {
     Renewed,
     /// The key was missing at the previous extension, and is set again. This counts as a renewal, and also as
     /// evidence of a deletion if other keys are missing now.
-    Mended,
+    Restored,
     /// The key is set on a node that has no vote, and where it was not ours without a gap (P10). Another client
     /// may hold a grant from before that node lost its data.
     Uncounted,
@@ -79,7 +79,7 @@ impl Extension {
         }
         match renewal {
             Renewal::Renewed => self.renewed.insert(node),
-            Renewal::Mended => {
+            Renewal::Restored => {
                 self.renewed.insert(node);
                 self.restored.insert(node);
             }

@@ -7,7 +7,7 @@
 //!   ┌───────────────────────────┐   Acquisition   what follows a round that has failed
 //!   │          quorum           │   Round         votes → verdict, early both ways
 //!   │ no clock, socket, chance  │   Contest       refusals → held by one, or split
-//!   │                           │   Notes         what is heard of a lock without asking
+//!   │                           │   Notifications         what is heard of a lock without asking
 //!   │                           │   Timing        TTL, drift allowance, validity
 //!   └───────────────────────────┘   Schedule      when to extend a lease, when it is lost
 //!               │                   Extension     votes → renewed, unknown, lost
@@ -15,7 +15,7 @@
 //!               │                   Roster        whose vote counts (restart, twins)
 //!               │                   Proposals     which fencing token to propose
 //!               │                   Fence         registers → fencing token
-//!               │                   Pace          did we stand still, or was a clock set?
+//!               │                   ClockMonitor          did we stand still, or was a clock set?
 //!               ▼
 //!  verdicts, deadlines, what to do next
 //! ```
@@ -26,39 +26,39 @@
 
 pub(crate) mod acquisition;
 pub(crate) mod backoff;
+pub(crate) mod clock_monitor;
 pub(crate) mod contest;
 pub(crate) mod extension;
 pub(crate) mod fence;
 pub(crate) mod nodes;
-pub(crate) mod notes;
-pub(crate) mod pace;
+pub(crate) mod notifications;
 pub(crate) mod presence;
 pub(crate) mod proposal;
 pub(crate) mod roster;
 pub(crate) mod round;
+pub(crate) mod rtt;
 pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timing;
-pub(crate) mod trip;
 
-pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, next_look};
+pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, next_check};
 pub use backoff::Jitter;
 pub(crate) use backoff::Retry;
-pub(crate) use contest::{Contest, Standing as Contested};
+pub(crate) use clock_monitor::ClockMonitor;
+pub(crate) use contest::{Contest, Contested};
 pub(crate) use extension::{Extension, Outcome, Renewal};
 pub use fence::FencingToken;
 pub(crate) use fence::{Agreement, BLOCK, Fence, SECOND, block_end};
 pub(crate) use nodes::{NodeSet, Quorum};
-pub(crate) use notes::{Hint, Notes};
-pub(crate) use pace::Pace;
+pub(crate) use notifications::{Hint, Notifications};
 pub(crate) use presence::Presence;
 pub(crate) use proposal::Proposals;
 pub use roster::RestartGuard;
 pub(crate) use roster::{NewSet, Reading, Roster, Standing};
 pub(crate) use round::{Round, Shortfall, Verdict, Vote};
+pub(crate) use rtt::RttEstimator;
 pub(crate) use schedule::{Cause, Cohort, Schedule, Step};
 #[cfg(test)]
 pub(crate) use tests::search;
 pub(crate) use timing::{Drift, Timing, TimingError};
-pub(crate) use trip::Trip;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The most nodes one client may be given.
-pub(crate) const MOST_NODES: usize = 32;
+pub(crate) const MAX_NODES: usize = 32;
 
 /// A set of nodes by their place in the list of the configuration.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -14,7 +14,7 @@ impl NodeSet {
 
     /// The first `count` nodes.
     pub(crate) fn first(count: usize) -> Self {
-        debug_assert!(count <= MOST_NODES);
+        debug_assert!(count <= MAX_NODES);
         NodeSet(u32::MAX.checked_shr(32 - count.min(32) as u32).unwrap_or(0))
     }
 
@@ -85,7 +85,7 @@ pub(crate) struct Quorum {
 impl Quorum {
     /// The quorum rule for `nodes` configured nodes.
     pub(crate) fn of(nodes: usize) -> Self {
-        debug_assert!((1..=MOST_NODES).contains(&nodes));
+        debug_assert!((1..=MAX_NODES).contains(&nodes));
         Quorum { nodes }
     }
 
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn two_quorums_always_share_a_node() {
-        for nodes in 1..=MOST_NODES {
+        for nodes in 1..=MAX_NODES {
             let quorum = Quorum::of(nodes);
             assert!(2 * quorum.needed() > nodes);
         }

@@ -1,9 +1,9 @@
 //! One round: a request to all nodes at once, and the verdict on their votes (P1, P3, P4).
 //!
 //! ```text
-//!  begin ─► hand(node)* ─► vote(node, …)* ─► verdict ─► Open
+//!  begin ─► sent(node)* ─► vote(node, …)* ─► verdict ─► Open
 //!                                               ├─────► Granted { deadline }
-//!                                               └─────► Failed(Shortfall), then owed() is released
+//!                                               └─────► Failed(Shortfall), then rollback_nodes() is released
 //! ```
 //!
 //! A round is decided as soon as its result is certain: at the quorum-th counted grant, or when the grants can
@@ -93,7 +93,7 @@ impl Round {
     }
 
     /// The request was sent to `node`, which may set the key from now on, whatever it replies.
-    pub(crate) fn hand(&mut self, node: usize) {
+    pub(crate) fn sent(&mut self, node: usize) {
         self.sent.insert(node);
     }
 
@@ -148,7 +148,7 @@ impl Round {
 
     /// The nodes that a rollback must go to (P3): all that were sent the request, except those that refused. An
     /// unknown outcome is not a refusal.
-    pub(crate) fn owed(&self) -> NodeSet {
+    pub(crate) fn rollback_nodes(&self) -> NodeSet {
         self.sent.minus(self.refused)
     }
 

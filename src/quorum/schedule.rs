@@ -117,7 +117,7 @@ impl Schedule {
     }
 
     /// Brings the first extension forward by `span`, where one is due after each `every`.
-    pub(crate) fn hasten(&mut self, span: Duration, every: Duration) {
+    pub(crate) fn bring_forward(&mut self, span: Duration, every: Duration) {
         if self.next < self.deadline {
             self.next = self.next.before(span).floor(tick(every));
         }
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn the_first_extension_can_be_brought_forward_to_a_moment_that_others_share() {
         let mut lease = lease(None);
-        lease.hasten(ms(100), ms(300));
+        lease.bring_forward(ms(100), ms(300));
         // A 64th of the period is 4.6875 ms, and 42 of them are less than 200 ms.
         let shared = Instant::from_nanos(196_875_000);
         assert_eq!(lease.step(at(196)), Step::Sleep(shared));
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn where_nothing_is_extended_nothing_is_brought_forward_or_tried_again() {
         let mut lease = Schedule::granted(at(0), at(901), None, None);
-        lease.hasten(Duration::MAX, ms(300));
+        lease.bring_forward(Duration::MAX, ms(300));
         assert_eq!(lease.step(at(500)), Step::Sleep(at(900)));
         // By hand, and in vain.
         lease.begin();

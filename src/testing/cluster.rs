@@ -16,7 +16,7 @@ use crate::config::{Config, Settings};
 use crate::driver::{self, Peer, Socket};
 use crate::error::ConfigError;
 use crate::proto::key;
-use crate::quorum::nodes::MOST_NODES;
+use crate::quorum::nodes::MAX_NODES;
 
 /// Nodes in memory, without latency and in good health until a test says otherwise.
 ///
@@ -91,7 +91,7 @@ impl Cluster {
             }
         };
         Cluster {
-            nodes: (0..nodes.clamp(1, MOST_NODES)).map(node).collect(),
+            nodes: (0..nodes.clamp(1, MAX_NODES)).map(node).collect(),
             clock,
             clients: Arc::default(),
         }

@@ -216,7 +216,7 @@ impl LockContext<'_> {
             return broken("only a round in flight is granted");
         };
         if let Some(sample) = round.rtt_sample(now) {
-            self.parts.rtt.took(sample);
+            self.parts.rtt.record(sample);
         }
         self.parts.outbox.count(Meter::Round(Ended::Granted));
         self.dismiss_served(now);

@@ -129,7 +129,7 @@ impl LockContext<'_> {
             subscribed: false,
             listening: false,
             freed: false,
-            trip: Duration::ZERO,
+            rtt: Duration::ZERO,
         };
         let id = reader.id;
         self.enqueue(reader, Position::Second);

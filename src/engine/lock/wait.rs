@@ -24,7 +24,7 @@ use crate::engine::waiters::Waiter;
 use crate::engine::wake::answer;
 use crate::error::Vote;
 use crate::proto::{Notification, Op};
-use crate::quorum::{Contested, Failed, Hint, Next, Shortfall, next_look};
+use crate::quorum::{Contested, Failed, Hint, Next, Shortfall, next_check};
 
 /// From a failed round to the next one.
 impl LockContext<'_> {
@@ -37,7 +37,7 @@ impl LockContext<'_> {
         let refusal = round.refusal(why, self.parts, now);
         let contended = why == Shortfall::Contended;
         if let Some(sample) = round.rtt_sample(now).filter(|_| contended) {
-            self.parts.rtt.took(sample);
+            self.parts.rtt.record(sample);
         }
         self.roll_back(&round, now);
         if round.attaches() {
@@ -86,7 +86,7 @@ impl LockContext<'_> {
             subscribed: contention.is_some_and(Contention::is_subscribed),
             listening: contention.is_some_and(Contention::is_listening),
             freed: contention.is_some_and(Contention::was_released),
-            trip: self.parts.rtt.mean(),
+            rtt: self.parts.rtt.mean(),
         };
         // If readers hold the lock, an overdue reader may still get it, so overdue callers are answered only
         // once it is clear that a writer goes on waiting ahead of them.
@@ -200,7 +200,7 @@ impl LockContext<'_> {
                     && first.rounds() > 0
                 {
                     let ttl = first.spec.terms.timing.ttl();
-                    self.await_release(next_look(now, Some(left), ttl, rtt, jitter));
+                    self.await_release(next_check(now, Some(left), ttl, rtt, jitter));
                 }
             }
             _ => {}

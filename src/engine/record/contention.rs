@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 use crate::proto::{ContenderId, Notification, RequestId};
-use crate::quorum::backoff::part;
-use crate::quorum::{Hint, Notes, Quorum};
+use crate::quorum::backoff::fraction;
+use crate::quorum::{Hint, Notifications, Quorum};
 
 /// How long this knowledge, and the subscription, are kept after the last caller needed them. Clients that take
 /// turns thus do not subscribe again for each turn.
 const LINGER: Duration = Duration::from_millis(250);
 
 pub(crate) struct Contention {
-    notifications: Notes,
+    notifications: Notifications,
     subscribed: bool,
     /// The number of other clients that wait, as the nodes last reported it.
     others: u32,
@@ -37,7 +37,7 @@ impl Contention {
     pub(crate) fn new(quorum: Quorum) -> Box<Self> {
         let long_ago = Instant::from_nanos(0);
         Box::new(Contention {
-            notifications: Notes::new(quorum),
+            notifications: Notifications::new(quorum),
             subscribed: false,
             others: 0,
             reported_by: 0,
@@ -172,7 +172,7 @@ impl Contention {
 
     /// A random delay before a try, which gives every contender the chance to be first.
     pub(crate) fn delay(&self, rtt: Duration, jitter: u64) -> Duration {
-        part(contention_window(self.others, self.losses, rtt), jitter)
+        fraction(contention_window(self.others, self.losses, rtt), jitter)
     }
 
     /// How long a caller leaves the free lock to other clients before it tries.
@@ -219,7 +219,7 @@ impl Contention {
     pub(crate) fn keep_rivals_only(&mut self, quorum: Quorum) {
         self.subscribed = false;
         self.idle_since = Instant::FAR;
-        self.notifications = Notes::new(quorum);
+        self.notifications = Notifications::new(quorum);
     }
 }
 

@@ -63,7 +63,7 @@ impl PendingExtension {
                 let was_missing = presence.is_missing(node);
                 match presence.stands(node, self.until, has_vote, now) {
                     false => Renewal::Uncounted,
-                    true if was_missing && *reply == Reply::Restored => Renewal::Mended,
+                    true if was_missing && *reply == Reply::Restored => Renewal::Restored,
                     true => Renewal::Renewed,
                 }
             }
@@ -81,7 +81,7 @@ impl PendingExtension {
             _ => presence.heard(node),
         }
         match renewal {
-            Renewal::Renewed | Renewal::Mended | Renewal::Uncounted => presence.found(node),
+            Renewal::Renewed | Renewal::Restored | Renewal::Uncounted => presence.found(node),
             Renewal::Deleted => presence.missed(node, has_vote),
             Renewal::Taken => presence.taken(node),
             Renewal::Failed => {}

@@ -23,7 +23,7 @@ use crate::engine::spec::Spec;
 use crate::engine::wake::answer;
 use crate::error::{ExtendError, Loss};
 use crate::proto::{Op, OwnerToken, Reply, RequestId};
-use crate::quorum::backoff::part;
+use crate::quorum::backoff::fraction;
 use crate::quorum::{
     BLOCK, Cause, FencingToken, NodeSet, Outcome, Presence, Schedule, Step, Timing, block_end,
 };
@@ -97,7 +97,7 @@ impl Lease {
         let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
         if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_FROM) {
             // Leases that were acquired together have consecutive ids, which swapping the bytes scatters.
-            schedule.hasten(part(every / 2, round.id().swap_bytes()), every);
+            schedule.bring_forward(fraction(every / 2, round.id().swap_bytes()), every);
         }
         let voters = parts.nodes.voters_since(started, now);
         let mut presence = Presence::granted(quorum, tally.granted(), voters, deadline);
@@ -110,7 +110,7 @@ impl Lease {
                 now.after(longest + parts.config.drift.allowance(longest)),
             )
         } else {
-            presence.may_be_on(tally.owed());
+            presence.may_be_on(tally.rollback_nodes());
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
         };
         parts.leases += 1;
@@ -582,5 +582,5 @@ impl Lease {
 /// attempts fit into the remaining validity, and random, so that clients do not retry in step.
 fn retry_delay(timing: &Timing, jitter: u64) -> Duration {
     let longest = timing.node_timeout() / 2;
-    longest / 2 + part(longest / 2, jitter)
+    longest / 2 + fraction(longest / 2, jitter)
 }

@@ -73,7 +73,7 @@ impl PendingRelease {
 
     /// The rollback of a round, for all nodes that were asked and did not refuse. `None` if there are none.
     pub(crate) fn of_round(round: &PendingRound, quorum: Quorum, now: Instant) -> Option<Self> {
-        let targets = round.tally().owed();
+        let targets = round.tally().rollback_nodes();
         let expired_at = round.spec().terms.timing.gone(now);
         (!round.attaches() && !targets.is_empty()).then(|| PendingRelease {
             absent: quorum.all().minus(targets),

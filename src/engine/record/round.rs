@@ -99,7 +99,7 @@ impl PendingRound {
             if let Some(fault) = parts.nodes.skip_reason(node, now) {
                 self.count(node, Reply::NotSent(fault), parts);
             } else {
-                self.tally.hand(node);
+                self.tally.sent(node);
                 self.request(node, contended, parts, now);
             }
         }

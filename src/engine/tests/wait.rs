@@ -82,7 +82,7 @@ fn deadline_right_after_a_release_gets_one_more_round() {
     scene.wait_for_the_holder();
     scene.engine.parts.random.jitter = Box::new(|| u64::MAX);
     scene.after(ms(895));
-    scene.engine.parts.rtt.took(ms(80));
+    scene.engine.parts.rtt.record(ms(80));
     for node in 0..2 {
         let (key, notification) = (Arc::from(&b"{job}"[..]), Notification::Released);
         scene.event(node, Event::Notification { key, notification });
@@ -113,7 +113,7 @@ fn a_caller_who_can_wait_does_not_try_where_others_wait() {
 fn yielded_turn_is_not_a_refusal_for_other_callers() {
     let mut scene = Scene::new();
     scene.crowd();
-    scene.engine.parts.rtt.took(ms(80));
+    scene.engine.parts.rtt.record(ms(80));
     let _left = scene.acquire(Wait::InTurn);
     let _outcome = scene.acquire(Wait::For(ms(5)));
     scene.after(ms(5));

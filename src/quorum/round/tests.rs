@@ -21,7 +21,7 @@ fn timing() -> Timing {
 fn round(nodes: usize) -> (Round, NodeSet) {
     let quorum = Quorum::of(nodes);
     let mut round = Round::begin(at(100), quorum, timing());
-    (0..nodes).for_each(|node| round.hand(node));
+    (0..nodes).for_each(|node| round.sent(node));
     (round, quorum.all())
 }
 
@@ -104,7 +104,7 @@ fn every_round_of_five_nodes_is_judged_right_and_early() {
         // A late grant changes no verdict, and its node is owed a release (P3).
         for (node, part) in parts.iter().enumerate() {
             let refused = round.refused.contains(node);
-            assert_eq!(round.owed().contains(node), !refused);
+            assert_eq!(round.rollback_nodes().contains(node), !refused);
             if *part == Part::Late && grants < 3 {
                 let before = round.verdict(at(150), all);
                 let mut later = round.clone();
@@ -114,7 +114,7 @@ fn every_round_of_five_nodes_is_judged_right_and_early() {
                         || later.verdict(at(151), all) == before
                         || before == Verdict::Failed(Shortfall::Unavailable)
                 );
-                assert!(later.owed().contains(node));
+                assert!(later.rollback_nodes().contains(node));
             }
         }
     }
@@ -128,7 +128,10 @@ fn a_node_never_counts_twice() {
     }
     assert_eq!(round.granted().len(), 1);
     round.vote(2, Vote::Refused);
-    assert!(round.owed().contains(2), "the first answer stands");
+    assert!(
+        round.rollback_nodes().contains(2),
+        "the first answer stands"
+    );
     assert_eq!(round.verdict(at(101), all), Verdict::Open);
 }
 
@@ -251,7 +254,7 @@ fn a_grant_of_a_young_node_waits_for_its_vote() {
     round.vote(2, Vote::Failed);
     let unavailable = Verdict::Failed(Shortfall::Unavailable);
     assert_eq!(round.verdict(at(101), counted), unavailable);
-    assert!(round.owed().contains(1), "what it set must go");
+    assert!(round.rollback_nodes().contains(1), "what it set must go");
 }
 
 #[test]
@@ -322,10 +325,10 @@ fn a_node_that_is_asked_again_has_an_open_vote_and_is_owed_a_release() {
     round.vote(1, Vote::Refused);
     let refused: Vec<_> = round.refused().iter().collect();
     assert_eq!(refused, [0, 1]);
-    assert_eq!(round.owed().iter().collect::<Vec<_>>(), [2]);
+    assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [2]);
     round.ask_again(0);
     assert_eq!(round.refused().iter().collect::<Vec<_>>(), [1]);
-    assert_eq!(round.owed().iter().collect::<Vec<_>>(), [0, 2]);
+    assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [0, 2]);
     assert_eq!(round.verdict(at(101), all), Verdict::Open);
     round.vote(0, Vote::Granted);
     round.vote(2, Vote::Granted);
@@ -337,7 +340,7 @@ fn a_node_that_is_asked_again_has_an_open_vote_and_is_owed_a_release() {
 fn a_node_that_is_asked_again_and_was_not_before_is_owed_a_release() {
     let mut round = Round::begin(at(100), Quorum::of(3), timing());
     round.ask_again(1);
-    assert_eq!(round.owed().iter().collect::<Vec<_>>(), [1]);
+    assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [1]);
 }
 
 #[test]
@@ -350,7 +353,7 @@ fn a_grant_that_is_revoked_is_a_failure_and_owed_a_release_all_the_same() {
     round.revoke(2);
     assert!(round.granted().is_empty());
     assert_eq!(round.answered().iter().collect::<Vec<_>>(), [0, 1]);
-    assert_eq!(round.owed().iter().collect::<Vec<_>>(), [0, 2]);
+    assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [0, 2]);
     round.vote(2, Vote::Granted);
     let verdict = round.verdict(at(101), all);
     assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}");

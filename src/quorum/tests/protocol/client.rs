@@ -92,7 +92,7 @@ impl Client {
         let mut round = Round::begin(at(now), quorum(), scenario.timing(self.number));
         for node in 0..NODES {
             if self.links[node].met {
-                round.hand(node);
+                round.sent(node);
                 self.send(node, Ask::Grant { proposal });
             } else {
                 round.not_sent(node, Vote::Failed);
@@ -274,7 +274,7 @@ impl Client {
         };
         let owed = match scenario.rule {
             Rule::RollbackWhereGranted => asking.round.granted(),
-            _ => asking.round.owed(),
+            _ => asking.round.rollback_nodes(),
         };
         self.let_go(owed);
     }

@@ -33,7 +33,7 @@ impl Hold {
         token: u64,
     ) -> Self {
         let mut presence = Presence::granted(quorum(), round.granted(), counted, deadline);
-        presence.may_be_on(round.owed());
+        presence.may_be_on(round.rollback_nodes());
         Hold {
             schedule: Schedule::granted(round.started(), deadline, None, None),
             presence,
@@ -105,7 +105,7 @@ impl Hold {
         let counts = stands || scenario.rule == Rule::ExtensionCountsAnyNode;
         let renewal = match what {
             Extended::Renewed | Extended::Restored if !counts => Renewal::Uncounted,
-            Extended::Restored if gone => Renewal::Mended,
+            Extended::Restored if gone => Renewal::Restored,
             Extended::Renewed | Extended::Restored => Renewal::Renewed,
             Extended::Taken => Renewal::Taken,
             Extended::Absent if extension.intact.contains(node) => Renewal::Deleted,
@@ -114,7 +114,7 @@ impl Hold {
         extension.votes.vote(node, renewal);
         self.presence.heard(node);
         match renewal {
-            Renewal::Renewed | Renewal::Mended | Renewal::Uncounted => self.presence.found(node),
+            Renewal::Renewed | Renewal::Restored | Renewal::Uncounted => self.presence.found(node),
             Renewal::Deleted => self.presence.missed(node, votes),
             Renewal::Taken => self.presence.taken(node),
             Renewal::Failed => {}

@@ -27,7 +27,7 @@ pub(crate) enum Hint {
 
 /// The notifications for one lock since the last attempt began.
 #[derive(Clone, Debug)]
-pub(crate) struct Notes {
+pub(crate) struct Notifications {
     quorum: Quorum,
     /// The nodes that have confirmed the subscription.
     live: NodeSet,
@@ -39,9 +39,9 @@ pub(crate) struct Notes {
     due: bool,
 }
 
-impl Notes {
+impl Notifications {
     pub(crate) fn new(quorum: Quorum) -> Self {
-        Notes {
+        Notifications {
             quorum,
             live: NodeSet::EMPTY,
             freed: NodeSet::EMPTY,
@@ -127,78 +127,78 @@ mod tests {
 
     const LEFT: Duration = Duration::from_secs(3);
 
-    fn notes() -> Notes {
-        Notes::new(Quorum::of(5))
+    fn notes() -> Notifications {
+        Notifications::new(Quorum::of(5))
     }
 
     #[test]
     fn a_quorum_of_distinct_nodes_says_that_it_is_free() {
-        let mut notes = notes();
-        assert_eq!(notes.freed(0), None);
-        assert_eq!(notes.freed(0), None);
-        assert_eq!(notes.freed(1), None);
-        assert!(!notes.is_due());
-        assert_eq!(notes.freed(4), Some(Hint::Freed));
-        assert!(notes.is_due());
+        let mut notifications = notes();
+        assert_eq!(notifications.freed(0), None);
+        assert_eq!(notifications.freed(0), None);
+        assert_eq!(notifications.freed(1), None);
+        assert!(!notifications.is_due());
+        assert_eq!(notifications.freed(4), Some(Hint::Freed));
+        assert!(notifications.is_due());
         // And once more only after as many.
-        assert_eq!(notes.freed(0), None);
+        assert_eq!(notifications.freed(0), None);
     }
 
     #[test]
     fn a_refusal_makes_the_notes_before_it_stale() {
-        let mut notes = notes();
-        notes.freed(0);
-        notes.freed(1);
-        notes.refused(1);
-        assert_eq!(notes.freed(2), None);
-        assert_eq!(notes.freed(1), Some(Hint::Freed));
+        let mut notifications = notes();
+        notifications.freed(0);
+        notifications.freed(1);
+        notifications.refused(1);
+        assert_eq!(notifications.freed(2), None);
+        assert_eq!(notifications.freed(1), Some(Hint::Freed));
     }
 
     #[test]
     fn an_attempt_uses_up_what_was_heard() {
-        let mut notes = notes();
-        (0..3).for_each(|node| assert!(notes.freed(node).is_none() || node == 2));
-        notes.begin();
-        assert!(!notes.is_due());
-        notes.freed(0);
-        notes.begin();
-        assert_eq!(notes.freed(1), None);
-        assert_eq!(notes.freed(2), None);
-        assert_eq!(notes.freed(0), Some(Hint::Freed));
+        let mut notifications = notes();
+        (0..3).for_each(|node| assert!(notifications.freed(node).is_none() || node == 2));
+        notifications.begin();
+        assert!(!notifications.is_due());
+        notifications.freed(0);
+        notifications.begin();
+        assert_eq!(notifications.freed(1), None);
+        assert_eq!(notifications.freed(2), None);
+        assert_eq!(notifications.freed(0), Some(Hint::Freed));
     }
 
     #[test]
     fn a_quorum_of_grants_to_one_rival_says_that_it_is_taken() {
-        let mut notes = notes();
-        (0..3).for_each(|node| assert!(notes.freed(node).is_none() || node == 2));
-        assert_eq!(notes.taken(0, 7, LEFT), None);
-        assert_eq!(notes.taken(1, 8, LEFT), None);
-        assert_eq!(notes.taken(2, 7, LEFT), None);
-        assert!(notes.is_due());
-        let taken = notes.taken(3, 7, LEFT / 2);
+        let mut notifications = notes();
+        (0..3).for_each(|node| assert!(notifications.freed(node).is_none() || node == 2));
+        assert_eq!(notifications.taken(0, 7, LEFT), None);
+        assert_eq!(notifications.taken(1, 8, LEFT), None);
+        assert_eq!(notifications.taken(2, 7, LEFT), None);
+        assert!(notifications.is_due());
+        let taken = notifications.taken(3, 7, LEFT / 2);
         assert_eq!(taken, Some(Hint::Taken { left: LEFT }));
-        assert!(!notes.is_due());
+        assert!(!notifications.is_due());
     }
 
     #[test]
     fn a_key_that_was_let_go_is_not_taken_any_more() {
-        let mut notes = notes();
-        notes.taken(0, 7, LEFT);
-        notes.taken(1, 7, LEFT);
-        notes.freed(1);
-        assert_eq!(notes.taken(2, 7, LEFT), None);
+        let mut notifications = notes();
+        notifications.taken(0, 7, LEFT);
+        notifications.taken(1, 7, LEFT);
+        notifications.freed(1);
+        assert_eq!(notifications.taken(2, 7, LEFT), None);
     }
 
     #[test]
     fn a_node_that_begins_to_tell_may_have_missed_a_note() {
-        let mut notes = notes();
-        assert!(!notes.is_live());
-        assert_eq!(notes.confirmed(0), None);
-        assert_eq!(notes.confirmed(1), None);
-        assert!(!notes.is_live());
-        assert_eq!(notes.confirmed(2), Some(Hint::Freed));
-        assert!(notes.is_live() && notes.hears(1));
-        notes.cut(1);
-        assert!(!notes.is_live() && !notes.hears(1));
+        let mut notifications = notes();
+        assert!(!notifications.is_live());
+        assert_eq!(notifications.confirmed(0), None);
+        assert_eq!(notifications.confirmed(1), None);
+        assert!(!notifications.is_live());
+        assert_eq!(notifications.confirmed(2), Some(Hint::Freed));
+        assert!(notifications.is_live() && notifications.hears(1));
+        notifications.cut(1);
+        assert!(!notifications.is_live() && !notifications.hears(1));
     }
 }

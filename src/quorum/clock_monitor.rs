@@ -28,7 +28,7 @@ struct Baseline {
 
 /// The last known time of each node, and which of them were ahead.
 #[derive(Clone, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct ClockMonitor {
     quorum: Quorum,
     drift: Drift,
     baselines: Vec<Option<Baseline>>,
@@ -42,9 +42,9 @@ pub(crate) struct Pace {
     due: Instant,
 }
 
-impl Pace {
+impl ClockMonitor {
     pub(crate) fn new(quorum: Quorum, drift: Drift, patience: Duration, memory: Duration) -> Self {
-        Pace {
+        ClockMonitor {
             quorum,
             drift,
             baselines: vec![None; quorum.nodes()],
@@ -101,7 +101,7 @@ impl Pace {
 
     /// Records that `node` is ahead at `now`. Returns whether a quorum was ahead recently, which means that
     /// this process was paused. A node that had to reconnect reports it later than the others.
-    pub(crate) fn stood_still(&mut self, node: usize, now: Instant) -> bool {
+    pub(crate) fn is_local_pause(&mut self, node: usize, now: Instant) -> bool {
         if let Some(until) = self.ahead_until.get_mut(node) {
             *until = now.after(self.memory);
         }
@@ -122,7 +122,7 @@ impl Pace {
 
     /// Takes the nodes whose clocks are judged by `now` to have been set forward, because too few were ahead
     /// for a local pause.
-    pub(crate) fn set_forward(&mut self, now: Instant) -> NodeSet {
+    pub(crate) fn take_jumped(&mut self, now: Instant) -> NodeSet {
         if self.due > now {
             return NodeSet::EMPTY;
         }
@@ -130,7 +130,7 @@ impl Pace {
         std::mem::take(&mut self.open)
     }
 
-    /// When [`Pace::set_forward`] has nodes to return.
+    /// When [`ClockMonitor::take_jumped`] has nodes to return.
     pub(crate) fn due(&self) -> Instant {
         self.due
     }
@@ -150,8 +150,8 @@ mod tests {
     }
 
     /// With an allowance of 5 ms, whatever the span.
-    fn pace() -> Pace {
-        Pace::new(
+    fn clock_monitor() -> ClockMonitor {
+        ClockMonitor::new(
             Quorum::of(3),
             Drift::new(0.0, ms(5)).unwrap(),
             ms(50),
@@ -161,98 +161,110 @@ mod tests {
 
     #[test]
     fn a_clock_that_keeps_pace_is_not_ahead() {
-        let mut pace = pace();
-        assert!(!pace.is_ahead(0, ms(5000), at(100), at(110)));
-        assert!(!pace.is_ahead(0, ms(6000), at(1100), at(1110)));
+        let mut clock_monitor = clock_monitor();
+        assert!(!clock_monitor.is_ahead(0, ms(5000), at(100), at(110)));
+        assert!(!clock_monitor.is_ahead(0, ms(6000), at(1100), at(1110)));
     }
 
     #[test]
     fn a_standstill_of_ours_shows_as_a_node_that_is_ahead() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(5000), at(100), at(110));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(5000), at(100), at(110));
         // From 100 to 210 are 110 ms here, and 2 s there.
-        assert!(pace.is_ahead(0, ms(7000), at(200), at(210)));
+        assert!(clock_monitor.is_ahead(0, ms(7000), at(200), at(210)));
         // The jump is the new baseline, and is told once.
-        assert!(!pace.is_ahead(0, ms(7100), at(300), at(310)));
+        assert!(!clock_monitor.is_ahead(0, ms(7100), at(300), at(310)));
     }
 
     #[test]
     fn the_round_trip_and_the_allowance_are_no_jump() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(5000), at(100), at(190));
-        assert!(!pace.is_ahead(0, ms(5115), at(200), at(210)));
-        let mut pace = self::pace();
-        pace.is_ahead(0, ms(5000), at(100), at(190));
-        assert!(pace.is_ahead(0, ms(5116), at(200), at(210)));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(5000), at(100), at(190));
+        assert!(!clock_monitor.is_ahead(0, ms(5115), at(200), at(210)));
+        let mut clock_monitor = self::clock_monitor();
+        clock_monitor.is_ahead(0, ms(5000), at(100), at(190));
+        assert!(clock_monitor.is_ahead(0, ms(5116), at(200), at(210)));
     }
 
     #[test]
     fn a_quorum_that_is_ahead_means_that_we_stood_still_and_fewer_that_clocks_were_set() {
-        let mut pace = pace();
-        assert!(!pace.stood_still(2, at(100)));
-        assert_eq!((pace.due(), pace.set_forward(at(149)).len()), (at(150), 0));
-        assert!(pace.set_forward(at(150)).contains(2));
+        let mut clock_monitor = clock_monitor();
+        assert!(!clock_monitor.is_local_pause(2, at(100)));
         assert_eq!(
-            (pace.due(), pace.set_forward(at(151)).len()),
+            (
+                clock_monitor.due(),
+                clock_monitor.take_jumped(at(149)).len()
+            ),
+            (at(150), 0)
+        );
+        assert!(clock_monitor.take_jumped(at(150)).contains(2));
+        assert_eq!(
+            (
+                clock_monitor.due(),
+                clock_monitor.take_jumped(at(151)).len()
+            ),
             (Instant::FAR, 0)
         );
         // Told late, and then too late.
-        assert!(pace.clone().stood_still(0, at(5099)));
-        assert!(!pace.stood_still(0, at(5100)));
-        assert!(pace.stood_still(1, at(5101)));
-        assert!(!pace.stood_still(0, at(5102)), "it is told once");
+        assert!(clock_monitor.clone().is_local_pause(0, at(5099)));
+        assert!(!clock_monitor.is_local_pause(0, at(5100)));
+        assert!(clock_monitor.is_local_pause(1, at(5101)));
+        assert!(
+            !clock_monitor.is_local_pause(0, at(5102)),
+            "it is told once"
+        );
     }
 
     #[test]
     fn an_overlapping_older_answer_is_no_baseline() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(7000), at(2000), at(2010));
-        assert!(!pace.is_ahead(0, ms(9000), at(1000), at(4000)));
-        assert!(!pace.is_ahead(0, ms(9000), at(4000), at(4010)));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(7000), at(2000), at(2010));
+        assert!(!clock_monitor.is_ahead(0, ms(9000), at(1000), at(4000)));
+        assert!(!clock_monitor.is_ahead(0, ms(9000), at(4000), at(4010)));
     }
 
     #[test]
     fn an_older_answer_judges_nothing_and_one_of_the_same_moment_does() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(7000), at(2000), at(2010));
-        assert!(!pace.is_ahead(0, ms(12_000), at(1000), at(4000)));
-        assert!(pace.is_ahead(0, ms(9000), at(2000), at(2010)));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(7000), at(2000), at(2010));
+        assert!(!clock_monitor.is_ahead(0, ms(12_000), at(1000), at(4000)));
+        assert!(clock_monitor.is_ahead(0, ms(9000), at(2000), at(2010)));
     }
 
     #[test]
     fn an_answer_that_took_long_hides_no_standstill() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(5000), at(100), at(110));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(5000), at(100), at(110));
         // Two seconds pass unnoticed, and the answer from after them comes after another two.
-        assert!(!pace.is_ahead(0, ms(7100), at(200), at(2210)));
-        assert!(pace.is_ahead(0, ms(9110), at(2210), at(2220)));
+        assert!(!clock_monitor.is_ahead(0, ms(7100), at(200), at(2210)));
+        assert!(clock_monitor.is_ahead(0, ms(9110), at(2210), at(2220)));
     }
 
     #[test]
     fn clocks_that_run_apart_within_the_factor_are_not_ahead() {
         let drift = Drift::new(0.01, ms(0)).unwrap();
-        let mut pace = Pace::new(Quorum::of(3), drift, ms(50), ms(5000));
-        pace.is_ahead(0, ms(5000), at(1000), at(1000));
-        assert!(!pace.is_ahead(0, ms(15_100), at(11_000), at(11_000)));
-        assert!(pace.is_ahead(0, ms(25_211), at(21_000), at(21_000)));
+        let mut clock_monitor = ClockMonitor::new(Quorum::of(3), drift, ms(50), ms(5000));
+        clock_monitor.is_ahead(0, ms(5000), at(1000), at(1000));
+        assert!(!clock_monitor.is_ahead(0, ms(15_100), at(11_000), at(11_000)));
+        assert!(clock_monitor.is_ahead(0, ms(25_211), at(21_000), at(21_000)));
     }
 
     #[test]
     fn what_was_known_before_anything_was_held_judges_nothing() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(5000), at(100), at(110));
-        pace.is_ahead(1, ms(5000), at(200), at(210));
-        pace.forget_before(at(200));
-        assert!(!pace.is_ahead(0, ms(7000), at(300), at(310)));
-        assert!(pace.is_ahead(1, ms(7000), at(300), at(310)));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(5000), at(100), at(110));
+        clock_monitor.is_ahead(1, ms(5000), at(200), at(210));
+        clock_monitor.forget_before(at(200));
+        assert!(!clock_monitor.is_ahead(0, ms(7000), at(300), at(310)));
+        assert!(clock_monitor.is_ahead(1, ms(7000), at(300), at(310)));
     }
 
     #[test]
     fn a_clock_set_back_is_not_ahead_until_it_is_set_right() {
-        let mut pace = pace();
-        pace.is_ahead(0, ms(7000), at(100), at(110));
-        assert!(!pace.is_ahead(0, ms(1000), at(200), at(900)));
-        assert!(pace.is_ahead(0, ms(7900), at(1000), at(1010)));
+        let mut clock_monitor = clock_monitor();
+        clock_monitor.is_ahead(0, ms(7000), at(100), at(110));
+        assert!(!clock_monitor.is_ahead(0, ms(1000), at(200), at(900)));
+        assert!(clock_monitor.is_ahead(0, ms(7900), at(1000), at(1010)));
     }
 
     proptest! {
@@ -266,7 +278,7 @@ mod tests {
             rate in -10_000i64..=10_000,
         ) {
             let drift = Drift::new(0.01, ms(1)).unwrap();
-            let mut pace = Pace::new(Quorum::of(1), drift, ms(50), ms(5000));
+            let mut clock_monitor = ClockMonitor::new(Quorum::of(1), drift, ms(50), ms(5000));
             let mut now = 1_000;
             let mut answers = Vec::new();
             for (index, (pause, there, back, held)) in asks.into_iter().enumerate() {
@@ -281,9 +293,9 @@ mod tests {
                 let node = 90_000_000_000 + gone.saturating_add_signed(gone as i64 / 1_000_000 * rate);
                 let node = Duration::from_micros(node);
                 if !held {
-                    pace.forget_before(at(sent));
+                    clock_monitor.forget_before(at(sent));
                 }
-                let ahead = pace.is_ahead(0, node, at(sent), at(received));
+                let ahead = clock_monitor.is_ahead(0, node, at(sent), at(received));
                 prop_assert!(!ahead, "sent {sent}, seen {seen}, received {received}");
             }
         }
@@ -293,12 +305,12 @@ mod tests {
         fn clocks_that_run_alike_never_raise_an_alarm(
             trips in prop::collection::vec((0u64..500, 0u64..200, 0u64..200), 2..40),
         ) {
-            let mut pace = pace();
+            let mut clock_monitor = clock_monitor();
             let mut now = 1000;
             for (pause, there, back) in trips {
                 now += pause;
                 let (sent, seen, received) = (now, now + there, now + there + back);
-                let ahead = pace.is_ahead(0, ms(90_000 + seen), at(sent), at(received));
+                let ahead = clock_monitor.is_ahead(0, ms(90_000 + seen), at(sent), at(received));
                 prop_assert!(!ahead);
                 now = received;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// A running mean of the time from a round's first request to its decision.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Trip(Duration);
+pub(crate) struct RttEstimator(Duration);
 
 /// Shorter delays gain nothing, because thread scheduling alone varies by this much.
 const MIN_RTT: Duration = Duration::from_micros(200);
@@ -12,15 +12,15 @@ const MIN_RTT: Duration = Duration::from_micros(200);
 /// Each sample contributes one part in this many to the mean.
 const WEIGHT: u32 = 8;
 
-impl Default for Trip {
+impl Default for RttEstimator {
     fn default() -> Self {
-        Trip(Duration::from_millis(1))
+        RttEstimator(Duration::from_millis(1))
     }
 }
 
-impl Trip {
+impl RttEstimator {
     /// Adds the duration of one round.
-    pub(crate) fn took(&mut self, time: Duration) {
+    pub(crate) fn record(&mut self, time: Duration) {
         self.0 = self.0 - self.0 / WEIGHT + time / WEIGHT;
     }
 
@@ -36,18 +36,18 @@ mod tests {
 
     #[test]
     fn an_eighth_of_it_is_the_last_round() {
-        let mut trip = Trip::default();
-        assert_eq!(trip.mean(), Duration::from_millis(1));
-        trip.took(Duration::from_millis(9));
-        assert_eq!(trip.mean(), Duration::from_millis(2));
+        let mut rtt = RttEstimator::default();
+        assert_eq!(rtt.mean(), Duration::from_millis(1));
+        rtt.record(Duration::from_millis(9));
+        assert_eq!(rtt.mean(), Duration::from_millis(2));
     }
 
     #[test]
     fn it_follows_what_is_measured_and_has_a_floor() {
-        let mut trip = Trip::default();
-        (0..100).for_each(|_| trip.took(Duration::from_millis(10)));
-        assert!(trip.mean().abs_diff(Duration::from_millis(10)) < Duration::from_micros(100));
-        (0..200).for_each(|_| trip.took(Duration::from_micros(3)));
-        assert_eq!(trip.mean(), MIN_RTT);
+        let mut rtt = RttEstimator::default();
+        (0..100).for_each(|_| rtt.record(Duration::from_millis(10)));
+        assert!(rtt.mean().abs_diff(Duration::from_millis(10)) < Duration::from_micros(100));
+        (0..200).for_each(|_| rtt.record(Duration::from_micros(3)));
+        assert_eq!(rtt.mean(), MIN_RTT);
     }
 }
