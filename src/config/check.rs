@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use super::duration::show;
 use super::node::NodeAddress;
 use super::settings::Settings;
 use super::table::Values;
-use super::value::show;
 use super::{Config, NODES};
 use crate::error::{ConfigError, Origin};
 use crate::proto::key;
@@ -73,10 +73,7 @@ impl Config {
             let error = ConfigError::new("no node is given", remedy);
             return Err(error.of(NODES, "", &self.nodes_origin));
         }
-        if count > MAX_NODES {
-            let error = ConfigError::new(format!("are more than {MAX_NODES}"), "5 are usual");
-            return Err(error.of(NODES, &format!("{count} nodes"), &self.nodes_origin));
-        }
+        check_node_count(count, &self.nodes_origin)?;
         let mut addresses: Vec<NodeAddress> = Vec::with_capacity(count);
         for (index, node) in self.nodes.iter().enumerate() {
             let name = format!("{NODES}[{index}]");
@@ -136,7 +133,11 @@ impl Values {
         }
         if self.retry_attempts == Some(0) {
             let problem = "an acquire makes at least one attempt";
-            return wrong("retry.attempts", problem, "write 1 for no retry");
+            return wrong(
+                "retry.attempts",
+                problem,
+                "write 1 for no retry, or \"unlimited\"",
+            );
         }
         if self.retry_delay > self.retry_max_delay {
             let problem = "retry.delay is longer than retry.max_delay";
@@ -152,7 +153,11 @@ impl Values {
             Some(drift) if self.drift_factor < 1.0 => Ok(drift),
             _ => {
                 let problem = "is not a number from 0 to below 1";
-                wrong("drift.factor", problem, "write 0.01 for one percent")
+                wrong(
+                    "drift.factor",
+                    problem,
+                    "write 0.01 or \"1%\" for one percent",
+                )
             }
         }
     }
@@ -203,6 +208,16 @@ impl Values {
             None => error,
         }
     }
+}
+
+/// # Errors
+/// There are more nodes than a client supports.
+pub(super) fn check_node_count(count: usize, origin: &Origin) -> Result<(), ConfigError> {
+    if count <= MAX_NODES {
+        return Ok(());
+    }
+    let error = ConfigError::new(format!("are more than {MAX_NODES}"), "5 are usual");
+    Err(error.of(NODES, &format!("{count} nodes"), origin))
 }
 
 /// Whether there can be a lock on `resource`.

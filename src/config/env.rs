@@ -2,7 +2,8 @@
 
 use std::env;
 
-use super::names::{RETIRED, nearest, unknown};
+use super::fingerprint::SHARED;
+use super::names::{RETIRED, canonical, nearest, unknown};
 use super::table::NAMES;
 use super::{Config, NODES};
 use crate::error::{ConfigError, Origin};
@@ -44,7 +45,11 @@ impl Config {
     ///
     /// The variable of a setting is `QUORUMLOCK_` and its name in capitals, with `_` for the dot:
     /// `QUORUMLOCK_TTL=5s`, `QUORUMLOCK_RETRY_MAX_DELAY=200ms`. `QUORUMLOCK_NODES` contains the URLs
-    /// of all nodes with commas between them; write a comma in a password as `%2C`.
+    /// of all nodes separated by commas, semicolons or white space.
+    ///
+    /// Quotes and line ends around a value are ignored, except in `prefix`, where they are an error.
+    /// Words and units may have any letter case. A duration is `90s`, `1m 30s`, `PT1M30S` or `00:01:30`,
+    /// a boolean may be `yes`, `on` or `1`, and `drift.factor` may be `2%`.
     ///
     /// Another variable that begins with `QUORUMLOCK_` is not an error but one of
     /// [`Config::warnings`].
@@ -84,30 +89,54 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         let passwords = self.nodes.iter().flat_map(|node| node.password_variables());
         let passwords: Vec<String> = passwords.map(str::to_owned).collect();
-        for (variable, value) in variables {
-            let Some(tail) = variable.strip_prefix(PREFIX) else {
-                continue;
-            };
-            let origin = Origin::Env(variable.as_str().into());
-            if let Some((name, _)) = NAMES.iter().find(|(name, _)| in_capitals(name) == tail) {
-                self.set(name, &value, &origin)?;
-                continue;
-            }
-            if tail == in_capitals(RETIRED) {
-                self.ignore_retired(&variable, &origin);
-                continue;
-            }
-            let mut others = NON_SETTINGS.split(' ');
-            let is_other = others.any(|other| format!("{tail}_").starts_with(&format!("{other}_")));
-            // Kubernetes sets such variables in every pod if a service is named `quorumlock`.
-            let is_service = tail
-                .split('_')
-                .any(|word| matches!(word, "SERVICE" | "PORT"));
-            if !is_other && !is_service && !passwords.contains(&variable) {
-                let near = nearest(tail).map(|name| format!("{PREFIX}{}", in_capitals(name)));
-                self.warnings.push(unknown(&variable, &origin, near));
-            }
+        let (ours, mut respelled): (Vec<_>, Vec<_>) = (variables.into_iter())
+            .filter(|(variable, _)| variable.to_ascii_uppercase().starts_with(PREFIX))
+            .filter(|(variable, _)| !passwords.contains(variable) || exact(variable).is_some())
+            .partition(|(variable, _)| exact(variable).is_some());
+        for (variable, value) in &ours {
+            let name = exact(variable).unwrap_or_default();
+            self.set(name, value, &Origin::Env(variable.as_str().into()))?;
+        }
+        // The order of the environment is arbitrary, and must not decide between two spellings.
+        respelled.sort();
+        for (variable, value) in respelled {
+            self.set_respelled(&variable, &value);
         }
         Ok(self)
     }
+
+    /// Handles a variable that has our prefix but is not exactly the variable of a setting.
+    ///
+    /// Released versions ignore such a variable. So it never becomes an error, and it never changes a
+    /// setting that this client must share with clients of those versions.
+    fn set_respelled(&mut self, variable: &str, value: &str) {
+        let origin = Origin::Env(variable.into());
+        let tail = variable[PREFIX.len()..].to_ascii_uppercase();
+        if tail == in_capitals(RETIRED) {
+            return self.ignore_retired(variable, &origin);
+        }
+        let is_free = |name: &&str| match *name {
+            NODES => self.nodes.is_empty(),
+            name => !SHARED.contains(&name) && !matches!(self.values.origin(name), Origin::Env(_)),
+        };
+        let name = canonical(&tail).filter(is_free);
+        if name.is_some_and(|name| self.set(name, value, &origin).is_ok()) {
+            return;
+        }
+        let mut others = NON_SETTINGS.split(' ');
+        let is_other = others.any(|other| format!("{tail}_").starts_with(&format!("{other}_")));
+        // Kubernetes sets such variables in every pod if a service is named `quorumlock`.
+        let is_service = tail.split('_').any(|it| matches!(it, "SERVICE" | "PORT"));
+        if !is_other && !is_service {
+            let near = nearest(&tail).map(|name| format!("{PREFIX}{}", in_capitals(name)));
+            self.warnings.push(unknown(variable, &origin, near));
+        }
+    }
+}
+
+/// The setting whose variable has exactly this name.
+fn exact(variable: &str) -> Option<&'static str> {
+    let tail = variable.strip_prefix(PREFIX)?;
+    let mut names = NAMES.iter().map(|(name, _)| *name);
+    names.find(|name| in_capitals(name) == tail)
 }

@@ -17,15 +17,21 @@ use std::time::Duration;
 
 use futures::FutureExt;
 
+mod advice;
 mod check;
+mod duration;
 mod env;
+mod export;
 #[cfg(feature = "serde")]
 mod file;
+mod fingerprint;
+mod list;
 mod names;
 mod node;
 mod prefix;
 mod settings;
 mod table;
+mod text;
 mod url;
 mod value;
 
@@ -34,10 +40,10 @@ use crate::error::{ConfigError, Origin};
 use crate::net::hook::{Connected, Credentials, Hooks};
 
 pub(crate) use check::{check_resource, check_shared};
+pub(crate) use duration::show;
 pub(crate) use node::Location;
 pub use node::Node;
 pub(crate) use settings::Settings;
-pub(crate) use value::show;
 
 /// Settings that only apply to Redis and Valkey.
 const REDIS_ONLY: [&str; 2] = ["restart_guard", "restart_delay"];
@@ -82,6 +88,8 @@ impl Config {
     /// `postgres`), or those of an etcd cluster, `etcd://` (feature `etcd`), or of ZooKeeper, `zookeeper://`
     /// (feature `zookeeper`). See [`Node`] for nodes that need more than a URL.
     ///
+    /// One string may hold several nodes, as in `"redis://a, redis://b"` or `"etcd://a,b,c"`.
+    ///
     /// Give the same list to every client of one set of locks: two clients with different lists may
     /// both find a majority.
     ///
@@ -93,7 +101,11 @@ impl Config {
     /// ```
     pub fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Config {
-            nodes: urls.into_iter().map(Node::url).collect(),
+            nodes: urls
+                .into_iter()
+                .map(Node::url)
+                .flat_map(Node::split)
+                .collect(),
             nodes_origin: Origin::Code,
             ..Config::default()
         }
@@ -101,7 +113,7 @@ impl Config {
 
     /// Adds one node.
     pub fn node(mut self, node: impl Into<Node>) -> Self {
-        self.nodes.push(node.into());
+        self.nodes.extend(node.into().split());
         self.nodes_origin = Origin::Code;
         self
     }
@@ -216,6 +228,11 @@ impl Config {
     #[must_use]
     pub fn warnings(&self) -> Vec<ConfigError> {
         let mut warnings = self.warnings.clone();
+        if self.values.prefix.is_empty() && matches!(self.values.origin("prefix"), Origin::Env(_)) {
+            let problem = "is empty, so keys have no prefix, and not the default one";
+            let warning = ConfigError::new(problem, "unset the variable for the default");
+            warnings.push(self.values.attribute("prefix", warning));
+        }
         if self.values.origin("prefix") == Origin::Code {
             let stray = prefix::stray_characters(&self.values.prefix);
             warnings.extend(stray.map(|warning| self.values.attribute("prefix", warning)));
@@ -257,6 +274,24 @@ impl Config {
         Ok(self)
     }
 
+    /// Reads a duration as settings do: `90s`, `1m 30s`, `PT1M30S`, `00:01:30`. Use it for the flags of
+    /// your own command, so that they accept the same forms.
+    ///
+    /// # Errors
+    /// The text is no duration, or is ambiguous, like `10` or `5M`.
+    ///
+    /// ```
+    /// use quorumlock::Config;
+    ///
+    /// assert_eq!(Config::parse_duration("PT1M30S")?.as_secs(), 90);
+    /// assert!(Config::parse_duration("90").is_err());
+    /// # Ok::<(), quorumlock::ConfigError>(())
+    /// ```
+    pub fn parse_duration(text: &str) -> Result<Duration, ConfigError> {
+        duration::parse(text::unquote(text))
+            .map_err(|error| error.of("duration", "", &Origin::Default))
+    }
+
     /// Every setting as a client will use it, with a row for each node. Does no I/O.
     ///
     /// # Errors
@@ -276,7 +311,8 @@ impl Config {
         let values = self.check()?.values()?;
         let node = |(index, node): (usize, &Node)| Effective {
             name: format!("{NODES}[{index}]"),
-            value: format!("{:?}", node.to_string()),
+            value: value::quote(&node.to_string()),
+            scheme: Some(node.scheme()),
             origin: node.origin.clone(),
         };
         let nodes = self.nodes.iter().enumerate().map(node);
@@ -288,26 +324,19 @@ impl Config {
     /// # Errors
     /// A value that cannot be read, or no setting of this name.
     fn set(&mut self, name: &str, text: &str, origin: &Origin) -> Result<(), ConfigError> {
+        let name = names::canonical(name).unwrap_or(name);
+        text::check_len(text).map_err(|error| error.of(name, "", origin))?;
         // The first release spelled it this way. For `wait` the word would be ambiguous.
-        if name == "max_hold" && text.trim() == "none" {
+        if name == "max_hold" && text::unquote(text).eq_ignore_ascii_case("none") {
             return self.values.set(name, "forever", origin);
         }
         if name != NODES {
             return self.values.set(name, text, origin);
         }
-        let mut urls: Vec<String> = Vec::new();
-        for part in text.split(',') {
-            match urls.last_mut() {
-                // Another host of the same server, and no URL.
-                Some(url) if url.starts_with("postgres") && !part.contains("://") => {
-                    url.push(',');
-                    url.push_str(part);
-                }
-                _ => urls.push(part.trim().to_owned()),
-            }
+        self.nodes = Node::url(text).from(origin).split();
+        for node in &self.nodes {
+            list::check_one_login(&node.url).map_err(|error| error.of(NODES, "", origin))?;
         }
-        let node = |url| Node::url(url).from(origin);
-        self.nodes = urls.into_iter().map(node).collect();
         self.nodes_origin = origin.clone();
         Ok(())
     }
@@ -332,6 +361,7 @@ impl fmt::Debug for Config {
 pub struct Effective {
     name: String,
     value: String,
+    scheme: Option<String>,
     origin: Origin,
 }
 
@@ -346,6 +376,12 @@ impl Effective {
     #[must_use]
     pub fn value(&self) -> &str {
         &self.value
+    }
+
+    /// For a node, the scheme of its URL in lower case, such as `rediss` or `postgres`.
+    #[must_use]
+    pub fn scheme(&self) -> Option<&str> {
+        self.scheme.as_deref()
     }
 
     /// Who set it. A value that follows from others, as `node_timeout` does, is a default.

@@ -1,4 +1,4 @@
-//! Unknown setting names, and suggestions for them.
+//! Spellings of setting names, and suggestions for unknown ones.
 
 use std::fmt;
 
@@ -18,6 +18,18 @@ impl Config {
     }
 }
 
+/// A name without letter case and word separators, so that `max_ttl`, `MAX-TTL` and `maxTtl` are equal.
+pub(super) fn fold(name: &str) -> String {
+    name.replace(['.', '-', '_'], "").to_ascii_lowercase()
+}
+
+/// The setting that `written` is a spelling of.
+pub(super) fn canonical(written: &str) -> Option<&'static str> {
+    let written = fold(written);
+    let mut names = NAMES.iter().map(|(name, _)| *name);
+    names.find(|name| fold(name) == written)
+}
+
 /// The error for an unknown name. Its value is not shown, because it may be a secret.
 pub(super) fn unknown(name: &str, origin: &Origin, near: Option<impl fmt::Display>) -> ConfigError {
     let remedy = near.map_or(String::new(), |near| format!("did you mean {near}?"));
@@ -26,6 +38,10 @@ pub(super) fn unknown(name: &str, origin: &Origin, near: Option<impl fmt::Displa
 
 /// The setting that was most likely meant by a name that is none.
 pub(super) fn nearest(wrong: &str) -> Option<&'static str> {
+    // Comparing takes quadratic time.
+    if wrong.len() > 64 {
+        return None;
+    }
     let flat = |name: &str| name.replace(['.', '-'], "_").to_ascii_lowercase();
     let last = |name: &str| name.rsplit('.').next().map(str::to_owned);
     // The right key in the wrong table.
@@ -44,7 +60,7 @@ pub(super) fn nearest(wrong: &str) -> Option<&'static str> {
     let alike = |called: &str| strsim::normalized_damerau_levenshtein(&wrong, called);
     let scored = called.map(|(called, name)| (alike(&called), name));
     let best = scored.max_by(|(left, _), (right, _)| left.total_cmp(right))?;
-    (wrong.len() <= 64 && best.0 >= 0.5).then_some(best.1)
+    (best.0 >= 0.5).then_some(best.1)
 }
 
 #[cfg(test)]

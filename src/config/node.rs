@@ -49,11 +49,11 @@ use crate::store::ParsedUrl;
 /// ```
 #[derive(Clone)]
 pub struct Node {
-    url: String,
-    username: Option<String>,
+    pub(super) url: String,
+    pub(super) username: Option<String>,
     /// One at the most, or it is an error.
-    passwords: Vec<Password>,
-    files: TlsFiles,
+    pub(super) passwords: Vec<Password>,
+    pub(super) files: TlsFiles,
     pub(super) origin: Origin,
 }
 
@@ -172,8 +172,8 @@ impl Node {
                 "give each once, in the URL or beside it",
             )
         } else if address.username.is_some() && passwords == 0 && !address.is_store() {
-            let remedy = "add password, password_env or password_file; for a user without a \
-                          password write redis://user:@host:6379";
+            let remedy = "add password, password_env or password_file; for a password alone write \
+                          redis://:PASSWORD@host, and for a user without one redis://user:@host";
             ("has a user name without a password", remedy)
         } else if has_files && !is_tls {
             (
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn the_wrong_part_is_named() {
         for (url, part) in [
-            ("", "scheme"),
+            ("", "empty"),
             ("a:6379", "scheme"),
             ("http://a", "scheme"),
             ("redis://", "host"),
@@ -447,13 +447,13 @@ mod tests {
             ("redis://a:65536", "port"),
             ("redis://[::1", "host"),
             ("redis://bücher", "host"),
-            ("redis://a,redis://b", "port"),
+            ("redis://a,redis://b", "second scheme"),
             ("redis://a/x", "database"),
             ("redis://a/-1", "database"),
-            ("redis://a?protocol=resp3", "parameter"),
+            ("redis://a?colour=blue", "parameter `colour`"),
             ("redis://a#frag", "#"),
             ("unix://run/redis.sock", "absolute"),
-            ("unix:///s?timeout=1", "another parameter"),
+            ("unix:///s?timeout=1", "parameter `timeout`"),
         ] {
             let error = Node::url(url).address().unwrap_err().to_string();
             assert!(error.contains(part), "{url}: {error}");

@@ -15,6 +15,10 @@ pub(super) fn stray_characters(prefix: &str) -> Option<ConfigError> {
         "contains a carriage return, as a CRLF line end leaves it"
     } else if prefix.contains(invisible) {
         "contains a control character"
+    } else if prefix.contains(char::REPLACEMENT_CHARACTER) {
+        "contains bytes that are not UTF-8"
+    } else if prefix.contains(" #") {
+        "contains a # comment, which an env file makes part of the value"
     } else if prefix.trim() != prefix {
         "begins or ends with white space"
     } else if prefix.starts_with(QUOTES) || prefix.ends_with(QUOTES) {
@@ -34,7 +38,9 @@ pub(super) fn stray_characters(prefix: &str) -> Option<ConfigError> {
 mod tests {
     use crate::Config;
 
-    const STRAY: [(&str, &str); 8] = [
+    const STRAY: [(&str, &str); 10] = [
+        ("billing: # ours", "comment"),
+        ("caf\u{fffd}:", "UTF-8"),
         ("\"billing:\"", "quote"),
         ("'billing:'", "quote"),
         ("“billing:”", "quote"),

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::duration::show;
 use super::node::NodeAddress;
 use super::table::Values;
-use super::value::{Range, Value, show};
+use super::value::{Range, Value};
 use crate::error::{ConfigError, Origin};
 use crate::net::hook::Hooks;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};

@@ -75,6 +75,7 @@ macro_rules! settings {
                 vec![$(Effective {
                     name: $name.to_owned(),
                     value: self.$field.show(),
+                    scheme: None,
                     origin: self.origin($name),
                 },)*]
             }

@@ -2,16 +2,26 @@
 
 use std::time::Duration;
 
+use super::duration::{self, show};
+use super::text::{unprocessed, unquote};
 use crate::error::ConfigError;
 use crate::quorum::{Jitter, RestartGuard, Timing};
 
 /// A type that a setting can have.
 pub(super) trait Value: Sized {
-    /// Reads what a file, a variable or an argument says.
+    /// Parses a value that has no quotes or white space around it.
     ///
     /// # Errors
-    /// A text of the wrong form. What is too long or too short is found later, for all sources.
-    fn read(text: &str) -> Result<Self, ConfigError>;
+    /// A text of the wrong form. Ranges are checked later, for all sources.
+    fn parse(text: &str) -> Result<Self, ConfigError>;
+
+    /// Reads what a file, a variable or a flag says.
+    ///
+    /// # Errors
+    /// As for [`Value::parse`].
+    fn read(text: &str) -> Result<Self, ConfigError> {
+        Self::parse(unquote(text)).map_err(|error| unprocessed(text).unwrap_or(error))
+    }
 
     /// The value as TOML.
     fn show(&self) -> String;
@@ -37,67 +47,49 @@ impl Range {
             "must be longer than zero"
         } else if duration > Timing::LONGEST_TTL {
             "is longer than ten years"
-        } else if self == Range::Stored && !is_whole(duration) {
+        } else if self == Range::Stored && !is_whole_millis(duration) {
             "is finer than a millisecond"
         } else {
             return Ok(());
         };
-        Err(ConfigError::new(problem, DURATION))
+        Err(ConfigError::new(problem, duration::FORM))
     }
 }
 
-const DURATION: &str = "write a number and a unit, like \"1500ms\", \"30s\", \"5m\" or \"2h\"";
+const TRUE: &str = "true yes on 1 y t enabled enable";
+const FALSE: &str = "false no off 0 n f disabled disable";
+const NO_LIMIT: &str = "forever unlimited infinite infinity inf";
 
-fn is_whole(duration: Duration) -> bool {
+/// Whether `text` is one of the space-separated `words`, in any letter case.
+fn is_one_of(text: &str, words: &str) -> bool {
+    words.split(' ').any(|word| word.eq_ignore_ascii_case(text))
+}
+
+fn is_whole_millis(duration: Duration) -> bool {
     duration.subsec_nanos().is_multiple_of(1_000_000)
 }
 
-/// The shortest exact text of a duration: `90s`, `1500ms`, `250us`, `7ns`.
-pub(crate) fn show(duration: Duration) -> String {
-    let nanos = duration.as_nanos();
-    for (unit, name) in [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us")] {
-        if nanos.is_multiple_of(unit) {
-            return format!("{}{name}", nanos / unit);
-        }
-    }
-    format!("{nanos}ns")
+/// `text` as a string that both TOML and JSON can read.
+pub(super) fn quote(text: &str) -> String {
+    let escape = |c: char| match c {
+        '"' | '\\' => format!("\\{c}"),
+        _ if c.is_control() => format!("\\u{:04x}", u32::from(c)),
+        _ => c.to_string(),
+    };
+    format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }
 
 impl Value for Duration {
-    fn read(text: &str) -> Result<Self, ConfigError> {
-        let text = text.trim();
-        let wrong = |problem: &str| Err(ConfigError::new(problem, DURATION));
-        let digit = |c: char| c.is_ascii_digit();
-        if text.starts_with('-') {
-            return wrong("a duration cannot be negative");
-        }
-        if text.starts_with(digit) && text.chars().all(|c| digit(c) || c == '.') {
-            let remedy = format!("write \"{text}s\" or \"{text}ms\"");
-            return Err(ConfigError::new("a duration needs a unit", remedy));
-        }
-        // humantime can overflow on such numbers.
-        if text.len() > 64 || text.split(|c| !digit(c)).any(|digits| digits.len() > 9) {
-            return wrong("is out of range");
-        }
-        // humantime takes a capital M for months.
-        if text
-            .split(|c: char| !c.is_alphabetic())
-            .any(|unit| unit == "M")
-        {
-            return Err(ConfigError::new(
-                "M would be months",
-                "write \"m\" for minutes",
-            ));
-        }
-        match humantime::parse_duration(text) {
-            Ok(duration) if is_whole(duration) => Ok(duration),
-            Ok(_) => wrong("is finer than a millisecond"),
-            Err(_) => wrong("is not a duration"),
-        }
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        let parsed = duration::parse(text)?;
+        let too_fine = || ConfigError::new("is finer than a millisecond", duration::FORM);
+        is_whole_millis(parsed)
+            .then_some(parsed)
+            .ok_or_else(too_fine)
     }
 
     fn show(&self) -> String {
-        format!("\"{}\"", show(*self))
+        quote(&show(*self))
     }
 
     fn duration(&self) -> Option<Duration> {
@@ -107,8 +99,8 @@ impl Value for Duration {
 
 /// A duration that follows from other settings unless it is set.
 impl Value for Option<Duration> {
-    fn read(text: &str) -> Result<Self, ConfigError> {
-        Duration::read(text).map(Some)
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        Duration::parse(text).map(Some)
     }
 
     fn show(&self) -> String {
@@ -131,16 +123,19 @@ impl From<Duration> for Limit {
 }
 
 impl Value for Limit {
-    fn read(text: &str) -> Result<Self, ConfigError> {
-        match text.trim() {
-            "forever" => Ok(Limit(None)),
-            text => Duration::read(text).map(Limit::from),
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        if is_one_of(text, NO_LIMIT) {
+            return Ok(Limit(None));
         }
+        if is_one_of(text, "-1 none never null no off false") {
+            let remedy = "write \"forever\" for no limit, or a duration such as \"0s\"";
+            return Err(ConfigError::new("can mean zero or no limit", remedy));
+        }
+        Duration::parse(text).map(Limit::from)
     }
 
     fn show(&self) -> String {
-        self.0
-            .map_or("\"forever\"".to_owned(), |duration| duration.show())
+        self.0.map_or(quote("forever"), |duration| duration.show())
     }
 
     fn duration(&self) -> Option<Duration> {
@@ -149,58 +144,96 @@ impl Value for Limit {
 }
 
 impl Value for String {
-    fn read(text: &str) -> Result<Self, ConfigError> {
+    fn parse(text: &str) -> Result<Self, ConfigError> {
         Ok(text.to_owned())
     }
 
+    /// Text becomes part of keys, so it is never trimmed.
+    fn read(text: &str) -> Result<Self, ConfigError> {
+        Self::parse(text)
+    }
+
     fn show(&self) -> String {
-        format!("{self:?}")
+        quote(self)
     }
 }
 
-/// Types that the standard library reads and shows.
-macro_rules! plain {
-    ($($type:ty: $problem:literal, $remedy:literal;)*) => {
-        $(impl Value for $type {
-            fn read(text: &str) -> Result<Self, ConfigError> {
-                let parsed = text.trim().parse();
-                parsed.map_err(|_| ConfigError::new($problem, $remedy))
-            }
+impl Value for bool {
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        if is_one_of(text, TRUE) || is_one_of(text, FALSE) {
+            return Ok(is_one_of(text, TRUE));
+        }
+        let problem = "is neither true nor false";
+        Err(ConfigError::new(problem, "write one of them"))
+    }
 
-            fn show(&self) -> String {
-                self.to_string()
-            }
-        })*
-    };
+    fn show(&self) -> String {
+        self.to_string()
+    }
 }
 
-plain! {
-    bool: "is neither true nor false", "write one of them";
-    f64: "is not a number", "write one, like 0.01";
-    u32: "is not a whole number from 0 to 4294967295", "write one";
+/// A ratio: `0.01`, `1%` or `10000ppm`.
+impl Value for f64 {
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        let text = text.to_ascii_lowercase();
+        // An exponent scales exactly, whereas 7.0 / 100.0 and 0.07 can differ in the last bit.
+        let scale = |(unit, exponent): (&str, &str)| {
+            let number = text.strip_suffix(unit)?.trim_end();
+            Some(format!("{number}{exponent}"))
+        };
+        let units = [("%", "e-2"), ("percent", "e-2"), ("ppm", "e-6")];
+        let number = units.into_iter().find_map(scale).unwrap_or(text);
+        // A comma cannot separate thousands after a zero, or before fewer than three digits.
+        let is_decimal = number.split_once(',').is_some_and(|(whole, rest)| {
+            whole == "0" || rest.chars().take_while(char::is_ascii_digit).count() < 3
+        });
+        let parsed = number.replacen(',', ".", usize::from(is_decimal)).parse();
+        parsed.map_err(|_| ConfigError::new("is not a number", "write one, like 0.01 or 1%"))
+    }
+
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Value for u32 {
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        let digits = text.strip_suffix(".0").unwrap_or(text).replace('_', "");
+        let problem = "is not a whole number from 0 to 4294967295";
+        let invalid = |_| ConfigError::new(problem, "write one");
+        digits.parse().map_err(invalid)
+    }
+
+    fn show(&self) -> String {
+        self.to_string()
+    }
 }
 
 /// A number, or no limit.
 impl Value for Option<u32> {
-    fn read(text: &str) -> Result<Self, ConfigError> {
-        match text.trim() {
-            "unlimited" => Ok(None),
-            text => u32::read(text).map(Some),
+    fn parse(text: &str) -> Result<Self, ConfigError> {
+        if is_one_of(text, NO_LIMIT) {
+            return Ok(None);
         }
+        let remedy = "write one, or \"unlimited\" for no limit";
+        let invalid = |error: ConfigError| ConfigError::new(error.problem(), remedy);
+        u32::parse(text).map(Some).map_err(invalid)
     }
 
     fn show(&self) -> String {
-        self.map_or("\"unlimited\"".to_owned(), |count| count.to_string())
+        self.map_or(quote("unlimited"), |count| count.to_string())
     }
 }
 
-/// Enums whose variants have names in files.
+/// Enums whose variants have names in files. `false` selects the variant that turns the feature off.
+/// `true` stays an error, because several variants turn it on.
 macro_rules! choice {
-    ($($name:ident { $($variant:ident = $word:literal,)* })*) => {
+    ($($name:ident (off = $off:ident) { $($variant:ident = $word:literal,)* })*) => {
         $(impl Value for $name {
-            fn read(text: &str) -> Result<Self, ConfigError> {
-                match text.trim() {
+            fn parse(text: &str) -> Result<Self, ConfigError> {
+                match text.to_ascii_lowercase().as_str() {
                     $($word => Ok($name::$variant),)*
+                    _ if is_one_of(text, FALSE) || is_one_of(text, "none") => Ok($name::$off),
                     _ => Err(ConfigError::new(
                         "is not one of the choices",
                         concat!("write one of", $(" \"", $word, "\"",)*),
@@ -209,75 +242,15 @@ macro_rules! choice {
             }
 
             fn show(&self) -> String {
-                let word = match self {
+                quote(match self {
                     $($name::$variant => $word,)*
-                };
-                format!("{word:?}")
+                })
             }
         })*
     };
 }
 
 choice! {
-    Jitter { Full = "full", Equal = "equal", None = "none", }
-    RestartGuard { Auto = "auto", Strict = "strict", Off = "off", }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    #[test]
-    fn what_people_write_is_read() {
-        let ms = Duration::from_millis;
-        for (text, expected) in [
-            ("30s", ms(30_000)),
-            ("1500ms", ms(1500)),
-            ("1.5s", ms(1500)),
-            ("1m 30s", ms(90_000)),
-            ("2h", ms(7_200_000)),
-            (" 1 day ", ms(86_400_000)),
-            ("2000us", ms(2)),
-            ("0s", ms(0)),
-        ] {
-            assert_eq!(Duration::read(text).unwrap(), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn each_bad_form_is_named() {
-        for (text, expected) in [
-            ("", "is not a duration"),
-            ("30", "needs a unit; write \"30s\" or \"30ms\""),
-            ("1.5", "needs a unit"),
-            ("-1s", "cannot be negative"),
-            ("0.4ms", "finer than a millisecond"),
-            ("400us", "finer than a millisecond"),
-            ("1e30s", "is not a duration"),
-            ("NaN", "is not a duration"),
-            ("5 parsecs", "is not a duration"),
-            ("10M", "M would be months"),
-            ("99999999999999999999s", "out of range"),
-            ("18446744073709551615s 1000000000ns", "out of range"),
-        ] {
-            let error = Duration::read(text).unwrap_err().to_string();
-            assert!(error.contains(expected), "{text}: {error}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn nothing_makes_the_parser_panic(
-            text in "([0-9]{0,12}(\\.[0-9]{0,12})? ?(ns|us|ms|s|m|h|d|w|M|y|µs|.)? ?){0,6}",
-        ) {
-            let _ = Duration::read(&text);
-        }
-
-        #[test]
-        fn what_is_shown_reads_back(millis in 0..=999_999_999_u64) {
-            let duration = Duration::from_millis(millis);
-            prop_assert_eq!(Duration::read(&show(duration)).unwrap(), duration);
-        }
-    }
+    Jitter (off = None) { Full = "full", Equal = "equal", None = "none", }
+    RestartGuard (off = Off) { Auto = "auto", Strict = "strict", Off = "off", }
 }

@@ -76,14 +76,9 @@ impl ConfigError {
     /// Names the setting, its value and who set it. An empty value is left out, and so is one that
     /// looks as if it contained credentials.
     pub(crate) fn of(mut self, setting: &str, value: &str, origin: &Origin) -> Self {
-        const LONGEST: usize = 64;
-        let secret = value.contains("://") || value.contains('@');
-        self.0.value = match value.char_indices().nth(LONGEST) {
-            _ if secret || value.is_empty() => None,
-            Some((end, _)) => Some(format!("{}…", value.get(..end).unwrap_or_default())),
-            None => Some(value.to_owned()),
-        };
-        self.0.setting = setting.to_owned();
+        self.0.value = printable(value).filter(|value| !value.is_empty());
+        // An unknown key is the user's text too.
+        self.0.setting = printable(setting).unwrap_or_else(|| "a key".to_owned());
         self.0.origin = origin.clone();
         self
     }
@@ -117,6 +112,18 @@ impl ConfigError {
     pub fn remedy(&self) -> &str {
         &self.0.remedy
     }
+}
+
+/// `text` shortened for a message, or `None` if it may contain a secret.
+fn printable(text: &str) -> Option<String> {
+    const MAX_CHARS: usize = 64;
+    if text.contains("://") || text.contains(['@', '=']) {
+        return None;
+    }
+    Some(match text.char_indices().nth(MAX_CHARS) {
+        Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
+        None => text.to_owned(),
+    })
 }
 
 /// The same text as `Display`, so that an error returned from `main` can be read.

@@ -31,7 +31,7 @@ const TTLS: [(&str, Option<&str>); 8] = [
     ("30", Some("write \"30s\" or \"30ms\"")),
     ("30s", None),
     ("1500ms", None),
-    ("0", Some("needs a unit")),
+    ("0", Some("longer than zero")),
     ("0s", Some("longer than zero")),
     ("-1s", Some("cannot be negative")),
     ("0.4ms", Some("finer than a millisecond")),
@@ -123,7 +123,7 @@ fn each_form_in_the_environment_is_read() {
         assert_eq!(value(&config, setting), expected, "{name}");
     }
     for (name, text, expected) in [
-        ("AUTO_EXTEND", "yes", "neither true nor false"),
+        ("AUTO_EXTEND", "maybe", "neither true nor false"),
         ("DRIFT_FACTOR", "one percent", "is not a number"),
         (
             "RETRY_JITTER",

@@ -1,6 +1,14 @@
 //! The public API, on in-memory nodes or without any. Nothing here needs a server.
 
 mod config;
+#[cfg(all(
+    feature = "serde",
+    feature = "tls",
+    feature = "postgres",
+    feature = "etcd",
+    feature = "zookeeper"
+))]
+mod config_forms;
 mod fuzz;
 mod in_memory;
 mod types;

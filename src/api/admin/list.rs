@@ -29,6 +29,8 @@ pub struct Listing {
     pub needed: usize,
     /// See [`Status::fingerprint`](crate::Status::fingerprint).
     pub fingerprint: String,
+    /// See [`Status::settings_fingerprint`](crate::Status::settings_fingerprint).
+    pub settings_fingerprint: String,
     /// The nodes that failed, with the reason.
     pub faults: BTreeMap<String, Fault>,
     /// The locks, in the order of their bytes. Those that a quorum calls free are left out.
@@ -138,6 +140,7 @@ impl Client {
             complete: all_named && all_read,
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
+            settings_fingerprint: self.core().settings().fingerprint(),
             faults,
             locks,
         }

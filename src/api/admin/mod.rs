@@ -85,6 +85,7 @@ impl Client {
             label: verdict::label(&keys),
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
+            settings_fingerprint: self.core().settings().fingerprint(),
             nodes: self.named(keys),
         })
     }

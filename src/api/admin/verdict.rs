@@ -31,6 +31,9 @@ pub struct Status {
     /// ones do not exclude each other. `sort nodes.txt | sha1sum | cut -c1-8` gives the same, with
     /// one `host:port` a line, spelled as in the configuration.
     pub fingerprint: String,
+    /// Eight digits that stand for all settings that clients must agree on, including the nodes and the
+    /// prefix: see [`Config::fingerprint`](crate::Config::fingerprint).
+    pub settings_fingerprint: String,
     /// Every node, in the order of the configuration.
     pub nodes: Vec<NodeKey>,
 }

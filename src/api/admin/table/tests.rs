@@ -13,6 +13,7 @@ fn the_state_of_locks_is_said_in_a_line_each() {
         needed: 3,
         label: None,
         fingerprint: String::new(),
+        settings_fingerprint: String::new(),
     };
     let held = "held by a7a7a7a7… on 3 nodes, 7.0 s left";
     assert_eq!(status.to_string(), format!("lock \"é{{a}}\\n\": {held}"));
@@ -27,6 +28,7 @@ fn the_state_of_locks_is_said_in_a_line_each() {
         complete: false,
         needed: 3,
         fingerprint: String::new(),
+        settings_fingerprint: String::new(),
         faults: BTreeMap::new(),
         locks: vec![listed(b"a\0\xff", state), listed(b"b", LockState::Split)],
     };

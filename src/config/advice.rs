@@ -1,0 +1,124 @@
+//! Errors for connection strings that no store's parser claims.
+//!
+//! Such a string was usually copied from another tool. Its shape tells which store it belongs to,
+//! and the error shows the right form for that store. It may contain a password anywhere, so no
+//! message repeats any part of it.
+
+use super::list::is_keyword_string;
+use super::text::unprocessed;
+use crate::error::ConfigError;
+
+const REDIS: &str = "write redis://host:6379, or with TLS and a password \
+                     rediss://:PASSWORD@host:6380";
+const SENTINEL: &str = "write redis+sentinel://host1:26379,host2:26379/service";
+const CLUSTER: &str = "write redis+cluster://host1:6379,host2:6379";
+const POSTGRES: &str = "for PostgreSQL write postgres://user:PASSWORD@host:5432/database";
+const ETCD: &str = "for etcd write etcd://host1:2379,host2:2379, or etcds:// with TLS";
+const ZOOKEEPER: &str = "for ZooKeeper write zookeeper://host1:2181,host2:2181/chroot";
+const SOCKET: &str = "write unix:///run/redis.sock for Redis, or \
+                      postgres:///database?host=/run/postgresql for PostgreSQL";
+const ANY: &str =
+    "begin it with redis://, rediss://, unix://, postgres://, etcd:// or zookeeper://";
+
+/// Explains why `text` is no URL of a supported store.
+pub(super) fn unrecognized(text: &str) -> ConfigError {
+    if text.is_empty() {
+        let remedy =
+            "list the URLs of all nodes, and check for a doubled comma or an unset variable";
+        return ConfigError::new("is empty", remedy);
+    }
+    let lower = text.to_ascii_lowercase();
+    if let Some(error) = other_syntax(&lower).or_else(|| unprocessed(text)) {
+        return error;
+    }
+    let by_port = form_by_port(&lower);
+    let Some((scheme, _)) = lower.split_once("://") else {
+        if lower.starts_with(['/', '.']) {
+            return ConfigError::new("is a path, and has no scheme", SOCKET);
+        }
+        if let Some(form) = lower.split_once(":/").and_then(|it| form_by_name(it.0)) {
+            return ConfigError::new("the scheme must be followed by ://", form);
+        }
+        // Several hosts before one path are how ZooKeeper's clients write a chroot.
+        let by_shape = (lower.contains(',') && lower.contains('/')).then_some(ZOOKEEPER);
+        return ConfigError::new("has no scheme", by_port.or(by_shape).unwrap_or(ANY));
+    };
+    match (scheme, form_by_name(scheme)) {
+        ("http" | "https", _) => {
+            let problem = "http and https are not schemes of a store";
+            let is_rest_api = lower.contains("upstash");
+            let form = if is_rest_api { REDIS } else { ETCD };
+            ConfigError::new(problem, by_port.unwrap_or(form))
+        }
+        (_, Some(form)) => ConfigError::new("the scheme is not known", form),
+        (_, None) => ConfigError::new("the scheme is not known", by_port.unwrap_or(ANY)),
+    }
+}
+
+/// Recognizes connection strings and command lines that are not URLs. `text` is in lower case.
+pub(super) fn other_syntax(text: &str) -> Option<ConfigError> {
+    let compact = text.replace(' ', "");
+    let has_any = |words: &[&str]| words.iter().any(|word| compact.contains(word));
+    let program = text.split(' ').next().unwrap_or_default();
+    let (problem, form) = if has_any(&[",servicename="]) {
+        ("is a StackExchange.Redis string for Sentinel", SENTINEL)
+    } else if has_any(&[",password=", ",ssl=", ",abortconnect=", ",defaultdatabase="]) {
+        ("is a StackExchange.Redis connection string", REDIS)
+    } else if has_any(&[";database=", ";username=", ";userid=", ";port="]) {
+        ("is an ADO.NET connection string", POSTGRES)
+    } else if has_any(&["=http://", "=https://"]) {
+        ("is an option of etcd, and not a list of client URLs", ETCD)
+    } else if text.starts_with("server.") && text.contains('=') {
+        (
+            "is a line of zoo.cfg, with the ports between servers",
+            ZOOKEEPER,
+        )
+    } else if matches!(
+        program,
+        "redis-cli" | "valkey-cli" | "psql" | "etcdctl" | "zkcli.sh"
+    ) {
+        ("is a command line", form_by_name(program).unwrap_or(ANY))
+    } else if is_keyword_string(text) && text.contains("://") {
+        ("has a name and = before the URL", "give only the URL")
+    } else if is_keyword_string(text) {
+        let form = form_by_port(text).unwrap_or(POSTGRES);
+        ("is a list of keywords, and has no scheme", form)
+    } else {
+        return None;
+    };
+    Some(ConfigError::new(problem, form))
+}
+
+/// The store that a scheme or a program of another tool belongs to, as in `zk` or `redis+tls`.
+fn form_by_name(name: &str) -> Option<&'static str> {
+    let forms = [
+        ("sentinel", SENTINEL),
+        ("cluster", CLUSTER),
+        ("sock", SOCKET),
+        ("unix", SOCKET),
+        ("redis", REDIS),
+        ("valkey", REDIS),
+        ("postgre", POSTGRES),
+        ("pg", POSTGRES),
+        ("psql", POSTGRES),
+        ("etcd", ETCD),
+        ("zk", ZOOKEEPER),
+        ("zoo", ZOOKEEPER),
+    ];
+    let found = forms.into_iter().find(|(word, _)| name.contains(word));
+    found.map(|(_, form)| form)
+}
+
+/// The store whose well-known port is in `text`.
+fn form_by_port(text: &str) -> Option<&'static str> {
+    let after_colons = text.split([':', '=']).skip(1);
+    let mut ports = after_colons.filter_map(|it| it.split(|c: char| !c.is_ascii_digit()).next());
+    ports.find_map(|port| match port {
+        "6379" | "6380" => Some(REDIS),
+        "26379" => Some(SENTINEL),
+        "5432" | "5433" | "6432" => Some(POSTGRES),
+        "2379" | "2380" => Some(ETCD),
+        "2181" | "2281" => Some(ZOOKEEPER),
+        _ => None,
+    })
+}

@@ -1,0 +1,86 @@
+//! A digest of the settings that all clients of one set of locks must agree on.
+
+use super::node::{Location, NodeAddress};
+use super::{Config, Settings};
+use crate::error::ConfigError;
+use crate::store::Address;
+
+/// The settings besides `nodes` that decide which keys are used, or that the safety of other clients
+/// depends on.
+pub(super) const SHARED: &[&str] = &[
+    "prefix",
+    "max_ttl",
+    "drift.factor",
+    "drift.margin",
+    "restart_guard",
+    "restart_delay",
+    "fencing",
+];
+
+impl Config {
+    /// Eight hexadecimal digits that stand for every setting that clients must agree on: the store,
+    /// its nodes in any order, `prefix`, `max_ttl`, `drift.*`, `restart_*` and `fencing`. Clients with
+    /// different fingerprints may not exclude each other. Passwords and TLS do not count. Does no I/O.
+    ///
+    /// # Errors
+    /// As for [`Config::validate`].
+    ///
+    /// ```
+    /// use quorumlock::Config;
+    ///
+    /// let ours = Config::new(["redis://a", "redis://b", "redis://c"]);
+    /// let theirs = Config::new(["redis://c", "redis://:secret@b", "redis://a:6379"]);
+    /// assert_eq!(ours.fingerprint()?, theirs.fingerprint()?);
+    /// assert_ne!(ours.fingerprint()?, theirs.prefix("billing:").fingerprint()?);
+    /// # Ok::<(), quorumlock::ConfigError>(())
+    /// ```
+    pub fn fingerprint(&self) -> Result<String, ConfigError> {
+        Ok(self.check()?.fingerprint())
+    }
+}
+
+/// What identifies the keys behind an address, as lines whose order does not matter.
+fn identity(node: &NodeAddress) -> Vec<String> {
+    let Location::Store(store) = &node.location else {
+        return vec![node.name.clone()];
+    };
+    // The name is `a:1,b:2/database`, and the members may be listed in any order.
+    let members = node
+        .name
+        .split(',')
+        .flat_map(|member| match member.split_once('/') {
+            Some((host, path)) => vec![host.to_owned(), format!("/{path}")],
+            None => vec![member.to_owned()],
+        });
+    members.chain([namespace(store)]).collect()
+}
+
+/// The kind of store, and whatever else selects its keys and is not part of its name.
+fn namespace(store: &Address) -> String {
+    match *store {
+        #[cfg(feature = "postgres")]
+        Address::Postgres(_) => "postgres".to_owned(),
+        #[cfg(feature = "etcd")]
+        Address::Etcd(_) => "etcd".to_owned(),
+        #[cfg(feature = "zookeeper")]
+        Address::Zookeeper(_) => "zookeeper".to_owned(),
+    }
+}
+
+impl Settings {
+    /// See [`Config::fingerprint`].
+    pub(crate) fn fingerprint(&self) -> String {
+        let mut lines: Vec<String> = self.nodes.iter().flat_map(identity).collect();
+        lines.sort_unstable();
+        // Derived values count, so that stating a default does not change the fingerprint.
+        let mut values = self.given.clone();
+        values.restart_guard = self.restart_guard;
+        values.restart_delay = Some(self.restart_delay);
+        let rows = values.rows();
+        let shared = rows.iter().filter(|row| SHARED.contains(&row.name()));
+        lines.extend(shared.map(|row| format!("{} = {}", row.name(), row.value())));
+        // redis-rs has the only SHA-1 among the dependencies.
+        let digest = redis::Script::new(&lines.join("\n"));
+        digest.get_hash().chars().take(8).collect()
+    }
+}

@@ -1,0 +1,251 @@
+//! Splits a list of nodes into one connection string for each node.
+//!
+//! Commas, semicolons and spaces also occur inside passwords, socket paths and multi-host URLs. So
+//! a list is cut only in front of a scheme, and a URL only between things that look like hosts.
+//! Whatever is doubtful stays in one piece, and its parser then reports it.
+
+use super::Node;
+use super::text::{check_len, unquote};
+use crate::error::ConfigError;
+
+/// Schemes whose URLs name one host each, so that `scheme://a,b` is short for two URLs. In other
+/// URLs (PostgreSQL, Sentinel, Cluster) the hosts together are one node.
+const ONE_HOST_SCHEMES: [&str; 8] = [
+    "redis",
+    "rediss",
+    "valkey",
+    "valkeys",
+    "etcd",
+    "etcds",
+    "zookeeper",
+    "zookeepers",
+];
+
+/// Splitting stops here. That is far enough for the error about too many nodes, and it bounds the memory
+/// for the copies of a long password.
+const MAX_ENTRIES: usize = 64;
+
+impl Node {
+    /// One node for each entry in this node's URL, all with its credentials and TLS files.
+    pub(super) fn split(mut self) -> Vec<Node> {
+        if check_len(&self.url).is_err() {
+            return vec![self];
+        }
+        let urls = split(&std::mem::take(&mut self.url));
+        let node = |url| {
+            let mut node = self.clone();
+            node.url = url;
+            node
+        };
+        urls.into_iter().take(MAX_ENTRIES).map(node).collect()
+    }
+
+    /// The scheme of a valid node, in lower case.
+    pub(super) fn scheme(&self) -> String {
+        if is_keyword_string(&self.url) {
+            return "postgres".to_owned();
+        }
+        let scheme = self.url.split_once(":/").map_or("", |(scheme, _)| scheme);
+        scheme.to_ascii_lowercase()
+    }
+}
+
+fn is_separator(c: char) -> bool {
+    matches!(c, ',' | ';') || c.is_whitespace()
+}
+
+/// The connection strings in `text`. There is always at least one, which may be empty.
+///
+/// An empty entry before the end is kept, and becomes an error. It is usually a variable that was
+/// not set, and dropping it would give this client another quorum than its peers.
+fn split(text: &str) -> Vec<String> {
+    let mut rest = unquote(text);
+    if is_keyword_string(rest) {
+        return vec![rest.to_owned()];
+    }
+    // A JSON or TOML array in a variable.
+    let inside = rest.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    rest = inside
+        .filter(|it| it.contains("://"))
+        .unwrap_or(rest)
+        .trim();
+    let mut entries = Vec::new();
+    while let Some((entry, after)) = split_before_scheme(rest) {
+        let entry = entry.trim_end();
+        let entry = entry.strip_suffix([',', ';']).unwrap_or(entry).trim_end();
+        let before_gap = entry.strip_suffix(',');
+        entries.extend(expand_hosts(unquote(before_gap.unwrap_or(entry))));
+        entries.extend(before_gap.map(|_| String::new()));
+        rest = after;
+    }
+    // The last character of a password must not be taken for a trailing separator.
+    let last = match (ends_in_password(rest), entries.is_empty()) {
+        (false, _) => rest.trim_end_matches(is_separator),
+        (true, false) => rest.strip_suffix(',').unwrap_or(rest),
+        (true, true) => rest,
+    };
+    entries.extend(expand_hosts(unquote(last)));
+    entries
+}
+
+/// Refuses `redis://u:p@a,u:p@b` in a list. As a single URL it is valid, and means the host `b` with the
+/// password `p@a,u:p`, which would silently drop a node.
+pub(super) fn check_one_login(url: &str) -> Result<(), ConfigError> {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let authority = rest.split(['/', '?']).next().unwrap_or_default();
+    let between = authority
+        .split_once('@')
+        .and_then(|(_, it)| it.rsplit_once('@'));
+    if scheme.starts_with("postgres") || !between.is_some_and(|(it, _)| it.contains(',')) {
+        return Ok(());
+    }
+    let problem = "has several logins after one scheme, or a password with @ and a comma";
+    let remedy = "repeat the scheme for each node, or write the @ in the password as %40";
+    Err(ConfigError::new(problem, remedy))
+}
+
+/// Whether `text` begins like `host=db dbname=app`.
+pub(super) fn is_keyword_string(text: &str) -> bool {
+    let is_key = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | ' ');
+    let key = text.split_once('=').map_or("", |(key, _)| key);
+    !key.is_empty() && key.chars().all(is_key)
+}
+
+fn ends_in_password(url: &str) -> bool {
+    let query = url.split_once('?').map_or("", |(_, query)| query);
+    let last = query.rsplit('&').next().unwrap_or_default();
+    let key = last.split_once('=').map_or("", |(key, _)| key);
+    key.contains("pass") && !url.starts_with(['"', '\''])
+}
+
+/// Cuts `text` after the first separator that a scheme follows.
+fn split_before_scheme(text: &str) -> Option<(&str, &str)> {
+    let separators = text.match_indices(is_separator);
+    let mut cuts = separators.map(|(at, separator)| text.split_at(at + separator.len()));
+    cuts.find(|(_, after)| starts_with_scheme(after.strip_prefix(['"', '\'']).unwrap_or(after)))
+}
+
+fn starts_with_scheme(text: &str) -> bool {
+    let in_scheme = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | ':');
+    let (scheme, rest) = text.split_at(text.find(|c| !in_scheme(c)).unwrap_or(text.len()));
+    // `unix:/path` needs only one slash.
+    (scheme.ends_with(':') && rest.starts_with("//"))
+        || (scheme.to_ascii_lowercase().ends_with("unix:") && rest.starts_with('/'))
+}
+
+fn expand_hosts(url: &str) -> Vec<String> {
+    one_url_per_host(url).unwrap_or_else(|| vec![url.to_owned()])
+}
+
+/// Turns `etcd://user:pw@a,b/path` into one URL for each host. They share user, password and query,
+/// and the path if only the last host has one.
+fn one_url_per_host(url: &str) -> Option<Vec<String>> {
+    let (scheme, rest) = url.split_once("://")?;
+    if !ONE_HOST_SCHEMES.contains(&&*scheme.to_ascii_lowercase()) {
+        return None;
+    }
+    let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
+    let (user, hosts) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
+    // With an unencoded / or ? in a password, its parts could be taken for hosts and be shown.
+    if user.contains('/') || (user.is_empty() && query.contains('@') && !query.contains("pass")) {
+        return None;
+    }
+    let entries = hosts.split([',', ';']).map(str::trim);
+    if entries.clone().any(str::is_empty) {
+        return None;
+    }
+    let by_spaces = entries.clone().any(|it| it.contains(char::is_whitespace));
+    let hosts: Vec<(&str, &str)> = (entries.flat_map(str::split_whitespace))
+        .map(|it| it.split_at(it.find('/').unwrap_or(it.len())))
+        .collect();
+    // `redis://my host` is a typo and not two nodes.
+    let is_clear = |host: &str| is_host(host) && (!by_spaces || host.contains(['.', ':']));
+    let ((_, last_path), others) = hosts.split_last()?;
+    if others.is_empty() || !hosts.iter().all(|(host, _)| is_clear(host)) {
+        return None;
+    }
+    let shares_path = others.iter().all(|(_, path)| path.is_empty());
+    let url = |(host, path): &(&str, &str)| {
+        let path = if shares_path { last_path } else { path };
+        format!("{scheme}://{user}{host}{path}{query}")
+    };
+    Some(hosts.iter().take(MAX_ENTRIES).map(url).collect())
+}
+
+/// Whether `text` is `host` or `host:port`. A number alone is a port that lacks its host.
+fn is_host(text: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
+    let is_port = text.chars().all(|c| c.is_ascii_digit());
+    text.chars().all(allowed) && !is_port && !text.starts_with(':')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_separator_and_wrapping_gives_the_same_list() {
+        for text in [
+            "redis://a:1,redis://b:2",
+            "redis://a:1 , redis://b:2 ,\r",
+            "redis://a:1;redis://b:2;",
+            "redis://a:1 redis://b:2",
+            "\nredis://a:1\r\nredis://b:2\r\n",
+            "\"redis://a:1,redis://b:2,\"",
+            "'redis://a:1', 'redis://b:2',",
+            "[\"redis://a:1\",\"redis://b:2\"]",
+            "[redis://a:1, redis://b:2]",
+            "redis://a:1,b:2",
+            "redis://a:1; b:2;",
+            "redis://a:1 b:2",
+        ] {
+            assert_eq!(split(text), ["redis://a:1", "redis://b:2"], "{text:?}");
+        }
+    }
+
+    #[test]
+    fn hosts_after_one_scheme_share_user_path_and_query() {
+        for (text, expected) in [
+            ("etcd://u:p,q@a,b", ["etcd://u:p,q@a", "etcd://u:p,q@b"]),
+            ("zookeeper://a,b/t", ["zookeeper://a/t", "zookeeper://b/t"]),
+            ("redis://a/1,b/2", ["redis://a/1", "redis://b/2"]),
+            (
+                "redis://[::1],b?db=2",
+                ["redis://[::1]?db=2", "redis://b?db=2"],
+            ),
+            ("unix:/a,unix:/b", ["unix:/a", "unix:/b"]),
+        ] {
+            assert_eq!(split(text), expected);
+        }
+    }
+
+    #[test]
+    fn separators_inside_one_node_do_not_split_it() {
+        for text in [
+            "",
+            "postgres://u@a:1,b:2/app",
+            "redis+sentinel://a:1,b:2/service",
+            "host=a,b password='x; y' dbname=app",
+            "redis://:p,a;ss@h",
+            "redis://h?pass=a,b;",
+            "unix:///run/a,b.sock",
+            "redis://h:6380,password=secret,ssl=True",
+            "redis://u:12,secret,x/y@h",
+            "redis://u:12,secret?y@h",
+            "redis://h:7001,7002",
+            "redis://a,,b",
+            "redis://my host",
+        ] {
+            assert_eq!(split(text), [text]);
+        }
+    }
+
+    #[test]
+    fn empty_entry_before_the_end_is_kept() {
+        assert_eq!(split(",redis://a"), ["", "redis://a"]);
+        assert_eq!(
+            split("redis://a, ,redis://b"),
+            ["redis://a", "", "redis://b"]
+        );
+    }
+}

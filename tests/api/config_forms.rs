@@ -1,0 +1,401 @@
+//! Settings as people type them, or paste them from other tools. An ordinary form means the same as
+//! the clean one, and an ambiguous one is an error that names the cause.
+
+use proptest::prelude::*;
+use quorumlock::{Config, ConfigError};
+
+const NODE: &str = "redis://a.example:6379";
+
+type Rows = Vec<(String, String)>;
+
+fn rows(config: &Config) -> Result<Rows, ConfigError> {
+    let rows = config.effective()?.into_iter();
+    Ok(rows
+        .map(|row| (row.name().to_owned(), row.value().to_owned()))
+        .collect())
+}
+
+/// `assignment` is `NAME=value`, without `QUORUMLOCK_`.
+fn env(assignment: &str) -> Result<Config, ConfigError> {
+    let (name, value) = assignment.split_once('=').expect("an assignment");
+    Config::new([NODE]).with_vars([(format!("QUORUMLOCK_{name}"), value.to_owned())])
+}
+
+fn nodes(list: &str) -> Result<Config, ConfigError> {
+    env(&format!("NODES={list}"))
+}
+
+fn file(text: &str) -> Result<Config, ConfigError> {
+    match text.to_lowercase().contains("nodes") {
+        true => Config::from_toml(text),
+        false => Config::from_toml(&format!("nodes = [{NODE:?}]\n{text}\n")),
+    }
+}
+
+type Source = fn(&str) -> Result<Config, ConfigError>;
+
+fn assert_same(source: Source, cases: &[(&str, &str)]) {
+    for (typed, clean) in cases {
+        let [typed_rows, clean_rows] = [typed, clean].map(|text| {
+            let read = source(text).and_then(|config| rows(&config));
+            read.unwrap_or_else(|error| panic!("{text:?}: {error}"))
+        });
+        assert_eq!(typed_rows, clean_rows, "{typed:?}");
+    }
+}
+
+fn assert_refused(source: Source, cases: &[(&str, &str)]) {
+    for (typed, cause) in cases {
+        let read = source(typed).and_then(|config| rows(&config));
+        let error = read.expect_err(typed).to_string();
+        assert!(error.contains(cause), "{typed:?}: {error}");
+        assert!(!error.to_uppercase().contains("SECRET"), "{error}");
+    }
+}
+
+#[test]
+fn ordinary_values_mean_the_same_as_clean_ones() {
+    assert_same(
+        env,
+        &[
+            ("FENCING=0", "FENCING=false"),
+            ("FENCING=no", "FENCING=false"),
+            ("FENCING=FALSE", "FENCING=false"),
+            ("FENCING='Off'\r", "FENCING=false"),
+            ("FENCING=Yes", "FENCING=true"),
+            ("WAIT=\"10s\"", "WAIT=10s"),
+            ("WAIT=10S", "WAIT=10s"),
+            ("WAIT=PT10S", "WAIT=10s"),
+            ("WAIT=00:00:10", "WAIT=10s"),
+            ("WAIT=0", "WAIT=0s"),
+            ("WAIT=Forever", "WAIT=forever"),
+            ("WAIT=infinite", "WAIT=forever"),
+            ("MAX_HOLD=None", "MAX_HOLD=forever"),
+            ("DRIFT_FACTOR=2%", "DRIFT_FACTOR=0.02"),
+            ("DRIFT_FACTOR=0,7 %", "DRIFT_FACTOR=0.007"),
+            ("DRIFT_FACTOR=500ppm", "DRIFT_FACTOR=0.0005"),
+            ("RESTART_GUARD=Strict", "RESTART_GUARD=strict"),
+            ("RETRY_JITTER=false", "RETRY_JITTER=none"),
+            ("RETRY_ATTEMPTS=1_000", "RETRY_ATTEMPTS=1000"),
+            ("retry__delay=5ms", "RETRY_DELAY=5ms"),
+        ],
+    );
+}
+
+#[test]
+fn ambiguous_values_are_errors_that_name_the_cause() {
+    assert_refused(
+        env,
+        &[
+            ("PREFIX=\"billing:\"", "quote"),
+            ("PREFIX=billing:\r", "carriage return"),
+            ("WAIT=5M", "minutes"),
+            ("WAIT=10", "unit"),
+            ("WAIT=-1", "\"forever\""),
+            ("WAIT=none", "zero or no limit"),
+            ("WAIT=", "is empty"),
+            ("WAIT=${WAIT}", "not expanded"),
+            ("WAIT=10s # seconds", "comment"),
+            ("WAIT=“10s”", "typographic"),
+            ("WAIT=\"10s", "unmatched quote"),
+            ("WAIT=host=a password=SECRET", "wait"),
+            ("DRIFT_FACTOR=2", "percent"),
+            ("RESTART_GUARD=true", "\"auto\" \"strict\""),
+        ],
+    );
+}
+
+#[test]
+fn respelled_variable_never_changes_a_shared_setting() {
+    let config = env("prefix=billing:").unwrap();
+    assert_eq!(rows(&config).unwrap(), rows(&Config::new([NODE])).unwrap());
+    assert_eq!(
+        config.warnings()[0].remedy(),
+        "did you mean QUORUMLOCK_PREFIX?"
+    );
+}
+
+#[test]
+fn ordinary_files_mean_the_same_as_clean_ones() {
+    let one_node = "nodes = ['redis://a.example']";
+    assert_same(
+        file,
+        &[
+            ("TTL = '5s'", "ttl = '5s'"),
+            ("max-ttl = '30s'", "max_ttl = '30s'"),
+            ("maxTtl = 00:00:30", "max_ttl = '30s'"),
+            ("[Drift]\nfactor = 0.02", "[drift]\nfactor = 0.02"),
+            ("drift_factor = '2%'", "[drift]\nfactor = 0.02"),
+            ("[quorumlock]\nttl = '5s'", "ttl = '5s'"),
+            ("wait = '10 Seconds'", "wait = '10s'"),
+            ("wait = inf", "wait = 'forever'"),
+            ("fence_retention = '24h'", ""),
+            ("nodes = 'redis://a.example'", one_node),
+            ("nodes = [' redis://a.example ']", one_node),
+            (
+                "\u{feff}[[Nodes]]\r\nURL = 'redis://a.example'\r\n",
+                one_node,
+            ),
+            (
+                "nodes = ['redis://a,redis://b']",
+                "nodes = ['redis://a', 'redis://b']",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn mistakes_in_files_name_the_cause() {
+    assert_refused(
+        file,
+        &[
+            ("drift = 0.02", "drift.factor"),
+            ("[retry]\ndelay = '50ms'\nttl = '5s'", "move it above"),
+            ("[[nodes]]\nurl = 'redis://a'\nttl = '5s'", "move it above"),
+            ("[retry]\nattempts = -1", "unlimited"),
+            ("ttl = '5s'\nTTL = '6s'", "set twice"),
+            ("nodes = [“redis://a.example”]", "typographic"),
+            ("ttl = 5s", "in quotes"),
+            ("ttl: 5s", "TOML, with ="),
+            ("QUORUMLOCK_TTL=5s", "env file"),
+            ("password = 'SECRET'", "key of a node"),
+            ("'redis://:SECRET@a' = 1", "not a setting"),
+        ],
+    );
+}
+
+#[test]
+fn utf_16_file_is_read_and_other_encodings_are_named() {
+    let path = tempfile::NamedTempFile::new().unwrap();
+    let text = "\u{feff}nodes = ['redis://a']\r\nprefix = 'é:'\r\n";
+    let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&path, bytes).unwrap();
+    let read = rows(&Config::from_file(&path).unwrap()).unwrap();
+    assert_eq!(
+        read,
+        rows(&Config::new(["redis://a"]).prefix("é:")).unwrap()
+    );
+    std::fs::write(&path, b"prefix = '\xe9:'").unwrap();
+    assert_eq!(
+        Config::from_file(&path).unwrap_err().problem(),
+        "is not UTF-8 text"
+    );
+}
+
+#[test]
+fn oversized_files_and_values_are_refused() {
+    let path = tempfile::NamedTempFile::new().unwrap();
+    path.as_file().set_len(100 << 20).unwrap();
+    let error = Config::from_file(&path).unwrap_err();
+    assert!(error.problem().contains("1 MiB"), "{error}");
+    let long = format!("redis://:{}@a", "x".repeat(128 << 10));
+    for error in [
+        nodes(&long).unwrap_err(),
+        Config::new([long]).validate().unwrap_err(),
+    ] {
+        assert!(error.problem().contains("128 KiB"), "{error}");
+    }
+    let many = format!("redis://{}z", "a,".repeat(50_000));
+    assert_refused(nodes, &[(&many, "more than 32")]);
+}
+
+#[test]
+fn ordinary_node_lists_mean_the_same_as_clean_ones() {
+    let three = "redis://a:1,redis://b:1,redis://c:1";
+    assert_same(
+        nodes,
+        &[
+            ("redis://a:1,redis://b:1,redis://c:1,", three),
+            ("\"redis://a:1,redis://b:1,redis://c:1\"", three),
+            ("redis://a:1 redis://b:1 redis://c:1", three),
+            ("redis://a:1;redis://b:1;redis://c:1", three),
+            ("REDIS://a:1,b:1,c:1\r", three),
+            ("redis://a/0?protocol=resp3", "redis://a/0"),
+            ("rediss://a?ssl_cert_reqs=required", "rediss://a"),
+            ("postgres://app@db/app,", "postgres://app@db/app"),
+            ("etcd://a:2379,b:2379", "etcd://a:2379,etcd://b:2379"),
+        ],
+    );
+}
+
+#[test]
+fn strings_of_other_tools_get_the_form_of_their_own_store() {
+    assert_refused(
+        nodes,
+        &[
+            ("localhost:6379", "no scheme; write redis://"),
+            ("db.example:5432/app", "postgres://"),
+            ("redis://::1:6379", "[::1]"),
+            ("redis:/a", "://"),
+            ("redis://u:SECRET@a,u:SECRET@b", "repeat the scheme"),
+            ("redis://a|redis://b", "second scheme"),
+            ("redis:///run/redis.sock", "unix:///"),
+            ("etcd://${HOST}:2379", "not expanded"),
+            ("postgres://db/app # primary", "comment"),
+            (
+                "psql 'postgres://u:SECRET@db/app'",
+                "command line; for PostgreSQL",
+            ),
+            ("redis://a,,redis://b", "is empty"),
+            ("redis://a:7001,7002", "not host:port"),
+            ("redis://u:SECRET/x@a", "%2F"),
+            ("redis://a?socket_timeout=5", "`socket_timeout`"),
+            ("redis://a?pass=x&SECRET", "%26"),
+            ("rediss://a?ssl_cert_reqs=none", "ca_file"),
+            (
+                "a:6380,password=SECRET=,ssl=True,abortConnect=False",
+                "rediss://:",
+            ),
+            ("redis-cli -h a -a SECRET", "command line; write redis://"),
+            ("sentinel://a:26379", "redis+sentinel://"),
+            ("/run/redis.sock", "unix://"),
+            ("Host=db;Database=app;Password=SECRET", "postgres://"),
+            ("postgres://app@a/app postgres://app@b/app", "one store"),
+            ("http://a.example:2379", "etcd://"),
+            ("a.example:2181,b.example:2181/team", "zookeeper://"),
+            ("zk://a.example", "zookeeper://"),
+            ("mysql://root:SECRET@db/app", "scheme is not known"),
+        ],
+    );
+}
+
+#[test]
+fn fingerprint_changes_with_shared_settings_only() {
+    let three = "NODES=redis://a,redis://b,redis://c";
+    let fingerprint = |assignment: &str| {
+        let (name, value) = assignment.split_once('=').unwrap();
+        let config = env(three).unwrap().with_flag("--x", name, value);
+        config.unwrap().fingerprint().unwrap()
+    };
+    let usual = fingerprint(three);
+    for same in [
+        "nodes=rediss://c,valkey://b,redis://:pw@a",
+        "ttl=5s",
+        "wait=0",
+        "restart_delay=62s",
+    ] {
+        assert_eq!(fingerprint(same), usual, "{same}");
+    }
+    let mut seen = vec![usual];
+    for other in [
+        "nodes=redis://a,b",
+        "nodes=redis://a,b,c/1",
+        "nodes=etcd://a:1,b:1",
+        "nodes=zookeeper://a:1,b:1",
+        "nodes=postgres://a,b/one",
+        "nodes=postgres://a,b/two",
+        "prefix=billing:",
+        "max_ttl=59900ms",
+        "drift.factor=0.011",
+        "drift.margin=3ms",
+        "restart_guard=strict",
+        "restart_delay=63s",
+        "fencing=no",
+    ] {
+        assert!(!seen.contains(&fingerprint(other)), "{other}");
+        seen.push(fingerprint(other));
+    }
+    assert!(seen.contains(&fingerprint("nodes=postgres://b,a/one")));
+}
+
+/// Lists of nodes in which `SECRET` is the password, or a part of it.
+fn nodes_with_password() -> impl Strategy<Value = String> {
+    let forms = vec![
+        "redis://:{}@a,redis://u:{}@b",
+        "rediss://u:{}@a,b,c/1",
+        "unix:///s?user=u&pass={}",
+        "postgres://u:{}@a,b/app",
+        "postgres://u@a/app?password={}",
+        "host=a user=u password={}",
+        "etcd://u:{}@a,b",
+        "zookeeper://u:{}@a",
+        "redis+sentinel://u:{}@a,b/service",
+        "a:6380,password={},ssl=True",
+        "http://u:{}@a:2379",
+    ];
+    let password = "[a-z0-9]{1,3}[ -~]{0,2}SECRET[ -~]{0,2}";
+    (prop::sample::select(forms), password)
+        .prop_map(|(form, password)| form.replace("{}", &password))
+}
+
+/// A valid assignment of any setting.
+fn assignment() -> impl Strategy<Value = (String, String)> {
+    let one = |name: &'static str, value: &'static str| (name, value).boxed();
+    prop_oneof![
+        one("prefix", "[a-z{%]([^\\pC#\u{fffd}]{0,8}:)?"),
+        one("ttl", "[5-9][0-9]{3}ms"),
+        one("max_ttl|restart_delay", "[1-9][0-9]{2}s"),
+        one("wait|max_hold", "forever|[1-9][0-9]{0,10}ms"),
+        one(
+            "node_timeout|extend_every|min_validity",
+            "[1-9][0-9]{0,2}ms"
+        ),
+        one(
+            "drift_margin|retry_delay|retry_max_delay|cohort_max_time",
+            "[2-9][0-9]ms"
+        ),
+        one("drift_factor", "[0-9]\\.[0-9]{1,9}%"),
+        one("retry_jitter", "full|equal|none"),
+        one("retry_attempts", "unlimited|[1-9][0-9]{0,8}"),
+        one("cohort_max_handoffs", "[0-9]{1,2}"),
+        one("auto_extend|fencing", "yes|no"),
+        one("restart_guard", "auto|strict|off"),
+        one(
+            "nodes",
+            "(redis|rediss|etcd|zookeeper|postgres)://(u:SECRET@)?a(,b,c)?"
+        ),
+    ]
+}
+
+fn seeded(cases: u32) -> ProptestConfig {
+    ProptestConfig {
+        rng_seed: prop::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(cases)
+    }
+}
+
+proptest! {
+    #![proptest_config(seeded(1_000))]
+
+    #[test]
+    fn every_setting_survives_printing_and_reading(settings in prop::collection::vec(assignment(), 0..6)) {
+        let mut config = Config::new([NODE]);
+        for (name, value) in &settings {
+            config = config.with_flag("--x", name, value).unwrap();
+        }
+        prop_assume!(config.validate().is_ok());
+        let text = config.to_toml().unwrap();
+        prop_assert!(!text.contains("SECRET"), "{}", text);
+        let back = Config::from_toml(&text).unwrap();
+        prop_assert_eq!(rows(&back).unwrap(), rows(&config).unwrap());
+        prop_assert_eq!(back.fingerprint().unwrap(), config.fingerprint().unwrap());
+    }
+
+    #[test]
+    fn password_never_appears_in_an_error(list in nodes_with_password()) {
+        let results = [nodes(&list), env(&format!("TTL={list}")), file(&format!("nodes = {list}"))];
+        for result in results {
+            if let Err(error) = result.and_then(|config| config.validate()) {
+                prop_assert!(!error.to_string().to_uppercase().contains("SECRET"), "{}", error);
+            }
+        }
+    }
+
+    #[test]
+    fn no_input_makes_the_reader_panic(
+        (name, _) in assignment(),
+        text in "(redis://|etcd://|postgres://|unix:/|host=|pass=|PT|[-,;:@/?&=#%'\" \\[\\]\r\n0-9.sé“]|\\PC){0,12}",
+    ) {
+        for result in [
+            Config::new([NODE]).with_flag("--x", &name, &text),
+            nodes(&text),
+            file(&text),
+            file(&format!("{name} = {text}")),
+        ] {
+            // What is accepted can also be printed.
+            if let Ok(config) = result {
+                prop_assert_eq!(config.to_toml().is_ok(), config.validate().is_ok());
+            }
+        }
+    }
+}
