@@ -146,7 +146,7 @@ fn a_request_is_answered_by_who_has_the_lock_and_by_what_is_wrong() {
     assert!(eventually(PATIENCE, || held() >= 3));
     let (status, text) = answer(ask(address, 0));
     assert!(status == 409 && text.contains("retry-after: 1"), "{text}");
-    assert!(text.contains("report/march"), "{text}");
+    assert!(!text.contains("127.0.0.1"), "{text}");
 
     // Who goes away takes the request along, and with it the lock.
     drop(gone);
@@ -157,7 +157,8 @@ fn a_request_is_answered_by_who_has_the_lock_and_by_what_is_wrong() {
     nodes.iter().take(3).for_each(support::Server::pause);
     let (status, text) = answer(ask(address, 0));
     assert!(status == 503 && text.contains("retry-after: 5"), "{text}");
-    assert!(text.contains("timed out"), "{text}");
+    assert!(!text.contains("127.0.0.1"), "{text}");
+    service.says("timed out");
     nodes.iter().for_each(support::Server::resume);
     service.end();
 }

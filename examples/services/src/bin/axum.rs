@@ -120,13 +120,11 @@ impl IntoResponse for Refusal {
             Refusal::Store(error) => return broken(&error),
         };
         match error {
-            // The nodes are well, and say that somebody is at it.
-            RunError::Acquire(error @ AcquireError::Contended(_)) => (
-                StatusCode::CONFLICT,
-                [(RETRY_AFTER, "1")],
-                format!("{error}\n"),
-            )
-                .into_response(),
+            // The nodes are healthy, and another request holds the lock.
+            RunError::Acquire(AcquireError::Contended(_)) => {
+                let text = "this report is being written by another request\n";
+                (StatusCode::CONFLICT, [(RETRY_AFTER, "1")], text).into_response()
+            }
             // Nobody can say whether somebody is at it: the cause is with the nodes or the network.
             RunError::Acquire(error) if error.is_retryable() => unavailable(&error),
             RunError::Acquire(AcquireError::Closed) | RunError::Lost(_) => unavailable(&error),
@@ -136,11 +134,15 @@ impl IntoResponse for Refusal {
     }
 }
 
+// Lock errors name the nodes and their addresses. So they go to the log, and never to the caller.
+
 fn broken(cause: &dyn Error) -> Response {
-    (StatusCode::INTERNAL_SERVER_ERROR, format!("{cause}\n")).into_response()
+    println!("internal error: {cause}");
+    (StatusCode::INTERNAL_SERVER_ERROR, "internal error\n").into_response()
 }
 
 fn unavailable(cause: &dyn Error) -> Response {
+    println!("unavailable: {cause}");
     let status = StatusCode::SERVICE_UNAVAILABLE;
-    (status, [(RETRY_AFTER, "5")], format!("{cause}\n")).into_response()
+    (status, [(RETRY_AFTER, "5")], "try again later\n").into_response()
 }
