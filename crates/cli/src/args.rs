@@ -4,8 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 use clap_complete::Shell;
+use quorumlock::Config;
 
 use super::help;
 
@@ -38,8 +39,13 @@ pub(crate) struct Common {
 pub(crate) enum Action {
     Run(Run),
     /// Show who holds a lock, by quorum and on each node
+    ///
+    /// If the lock is free and permits of a semaphore with that name are held, it shows those.
     Status {
         resource: OsString,
+        /// Show all permits of the semaphore RESOURCE, which has this many
+        #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..=1_000))]
+        permits: Option<u16>,
     },
     /// List the locks whose names begin with PREFIX, or all locks
     List {
@@ -59,7 +65,11 @@ pub(crate) enum Action {
     /// Check the nodes and the settings
     Check,
     /// Print every effective setting, and where it comes from
-    Config,
+    Config {
+        /// Print a config file that reads back to the same settings, without passwords
+        #[arg(long)]
+        toml: bool,
+    },
     /// Print the SQL that creates the table for locks in PostgreSQL: quorumlock sql | psql
     Sql {
         /// Print the table that refuses stale fencing tokens instead. It belongs in the database of
@@ -88,7 +98,7 @@ pub(crate) enum Action {
 /// script around it ends, too. Ctrl-Z also stops the extension of the lock: a command that is stopped for
 /// longer than the TTL is killed.
 ///
-/// The command gets its arguments as they are, without a shell in between.
+/// The command gets its arguments as they are, without a shell in between, unless -c is given.
 #[derive(Args)]
 #[command(after_long_help = help::text(help::RUN))]
 pub(crate) struct Run {
@@ -98,18 +108,24 @@ pub(crate) struct Run {
     /// How long to wait for the lock: a duration, or "forever" [default: 30s, or as configured; 0s
     /// with --if-held skip and with --at-least]
     #[arg(long, value_name = "DURATION")]
-    pub(crate) wait: Option<String>,
+    wait: Option<String>,
+    /// Do not wait for the lock, as with flock: the same as --wait 0s
+    #[arg(long, short, alias = "nonblocking", alias = "nb", conflicts_with_all = ["wait", "timeout"])]
+    nonblock: bool,
+    /// Like --wait, but a number without a unit means seconds, as with flock
+    #[arg(long, short = 'w', value_name = "SECONDS", conflicts_with = "wait")]
+    timeout: Option<String>,
     /// Take the lock as a reader, together with other users of --shared (Redis and Valkey only).
     /// Without it the lock is exclusive
-    #[arg(long)]
+    #[arg(long, short)]
     pub(crate) shared: bool,
     /// How long the command has between TERM and KILL when the lock is being lost [default: half of
     /// the time that is left, up to 10s]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
     /// Keep the lock for at least this long, even if the command ends sooner: so only one of many hosts
     /// runs a short job, although their clocks differ. At most max_ttl
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) at_least: Option<Duration>,
     /// Also hold the lock on NAME; repeat it for more. The command runs when all are held
     #[arg(long, value_name = "NAME", conflicts_with = "permits")]
@@ -130,11 +146,55 @@ pub(crate) struct Run {
     /// Say when the lock is taken and released, and what the client logs of its nodes
     #[arg(long, short, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
+    /// Run this line with $SHELL -c (or /bin/sh) in place of COMMAND, as with flock
+    #[arg(
+        long = "command",
+        short = 'c',
+        value_name = "LINE",
+        conflicts_with = "command"
+    )]
+    shell_line: Option<OsString>,
     /// What to lock: any name
     pub(crate) resource: OsString,
     /// The command and its arguments; what follows its name is its own
-    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
-    pub(crate) command: Vec<OsString>,
+    #[arg(
+        trailing_var_arg = true,
+        required_unless_present = "shell_line",
+        value_name = "COMMAND"
+    )]
+    command: Vec<OsString>,
+}
+
+impl Run {
+    /// The value for the setting `wait`, from whichever flag gives one.
+    pub(crate) fn wait(&self) -> Option<String> {
+        let seconds = |text: &String| match text.parse::<f64>() {
+            Ok(_) => format!("{text}s"),
+            Err(_) => text.clone(),
+        };
+        let at_once = self.nonblock.then(|| "0s".to_owned());
+        at_once
+            .or(self.timeout.as_ref().map(seconds))
+            .or(self.wait.clone())
+    }
+
+    /// The program to run, and its arguments.
+    pub(crate) fn command(&self) -> Vec<OsString> {
+        let Some(line) = &self.shell_line else {
+            return self.command.clone();
+        };
+        let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
+        vec![
+            shell.unwrap_or_else(|| "/bin/sh".into()),
+            "-c".into(),
+            line.clone(),
+        ]
+    }
+}
+
+/// Reads a duration as the settings do. clap adds the flag and the value to the message.
+fn duration(text: &str) -> Result<Duration, String> {
+    Config::parse_duration(text).map_err(|error| format!("{}; {}", error.problem(), error.remedy()))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

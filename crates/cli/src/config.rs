@@ -14,7 +14,11 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     let settings = rows.iter().map(|row| {
         let value = serde_json::from_str(row.value()).unwrap_or(Value::Null);
         let (kind, origin) = (kind(row.origin()), row.origin().to_string());
-        json!({"name": row.name(), "value": value, "from": kind, "origin": origin})
+        let mut json = json!({"name": row.name(), "value": value, "from": kind, "origin": origin});
+        if let Some(scheme) = row.scheme() {
+            json["scheme"] = scheme.into();
+        }
+        json
     });
     let settings: Vec<Value> = settings.collect();
     let text = match &file {
@@ -23,10 +27,21 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     };
     let rows = rows.iter().map(|row| {
         let (name, value, origin) = (row.name(), row.value(), row.origin());
-        [name.to_owned(), format!("= {value}"), format!("# {origin}")]
+        let scheme = row.scheme().map(|scheme| format!(" ({scheme}://)"));
+        let value = format!("= {value}{}", scheme.unwrap_or_default());
+        [name.to_owned(), value, format!("# {origin}")]
     });
-    let value = json!({"file": file, "settings": settings});
+    let fingerprint = found.config.fingerprint()?;
+    let text = format!("{text}# fingerprint of the shared settings: {fingerprint}\n");
+    let value = json!({"file": file, "settings": settings, "settings_fingerprint": fingerprint});
     out.result(&value, &(text + &columns(rows)), None)?;
+    Ok(exit::OK)
+}
+
+/// `config --toml`: a file that reads back to the same settings.
+pub(crate) fn toml(found: &Loaded, out: Out) -> Result<u8, Failure> {
+    let text = found.config.to_toml()?;
+    out.result(&json!({"toml": text}), &text, None)?;
     Ok(exit::OK)
 }
 

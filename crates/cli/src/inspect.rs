@@ -4,26 +4,53 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use anstyle::AnsiColor;
-use quorumlock::{Client, LockState, Severity};
+use quorumlock::{Client, LockState, Severity, Status};
 use serde_json::Value;
 
 use super::exit::{self, Failure};
 use super::holder::Holder;
 use super::out::Out;
-use super::table;
+use super::{permits, table};
 
-pub(crate) async fn status(client: &Client, resource: &OsStr, out: Out) -> Result<u8, Failure> {
-    let status = client.status(resource.as_bytes()).await?;
-    let (colour, code) = match status.state {
+pub(crate) async fn status(
+    client: &Client,
+    resource: &OsStr,
+    limit: Option<u16>,
+    out: Out,
+) -> Result<u8, Failure> {
+    let name = resource.as_bytes();
+    let status = client.status(name).await?;
+    let permits = match limit {
+        Some(limit) => permits::read(client, name, 0..limit).await?,
+        None if status.state == LockState::Free => permits::find_held(client, name).await,
+        None => Vec::new(),
+    };
+    let mut value = status_json(&status);
+    let (state, text) = match permits.is_empty() {
+        true => (status.state.clone(), table::status(&status)),
+        false => {
+            value["state"] = "semaphore".into();
+            value["permits"] = permits.iter().map(status_json).collect();
+            (
+                permits::summary(&permits),
+                table::semaphore(&status, &permits, limit),
+            )
+        }
+    };
+    let (colour, code) = match state {
         LockState::Held { .. } | LockState::Shared { .. } => (AnsiColor::Green, exit::OK),
         LockState::Free => (AnsiColor::Yellow, exit::NO),
         LockState::Split => (AnsiColor::Red, exit::HELD),
         _ => (AnsiColor::Red, exit::UNAVAILABLE),
     };
-    let mut value = serde_json::to_value(&status).unwrap_or_default();
-    expand_label(&mut value);
-    out.result(&value, &table::status(&status), Some(colour))?;
+    out.result(&value, &text, Some(colour))?;
     Ok(code)
+}
+
+fn status_json(status: &Status) -> Value {
+    let mut value = serde_json::to_value(status).unwrap_or_default();
+    expand_label(&mut value);
+    value
 }
 
 /// Adds the parts of a label (host, process, times) as separate JSON fields.

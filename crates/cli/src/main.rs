@@ -25,6 +25,7 @@ mod holder;
 mod inspect;
 mod out;
 mod pages;
+mod permits;
 mod release;
 mod run;
 mod settings;
@@ -74,15 +75,16 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
     let client = || Ok::<_, Failure>(Client::with_config(settings()?.config)?);
     match cli.action {
         Action::Run(run) => run::run(common, &run, out),
-        Action::Status { resource } => {
-            runtime()?.block_on(inspect::status(&client()?, &resource, out))
+        Action::Status { resource, permits } => {
+            runtime()?.block_on(inspect::status(&client()?, &resource, permits, out))
         }
         Action::List { prefix } => runtime()?.block_on(inspect::list(&client()?, &prefix, out)),
         Action::Release { resource, force } => {
             runtime()?.block_on(release::release(&client()?, &resource, force, out))
         }
         Action::Check => runtime()?.block_on(inspect::check(&client()?, out)),
-        Action::Config => config::config(&settings()?, out),
+        Action::Config { toml: false } => config::config(&settings()?, out),
+        Action::Config { toml: true } => config::toml(&settings()?, out),
         Action::Sql { fence: false } => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),
         Action::Sql { fence: true } => {
             Ok(pages::put(quorumlock::fence::sql::CREATE_TABLE.as_bytes()))

@@ -32,9 +32,7 @@ pub(crate) fn find(
     };
     config = config.with_env()?;
     if !common.node.is_empty() {
-        // One argument may have several, and a password a comma.
-        let parts = common.node.iter().flat_map(|urls| urls.split(','));
-        if (common.node.iter().map(String::as_str).chain(parts)).any(has_password) {
+        if common.node.iter().any(|text| has_password(text)) {
             let text = "--node: a password on the command line can be read by other users of \
                         this machine; put it into the configuration file, or into QUORUMLOCK_NODES";
             return Err(Failure::new(exit::USAGE, text));
@@ -67,9 +65,11 @@ pub(crate) fn find(
 /// The file to read. One that was named must be there.
 fn file(common: &Common) -> Option<PathBuf> {
     let named = || {
-        env::var_os(VARIABLE)
-            .filter(|name| !name.is_empty())
-            .map(PathBuf::from)
+        let name = env::var_os(VARIABLE).filter(|name| !name.is_empty())?;
+        // An env file may have left quotes or a carriage return around the name.
+        let bare = name.to_str().filter(|name| !Path::new(name).exists());
+        let bare = bare.map(|name| name.trim().trim_matches(['"', '\'']));
+        Some(bare.map_or_else(|| PathBuf::from(&name), PathBuf::from))
     };
     // An inaccessible directory, as under `sudo -u`, counts as having no file.
     let out_of_reach = |error: io::Error| {
@@ -102,14 +102,16 @@ fn places() -> Vec<PathBuf> {
     places
 }
 
-/// Whether a URL has a password, wherever a URL can have one.
-fn has_password(url: &str) -> bool {
-    let (_, rest) = url.split_once("://").unwrap_or(("", url));
-    let authority = rest.split('/').next().unwrap_or(rest);
-    let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
-    let password = user.split_once(':').map_or("", |(_, password)| password);
-    let (_, query) = rest.split_once('?').unwrap_or_default();
-    !password.is_empty() || query.split('&').any(|pair| pair.starts_with("pass"))
+/// Whether a list of connection strings has a password, in any of the syntaxes that nodes take.
+fn has_password(text: &str) -> bool {
+    let in_user_info = text.split("://").skip(1).any(|rest| {
+        let authority = rest.split('/').next().unwrap_or(rest);
+        let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
+        user.split_once(':')
+            .is_some_and(|(_, password)| !password.is_empty())
+    });
+    let keys = text.to_ascii_lowercase().replace(char::is_whitespace, "");
+    in_user_info || keys.contains("pass=") || keys.contains("password=")
 }
 
 /// The effective value of a setting that is a duration.
@@ -117,7 +119,7 @@ pub(crate) fn effective(config: &Config, name: &str) -> Result<Duration, Failure
     let rows = config.effective()?;
     let row = rows.iter().find(|row| row.name() == name);
     let text = row.map_or("", |row| row.value().trim_matches('"'));
-    humantime::parse_duration(text)
+    Config::parse_duration(text)
         .map_err(|error| Failure::new(exit::USAGE, format!("{name}: {error}")))
 }
 
@@ -133,6 +135,9 @@ mod tests {
             "rediss://u:a@b@h",
             "unix:///p?user=a&pass=s",
             "postgres://u:s@a:5432,b:5432/db",
+            "redis://a redis://:s,t@b",
+            "redis://a?PASSWORD=s",
+            "host=a password = s",
             "postgres://a,b/db?sslmode=require&password=s",
         ] {
             assert!(has_password(url), "{url}");

@@ -8,11 +8,8 @@ use quorumlock::{KeyState, Listing, LockState, Status};
 use super::holder::{Holder, describe_holder};
 
 pub(crate) fn status(status: &Status) -> String {
-    let (all, needed) = (status.nodes.len(), status.needed);
-    let state = match &status.state {
-        LockState::Free => "free".to_owned(),
-        _ => describe_holder(status),
-    };
+    let all = status.nodes.len();
+    let state = state(status);
     let mut text = format!("lock {}: {state}\n", name(&status.resource));
     if let LockState::Held { owner, nodes, left } = &status.state {
         let left = time_left(*left);
@@ -20,8 +17,7 @@ pub(crate) fn status(status: &Status) -> String {
             "owner {owner}… on {nodes} of {all} nodes, {left}\n"
         ));
     }
-    let list = &status.fingerprint;
-    text.push_str(&format!("quorum {needed} of {all}, node list {list}"));
+    text.push_str(&quorum(status));
     let head = ["node", "key"].map(str::to_owned);
     let rows = status.nodes.iter().map(|node| {
         let key = match &node.state {
@@ -37,11 +33,42 @@ pub(crate) fn status(status: &Status) -> String {
     text + "\n\n" + &columns([head].into_iter().chain(rows))
 }
 
+/// `lock` is the status of the semaphore's own name, and `limit` its number of permits if that is known.
+pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -> String {
+    let held = permits.iter().filter(|it| it.state.is_held()).count();
+    let count = match limit {
+        Some(limit) => format!("{held} of {limit} permits"),
+        None if held == 1 => "1 permit".to_owned(),
+        None => format!("{held} permits"),
+    };
+    let head = ["permit", "state"].map(str::to_owned);
+    let rows = permits.iter().map(|it| [name(&it.resource), state(it)]);
+    let rows = columns([head].into_iter().chain(rows));
+    let (name, quorum) = (name(&lock.resource), quorum(lock));
+    format!("semaphore {name}: {count} held\n{quorum}\n\n{rows}")
+}
+
+fn state(status: &Status) -> String {
+    match &status.state {
+        LockState::Free => "free".to_owned(),
+        _ => describe_holder(status),
+    }
+}
+
+fn quorum(status: &Status) -> String {
+    let (all, needed) = (status.nodes.len(), status.needed);
+    let (list, settings) = (&status.fingerprint, &status.settings_fingerprint);
+    format!("quorum {needed} of {all}, node list {list}, settings {settings}")
+}
+
 pub(crate) fn list(listing: &Listing) -> String {
     let locks = &listing.locks;
     let plain = listing.to_string();
     let counts = plain.lines().next().unwrap_or_default();
-    let mut text = format!("{counts}, node list {}\n", listing.fingerprint);
+    let mut text = format!(
+        "{counts}, node list {}, settings {}\n",
+        listing.fingerprint, listing.settings_fingerprint
+    );
     if !listing.complete {
         text.push_str("INCOMPLETE: nodes failed, or a limit was reached; there may be more\n");
     }

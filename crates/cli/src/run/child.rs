@@ -45,7 +45,8 @@ impl Child {
     pub(super) fn start(plan: &Plan<'_>, guard: &Guard) -> Result<Self, Failure> {
         let mut foreign_groups = descendants::foreign_groups();
         adopt_orphans();
-        let mut words = plan.args.command.iter();
+        let words = plan.args.command();
+        let mut words = words.iter();
         let program = words.next().map_or(OsStr::new(""), |name| name.as_os_str());
         let mut command = Command::new(program);
         command.args(words);
@@ -111,6 +112,13 @@ impl Child {
         let members = descendants::members(descendants::children(getpid()), &self.foreign_groups);
         let groups = members.into_values();
         groups.filter(|group| *group != self.leader).collect()
+    }
+
+    /// The processes of the job that still run, each as `4711 (sleep)`. Needs `/proc`.
+    pub(super) fn survivors(&self) -> Vec<String> {
+        let members = descendants::members(descendants::children(getpid()), &self.foreign_groups);
+        let describe = |pid| format!("{pid} ({})", descendants::name(pid).escape_debug());
+        members.into_keys().map(describe).collect()
     }
 
     /// Reaps children. Returns the signal that stopped the leader, with its group, or after the

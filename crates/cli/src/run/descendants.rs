@@ -42,6 +42,12 @@ pub(super) fn parent(of: Pid) -> Option<Pid> {
     parent.parse().ok().map(Pid::from_raw)
 }
 
+/// The name of a process. Its arguments are not read, since they may contain secrets.
+pub(super) fn name(of: Pid) -> String {
+    let name = fs::read_to_string(format!("/proc/{of}/comm"));
+    name.unwrap_or_default().trim_end().to_owned()
+}
+
 pub(super) fn children(of: Pid) -> Vec<Pid> {
     let threads = fs::read_dir(format!("/proc/{of}/task"));
     let threads = threads.into_iter().flatten().flatten();

@@ -37,7 +37,8 @@ impl<'a> Plan<'a> {
     /// # Errors
     /// A setting or an argument that cannot be used.
     pub(super) fn of(common: &Common, args: &'a Run, out: Out) -> Result<Self, Failure> {
-        let flags = [("ttl", args.ttl.as_deref()), ("wait", args.wait.as_deref())];
+        let wait_flag = args.wait();
+        let flags = [("ttl", args.ttl.as_deref()), ("wait", wait_flag.as_deref())];
         // The child cannot extend the lock itself, so extension is always automatic.
         let config = find(common, &flags, out.warner())?.config.auto_extend(true);
         let client = Client::with_config(config.clone())?;
@@ -84,7 +85,7 @@ impl<'a> Plan<'a> {
             args,
             client,
             lock,
-            once: at_once || (args.wait.is_none() && !patient),
+            once: at_once || (wait_flag.is_none() && !patient),
             wait,
             max_hold,
             grace,

@@ -30,6 +30,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long killed processes may take to vanish: one that hangs in the kernel may never do.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Processes that outlive the child by this long are reported. Shorter stragglers are common in pipelines.
+const REPORT_LEFTOVERS_AFTER: Duration = Duration::from_secs(2);
+
+/// How many of them the report names.
+const NAMED_LEFTOVERS: usize = 5;
+
 /// How it ended.
 pub(super) struct End {
     pub(super) code: u8,
@@ -53,6 +59,9 @@ struct Watch<'a> {
     /// How often the child has asked for a terminal that is not to be had.
     refused: usize,
     begun: Instant,
+    /// When the child itself was seen to have exited.
+    exited: Option<Instant>,
+    leftovers_reported: bool,
     out: Out,
 }
 
@@ -72,6 +81,8 @@ pub(super) async fn watch(
         phase: Phase::Running,
         refused: 0,
         begun: Instant::now(),
+        exited: None,
+        leftovers_reported: false,
         out,
     };
     let mut lost = pin!(guard.lost());
@@ -88,6 +99,7 @@ pub(super) async fn watch(
         }
         watch.reap();
         watch.check();
+        watch.report_leftovers();
     }
     if !watch.child.is_gone() {
         let name = plan.name();
@@ -157,6 +169,36 @@ impl Watch<'_> {
             Phase::Killed { .. } => self.child.signal(Signal::SIGKILL),
             _ => {}
         }
+    }
+
+    /// Says once which processes keep the lock after the child has exited. Otherwise later runs of a cron
+    /// job would be skipped without any explanation.
+    fn report_leftovers(&mut self) {
+        if self.leftovers_reported || self.child.code().is_none() {
+            return;
+        }
+        let exited = self.exited.get_or_insert_with(Instant::now);
+        if exited.elapsed() < REPORT_LEFTOVERS_AFTER
+            || !matches!(self.phase, Phase::Running)
+            || self.child.is_gone()
+        {
+            return;
+        }
+        self.leftovers_reported = true;
+        let survivors = self.child.survivors();
+        let named = match survivors.split_at_checked(NAMED_LEFTOVERS) {
+            Some((first, rest)) if !rest.is_empty() => {
+                format!("{} and {} more", first.join(", "), rest.len())
+            }
+            _ if survivors.is_empty() => format!("process group {}", self.child.group()),
+            _ => survivors.join(", "),
+        };
+        let name = self.plan.name();
+        let text = format!(
+            "the command has ended, but lock {name} stays held for what it left running: {named}; \
+             start a daemon with setsid if it should not keep the lock"
+        );
+        self.out.report("leftover", text);
     }
 
     /// Why the lock is about to be lost.

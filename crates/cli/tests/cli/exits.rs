@@ -271,3 +271,18 @@ fn a_job_outlasts_the_wait_of_nodes_that_have_restarted_with_their_data() {
         assert_eq!((done.code(), site.exists(file)), (0, true), "{done:?}");
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn process_that_keeps_the_lock_after_the_command_is_named() {
+    let site = Site::start(1);
+    // The leftover ends once it has been named, or after about 20 s.
+    let job = "(for _ in $(seq 400); do grep -q 'left running' log && break; sleep 0.05; done) & echo $! > pid";
+    let line = "exec \"$0\" run --ttl 10s job sh -c \"$1\" 2> log";
+    let args = ["-c", line, env!("CARGO_BIN_EXE_quorumlock"), job];
+    let done = Running::start(program("sh", site.dir.path(), &args)).finish();
+    assert_eq!(done.code(), 0, "{done:?}");
+    let (log, pid) = (site.read("log"), site.read("pid"));
+    assert!(log.contains(&format!("{} (sh)", pid.trim())), "{log}");
+    assert_eq!(log.lines().count(), 1, "{log}");
+}

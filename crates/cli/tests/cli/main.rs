@@ -7,6 +7,7 @@ mod at_least;
 mod common;
 mod exits;
 mod files;
+mod flock;
 mod killed;
 mod loss;
 mod operator;

@@ -83,3 +83,35 @@ fn what_cannot_be_is_wrong_usage() {
         assert_eq!(done.code(), 64, "{wrong:?}: {done:?}");
     }
 }
+
+#[test]
+fn status_of_a_semaphore_shows_its_permits() {
+    let site = Site::start(3);
+    for resource in ["up/10", "up/2", "up/02", "up/x", "seat/12a"] {
+        site.occupy(resource, LIMIT * 2);
+    }
+    let done = site.run(&["status", "up"]);
+    assert_eq!(done.code(), 0, "{done:?}");
+    assert!(
+        done.out.starts_with("semaphore \"up\": 2 permits held"),
+        "{done:?}"
+    );
+    let done = site.run(&["--json", "status", "up"]);
+    let json: serde_json::Value = serde_json::from_str(&done.out).expect("JSON");
+    assert_eq!(json["state"], "semaphore");
+    assert_eq!(json["permits"][1]["resource"], "up/10");
+    let done = site.run(&["status", "--permits", "4", "up"]);
+    assert!(done.out.contains("1 of 4 permits held"), "{done:?}");
+    assert_eq!(site.run(&["status", "--permits", "2", "up"]).code(), 1);
+    assert_eq!(site.run(&["status", "seat"]).code(), 1);
+
+    for node in site.cluster.iter() {
+        node.probe()
+            .command(&["ACL", "SETUSER", "default", "-scan"]);
+    }
+    let done = site.run(&["status", "up"]);
+    assert!(
+        done.out.contains("2 permits held"),
+        "without SCAN: {done:?}"
+    );
+}

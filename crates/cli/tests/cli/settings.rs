@@ -161,3 +161,37 @@ fn a_home_that_is_no_folder_has_no_file() {
     let done = Running::start(command).finish();
     assert_eq!(done.code(), 0, "{done:?}");
 }
+
+#[test]
+fn config_shows_schemes_and_prints_a_file_that_reads_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let with_env = |args: &[&str]| {
+        let mut command = command(dir.path(), args);
+        command.env("QUORUMLOCK_NODES", "rediss://u:hunter2@a valkey://b/2");
+        command.env("QUORUMLOCK_DRIFT_FACTOR", "2%");
+        command
+    };
+    let printed = Running::start(with_env(&["config", "--toml"])).finish();
+    assert!(!printed.out.contains("hunter2"), "{printed:?}");
+    let before = shown(with_env(&["config", "--json"]));
+    fs::write(dir.path().join("quorumlock.toml"), &printed.out).expect("a file");
+    let after = shown(command(dir.path(), &["config", "--json"]));
+    assert_eq!(row(&after, "nodes[0]")["scheme"], "rediss");
+    assert_eq!(row(&after, "drift.factor")["value"], 0.02);
+    assert!(after["settings_fingerprint"].is_string());
+    assert_eq!(
+        after["settings_fingerprint"],
+        before["settings_fingerprint"]
+    );
+}
+
+#[test]
+fn duration_flags_refuse_ambiguous_units() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let args = ["run", "--at-least", "5M", "job", "true"];
+    let done = Running::start(command(dir.path(), &args)).finish();
+    assert!(
+        done.code() == 64 && done.err.contains("minutes"),
+        "{done:?}"
+    );
+}
