@@ -4,6 +4,7 @@
 //! the command's package, since it needs both the library and the command.
 
 mod command;
+mod dependencies;
 mod first_release;
 mod settings;
 mod side_by_side;

@@ -6,7 +6,7 @@ use quorumlock::Config;
 const SETTINGS: [(&str, &str, &str); 20] = [
     ("prefix", "quorumlock:", "shop:"),
     ("ttl", "10s", "20s"),
-    ("max_ttl", "1m", "2m"),
+    ("max_ttl", "60s", "90s"),
     ("wait", "30s", "forever"),
     ("node_timeout", "500ms", "100ms"),
     ("drift.factor", "0.01", "0.02"),
@@ -18,11 +18,11 @@ const SETTINGS: [(&str, &str, &str); 20] = [
     ("retry.attempts", "unlimited", "3"),
     ("auto_extend", "true", "false"),
     ("extend_every", "3333ms", "2s"),
-    ("max_hold", "forever", "1h"),
+    ("max_hold", "forever", "90s"),
     ("cohort.max_handoffs", "64", "0"),
     ("cohort.max_time", "200ms", "1s"),
     ("restart_guard", "auto", "strict"),
-    ("restart_delay", "62s", "5m"),
+    ("restart_delay", "62s", "90s"),
     ("fencing", "true", "false"),
 ];
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use futures::future::join_all;
 use quorumlock::FencingToken;
 use quorumlock::fence::Stale;
-use quorumlock::fence::postgres::{self, Error};
+use quorumlock::fence::postgres::{self, Error, Update, UpdateError};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, IsolationLevel, NoTls};
 
@@ -41,6 +41,8 @@ impl Database {
             CREATE TABLE seat (id int PRIMARY KEY, buyer text, version bigint NOT NULL);
             INSERT INTO seat VALUES (1, NULL, 0), (2, NULL, 0)";
         client.batch_execute(tables).await.unwrap();
+        let columns = postgres::add_columns("seat");
+        client.batch_execute(&columns).await.unwrap();
         database
     }
 
@@ -304,4 +306,128 @@ async fn the_migrations_run_twice_and_back() {
         panic!("{gone:?}");
     };
     assert_eq!(error.code(), Some(&SqlState::UNDEFINED_TABLE));
+}
+
+async fn row(client: &Client) -> (Option<String>, i64, i64) {
+    let query = "SELECT buyer, fence, version FROM seat WHERE id = 1";
+    let row = client.query_one(query, &[]).await.unwrap();
+    (row.get(0), row.get(1), row.get(2))
+}
+
+#[tokio::test]
+async fn a_row_with_a_token_column_refuses_stale_updates() {
+    let database = Database::new().await;
+    let client = database.connect().await;
+    let update = |number, buyer| {
+        let update = Update::new("seat", "id", &1_i32).set("buyer", buyer);
+        update.fence(token(number))
+    };
+    update(7, &"ada").execute(&client).await.unwrap();
+    update(7, &"ada again").execute(&client).await.unwrap();
+    let refused = update(6, &"bob").execute(&client).await;
+    let stale = Stale {
+        offered: token(6),
+        highest: token(7),
+    };
+    assert!(matches!(refused, Err(UpdateError::Stale(found)) if found == stale));
+    assert_eq!(row(&client).await, (Some("ada again".into()), 7, 0));
+    client
+        .batch_execute("ALTER TABLE seat ALTER fence DROP NOT NULL; UPDATE seat SET fence = NULL")
+        .await
+        .unwrap();
+    update(1, &"cyd").execute(&client).await.unwrap();
+    assert_eq!(row(&client).await.1, 1, "NULL is no token yet");
+}
+
+#[tokio::test]
+async fn a_row_with_a_version_refuses_what_was_read_before_the_last_update() {
+    let database = Database::new().await;
+    let client = database.connect().await;
+    let update = |read, buyer| {
+        Update::new("seat", "id", &1_i32)
+            .set("buyer", buyer)
+            .version(read)
+    };
+    update(0, &"ada").execute(&client).await.unwrap();
+    let refused = update(0, &"bob").execute(&client).await;
+    let expected = matches!(
+        refused,
+        Err(UpdateError::Changed {
+            expected: 0,
+            found: 1
+        })
+    );
+    assert!(expected, "{refused:?}");
+    update(1, &"cyd")
+        .fence(token(4))
+        .execute(&client)
+        .await
+        .unwrap();
+    assert_eq!(row(&client).await, (Some("cyd".into()), 4, 2));
+    // Both at once: the token is looked at first, since it ends the work and does not repeat it.
+    let refused = update(1, &"dan").fence(token(3)).execute(&client).await;
+    assert!(matches!(refused, Err(UpdateError::Stale(_))), "{refused:?}");
+    let refused = update(1, &"dan").fence(token(5)).execute(&client).await;
+    assert!(
+        matches!(refused, Err(UpdateError::Changed { .. })),
+        "{refused:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_update_without_a_row_or_without_a_guard_says_so() {
+    let database = Database::new().await;
+    let client = database.connect().await;
+    let missing = Update::new("seat", "id", &99_i32).version(0);
+    let refused = missing.execute(&client).await;
+    assert!(matches!(refused, Err(UpdateError::Missing)), "{refused:?}");
+    let unguarded = Update::new("seat", "id", &1_i32).set("buyer", &"ada");
+    let refused = unguarded.execute(&client).await;
+    assert!(
+        matches!(refused, Err(UpdateError::Unguarded)),
+        "{refused:?}"
+    );
+    let large = Update::new("seat", "id", &1_i32).fence(token(u64::MAX));
+    let refused = large.execute(&client).await;
+    assert!(
+        matches!(refused, Err(UpdateError::TokenTooLarge(_))),
+        "{refused:?}"
+    );
+    assert_eq!(row(&client).await, (None, 0, 0));
+}
+
+/// Without any lock, versions alone let exactly one of those who read the same row through.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_of_several_updates_of_the_same_version_succeeds() {
+    let database = Database::new().await;
+    let tasks = (0..TASKS).map(|number| {
+        let database = database.clone();
+        async move {
+            let client = database.connect().await;
+            let buyer = format!("buyer {number}");
+            let update = Update::new("seat", "id", &1_i32).set("buyer", &buyer);
+            match update.version(0).execute(&client).await {
+                Ok(()) => Some(buyer),
+                Err(UpdateError::Changed { .. }) => None,
+                Err(error) => panic!("{error}"),
+            }
+        }
+    });
+    let winners: Vec<String> = join_all(tasks).await.into_iter().flatten().collect();
+    assert_eq!(winners.len(), 1);
+    let client = database.connect().await;
+    assert_eq!(row(&client).await, (winners.into_iter().next(), 0, 1));
+}
+
+#[tokio::test]
+async fn an_update_names_a_missing_column_and_how_to_add_it() {
+    let client = Database::new().await.connect().await;
+    let update = Update::new("written", "at", &1_i64).fence(token(1));
+    let error = update.execute(&client).await.unwrap_err().to_string();
+    assert!(
+        error.contains("\"fence\"") && error.contains("add_columns"),
+        "{error}"
+    );
+    let none = update.fence(FencingToken::NONE).execute(&client).await;
+    assert!(matches!(none, Err(UpdateError::Stale(_))), "{none:?}");
 }

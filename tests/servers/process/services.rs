@@ -201,3 +201,16 @@ fn a_nightly_job_runs_once_a_period_among_three_processes() {
     assert_eq!(Some(works), most, "{said:#?}");
     hosts.iter_mut().for_each(Service::end);
 }
+
+#[test]
+#[cfg(feature = "postgres")]
+fn the_sqlx_example_refuses_a_late_write() {
+    let Some(program) = program("sqlx") else {
+        return;
+    };
+    let (nodes, database) = (Cluster::start(1), support::Postgres::start());
+    let mut command = Command::new(program);
+    command.env("DATABASE_URL", database.url("postgres"));
+    Service::start(command, &nodes).says("ada is refused");
+    assert_eq!(database.psql("SELECT buyer FROM booking").trim(), "bob");
+}

@@ -5,7 +5,7 @@ Usage, in a checkout of the release:
 
     RUSTC_BOOTSTRAP=quorumlock cargo rustdoc -p quorumlock --lib --all-features -- \\
         -Zunstable-options --output-format json
-    scripts/released-api target/doc/quorumlock.json > tests/released/api_COMMIT.rs
+    tests/released/generate_api.py target/doc/quorumlock.json > tests/released/api_COMMIT.rs
 
 Only this script depends on rustdoc's unstable JSON. The program compiles on stable Rust.
 """
@@ -32,7 +32,15 @@ FOREIGN = {
     "alloc::collections::btree::map": "std::collections",
 }
 # Stable programs cannot name the compiler's own traits, and unwind safety depends on the features of tokio.
-SKIPPED = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone", "Drop", "UnwindSafe", "RefUnwindSafe"}
+SKIPPED = {
+    "Freeze",
+    "UnsafeUnpin",
+    "StructuralPartialEq",
+    "TrivialClone",
+    "Drop",
+    "UnwindSafe",
+    "RefUnwindSafe",
+}
 
 
 class Crate:
@@ -41,7 +49,10 @@ class Crate:
     def __init__(self, document: Json) -> None:
         self.index: dict[str, Json] = document["index"]
         self.paths: dict[str, Json] = document["paths"]
-        self.items = sorted(self.walk(self.index[str(document["root"])], "quorumlock"), key=lambda it: it[0])
+        self.items = sorted(
+            self.walk(self.index[str(document["root"])], "quorumlock"),
+            key=lambda it: it[0],
+        )
         self.public = {item["id"]: path for path, item in self.items}
         self.self_type = ""
 
@@ -63,11 +74,15 @@ class Crate:
         name = self.public.get(node["id"])
         if name is None:
             *module, last = self.paths[str(node["id"])]["path"]
-            root = {"core": "std", "alloc": "std", "serde_core": "serde"}.get(module[0], module[0])
+            root = {"core": "std", "alloc": "std", "serde_core": "serde"}.get(
+                module[0], module[0]
+            )
             inside = {"std": module[1:], "tokio": module[1:2]}.get(root, [])
             if last == "ConnectionLike":
                 inside = ["aio"]
-            name = "::".join([FOREIGN.get("::".join(module), "::".join([root, *inside])), last])
+            name = "::".join(
+                [FOREIGN.get("::".join(module), "::".join([root, *inside])), last]
+            )
         return name + self.arguments(node.get("args"))
 
     def arguments(self, node: Json) -> str:
@@ -80,9 +95,13 @@ class Crate:
         for constraint in angle["constraints"]:
             binding = constraint["binding"]
             if "equality" in binding:
-                parts.append(f"{constraint['name']} = {self.type(binding['equality']['type'])}")
+                parts.append(
+                    f"{constraint['name']} = {self.type(binding['equality']['type'])}"
+                )
             else:
-                parts.append(f"{constraint['name']}: {self.bounds(binding['constraint'])}")
+                parts.append(
+                    f"{constraint['name']}: {self.bounds(binding['constraint'])}"
+                )
         return f"<{', '.join(parts)}>" if parts else ""
 
     def result(self, node: Json) -> str:
@@ -90,7 +109,10 @@ class Crate:
 
     def bounds(self, bounds: list[Json]) -> str:
         named = [bound for bound in bounds if "use" not in bound]
-        return " + ".join(bound.get("outlives") or self.path(bound["trait_bound"]["trait"]) for bound in named)
+        return " + ".join(
+            bound.get("outlives") or self.path(bound["trait_bound"]["trait"])
+            for bound in named
+        )
 
     def type(self, node: Json) -> str:
         ((kind, inner),) = node.items()
@@ -122,15 +144,24 @@ class Crate:
             if not kind.get("is_synthetic"):
                 named.append(parameter["name"])
                 if kind.get("bounds"):
-                    clauses.append(f"{parameter['name']}: {self.bounds(kind['bounds'])}")
+                    clauses.append(
+                        f"{parameter['name']}: {self.bounds(kind['bounds'])}"
+                    )
         for predicate in generics["where_predicates"]:
             bound = predicate["bound_predicate"]
-            clauses.append(f"{self.type(bound['type'])}: {self.bounds(bound['bounds'])}")
+            clauses.append(
+                f"{self.type(bound['type'])}: {self.bounds(bound['bounds'])}"
+            )
         types = [self.type(kind) for _, kind in signature["inputs"]]
         result = self.result(signature["output"])
         # A result borrows from `self` unless it says otherwise, and a free function must spell that out.
         borrows = "&" in result or "'_" in result
-        if borrows and len(types) > 1 and signature["inputs"][0][0] == "self" and types[0].startswith("&"):
+        if (
+            borrows
+            and len(types) > 1
+            and signature["inputs"][0][0] == "self"
+            and types[0].startswith("&")
+        ):
             named.insert(0, "'s")
             types[0] = types[0].replace("&", "&'s ", 1)
             result = result.replace("&", "&'s ").replace("'_", "'s")
@@ -152,10 +183,15 @@ class Crate:
         path = f"{path}::{variant['name']}"
         if kind == "plain":
             return f"{path} => {{}}"
-        fields = self.children(kind["tuple"] if "tuple" in kind else kind["struct"]["fields"])
+        fields = self.children(
+            kind["tuple"] if "tuple" in kind else kind["struct"]["fields"]
+        )
         pattern = [f"{field['name']}: f{i}" for i, field in enumerate(fields)]
         pattern += [] if is_exhaustive(variant) else [".."]
-        types = [f"let _: {self.type(field['inner']['struct_field'])} = f{i};" for i, field in enumerate(fields)]
+        types = [
+            f"let _: {self.type(field['inner']['struct_field'])} = f{i};"
+            for i, field in enumerate(fields)
+        ]
         return f"{path} {{ {', '.join(pattern)} }} => {{ {' '.join(types)} }}"
 
     def definition(self, path: str, item: Json) -> Iterator[str]:
@@ -169,7 +205,10 @@ class Crate:
             return
         if kind == "enum":
             yield f"fn {identifier(path)}(it: {path}) {{ match it {{"
-            yield from (f"    {self.variant(path, variant)}" for variant in self.children(inner["variants"]))
+            yield from (
+                f"    {self.variant(path, variant)}"
+                for variant in self.children(inner["variants"])
+            )
             yield "} }" if is_exhaustive(item) else "    _ => {} } }"
         elif isinstance(inner["kind"], dict) and "plain" in inner["kind"]:
             plain = inner["kind"]["plain"]
@@ -178,9 +217,13 @@ class Crate:
                 result = self.type(field["inner"]["struct_field"])
                 yield f"const _: fn({path}) -> {result} = |it| it.{field['name']};"
             if is_exhaustive(item) and not plain["has_stripped_fields"]:
-                values = ", ".join(f"{field['name']}: it.{field['name']}" for field in fields)
+                values = ", ".join(
+                    f"{field['name']}: it.{field['name']}" for field in fields
+                )
                 yield f"const _: fn({path}) -> {path} = |it| {path} {{ {values} }};"
-        yield from self.implementations(path, [block["inner"]["impl"] for block in self.children(inner["impls"])])
+        yield from self.implementations(
+            path, [block["inner"]["impl"] for block in self.children(inner["impls"])]
+        )
 
     def implementations(self, path: str, blocks: list[Json]) -> Iterator[str]:
         traits = []
@@ -192,9 +235,17 @@ class Crate:
                         yield self.function(name, member["inner"]["function"])
                     else:
                         yield f"const _: {self.type(member['inner']['assoc_const']['type'])} = {name};"
-            elif not (block["blanket_impl"] or block["is_negative"] or block["trait"]["path"] in SKIPPED):
+            elif not (
+                block["blanket_impl"]
+                or block["is_negative"]
+                or block["trait"]["path"] in SKIPPED
+            ):
                 # A generic implementation is checked with `String`, which all of ours accept.
-                bound = self.path(block["trait"]).replace("<'de>", "<'static>").replace("<T>", "<String>")
+                bound = (
+                    self.path(block["trait"])
+                    .replace("<'de>", "<'static>")
+                    .replace("<T>", "<String>")
+                )
                 if (implementor := self.type(block["for"])) == path:
                     traits.append(bound)
                 else:
@@ -221,7 +272,9 @@ def main() -> None:
         sys.exit(0 if sys.argv[1:] in (["--help"], ["-h"]) else 2)
     with open(sys.argv[1], encoding="utf-8") as file:
         crate = Crate(json.load(file))
-    print("// Generated by scripts/released-api. If this does not compile, a released program does not either.")
+    print(
+        "// Generated by tests/released/generate_api.py. If this does not compile, a released program does not either."
+    )
     for path, item in crate.items:
         print()
         for line in crate.definition(path, item):

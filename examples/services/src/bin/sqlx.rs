@@ -1,0 +1,56 @@
+//! Fenced writes with sqlx: the database refuses a holder that writes after its lock has passed to another.
+//!
+//! ```text
+//! scripts/cluster up
+//! DATABASE_URL=postgres://localhost/shop cargo run --manifest-path examples/services/Cargo.toml --bin sqlx
+//! ```
+
+use std::error::Error;
+
+use quorumlock::{FencingToken, fence};
+use sqlx::PgPool;
+
+const SEAT: &str = "seat/12a";
+
+/// Books the seat unless `token` is stale. Returns whether it did.
+async fn book(pool: &PgPool, token: FencingToken, buyer: &str) -> Result<bool, Box<dyn Error>> {
+    // The check and the write commit together. Dropping the transaction rolls both back.
+    let mut transaction = pool.begin().await?;
+    let (accepted, highest): (bool, i64) = sqlx::query_as(fence::sql::CHECK)
+        .bind(SEAT.as_bytes())
+        .bind(i64::try_from(token)?)
+        .fetch_one(&mut *transaction)
+        .await?;
+    if !accepted {
+        println!("{buyer} is refused: the seat has seen token {highest}, and {token} is older");
+        return Ok(false);
+    }
+    sqlx::query("INSERT INTO booking VALUES ($1, $2) ON CONFLICT (seat) DO UPDATE SET buyer = $2")
+        .bind(SEAT)
+        .bind(buyer)
+        .execute(&mut *transaction)
+        .await?;
+    transaction.commit().await?;
+    println!("{buyer} has booked with token {token}");
+    Ok(true)
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let url = std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL to a PostgreSQL URL")?;
+    let pool = PgPool::connect(&url).await?;
+    // A real service has these in its migrations.
+    sqlx::query(fence::sql::CREATE_TABLE).execute(&pool).await?;
+    let bookings =
+        "CREATE TABLE IF NOT EXISTS booking (seat text PRIMARY KEY, buyer text NOT NULL)";
+    sqlx::query(bookings).execute(&pool).await?;
+
+    let lock = services::client()?.lock(SEAT);
+    // Ada's process is paused before it writes, until its lock is gone.
+    let paused = lock.acquire().await?.fencing_token();
+    let guard = lock.acquire().await?;
+    book(&pool, guard.fencing_token(), "bob").await?;
+    guard.release().await?;
+    book(&pool, paused, "ada").await?;
+    Ok(())
+}
