@@ -453,7 +453,7 @@ fn two_who_try_get_two_of_two_free_permits() {
 }
 
 #[test]
-fn nor_is_it_attached_twice_at_one_moment() {
+fn concurrent_calls_cannot_attach_one_shared_ticket_twice() {
     let client = Client::in_memory(3);
     block_on(async {
         let shared = client.lock("job").shared();

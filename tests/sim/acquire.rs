@@ -249,7 +249,7 @@ fn a_single_try_after_a_standstill_hears_nothing_of_a_holder_from_before_it() {
 
 /// The answers to a round have lain there for as long as this process has stood still.
 #[test]
-fn nor_of_one_whom_a_round_has_met_before_it() {
+fn try_after_pause_ignores_holder_seen_before_pause() {
     let world = world(3);
     let (dead, me) = (process(&world, TTL), process(&world, TTL));
     let _theirs = acquire(&world, &dead);
@@ -295,7 +295,7 @@ fn a_round_during_which_we_stood_still_counts_the_answers_that_are_there() {
 
 /// Nor does another caller, whose command comes with them.
 #[test]
-fn nor_does_another_caller_condemn_it() {
+fn new_caller_after_a_pause_does_not_fail_a_round_with_unread_grants() {
     let world = world(5);
     let me = process(&world, TTL);
     drop(acquire(&world, &me));

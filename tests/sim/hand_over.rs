@@ -272,7 +272,7 @@ fn another_process_gets_its_turn_between_two_cohorts() {
 
 /// It hears late of each release, and its request comes late, too.
 #[test]
-fn so_does_one_that_is_further_from_the_nodes() {
+fn distant_client_is_not_starved_by_a_busy_one_near_the_nodes() {
     longest_wait_beside_a_busy_process(ms(3_000), |world, rival| {
         for node in 0..5 {
             world.server(node).latency(ms(1) / 4, ms(1) / 4);

@@ -44,7 +44,7 @@ fn a_young_set_that_lost_data_is_not_new_to_a_newcomer() {
 /// The same with nodes that write their data to a disk: one comes back as it was, and one without what it
 /// had written last.
 #[test]
-fn nor_is_one_whose_node_lost_its_last_writes() {
+fn node_of_a_new_set_that_lost_its_last_writes_has_no_vote() {
     let world = unused();
     let me = process(&world, TTL);
     drop(acquire(&world, &me));
@@ -108,7 +108,7 @@ fn one_node_that_was_silent_at_first_shows_that_the_set_is_not_new() {
 
 /// The same while the set is younger than `restart_delay`.
 #[test]
-fn it_shows_that_of_a_young_set_too() {
+fn node_that_was_silent_at_first_shows_that_a_young_set_is_not_new() {
     let world = world(5);
     (0..5).for_each(|node| world.server(node).restart_empty());
     let early = process(&world, TTL);

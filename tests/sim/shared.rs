@@ -133,7 +133,7 @@ fn the_place_of_a_dead_one_runs_out_although_another_extends_its_own() {
 
 /// Whoever waits was told that the lock is held for much longer.
 #[test]
-fn so_does_one_whose_place_ends_after_that_of_the_living() {
+fn writer_wakes_when_the_last_live_reader_leaves_a_dead_one_behind() {
     const LONG: Duration = ms(12_000);
     let world = world(5);
     let long = || world.client(settings(&world, LONG).max_ttl(LONG)).unwrap();

@@ -77,13 +77,13 @@ fn a_key_set_again_does_not_count_beside_a_vote_from_before_the_loss() {
 }
 
 #[test]
-fn nor_does_it_after_a_flush_under_a_live_connection() {
+fn restored_key_does_not_count_beside_a_vote_from_before_a_flush() {
     loses(Node::wipe);
 }
 
 /// The rival is paused between a grant of a node without a vote and the moment from which that has one again.
 #[test]
-fn nor_does_a_vote_count_that_began_long_after_the_grant() {
+fn grant_does_not_count_if_the_nodes_vote_began_long_after_it() {
     const LONG: Duration = ms(10_000);
     let world = world(3);
     let config = || settings(&world, LONG).max_ttl(LONG);

@@ -287,7 +287,7 @@ fn a_grant_whose_own_release_is_on_its_way_is_not_sent_again() {
 
 /// There was no room for its release.
 #[test]
-fn nor_is_one_whose_own_release_waits_to_be_sent() {
+fn grant_is_not_resent_behind_its_own_unsent_release() {
     let mut bench = Bench::ready();
     let until = bench.now.after(10 * TIMEOUT);
     bench.ask(0, grant());

@@ -191,7 +191,7 @@ fn a_stop_that_is_over_does_not_stop_whoever_is_left() {
 }
 
 #[test]
-fn nor_does_one_that_others_have_ended() {
+fn run_does_not_stop_itself_for_a_stop_that_was_already_resumed() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
     // The orphan dies while it is stopped.
@@ -272,7 +272,7 @@ fn an_interrupt_ends_the_loop_or_the_script_around() {
 
 /// It waits for a node that hangs then.
 #[test]
-fn nor_is_an_interrupt_lost_that_comes_while_a_command_ends() {
+fn interrupt_after_the_commands_exit_still_ends_the_script() {
     let site = Site::with(5, LONG);
     let mut session = shell(&site);
     site.cluster[0].pause();
@@ -289,7 +289,7 @@ fn nor_is_an_interrupt_lost_that_comes_while_a_command_ends() {
 
 /// There the interrupt goes to the script and the command, not to the child's group.
 #[test]
-fn nor_does_a_script_go_on_whose_output_goes_elsewhere_or_that_waits_for_the_lock() {
+fn interrupt_ends_a_script_that_is_redirected_or_waits_for_the_lock() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
     let program = env!("CARGO_BIN_EXE_quorumlock");

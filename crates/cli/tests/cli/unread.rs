@@ -61,7 +61,7 @@ fn a_full_pipe_delays_neither_the_childs_end_nor_ours() {
 }
 
 #[test]
-fn nor_does_a_terminal_after_ctrl_s() {
+fn terminal_stopped_by_ctrl_s_does_not_delay_killing_the_child() {
     let site = Site::with(3, SHORT);
     let command = site.command(&["run", "--grace", "100ms", "job", "--", "sh", "-c", BEATS]);
     let mut session = Session::start(command);
@@ -72,7 +72,7 @@ fn nor_does_a_terminal_after_ctrl_s() {
 }
 
 #[test]
-fn nor_one_that_stops_those_who_write_from_the_background() {
+fn terminal_with_tostop_does_not_delay_killing_the_child() {
     let site = Site::with(3, SHORT);
     let mut session = shell(&site);
     session.type_in("stty tostop\n");

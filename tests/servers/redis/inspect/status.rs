@@ -192,7 +192,7 @@ async fn a_name_that_no_lock_can_have_is_an_error() {
 
 #[cfg(feature = "etcd")]
 #[tokio::test]
-async fn nor_does_the_order_of_a_clusters_members_matter() {
+async fn fingerprint_ignores_the_order_of_a_clusters_members() {
     let of = async |urls: [&str; 2]| {
         let config = Config::new(urls).node_timeout(60 * MS);
         open(config)
