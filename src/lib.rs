@@ -97,13 +97,16 @@
 //!
 //! | | |
 //! |---|---|
+//! | A job that runs once per period | [`Lock::once_per`], [`Lock::once_for`] |
+//! | Leader election | [`Lock::lead`], [`Client::watch`] |
+//! | Filling a cache once | [`Lock::fill_once`], [`Lock::wait_until_free`] |
 //! | Several locks at once, all or none | [`Client::lock_all`], [`Lock::all`] |
 //! | Semaphores, and any one of several locks | [`Client::semaphore`], [`Lock::any`] |
 //! | Settings | [`Config`] |
 //! | Programs without async | [`blocking`] |
 //! | A lock over several requests or processes | [`Guard::detach`], [`Client::attach`] |
 //! | Checking nodes and settings | [`Client::check`], [`Client::nodes`] |
-//! | A lock that stays for a while after a short job | [`Client::leave`] |
+//! | Showing who holds a lock, and keeping it for a minimum time | [`Lock::label`], [`Lock::at_least`] |
 //! | Finding and freeing locks | [`Client::status`], [`Client::list`], [`Client::force_release`] |
 //! | Proxies, tunnels, passwords that expire | [`Config::connect_with`], [`Config::credentials_with`] |
 //! | Tests of your service | `testing`, with the feature `test-util` |
@@ -185,14 +188,15 @@ pub use admin::{
     LockState, NodeKey, NodeReport, OwnerId, Report, Severity, Status,
 };
 pub use api::blocking;
-pub use api::client::{Client, CloseError};
+pub use api::client::{Client, CloseError, NodeUrls};
 pub use api::guard::{Guard, Held, Lost};
+pub use api::jobs::{Job, JobRun, LastRun, Leader, Leadership, Watcher};
 pub use api::lock::Lock;
 pub use api::ticket::LeaseTicket;
 pub use config::{Config, Effective, Node};
 pub use error::{
-    AcquireError, AttachError, Attempt, ConfigError, DetachError, ExtendError, Loss, NodeVote,
-    Origin, ReleaseError, RunError, Vote,
+    AcquireError, AttachError, Attempt, ConfigError, DetachError, ExtendError, JobError, Loss,
+    NodeVote, Origin, PublishError, ReleaseError, RunError, Vote,
 };
 pub use net::hook::{Connected, Credentials};
 pub use proto::{Fault, FaultKind};

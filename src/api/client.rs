@@ -49,7 +49,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the nodes at `urls`, with all other settings at their defaults.
+    /// A client of the nodes at `urls`, which is one URL or a list, with default settings.
     ///
     /// # Errors
     /// A URL is invalid, the list is empty, or a node is listed twice. Nothing is sent, so a node
@@ -60,11 +60,12 @@ impl Client {
     ///
     /// let client = Client::open(["redis://a:6379", "redis://b:6379", "redis://c:6379"])?;
     /// assert!(Client::open(["http://a"]).is_err());
+    /// let single = Client::open("redis://localhost")?;
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
     #[doc(alias("connect", "new"))]
-    pub fn open<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Result<Self, ConfigError> {
-        Client::with_config(Config::new(urls))
+    pub fn open<U>(urls: impl NodeUrls<U>) -> Result<Self, ConfigError> {
+        Client::with_config(Config::new(urls.into_urls()))
     }
 
     /// A client with the settings of `config`.
@@ -112,7 +113,6 @@ impl Client {
     /// assert_eq!(client.lock("seat/12a").resource(), b"seat/12a");
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
-    #[must_use]
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
         Lock::new(Arc::clone(&self.core), resource.as_ref())
     }
@@ -147,7 +147,6 @@ impl Client {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
-    #[must_use]
     #[doc(alias("multi_lock"))]
     pub fn lock_all<R: AsRef<[u8]>>(&self, resources: impl IntoIterator<Item = R>) -> Lock {
         let locks = resources.into_iter().map(|resource| self.lock(resource));
@@ -184,7 +183,6 @@ impl Client {
     /// # Ok::<(), quorumlock::AcquireError>(()) }).unwrap();
     /// # }
     /// ```
-    #[must_use]
     pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: usize) -> Lock {
         Lock::semaphore(&self.core, name.as_ref(), permits)
     }
@@ -301,6 +299,36 @@ impl Client {
             0 => Ok(()),
             unconfirmed => Err(CloseError { unconfirmed }),
         }
+    }
+}
+
+/// What [`Client::open`] accepts: one URL as a string, or any collection of URLs.
+///
+/// The type parameter only keeps the implementations apart, and is inferred.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is neither a URL nor a list of URLs",
+    note = "pass a string, or an array or a `Vec` of strings"
+)]
+pub trait NodeUrls<U> {
+    /// Returns the URLs.
+    fn into_urls(self) -> Vec<String>;
+}
+
+impl<U: Into<String>, I: IntoIterator<Item = U>> NodeUrls<U> for I {
+    fn into_urls(self) -> Vec<String> {
+        self.into_iter().map(Into::into).collect()
+    }
+}
+
+mod marker {
+    /// The type parameter of [`NodeUrls`](super::NodeUrls) for a single URL.
+    #[allow(unreachable_pub)]
+    pub enum OneUrl {}
+}
+
+impl<S: AsRef<str>> NodeUrls<marker::OneUrl> for S {
+    fn into_urls(self) -> Vec<String> {
+        vec![self.as_ref().to_owned()]
     }
 }
 

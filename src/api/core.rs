@@ -1,8 +1,10 @@
 //! What all clones of a client share: the settings, and the engine once it runs.
 
+use std::any::Any;
+use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -76,7 +78,11 @@ struct EngineSlot {
     process: AtomicU32,
     /// Only callers who find no engine take the write lock. The others do not wait for each other.
     engine: RwLock<Option<Handle>>,
+    /// See [`Core::shared`].
+    shared: Mutex<SharedValues>,
 }
+
+type SharedValues = HashMap<Arc<[u8]>, Weak<dyn Any + Send + Sync>>;
 
 /// How many generations of forked processes get their own slot.
 const GENERATIONS: usize = 8;
@@ -164,7 +170,34 @@ impl Core {
         self.closed.load(SeqCst)
     }
 
+    /// Returns the value that this process's callers share under `key`, and creates it if none of
+    /// them has it any more.
+    pub(crate) fn shared<T: Any + Send + Sync, E>(
+        &self,
+        key: &Arc<[u8]>,
+        create: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Arc<T>, E> {
+        let values = self.process_slot().shared.lock();
+        let mut values = values.unwrap_or_else(PoisonError::into_inner);
+        if let Some(value) = values.get(key).and_then(|it| it.upgrade()?.downcast().ok()) {
+            return Ok(value);
+        }
+        // Pruning only before the table grows keeps the cost constant on average.
+        if values.len() == values.capacity() {
+            values.retain(|_, value| value.strong_count() > 0);
+            let live = values.len();
+            values.reserve(live);
+        }
+        let value = Arc::new(create()?);
+        values.insert(Arc::clone(key), Arc::downgrade(&value) as _);
+        Ok(value)
+    }
+
     fn slot(&self) -> &RwLock<Option<Handle>> {
+        &self.process_slot().engine
+    }
+
+    fn process_slot(&self) -> &EngineSlot {
         let process = std::process::id();
         let is_ours = |slot: &&EngineSlot| {
             let taken = slot.process.compare_exchange(0, process, SeqCst, SeqCst);
@@ -172,7 +205,7 @@ impl Core {
         };
         // Later generations share the last slot, which only risks the inherited lock.
         let slot = self.engines.iter().find(is_ours);
-        &slot.unwrap_or(&self.engines[GENERATIONS - 1]).engine
+        slot.unwrap_or(&self.engines[GENERATIONS - 1])
     }
 
     fn setup(&self) -> Setup {

@@ -50,7 +50,7 @@ impl Connection {
             Output::Identified(identity) => self.on_identity(identity, now),
             // Messages may still arrive for a key that is no longer wanted.
             Output::Subscribed(key) => {
-                if let Some(key) = self.subscriptions.get(&key) {
+                if let Some(key) = self.subscriptions.confirm(&key) {
                     self.emit(Event::Subscribed(key), false);
                 }
             }
@@ -81,7 +81,7 @@ impl Connection {
                     Work::Request(id, op) => node.on_reply(id, op, reply, sent, now)?,
                     Work::Release(release) => node.on_release_reply(release, reply, now)?,
                     Work::Subscription { key, wanted } if wanted && reply == Reply::Done => {
-                        let still_wanted = node.subscriptions.get(&key);
+                        let still_wanted = node.subscriptions.confirm(&key);
                         node.events.extend(still_wanted.map(Event::Subscribed));
                     }
                     Work::Subscription { .. } => {}

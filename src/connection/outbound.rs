@@ -3,7 +3,7 @@
 use super::Connection;
 use super::channel::Channel;
 use crate::clock::Instant;
-use crate::proto::{Fault, FaultKind, Op, PendingRelease, Reply, Request, RequestId};
+use crate::proto::{Event, Fault, FaultKind, Op, PendingRelease, Reply, Request, RequestId};
 
 /// The most bytes that may wait to be sent. A thousand rounds fit, also for shared locks.
 const MAX_UNSENT: usize = 4 << 20;
@@ -34,8 +34,10 @@ impl Connection {
                 self.release(release, now);
             }
             Op::Subscribe { key } => {
-                self.subscriptions.add(key);
                 self.reply(id, Reply::Done);
+                if self.subscriptions.add(key.clone()) {
+                    self.events.push_back(Event::Subscribed(key));
+                }
                 self.send_subscriptions(now);
             }
             Op::Unsubscribe { key } => {

@@ -1,41 +1,68 @@
 //! The keys whose notifications are wanted, and the changes that the server has not been told yet (P12).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// The sets are ordered so that a simulation is repeatable.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    wanted: BTreeSet<Arc<[u8]>>,
+    wanted: BTreeMap<Arc<[u8]>, Subscription>,
     /// Keys that were added or removed since the server was last told.
     changed: BTreeSet<Arc<[u8]>>,
     /// Whether there is a connection that can deliver notifications.
     live: bool,
 }
 
+#[derive(Debug, Default)]
+struct Subscription {
+    /// A lock's waiters and its watchers subscribe independently of each other.
+    subscribers: u32,
+    /// Whether the server has confirmed it on the current connection.
+    is_confirmed: bool,
+}
+
 impl Subscriptions {
-    pub(super) fn add(&mut self, key: Arc<[u8]>) {
-        if self.wanted.insert(Arc::clone(&key)) && self.live {
+    /// Adds a subscriber. Returns whether notifications for the key are already arriving.
+    pub(super) fn add(&mut self, key: Arc<[u8]>) -> bool {
+        let subscription = self.wanted.entry(Arc::clone(&key)).or_default();
+        subscription.subscribers += 1;
+        if subscription.subscribers == 1 && self.live {
             self.changed.insert(key);
         }
+        subscription.is_confirmed
     }
 
     pub(super) fn remove(&mut self, key: Arc<[u8]>) {
-        if self.wanted.remove(&key) && self.live {
-            self.changed.insert(key);
+        let Some(subscription) = self.wanted.get_mut(&key) else {
+            return;
+        };
+        subscription.subscribers -= 1;
+        if subscription.subscribers == 0 {
+            self.wanted.remove(&key);
+            if self.live {
+                self.changed.insert(key);
+            }
         }
+    }
+
+    /// Records the server's confirmation. Returns the shared copy of `key`, if it is still wanted.
+    pub(super) fn confirm(&mut self, key: &[u8]) -> Option<Arc<[u8]>> {
+        self.wanted.get_mut(key)?.is_confirmed = true;
+        self.get(key)
     }
 
     /// The shared copy of `key`, if it is wanted.
     pub(super) fn get(&self, key: &[u8]) -> Option<Arc<[u8]>> {
-        self.wanted.get(key).cloned()
+        self.wanted
+            .get_key_value(key)
+            .map(|(key, _)| Arc::clone(key))
     }
 
     /// The wanted keys that begin with `start`.
     pub(super) fn starting_with(&self, start: &[u8]) -> Vec<Arc<[u8]>> {
         let from = (Bound::Included(start), Bound::Unbounded);
-        let keys = self.wanted.range::<[u8], _>(from);
+        let keys = self.wanted.range::<[u8], _>(from).map(|(key, _)| key);
         let keys = keys.take_while(|key| key.starts_with(start));
         keys.cloned().collect()
     }
@@ -43,19 +70,20 @@ impl Subscriptions {
     /// Marks every key as changed, because a new connection has no subscriptions.
     pub(super) fn start(&mut self) {
         self.live = true;
-        self.changed = self.wanted.clone();
+        self.changed = self.wanted.keys().cloned().collect();
     }
 
     /// Stops recording changes, so that waiters leave nothing behind while there is no connection.
     pub(super) fn stop(&mut self) {
         self.live = false;
         self.changed.clear();
+        (self.wanted.values_mut()).for_each(|it| it.is_confirmed = false);
     }
 
     /// The next key to tell the server about, and whether its notifications are wanted.
     pub(super) fn next(&mut self) -> Option<(Arc<[u8]>, bool)> {
         let key = self.changed.pop_first()?;
-        let wanted = self.wanted.contains(&key);
+        let wanted = self.wanted.contains_key(&key);
         Some((key, wanted))
     }
 }

@@ -11,6 +11,7 @@ use super::hold::Hold;
 use super::id::{LockId, WaiterId};
 use super::pools::{Demand, Registry};
 use super::spec::Spec;
+use super::watchers::Signal;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
 use crate::proto::{AdminOp, Head, NodeStatus, OwnerToken, Reply};
@@ -82,6 +83,9 @@ pub(crate) enum Command {
         at: Instant,
         reply: oneshot::Sender<()>,
     },
+    /// Raises the signal at every notification about its key, until [`Command::Unwatch`].
+    Watch(Arc<Signal>),
+    Unwatch(Arc<Signal>),
     /// Reports the state of the nodes, without contacting them.
     Nodes(oneshot::Sender<Vec<NodeStatus>>),
     /// Sends an operator's request to one node.

@@ -13,6 +13,7 @@
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`outbox`] | requests, log notices and metrics on their way out |
+//! | [`watchers`] | callers that follow a key without acquiring it |
 //! | [`shutdown`] | whether the client is closing, and what that still waits for |
 //! | [`command`], [`hold`], [`spec`], [`pools`], [`alarms`] | what callers share with the engine |
 //!
@@ -47,10 +48,11 @@ mod table;
 mod timers;
 mod waiters;
 mod wake;
+mod watchers;
 
 use alarms::Alarms;
 pub(crate) use command::{
-    Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, WeakClaim,
+    Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, WeakClaim, WeakHandle,
 };
 use command::{ExtendReply, HoldId};
 pub(crate) use hold::Hold;
@@ -70,6 +72,8 @@ use scheduler::Job;
 pub(crate) use spec::{EngineConfig, Spec, Terms};
 use table::LockTable;
 use wake::{answer, drop_reply};
+pub(crate) use watchers::Signal;
+use watchers::Watchers;
 
 /// The state machine of one client.
 pub(crate) struct Engine {
@@ -77,6 +81,7 @@ pub(crate) struct Engine {
     /// Operators' queries that wait for their reply.
     queries: FastMap<RequestId, oneshot::Sender<Reply>>,
     alarms: Alarms,
+    watchers: Watchers,
     /// Declared last, so that `close` returns only after everything else has been dropped.
     parts: Parts,
 }
@@ -87,6 +92,7 @@ impl Engine {
             table: LockTable::default(),
             queries: FastMap::default(),
             alarms: Alarms::default(),
+            watchers: Watchers::default(),
             parts: Parts::new(config, clock, random),
         }
     }
@@ -121,6 +127,8 @@ impl Engine {
                 self.with_hold(hold, now, |lock| lock.release(reply, now));
             }
             Command::Alarm { at, reply } => self.alarms.set(at, reply),
+            Command::Watch(signal) => self.watchers.add(signal, &mut self.parts),
+            Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.parts),
             Command::Nodes(reply) => answer(reply, self.parts.nodes.statuses(now)),
             Command::Query {
                 node,
@@ -133,6 +141,7 @@ impl Engine {
 
     /// Handles an event from a node.
     pub(crate) fn event(&mut self, node: usize, event: Event, now: Instant) {
+        self.watchers.on_event(node, &event);
         match event {
             Event::Reply { id, reply } => self.on_reply(node, id, reply, now),
             Event::Subscribed(key) => {

@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 mod attempt;
 mod config;
+mod jobs;
 
 pub use attempt::{Attempt, NodeVote, Vote};
 pub(crate) use attempt::{Headline, Printable};
 pub use config::{ConfigError, Origin};
+pub use jobs::{JobError, PublishError};
 
 /// Why a lock was not acquired.
 ///
@@ -67,6 +69,12 @@ impl AcquireError {
             | AcquireError::TooSlow(attempt) => Some(attempt),
             AcquireError::Invalid(_) | AcquireError::Thread(_) | AcquireError::Closed => None,
         }
+    }
+
+    /// Whether another holder had the lock, as opposed to a failure.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        matches!(self, AcquireError::Contended(_))
     }
 
     /// Whether trying again later can help.
@@ -233,4 +241,12 @@ pub enum RunError {
     /// The lock was lost while the work ran. The work was stopped, or its result was discarded.
     #[error("the lock was lost while the work ran: {0}")]
     Lost(Loss),
+}
+
+impl RunError {
+    /// Whether the work never started because another holder had the lock.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        matches!(self, RunError::Acquire(error) if error.is_contended())
+    }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::record::{Record, RecordWrite};
 use super::{Fault, KeyState, OwnerToken};
 
 /// What an operator asks of a node.
@@ -10,6 +11,12 @@ use super::{Fault, KeyState, OwnerToken};
 pub(crate) enum AdminOp {
     /// Read the state of each key. The reply is [`AdminReply::Keys`], in the same order.
     Read(Vec<Vec<u8>>),
+    /// Like [`AdminOp::Read`] for one key, and make sure that its next release notifies subscribers.
+    ReadAndNotify(Vec<u8>),
+    /// Read the record with this key, linearizably. The reply is [`AdminReply::Record`].
+    ReadRecord(Vec<u8>),
+    /// Write a record beside a held lock, durably. The reply is [`AdminReply::Done`].
+    WriteRecord(Arc<RecordWrite>),
     /// List one page of the keys that begin with `start`, as [`AdminReply::Names`]. `from` is the cursor of the
     /// previous reply.
     List {
@@ -40,7 +47,11 @@ impl AdminOp {
     pub(crate) fn is_about_locks(&self) -> bool {
         matches!(
             self,
-            AdminOp::Read(_) | AdminOp::List { .. } | AdminOp::ForceRelease(_)
+            AdminOp::Read(_)
+                | AdminOp::ReadAndNotify(_)
+                | AdminOp::WriteRecord(_)
+                | AdminOp::List { .. }
+                | AdminOp::ForceRelease(_)
         )
     }
 }
@@ -56,6 +67,8 @@ pub(crate) enum AdminReply {
     },
     /// Whether it was done for every lock.
     Done(bool),
+    /// `None` if the key is absent or holds something else.
+    Record(Option<Record>),
     Server(Box<ServerInfo>),
     /// Since 1970; `None` from a store that tells no time.
     Time(Option<Duration>),

@@ -25,6 +25,7 @@ pub(crate) mod json;
 pub(crate) mod key;
 mod key_state;
 mod owner;
+pub(crate) mod record;
 pub(crate) mod register;
 pub(crate) mod side_keys;
 mod status;
@@ -142,7 +143,12 @@ impl Op {
             self,
             Op::Grant { .. }
                 | Op::Extend { .. }
-                | Op::Admin(AdminOp::Read(_) | AdminOp::ForceRelease(_))
+                | Op::Admin(
+                    AdminOp::Read(_)
+                        | AdminOp::ReadAndNotify(_)
+                        | AdminOp::ReadRecord(_)
+                        | AdminOp::ForceRelease(_)
+                )
         )
     }
 }

@@ -2,6 +2,7 @@
 
 use super::redis::{Answer, Error, Redis, Session};
 use super::resp::Reply;
+use crate::proto::record::Record;
 use crate::store::redis::Script;
 
 /// A script that is being run.
@@ -23,6 +24,7 @@ pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8
         Some(Script::Release) => release(call, keys, argv),
         Some(Script::Share) => share(call, keys, argv),
         Some(Script::Force) => force(call, keys),
+        Some(Script::Record) => record(call, keys, argv),
         Some(Script::Label) => label(call, keys, argv),
         None => Err("ERR a script that is not of this library".into()),
     }
@@ -240,6 +242,22 @@ fn force(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
     }
     let label = label.unwrap_or_else(Reply::Error);
     Ok(Reply::Array(vec![Reply::Bulk(owner), left, label]))
+}
+
+fn record(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
+    let version = |stored: &[u8]| Record::decode(stored).map_or((0, 0), |it| it.version);
+    let is_ours = script.owner(keys[0]).ok().as_deref() == Some(argv[0]);
+    if is_ours {
+        let old = text(script.call(&[b"GETRANGE", keys[1], b"0", b"33"])?);
+        if version(argv[1]) >= version(&old) {
+            match argv[2] {
+                b"0" => script.call(&[b"SET", keys[1], argv[1]])?,
+                lasts => script.call(&[b"SET", keys[1], argv[1], b"PX", lasts])?,
+            };
+        }
+    }
+    let _ = script.call(&[b"PUBLISH", keys[1], b"1 changed"]);
+    Ok(Reply::Int(is_ours.into()))
 }
 
 fn label(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {

@@ -4,9 +4,11 @@ use tracing::warn;
 
 use super::verdict::{self, NodeKey};
 use super::{KeyState, OwnerId};
+use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
 use crate::error::{ConfigError, Printable};
-use crate::proto::{AdminOp, Fault};
+use crate::proto::record::{Record, RecordWrite, leader_key};
+use crate::proto::{AdminOp, Fault, OwnerToken};
 
 /// What [`Client::force_release`](crate::Client::force_release) found and deleted.
 ///
@@ -96,6 +98,7 @@ impl Client {
     ) -> Result<ForcedRelease, ForceReleaseError> {
         let resource = resource.as_ref();
         let keys = self.keys(resource, AdminOp::ForceRelease).await?;
+        self.notify_watchers(resource);
         let quorum = self.quorum();
         let silent = keys.iter().filter(|key| matches!(key, KeyState::Failed(_)));
         let owners = verdict::owners(&keys);
@@ -114,6 +117,22 @@ impl Client {
         match freed.is_certain() {
             true => Ok(freed),
             false => Err(ForceReleaseError::Unconfirmed(Box::new(freed))),
+        }
+    }
+
+    /// Makes the lock's watchers read it again. No holder has this owner token, so the write only
+    /// notifies.
+    fn notify_watchers(&self, resource: &[u8]) {
+        let lock = self.lock(resource).single("force_release");
+        if let (Ok(lock), Ok(nodes)) = (lock, Broadcaster::start(self.core())) {
+            let write = RecordWrite {
+                key: leader_key(&lock.key),
+                lock: lock.key,
+                owner: OwnerToken::new([0xff; 20]),
+                record: Record::default(),
+                lasts: Some(nodes.node_timeout),
+            };
+            drop(nodes.write(&AdminOp::WriteRecord(write.into()), 0));
         }
     }
 }

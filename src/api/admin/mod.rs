@@ -11,15 +11,16 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
-use tokio::sync::oneshot;
+use futures::future::{join, join_all};
 
+use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
+use crate::api::jobs::last_run;
 use crate::clock::Instant;
 use crate::config::check_resource;
-use crate::engine::Command;
 use crate::error::{AcquireError, ConfigError};
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, NodeStatus, Reply, key};
+use crate::proto::record::done_key;
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 use crate::quorum::Quorum;
 
 mod check;
@@ -30,11 +31,11 @@ mod label;
 mod list;
 mod table;
 mod text;
-mod verdict;
+pub(super) mod verdict;
 
+pub use crate::api::guard::Label;
 pub use check::{ClockReading, Finding, NodeReport, Report, Severity};
 pub use force::{ForceReleaseError, ForcedRelease};
-pub use label::Label;
 pub use list::{Listed, Listing};
 pub use verdict::{LockState, NodeKey, Status};
 
@@ -78,11 +79,15 @@ impl Client {
     /// ```
     pub async fn status(&self, resource: impl AsRef<[u8]>) -> Result<Status, ConfigError> {
         let resource = resource.as_ref();
-        let keys = self.keys(resource, |key| AdminOp::Read(vec![key])).await?;
+        let keys = self.keys(resource, |key| AdminOp::Read(vec![key]));
+        let mark = AdminOp::ReadRecord(done_key(&self.lock(resource).single("status")?.key));
+        let (keys, marks) = join(keys, self.all(|node| self.ask(node, mark.clone()))).await;
+        let keys = keys?;
         Ok(Status {
             resource: resource.to_vec(),
             state: verdict::judge(&keys),
             label: verdict::label(&keys),
+            last_run: last_run(&marks),
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),
@@ -118,15 +123,10 @@ impl Client {
 
     /// Returns a fault for each node that restarted recently, and so may have forgotten a lock.
     async fn restart_faults(&self) -> Vec<Option<Fault>> {
-        let nodes = self.nodes().await.into_iter();
-        let why = |node: NodeStatus| match node.state {
-            NodeState::Restarting { .. } => Some(Fault::new(
-                FaultKind::Restarting,
-                "it may have forgotten a lock",
-            )),
-            _ => None,
-        };
-        nodes.map(why).collect()
+        match Broadcaster::start(self.core()) {
+            Ok(nodes) => nodes.restart_faults().await,
+            Err(_) => vec![None; self.names().len()],
+        }
     }
 
     /// Asks every node at once.
@@ -139,23 +139,10 @@ impl Client {
     /// # Errors
     /// The node did not answer, or answered with an error.
     async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
-        let (reply, answer) = oneshot::channel();
         let unusable =
             |error: AcquireError| Fault::new(FaultKind::ConnectionLost, error.to_string());
-        let engine = self.core().engine().map_err(unusable)?;
-        engine.send(Command::Query {
-            node,
-            admin_op,
-            reply,
-        });
-        match answer.await {
-            Ok(Reply::Admin(answer)) => *answer,
-            Ok(Reply::NotSent(fault) | Reply::Failed(fault)) => Err(fault),
-            _ => Err(Fault::new(
-                FaultKind::ConnectionLost,
-                "the client is closed",
-            )),
-        }
+        let nodes = Broadcaster::start(self.core()).map_err(unusable)?;
+        nodes.send(node, admin_op).await
     }
 
     /// The names of the nodes, in configuration order.

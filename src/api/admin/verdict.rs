@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use crate::api::jobs::LastRun;
 use crate::proto::{Fault, KeyState, OwnerId};
 use crate::quorum::Quorum;
 
@@ -25,6 +26,9 @@ pub struct Status {
     /// The holder's label: see [`Client::label`](crate::Client::label). Anybody who may write keys
     /// can write one.
     pub label: Option<String>,
+    /// The last successful run of a [`Job`](crate::Job) under this lock, if there has been one.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub last_run: Option<LastRun>,
     /// How many nodes make a quorum.
     pub needed: usize,
     /// Eight digits that stand for the configured nodes, in any order: services that show different
@@ -125,7 +129,7 @@ pub struct NodeKey {
 }
 
 /// A missing key proves nothing on a node that restarted recently, so it counts as a fault.
-pub(super) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
+pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
     match restart_faults {
         Some(why) if key == KeyState::Absent => KeyState::Failed(why),
         _ => key,
@@ -149,7 +153,7 @@ pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
 }
 
 /// Derives the state of the lock from the keys of all nodes.
-pub(super) fn judge(keys: &[KeyState]) -> LockState {
+pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
     let quorum = Quorum::of(keys.len());
     let needed = quorum.needed();
     let count = |rule: fn(&KeyState) -> bool| keys.iter().filter(|key| rule(key)).count();

@@ -41,7 +41,7 @@ impl Client {
     /// assert!(Client::open(["http://a"]).is_err());
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
-    pub fn open<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Result<Self, ConfigError> {
+    pub fn open<U>(urls: impl client::NodeUrls<U>) -> Result<Self, ConfigError> {
         client::Client::open(urls).map(Client::from)
     }
 
@@ -87,7 +87,6 @@ impl Client {
     /// assert_eq!(lock.resource(), b"nightly");
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
-    #[must_use]
     pub fn lock(&self, resource: impl AsRef<[u8]>) -> Lock {
         self.client.lock(resource).into()
     }
@@ -104,7 +103,6 @@ impl Client {
     /// # drop(guard);
     /// # }
     /// ```
-    #[must_use]
     pub fn lock_all<R: AsRef<[u8]>>(&self, resources: impl IntoIterator<Item = R>) -> Lock {
         self.client.lock_all(resources).into()
     }
@@ -121,7 +119,6 @@ impl Client {
     /// # drop(guards);
     /// # }
     /// ```
-    #[must_use]
     pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: usize) -> Lock {
         self.client.semaphore(name, permits).into()
     }

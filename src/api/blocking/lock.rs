@@ -25,8 +25,9 @@ use crate::error::{AcquireError, ConfigError, RunError};
 /// # }
 /// ```
 #[derive(Clone, Debug)]
+#[must_use = "a `Lock` holds nothing until `acquire` or `run` is called on it"]
 pub struct Lock {
-    lock: lock::Lock,
+    pub(super) lock: lock::Lock,
 }
 
 impl Lock {
@@ -42,7 +43,6 @@ impl Lock {
     /// # drop(guard);
     /// # }
     /// ```
-    #[must_use]
     pub fn all(locks: impl IntoIterator<Item = Lock>) -> Lock {
         lock::Lock::all(locks.into_iter().map(|lock| lock.lock)).into()
     }
@@ -58,7 +58,6 @@ impl Lock {
     /// println!("works on {:?}", gpu.acquire().unwrap().resource());
     /// # }
     /// ```
-    #[must_use]
     pub fn any(locks: impl IntoIterator<Item = Lock>) -> Lock {
         lock::Lock::any(locks.into_iter().map(|lock| lock.lock)).into()
     }
@@ -74,7 +73,6 @@ impl Lock {
     /// assert!(lock.acquire().unwrap().remaining() < Duration::from_secs(2));
     /// # }
     /// ```
-    #[must_use]
     pub fn ttl(self, ttl: Duration) -> Self {
         self.lock.ttl(ttl).into()
     }
@@ -93,7 +91,6 @@ impl Lock {
     /// # drop(guard);
     /// # }
     /// ```
-    #[must_use]
     pub fn wait(self, limit: Duration) -> Self {
         self.lock.wait(limit).into()
     }
@@ -111,7 +108,6 @@ impl Lock {
     /// assert!(next.join().unwrap().is_held());
     /// # }
     /// ```
-    #[must_use]
     pub fn wait_forever(self) -> Self {
         self.lock.wait_forever().into()
     }
@@ -128,7 +124,6 @@ impl Lock {
     /// assert_eq!(guard.wait_lost(Duration::from_secs(10)), Some(Loss::Expired));
     /// # }
     /// ```
-    #[must_use]
     pub fn auto_extend(self, yes: bool) -> Self {
         self.lock.auto_extend(yes).into()
     }
@@ -145,7 +140,6 @@ impl Lock {
     /// assert_eq!(guard.wait_lost(Duration::from_secs(10)), Some(Loss::MaxHold));
     /// # }
     /// ```
-    #[must_use]
     pub fn max_hold(self, limit: Duration) -> Self {
         self.lock.max_hold(limit).into()
     }
@@ -161,7 +155,6 @@ impl Lock {
     /// assert!(one.is_ok() && other.is_ok() && schema.try_acquire().is_err());
     /// # }
     /// ```
-    #[must_use]
     pub fn shared(self) -> Self {
         self.lock.shared().into()
     }

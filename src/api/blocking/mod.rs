@@ -46,6 +46,7 @@
 
 mod client;
 mod guard;
+mod jobs;
 mod lock;
 mod wait;
 
@@ -54,5 +55,6 @@ mod wait;
 pub use crate::Held;
 pub use client::Client;
 pub use guard::Guard;
+pub use jobs::{Job, Leader, Watcher};
 pub use lock::Lock;
 pub use wait::{wait, wait_for};

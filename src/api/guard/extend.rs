@@ -68,7 +68,7 @@ impl Guard {
     /// ```
     pub async fn extend_to(&self, ttl: Duration) -> Result<(), ExtendError> {
         let ttl = whole_millis(ttl);
-        self.ask(|part| part.settings.timing(Some(ttl)).map(Some))
+        self.ask(|part| part.core.settings().timing(Some(ttl)).map(Some))
             .await
     }
 
@@ -110,7 +110,7 @@ impl Guard {
             let error = ConfigError::new("only one lock can be downgraded", remedy);
             return Err(error.of("downgrade", &count, &Origin::Code).into());
         }
-        check_shared(&self.first.settings)?;
+        check_shared(self.first.core.settings())?;
         if let Some(loss) = self.loss() {
             return Err(ExtendError::Lost(loss));
         }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::Lost;
 use crate::engine::{Command, WeakClaim};
-use crate::error::Printable;
+use crate::error::{Loss, Printable};
 use crate::quorum::FencingToken;
 
 /// A view of a held lock, for the work that runs under it. It keeps neither the lock nor the client
@@ -38,7 +38,7 @@ pub struct Held {
 }
 
 impl Held {
-    fn claims(&self) -> impl Iterator<Item = &WeakClaim> {
+    pub(super) fn claims(&self) -> impl Iterator<Item = &WeakClaim> {
         std::iter::once(&self.first).chain(&self.others)
     }
 
@@ -69,6 +69,12 @@ impl Held {
     pub fn is_held(&self) -> bool {
         self.claims()
             .all(|claim| claim.hold.valid_until().is_some())
+    }
+
+    /// As [`Guard::loss`](super::Guard::loss).
+    #[must_use]
+    pub fn loss(&self) -> Option<Loss> {
+        self.claims().find_map(|claim| claim.hold.loss())
     }
 
     /// As [`Guard::remaining`](super::Guard::remaining).

@@ -4,23 +4,30 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
+use once_cell::race::OnceBox;
 use thin_vec::ThinVec;
 use tokio::sync::oneshot;
 
+use crate::api::core::Core;
 use crate::api::ticket::LeaseTicket;
-use crate::config::Settings;
 use crate::engine::{Claim, Command, Hold, Secret};
 use crate::error::{ConfigError, DetachError, Loss, Origin, Printable};
 use crate::quorum::FencingToken;
 
 mod extend;
+mod extras;
 mod held;
+mod label;
 mod link;
 mod lost;
 mod release;
 
 pub(crate) use extend::whole_millis;
+use extras::Extras;
 pub use held::Held;
+pub use label::Label;
+pub(crate) use label::{Announcement, MAX_LABEL_BYTES};
 use link::LossLink;
 pub use lost::Lost;
 
@@ -52,6 +59,8 @@ pub use lost::Lost;
 #[must_use = "the lock is released when the guard is dropped"]
 #[doc(alias("Lease"))]
 pub struct Guard {
+    /// Declared first, so that its drop can still detach the claims.
+    extras: OnceBox<Extras>,
     first: HeldPart,
     /// The other locks of a set.
     others: ThinVec<HeldPart>,
@@ -60,13 +69,17 @@ pub struct Guard {
 /// One lock that a guard holds.
 pub(crate) struct HeldPart {
     pub(crate) claim: Claim,
-    /// The settings of the lock's client.
-    pub(crate) settings: Arc<Settings>,
+    /// The lock's client.
+    pub(crate) core: Arc<Core>,
 }
 
 impl Guard {
     pub(crate) fn new(first: HeldPart, others: ThinVec<HeldPart>) -> Self {
-        let guard = Guard { first, others };
+        let guard = Guard {
+            extras: OnceBox::new(),
+            first,
+            others,
+        };
         if !guard.others.is_empty() {
             LossLink::register(guard.parts().map(|part| part.claim.look()).collect());
         }
@@ -248,11 +261,26 @@ impl Guard {
             let error = error.of("detach", &count, &Origin::Code);
             return Err(DetachError::Invalid(error));
         }
+        self.take_minimum();
         Ok(self.first.detach().await?)
+    }
+
+    /// Cancels [`Lock::at_least`](crate::Lock::at_least), and returns what was left of it.
+    fn take_minimum(&self) -> Option<Duration> {
+        self.extras.get()?.take_minimum()
+    }
+
+    /// Runs `work`, and drops it if the lock is lost first.
+    pub(crate) async fn until_lost<W: Future>(&self, work: W) -> Result<W::Output, Loss> {
+        match select(self.lost(), std::pin::pin!(work)).await {
+            Either::Left((loss, _)) => Err(loss),
+            Either::Right((output, _)) => Ok(output),
+        }
     }
 
     /// Detaches all locks without a release, so that they stay held for [`Guard::remaining`].
     pub(crate) async fn leave(self) -> Result<(), Loss> {
+        self.take_minimum();
         for part in std::iter::once(self.first).chain(self.others) {
             part.detach().await?;
         }

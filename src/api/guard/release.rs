@@ -66,6 +66,9 @@ impl Guard {
         if let Some(loss) = self.loss() {
             return Err(ReleaseError::Lost(loss));
         }
+        if let Some(left) = self.take_minimum() {
+            return Box::pin(self.release_after(left)).await;
+        }
         let release = |HeldPart { claim, .. }: HeldPart| {
             let hold = Arc::clone(&claim.hold);
             let (reply, outcome) = oneshot::channel();

@@ -26,6 +26,9 @@ impl Lock {
         wait: Wait,
         adopts: Option<&Secret>,
     ) -> Result<Guard, AcquireError> {
+        if let Some(options) = &self.options {
+            options.check(self)?;
+        }
         let span = debug_span!(
             "acquire",
             resource = %self.names(),
@@ -52,6 +55,10 @@ impl Lock {
                 Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone())).await
             }
             Target::Invalid(error) => Err(error.clone().into()),
+        };
+        let outcome = match (outcome, &self.options) {
+            (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
+            (outcome, _) => outcome,
         };
         // For some subscribers a span ends when it is last left.
         let _entered = span.enter();
@@ -80,8 +87,8 @@ fn still_held(guard: Guard) -> Result<Guard, AcquireError> {
 
 impl Part {
     pub(super) fn held(&self, claim: Claim) -> HeldPart {
-        let settings = Arc::clone(self.core.settings());
-        HeldPart { claim, settings }
+        let core = Arc::clone(&self.core);
+        HeldPart { claim, core }
     }
 
     fn guard(&self, acquired: Acquired, span: &Span) -> Guard {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,13 +17,18 @@ use crate::quorum::Wait;
 mod all;
 mod any;
 mod call;
+mod options;
 mod part;
 mod set;
 
 use any::Pool;
+use options::HoldOptions;
+pub(crate) use options::Resource;
 use part::{Overrides, Part};
 
-/// Describes what to lock, and with which settings. It holds nothing until it is acquired.
+/// Describes what to lock, and with which settings. **It holds nothing:** keeping a `Lock` in a
+/// variable excludes no one. [`Lock::acquire`] returns the [`Guard`] that does, and `lock.await` is
+/// short for that.
 ///
 /// [`Client::lock`](crate::Client::lock) makes one for one resource,
 /// [`Client::lock_all`](crate::Client::lock_all) for several at once, and
@@ -63,9 +69,11 @@ use part::{Overrides, Part};
 /// ```
 #[derive(Clone)]
 #[doc(alias("Mutex", "Redlock", "RwLock"))]
+#[must_use = "a `Lock` holds nothing until `acquire` or `run` is called on it"]
 pub struct Lock {
     target: Target,
     overrides: Overrides,
+    options: Option<Arc<HoldOptions>>,
 }
 
 #[derive(Clone)]
@@ -89,12 +97,15 @@ impl Lock {
 
     fn of(target: Target) -> Self {
         let overrides = Overrides::default();
-        Lock { target, overrides }
+        Lock {
+            target,
+            overrides,
+            options: None,
+        }
     }
 
     /// How long the lock lasts unless it is extended, instead of the setting `ttl`: whole milliseconds,
     /// up to `max_ttl`.
-    #[must_use]
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.overrides.ttl = Some(ttl);
@@ -103,7 +114,6 @@ impl Lock {
 
     /// How long [`Lock::acquire`] waits: instead of the setting `wait`. Independent of the TTL.
     /// Zero makes one round, as [`Lock::try_acquire`] does.
-    #[must_use]
     #[doc(alias("timeout"))]
     pub fn wait(mut self, limit: Duration) -> Self {
         self.overrides.wait = Some(Wait::For(limit));
@@ -111,14 +121,12 @@ impl Lock {
     }
 
     /// [`Lock::acquire`] waits until it has the lock.
-    #[must_use]
     pub fn wait_forever(mut self) -> Self {
         self.overrides.wait = Some(Wait::Forever);
         self
     }
 
     /// Whether the guard extends itself, instead of the setting `auto_extend`.
-    #[must_use]
     #[doc(alias("watchdog", "keep_alive", "heartbeat"))]
     pub fn auto_extend(mut self, yes: bool) -> Self {
         self.overrides.auto_extend = Some(yes);
@@ -126,7 +134,6 @@ impl Lock {
     }
 
     /// The longest time that the guard may hold: instead of the setting `max_hold`.
-    #[must_use]
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.overrides.max_hold = Some(limit);
         self
@@ -164,7 +171,6 @@ impl Lock {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
-    #[must_use]
     #[doc(alias("read", "reader"))]
     pub fn shared(mut self) -> Self {
         if let Target::Any(_) = self.target {
@@ -276,9 +282,20 @@ impl Lock {
     /// ```
     #[doc(alias("lock", "write"))]
     pub async fn acquire(&self) -> Result<Guard, AcquireError> {
+        self.claim(self.effective_wait(), None).await
+    }
+
+    fn effective_wait(&self) -> Wait {
         let usual = || self.parts().first().map(|part| part.core.settings().wait);
-        let wait = self.overrides.wait.or_else(usual);
-        self.claim(wait.unwrap_or(Wait::Forever), None).await
+        self.overrides.wait.or_else(usual).unwrap_or(Wait::Forever)
+    }
+
+    /// How long [`Lock::acquire`] would wait.
+    pub(crate) fn wait_limit(&self) -> Duration {
+        match self.effective_wait() {
+            Wait::For(limit) => limit,
+            _ => Duration::MAX,
+        }
     }
 
     /// Tries once, whatever the setting `wait`, and returns the guard if the lock was free.
@@ -327,7 +344,8 @@ impl Lock {
     /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. Tasks
     /// that it has spawned go on, and so does code that blocks. It may return anything. If that is
     /// a `Result`, the call ends in `await??`, like that of `tokio::time::timeout`: the first `?`
-    /// is for the lock, the second one for the work.
+    /// is for the lock, the second one for the work. The future does not borrow the `Lock`, so it
+    /// can be spawned.
     ///
     /// # Errors
     /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
@@ -352,33 +370,40 @@ impl Lock {
     ///     "12".parse::<u32>()
     /// });
     /// assert_eq!(pages.await??, 12);
+    ///
+    /// // With `?` in the work, Rust cannot infer the error type: name it in the last line.
+    /// let doubled = lock.run(async |_held| {
+    ///     let pages: u32 = "12".parse()?;
+    ///     Ok::<_, std::num::ParseIntError>(2 * pages) // or `anyhow::Ok(..)`
+    /// });
+    /// assert_eq!(doubled.await??, 24);
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
     #[doc(alias("with_lock", "using"))]
-    pub async fn run<T, F, W>(&self, work: F) -> Result<T, RunError>
+    pub fn run<T, F, W>(&self, work: F) -> impl Future<Output = Result<T, RunError>> + use<T, F, W>
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = T>,
     {
-        let span = call::run_span(&self.names());
-        let outcome = self.run_traced(work).instrument(span.clone()).await;
-        call::record_run(&span, outcome.as_ref().err());
-        outcome
+        let lock = self.clone();
+        async move {
+            let span = call::run_span(&lock.names());
+            let run = async { lock.run_with(lock.acquire().await?, work).await };
+            let outcome = run.instrument(span.clone()).await;
+            call::record_run(&span, outcome.as_ref().err());
+            outcome
+        }
     }
 
-    async fn run_traced<T, F, W>(&self, work: F) -> Result<T, RunError>
+    /// The part of [`Lock::run`] that follows the acquisition.
+    pub(crate) async fn run_with<T, F, W>(&self, guard: Guard, work: F) -> Result<T, RunError>
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = T>,
     {
-        let guard = self.acquire().await?;
-        let lost = guard.lost();
-        let work = std::pin::pin!(work(guard.held()));
-        let output = match futures::future::select(lost, work).await {
-            futures::future::Either::Left((loss, _work)) => return Err(RunError::Lost(loss)),
-            futures::future::Either::Right((output, _lost)) => output,
-        };
+        let output = guard.until_lost(work(guard.held())).await;
+        let output = output.map_err(RunError::Lost)?;
         match guard.release().await {
             Ok(()) => {}
             Err(ReleaseError::Lost(loss)) => return Err(RunError::Lost(loss)),
@@ -387,6 +412,16 @@ impl Lock {
             }
         }
         Ok(output)
+    }
+}
+
+/// `lock.await` is [`Lock::acquire`].
+impl IntoFuture for Lock {
+    type Output = Result<Guard, AcquireError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.acquire().await })
     }
 }
 

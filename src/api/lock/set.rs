@@ -36,7 +36,6 @@ impl Lock {
     /// # Ok::<(), quorumlock::AcquireError>(()) }).unwrap();
     /// # }
     /// ```
-    #[must_use]
     pub fn all(locks: impl IntoIterator<Item = Lock>) -> Lock {
         Lock::of(match parts(locks) {
             Ok((parts, _)) => Target::All(parts.into()),
@@ -63,7 +62,6 @@ impl Lock {
     /// # Ok::<(), quorumlock::AcquireError>(()) }).unwrap();
     /// # }
     /// ```
-    #[must_use]
     pub fn any(locks: impl IntoIterator<Item = Lock>) -> Lock {
         Lock::of(match parts(locks) {
             Ok((parts, _)) if parts.iter().any(is_shared) => Target::Invalid(shared_choice()),
@@ -86,7 +84,7 @@ impl Lock {
     }
 }
 
-fn is_shared(part: &Part) -> bool {
+pub(super) fn is_shared(part: &Part) -> bool {
     part.overrides
         .as_ref()
         .is_some_and(|overrides| overrides.shared)
@@ -106,7 +104,16 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), Conf
         Err(ConfigError::new(problem, remedy).of("locks", value, &Origin::Code))
     };
     let mut parts = Vec::new();
-    for Lock { target, overrides } in locks {
+    for Lock {
+        target,
+        overrides,
+        options,
+    } in locks
+    {
+        if options.is_some() {
+            let problem = "a lock in a set has no `label` or `at_least` of its own";
+            return wrong("a set", problem, "call them on the whole set");
+        }
         match target {
             Target::One(part) => {
                 check_resource(&part.resource)?;

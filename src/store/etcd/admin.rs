@@ -23,6 +23,9 @@ impl EtcdStore {
                 let states = keys.iter().map(|key| self.key_state(key));
                 AdminReply::Keys(try_join_all(states).await?)
             }
+            AdminOp::ReadAndNotify(key) => AdminReply::Keys(vec![self.key_state(key).await?]),
+            AdminOp::ReadRecord(key) => AdminReply::Record(self.read_record(key).await?),
+            AdminOp::WriteRecord(write) => AdminReply::Done(self.write_record(write).await?),
             AdminOp::List { start, from } => self.list(start, from.as_deref()).await?,
             AdminOp::ForceRelease(key) => AdminReply::Keys(vec![self.force_release(key).await?]),
             AdminOp::Label {

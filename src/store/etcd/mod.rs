@@ -28,6 +28,7 @@ mod format;
 mod grpc;
 mod locks;
 mod protobuf;
+mod records;
 mod txn;
 mod watch;
 

@@ -14,6 +14,7 @@ use super::fields::{
 use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, framed};
 use super::protobuf::{Message, Reader};
 use super::txn::range;
+use crate::proto::record::is_leader_key;
 use crate::proto::{Fault, FaultKind};
 use crate::store::Notifier;
 
@@ -54,10 +55,12 @@ impl WatchStream {
         use watch_create_request::{FILTER_NO_PUT, FILTERS, KEY, WATCH_ID};
         self.last_id += 1;
         self.ids.insert(Arc::clone(key), self.last_id);
-        let request = Message::new()
+        let mut request = Message::new()
             .bytes(KEY, key)
-            .number(FILTERS, FILTER_NO_PUT)
             .number(WATCH_ID, self.last_id);
+        if !is_leader_key(key) {
+            request = request.number(FILTERS, FILTER_NO_PUT);
+        }
         self.send(watch_request::CREATE, request)
     }
 
@@ -105,8 +108,9 @@ async fn listen(
             return Err(Status::new(UNAVAILABLE, "a watch was compacted away"));
         }
         for change in response.repeated(watch_response::EVENTS) {
-            if change.number(event::TYPE) == event::TYPE_DELETE {
-                notifier.released(change.message(event::KV).bytes(key_value::KEY).to_vec());
+            let key = change.message(event::KV).bytes(key_value::KEY);
+            if change.number(event::TYPE) == event::TYPE_DELETE || is_leader_key(key) {
+                notifier.released(key.to_vec());
             }
         }
     }

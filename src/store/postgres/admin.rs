@@ -8,6 +8,7 @@ use tokio_postgres::{Error, Row};
 use super::errors::{self, fault};
 use super::session::{LOCK_TIMEOUT, Session};
 use super::statements::Sql;
+use crate::proto::record::{Record, is_leader_key};
 use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Reply, ServerInfo, printable};
 
 static READ: Sql = Sql::new(
@@ -24,7 +25,7 @@ static READ: Sql = Sql::new(
 static LIST: Sql = Sql::new(
     "
     SELECT name FROM quorumlock_lease
-    WHERE substr(name, 1, length($1::bytea)) = $1 AND until > clock_timestamp()
+    WHERE substr(name, 1, length($1::bytea)) = $1 AND until > clock_timestamp() AND owner <> ''
     ORDER BY name LIMIT 10001",
     &[Type::BYTEA],
 );
@@ -53,6 +54,31 @@ static LABEL: Sql = Sql::new(
     &[Type::BYTEA, Type::TEXT, Type::TEXT, Type::FLOAT8],
 );
 
+/// Makes the holder's release send a notification. A mark that is lost only delays a waiter.
+static REQUEST_NOTIFICATION: Sql = Sql::new(
+    "
+    UPDATE quorumlock_lease SET wanted = true
+    WHERE id = sha256($1) AND until > clock_timestamp() AND NOT wanted
+    RETURNING set_config('synchronous_commit', 'off', true)",
+    &[Type::BYTEA],
+);
+
+static READ_RECORD: Sql = Sql::new(
+    "SELECT label FROM quorumlock_lease WHERE id = sha256($1) AND until > clock_timestamp()",
+    &[Type::BYTEA],
+);
+
+static WRITE_RECORD: Sql = Sql::new(
+    include_str!("sql/write_record.sql"),
+    &[
+        Type::BYTEA,
+        Type::TEXT,
+        Type::BYTEA,
+        Type::TEXT,
+        Type::FLOAT8,
+    ],
+);
+
 static INSPECT: Sql = Sql::new(
     "
     SELECT has_table_privilege('quorumlock_lease', 'SELECT')
@@ -72,8 +98,19 @@ impl Session {
     /// The connection is unusable.
     pub(super) async fn serve_admin(&self, admin_op: &AdminOp) -> Result<Reply, Fault> {
         let (lasts, bytes): (Option<f64>, Vec<&[u8]>);
+        let record: String;
         let queries = match admin_op {
             AdminOp::Read(keys) => vec![READ.with(&[keys])],
+            AdminOp::ReadAndNotify(key) => {
+                bytes = vec![key];
+                vec![REQUEST_NOTIFICATION.with(&[key]), READ.with(&[&bytes])]
+            }
+            AdminOp::ReadRecord(key) => vec![READ_RECORD.with(&[key])],
+            AdminOp::WriteRecord(write) => {
+                lasts = write.lasts.map(|lasts| lasts.as_millis() as f64);
+                (bytes, record) = (vec![&*write.lock], write.record.encode());
+                vec![WRITE_RECORD.with(&[&bytes[0], &write.owner, &write.key, &record, &lasts])]
+            }
             AdminOp::List { start, .. } => vec![LIST.with(&[start])],
             AdminOp::ForceRelease(key) => vec![FORCE_RELEASE.with(&[key])],
             AdminOp::Label {
@@ -98,13 +135,18 @@ impl Session {
         if let (AdminOp::ForceRelease(key), Ok(_)) = (admin_op, &answer) {
             self.notify(&[&key[..]]).await?;
         }
+        if let AdminOp::WriteRecord(write) = admin_op
+            && is_leader_key(&write.key)
+        {
+            self.notify(&[&write.key[..]]).await?;
+        }
         Ok(Reply::Admin(Box::new(answer)))
     }
 }
 
 /// Makes the reply from the rows of the operation's statements.
 fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<AdminReply, Fault> {
-    let rows = results.first().map_or(&[][..], Vec::as_slice);
+    let rows = results.last().map_or(&[][..], Vec::as_slice);
     let leases = || {
         rows.iter()
             .map(lease)
@@ -113,7 +155,9 @@ fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<Admi
     };
     Ok(match admin_op {
         AdminOp::ForceRelease(_) if rows.is_empty() => AdminReply::Keys(vec![KeyState::Absent]),
-        AdminOp::Read(_) | AdminOp::ForceRelease(_) => AdminReply::Keys(leases()?),
+        AdminOp::Read(_) | AdminOp::ReadAndNotify(_) | AdminOp::ForceRelease(_) => {
+            AdminReply::Keys(leases()?)
+        }
         AdminOp::List { .. } => {
             let names = rows.iter().map(|row| row.try_get(0));
             AdminReply::Names {
@@ -121,7 +165,14 @@ fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<Admi
                 next: None,
             }
         }
-        AdminOp::Label { .. } => AdminReply::Done(results.iter().all(|rows| !rows.is_empty())),
+        AdminOp::ReadRecord(_) => {
+            let stored = rows.first().map(|row| row.try_get::<_, Option<&str>>(0));
+            let stored = stored.transpose().map_err(fault)?.flatten();
+            AdminReply::Record(stored.and_then(|stored| Record::decode(stored.as_bytes())))
+        }
+        AdminOp::Label { .. } | AdminOp::WriteRecord(_) => {
+            AdminReply::Done(results.iter().all(|rows| !rows.is_empty()))
+        }
         AdminOp::Inspect(_) => {
             let row = rows.first().ok_or_else(errors::unreadable)?;
             if !row.try_get::<_, bool>(0).map_err(fault)? {

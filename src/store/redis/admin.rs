@@ -9,6 +9,7 @@ use super::errors::fault;
 use super::pipeline::Pipeline;
 use super::requests::read_time;
 use super::words::digits;
+use crate::proto::record::Record;
 use crate::proto::side_keys::{label_key, label_of, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
 
@@ -30,6 +31,26 @@ pub(super) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
         AdminOp::Read(keys) => {
             keys.iter().for_each(|key| read_key(key, to));
             4 * keys.len()
+        }
+        AdminOp::ReadAndNotify(key) => {
+            read_key(key, to);
+            4
+        }
+        AdminOp::ReadRecord(key) => {
+            // The documented ACL has no GET. No record is this long.
+            to.write(&[b"GETRANGE", key, b"0", b"511"]);
+            1
+        }
+        AdminOp::WriteRecord(write) => {
+            let lasts = digits(write.lasts.map_or(0, |it| it.as_millis().max(1) as u64));
+            let record = write.record.encode();
+            let keys = [Some(&*write.lock), Some(&*write.key)];
+            to.call(
+                Script::Record,
+                &keys,
+                &[&write.owner.hex(), record.as_bytes(), &lasts],
+            );
+            1
         }
         AdminOp::List { start, from } => {
             let (from, pattern) = (from.as_deref().unwrap_or(b"0"), pattern(start));
@@ -84,7 +105,9 @@ pub(super) fn answer(
     replies: &[Value],
 ) -> Result<AdminReply, Fault> {
     Ok(match (admin_op, replies) {
-        (AdminOp::Read(_), _) => AdminReply::Keys(replies.chunks(4).map(key_state).collect()),
+        (AdminOp::Read(_) | AdminOp::ReadAndNotify(_), _) => {
+            AdminReply::Keys(replies.chunks(4).map(key_state).collect())
+        }
         (AdminOp::ForceRelease(_), [Value::Array(before)]) => {
             AdminReply::Keys(vec![key_state(before)])
         }
@@ -107,6 +130,10 @@ pub(super) fn answer(
             }
             AdminReply::Server(Box::new(server))
         }
+        (AdminOp::ReadRecord(_), [stored]) => {
+            AdminReply::Record(Record::decode(&parse::<Vec<u8>>(stored)?))
+        }
+        (AdminOp::WriteRecord(_), [is_ours]) => AdminReply::Done(parse::<i64>(is_ours)? == 1),
         (AdminOp::Time, [time]) => AdminReply::Time(read_time(time)),
         _ => return Err(FaultKind::Protocol.into()),
     })

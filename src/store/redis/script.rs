@@ -13,10 +13,11 @@ pub(crate) enum Script {
     Share,
     Force,
     Label,
+    Record,
 }
 
 impl Script {
-    pub(crate) const ALL: [Script; 8] = [
+    pub(crate) const ALL: [Script; 9] = [
         Script::Introduce,
         Script::Grant,
         Script::Raise,
@@ -25,11 +26,12 @@ impl Script {
         Script::Share,
         Script::Force,
         Script::Label,
+        Script::Record,
     ];
 
     /// The text to send: without comments and indentation.
     pub(crate) fn text(self) -> &'static str {
-        static TEXTS: OnceBox<[String; 8]> = OnceBox::new();
+        static TEXTS: OnceBox<[String; 9]> = OnceBox::new();
         let files = [
             include_str!("introduce.lua"),
             include_str!("grant.lua"),
@@ -39,13 +41,14 @@ impl Script {
             include_str!("share.lua"),
             include_str!("force.lua"),
             include_str!("label.lua"),
+            include_str!("record.lua"),
         ];
         &TEXTS.get_or_init(|| Box::new(files.map(bare)))[self as usize]
     }
 
     /// The SHA-1 digest under which a server caches the script.
     pub(crate) fn digest(self) -> &'static str {
-        static DIGESTS: OnceBox<[redis::Script; 8]> = OnceBox::new();
+        static DIGESTS: OnceBox<[redis::Script; 9]> = OnceBox::new();
         let digests = || Box::new(Script::ALL.map(|script| redis::Script::new(script.text())));
         DIGESTS.get_or_init(digests)[self as usize].get_hash()
     }

@@ -19,6 +19,11 @@ impl ZookeeperStore {
                 let locks = keys.iter().map(|key| self.state(key));
                 AdminReply::Keys(try_join_all(locks).await?)
             }
+            AdminOp::ReadAndNotify(key) => AdminReply::Keys(vec![self.state(key).await?]),
+            AdminOp::ReadRecord(_) | AdminOp::WriteRecord(_) => {
+                let detail = "ZooKeeper does not store records";
+                return Err(Fault::new(crate::proto::FaultKind::ServerError, detail).into());
+            }
             AdminOp::List { start, .. } => {
                 self.root().await?;
                 let children = Record::new().text(ROOT).flag(false);

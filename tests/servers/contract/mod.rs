@@ -6,6 +6,7 @@
 mod acquire;
 pub mod bed;
 mod hold;
+mod jobs;
 mod outages;
 mod sets;
 
@@ -58,6 +59,10 @@ suite! {
     sets:
         a_set_that_had_to_wait_has_one_token_above_all_before
         as_many_hold_as_there_are_permits;
+    jobs:
+        a_job_runs_once_and_a_failed_run_is_taken_over
+        watchers_are_told_of_leaders_values_and_resignations
+        a_cache_is_filled_once_and_a_release_wakes_who_waits_until_free;
     outages:
         a_store_that_hangs_is_told_in_time
         a_store_that_dies_comes_back_and_tokens_grow

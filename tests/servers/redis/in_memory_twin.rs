@@ -222,7 +222,16 @@ impl Pair {
         let (force, label) = (force.as_bytes(), label.as_bytes());
         let (owner, text) = (self.pick(&OWNERS), self.pick(&[&b""[..], b"by me"]));
         let leaves: &[u8] = self.pick(&[b"0", b"1"]);
-        match self.chance.below(3) {
+        match self.chance.below(4) {
+            3 => {
+                let (major, minor) = (self.chance.below(3), self.chance.below(3));
+                let (script, key) = (bare(RECORD), b"quorumlock:{a}:done");
+                let record = format!("{major:016} {minor:016} text");
+                let lasts: &[u8] = self.pick(&[b"0", ttl]);
+                let start: [&[u8]; 5] = [b"EVAL", script.as_bytes(), b"2", KEYS[0], key];
+                self.check(&[&start[..], &[owner, record.as_bytes(), lasts]].concat());
+                self.check(&[b"GETRANGE", key, b"0", b"511"]);
+            }
             0 => self.check(&[b"EVAL", force, b"2", KEYS[0], KEYS[2]]),
             _ => {
                 let start: [&[u8]; 5] = [b"EVAL", label, b"2", KEYS[0], KEYS[2]];
@@ -306,6 +315,7 @@ const RELEASE: &str = include_str!("../../../src/store/redis/release.lua");
 const RAISE: &str = include_str!("../../../src/store/redis/raise.lua");
 const SHARE: &str = include_str!("../../../src/store/redis/share.lua");
 const FORCE: &str = include_str!("../../../src/store/redis/force.lua");
+const RECORD: &str = include_str!("../../../src/store/redis/record.lua");
 const LABEL: &str = include_str!("../../../src/store/redis/label.lua");
 const INTRODUCE: &str = include_str!("../../../src/store/redis/introduce.lua");
 

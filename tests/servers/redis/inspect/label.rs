@@ -35,15 +35,14 @@ async fn a_label_is_shown_while_its_hold_lasts_and_never_for_another() {
     let lasting = left.filter(|left| *left > 0).count();
     assert!(lasting >= 3, "a label expires by itself");
 
-    // The label stays behind, and the next holder is not taken for the first.
+    // The label goes with the release, and the next holder is not taken for the first.
     guard.release().await.expect("released");
     let other = take(&client, "job").await;
-    assert!(label_keys(&cluster) >= 3);
+    assert!(eventually_async(TTL, || label_keys(&cluster) == 0).await);
     let status = client.status("job").await.expect("a name");
     assert!(status.state.is_held() && status.label.is_none(), "{status}");
     // Nor can the first write beside the second's lock.
     assert_eq!(label.write("still me").await, 0);
-    assert!(label.remove().await >= 3);
     assert_eq!(label_keys(&cluster), 0);
 
     // Somebody else's label is not taken away.

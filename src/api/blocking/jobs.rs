@@ -1,0 +1,160 @@
+//! Jobs, elections and cache fills with calls that block.
+
+use std::future::ready;
+use std::ops::Deref;
+use std::time::{Duration, SystemTime};
+
+use super::{Client, Lock, wait, wait_for};
+use crate::api::guard::Held;
+use crate::api::jobs::{self, Leadership};
+use crate::error::{AcquireError, JobError, PublishError, RunError};
+use crate::quorum::FencingToken;
+
+impl Lock {
+    /// Publishes `text` beside the lock while it is held: [`Lock::label`](crate::Lock::label).
+    pub fn label(self, text: impl Into<String>) -> Self {
+        self.lock.label(text).into()
+    }
+
+    /// Keeps the lock taken for at least `minimum`: [`Lock::at_least`](crate::Lock::at_least).
+    pub fn at_least(self, minimum: Duration) -> Self {
+        self.lock.at_least(minimum).into()
+    }
+
+    /// Describes one tick of a periodic job: [`Lock::once_per`](crate::Lock::once_per).
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # (|| {
+    /// # let client = quorumlock::blocking::Client::in_memory(5);
+    /// let job = client.lock("report").once_per(std::time::Duration::from_secs(3600));
+    /// assert_eq!(job.run(|_held| "12".parse::<u32>())??, Some(12));
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) })().unwrap();
+    /// # }
+    /// ```
+    pub fn once_per(&self, period: Duration) -> Job {
+        Job(self.lock.once_per(period))
+    }
+
+    /// Describes the run that is scheduled for `time`: [`Lock::once_for`](crate::Lock::once_for).
+    pub fn once_for(&self, time: SystemTime) -> Job {
+        Job(self.lock.once_for(time))
+    }
+
+    /// Campaigns, and runs `work` on this thread in each term: [`Lock::lead`](crate::Lock::lead).
+    ///
+    /// Nothing can stop a closure, so `work` must return when [`Held::is_held`] turns false. Its
+    /// result is then discarded, and the campaign starts again.
+    ///
+    /// # Errors
+    /// As for [`Lock::lead`](crate::Lock::lead). [`Client::close`] on another thread ends a campaign.
+    pub fn lead<T>(
+        &self,
+        value: &str,
+        mut work: impl FnMut(Leader) -> T,
+    ) -> Result<T, AcquireError> {
+        wait(self.lock.lead(value, async |leader| work(Leader(leader))))
+    }
+
+    /// Blocks until the lock has no holder: [`Lock::wait_until_free`](crate::Lock::wait_until_free).
+    ///
+    /// # Errors
+    /// As for the async call.
+    pub fn wait_until_free(&self) -> Result<(), AcquireError> {
+        wait(self.lock.wait_until_free())
+    }
+
+    /// Returns a cached value that one caller computes: [`Lock::fill_once`](crate::Lock::fill_once).
+    ///
+    /// # Errors
+    /// As for the async call. A loss of the lock does not stop `fill`.
+    pub fn fill_once<T, E>(
+        &self,
+        mut look: impl FnMut() -> Result<Option<T>, E>,
+        fill: impl FnOnce(Held) -> Result<T, E>,
+    ) -> Result<Result<T, E>, RunError> {
+        wait((self.lock).fill_once(|| ready(look()), async |held| fill(held)))
+    }
+}
+
+impl Client {
+    /// Watches who leads under the lock on `resource`: [`Client::watch`](crate::Client::watch).
+    ///
+    /// # Errors
+    /// The name is invalid, the client is closed, or its thread cannot be started.
+    pub fn watch(&self, resource: impl AsRef<[u8]>) -> Result<Watcher, AcquireError> {
+        self.as_async().watch(resource).map(Watcher)
+    }
+}
+
+/// One tick of a job: [`quorumlock::Job`](crate::Job) with calls that block.
+#[derive(Debug)]
+#[must_use = "a job does nothing until it is run"]
+pub struct Job(jobs::Job);
+
+impl Job {
+    /// Marks the tick before the work starts: [`Job::mark_first`](crate::Job::mark_first).
+    pub fn mark_first(self) -> Self {
+        Job(self.0.mark_first())
+    }
+
+    /// Runs `work` on this thread, unless the tick is done: [`Job::run`](crate::Job::run).
+    ///
+    /// # Errors
+    /// As for the async call. A loss of the lock does not stop `work`.
+    pub fn run<T, E>(
+        self,
+        work: impl FnOnce(Held) -> Result<T, E>,
+    ) -> Result<Result<Option<T>, E>, JobError> {
+        wait(self.0.run(async |held| work(held)))
+    }
+}
+
+/// The current term: [`quorumlock::Leader`](crate::Leader) with calls that block.
+#[derive(Clone, Debug)]
+pub struct Leader(jobs::Leader);
+
+impl Leader {
+    /// The fencing token of this term: [`Leader::term`](crate::Leader::term).
+    #[must_use]
+    pub fn term(&self) -> FencingToken {
+        self.0.term()
+    }
+
+    /// Replaces the value that watchers see: [`Leader::publish`](crate::Leader::publish).
+    ///
+    /// # Errors
+    /// As for the async call.
+    pub fn publish(&self, value: &str) -> Result<(), PublishError> {
+        wait(self.0.publish(value))
+    }
+}
+
+impl Deref for Leader {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        &self.0
+    }
+}
+
+/// The changes of a lock's leader: [`quorumlock::Watcher`](crate::Watcher) as an iterator, which
+/// blocks until the next change and ends when the client is closed.
+#[derive(Debug)]
+#[must_use = "a watcher does nothing unless it is iterated"]
+pub struct Watcher(jobs::Watcher);
+
+impl Watcher {
+    /// Like `next`, but also returns `None` if nothing changes within `limit`.
+    pub fn next_within(&mut self, limit: Duration) -> Option<Leadership> {
+        wait_for(self.0.next(), limit).flatten()
+    }
+}
+
+impl Iterator for Watcher {
+    type Item = Leadership;
+
+    fn next(&mut self) -> Option<Leadership> {
+        wait(self.0.next())
+    }
+}

@@ -1,0 +1,136 @@
+//! Sends operations to all nodes of a client, outside any acquisition.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use futures::stream::{FuturesUnordered, Stream, StreamExt};
+use tokio::sync::oneshot;
+
+use super::core::Core;
+use crate::clock::{Clock, Instant};
+use crate::engine::{Command, WeakHandle};
+use crate::error::AcquireError;
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, Reply};
+use crate::quorum::Quorum;
+
+pub(crate) type NodeReply = Result<AdminReply, Fault>;
+
+/// The nodes and the timers of a running client. It does not keep the client's thread alive.
+#[derive(Clone)]
+pub(crate) struct Broadcaster {
+    pub(crate) handle: WeakHandle,
+    pub(crate) names: Arc<[Arc<str>]>,
+    clock: Clock,
+    pub(crate) node_timeout: Duration,
+}
+
+impl Broadcaster {
+    /// Starts the client's thread if it is not running.
+    pub(crate) fn start(core: &Core) -> Result<Self, AcquireError> {
+        Ok(Broadcaster::new(core, core.engine()?.downgrade()))
+    }
+
+    pub(crate) fn new(core: &Core, handle: WeakHandle) -> Self {
+        let timing = core.settings().timing(None);
+        Broadcaster {
+            handle,
+            names: Arc::clone(&core.source().names),
+            clock: core.source().clock.clone(),
+            node_timeout: timing.map_or(Duration::ZERO, |timing| timing.node_timeout()),
+        }
+    }
+
+    pub(crate) fn quorum(&self) -> Quorum {
+        Quorum::of(self.names.len())
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    /// Sleeps on the client's clock.
+    ///
+    /// # Errors
+    /// [`AcquireError::Closed`] as soon as the client's thread has ended.
+    pub(crate) async fn sleep(&self, span: Duration) -> Result<(), AcquireError> {
+        let (reply, alarm) = oneshot::channel();
+        let at = self.now().after(span);
+        self.handle.send(Command::Alarm { at, reply });
+        alarm.await.map_err(|_| AcquireError::Closed)
+    }
+
+    /// Sends `op` to one node immediately. It is executed even if the future is dropped.
+    pub(crate) fn send(&self, node: usize, op: AdminOp) -> impl Future<Output = NodeReply> + use<> {
+        let (reply, answer) = oneshot::channel();
+        self.handle.send(Command::Query {
+            node,
+            admin_op: op,
+            reply,
+        });
+        async move {
+            match answer.await {
+                Ok(Reply::Admin(answer)) => *answer,
+                Ok(Reply::NotSent(fault) | Reply::Failed(fault)) => Err(fault),
+                _ => Err(Fault::new(
+                    FaultKind::ConnectionLost,
+                    "the client is closed",
+                )),
+            }
+        }
+    }
+
+    /// Sends `op` to every node immediately, and yields the replies as they arrive.
+    pub(crate) fn broadcast(
+        &self,
+        op: &AdminOp,
+    ) -> impl Stream<Item = (usize, NodeReply)> + Unpin + use<> {
+        let send = |node| {
+            let reply = self.send(node, op.clone());
+            async move { (node, reply.await) }
+        };
+        FuturesUnordered::from_iter((0..self.names.len()).map(send))
+    }
+
+    /// Sends `op` immediately. The future counts the nodes that confirm it, and stops at `enough`.
+    pub(crate) fn write(&self, op: &AdminOp, enough: usize) -> impl Future<Output = usize> + use<> {
+        let is_done = |(_, reply): &(usize, NodeReply)| {
+            std::future::ready(*reply == Ok(AdminReply::Done(true)))
+        };
+        self.broadcast(op).filter(is_done).take(enough).count()
+    }
+
+    /// Returns each node's reply. Once a quorum has answered, the others get one `node_timeout`.
+    pub(crate) async fn read(&self, op: &AdminOp) -> Vec<NodeReply> {
+        let mut replies: Vec<NodeReply> = vec![Err(FaultKind::Timeout.into()); self.names.len()];
+        let mut pending = self.broadcast(op);
+        while replies.iter().flatten().count() < self.quorum().needed() {
+            let Some((node, reply)) = pending.next().await else {
+                return replies;
+            };
+            replies[node] = reply;
+        }
+        let mut timeout = pin!(self.sleep(self.node_timeout));
+        while let Either::Left((Some((node, reply)), _)) =
+            select(pending.next(), timeout.as_mut()).await
+        {
+            replies[node] = reply;
+        }
+        replies
+    }
+
+    /// Returns a fault for each node that restarted recently, and so may have forgotten data.
+    pub(crate) async fn restart_faults(&self) -> Vec<Option<Fault>> {
+        let (reply, statuses) = oneshot::channel();
+        self.handle.send(Command::Nodes(reply));
+        let mut faults = vec![None; self.names.len()];
+        for (fault, status) in faults.iter_mut().zip(statuses.await.unwrap_or_default()) {
+            if let NodeState::Restarting { .. } = status.state {
+                let detail = "it may have forgotten a lock";
+                *fault = Some(Fault::new(FaultKind::Restarting, detail));
+            }
+        }
+        faults
+    }
+}

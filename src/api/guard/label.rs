@@ -1,0 +1,332 @@
+//! Labels: text that a holder publishes beside its lock, for operators and for watchers (P36).
+//!
+//! Safety never depends on a label. Each write goes to two places: the label itself, which `status`
+//! shows, and the leader record, which adds the fencing token and notifies watchers.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{Either, join_all, select};
+
+use super::{Guard, Held};
+use crate::api::background;
+use crate::api::broadcast::Broadcaster;
+use crate::api::core::Core;
+use crate::error::Loss;
+use crate::proto::record::{Record, RecordWrite, leader_key};
+use crate::proto::{AdminOp, OwnerId, OwnerToken};
+use crate::quorum::FencingToken;
+
+/// The longest label. A longer text is truncated.
+pub(crate) const MAX_LABEL_BYTES: usize = 256;
+
+/// The label of one hold, returned by [`Client::label`](crate::Client::label). For a text that does
+/// not change, [`Lock::label`](crate::Lock::label) is simpler.
+///
+/// Once written, it lasts as long as the guard holds the lock. After [`Guard::detach`] it stays for
+/// up to 2 × `max_ttl`. A [shared](crate::Lock::shared) lock has no label: no node stores it.
+#[derive(Clone)]
+#[must_use = "nothing is written before `write`"]
+pub struct Label {
+    pub(super) writer: Arc<LabelWriter>,
+    /// Keeps the client running, so that the label can be removed after the guard is gone.
+    pub(super) _core: Arc<Core>,
+}
+
+impl Label {
+    /// Writes the first 256 bytes of `text` on every node that has the lock's key, and returns the
+    /// number of those nodes.
+    ///
+    /// # Cancel safety
+    /// The write continues if the future is dropped after its first poll.
+    pub async fn write(&self, text: &str) -> usize {
+        // After a handover the next holder has the same owner token, so the nodes would accept this.
+        if (self.writer.held.loss()).is_some_and(|loss| loss != Loss::Detached) {
+            return 0;
+        }
+        self.writer.set(Some(text), Await::All).await
+    }
+
+    /// Removes the label, even if the lock has another holder by now. Returns the number of nodes
+    /// that had it.
+    ///
+    /// # Cancel safety
+    /// As for [`Label::write`].
+    pub async fn remove(&self) -> usize {
+        self.writer.set(None, Await::All).await
+    }
+
+    /// Writes `text`, and returns whether a quorum has stored it.
+    pub(crate) async fn publish(&self, text: &str) -> bool {
+        let nodes = self.writer.set(Some(text), Await::Quorum).await;
+        nodes >= self.writer.nodes().quorum().needed()
+    }
+}
+
+impl fmt::Debug for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Label").finish_non_exhaustive()
+    }
+}
+
+/// What a leader record says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    pub(crate) term: u64,
+    /// Counts the changes of the value within the term.
+    pub(crate) revision: u64,
+    pub(crate) owner: OwnerId,
+    /// `None` once the leader has resigned.
+    pub(crate) value: Option<String>,
+}
+
+impl Announcement {
+    fn into_record(self) -> Record {
+        let text = match self.value {
+            Some(value) => format!("{} {value}", self.owner),
+            None => self.owner.to_string(),
+        };
+        let version = (self.term, self.revision);
+        Record { version, text }
+    }
+
+    pub(crate) fn from_record(record: &Record) -> Option<Self> {
+        let mut parts = record.text.splitn(2, ' ');
+        Some(Announcement {
+            term: record.version.0,
+            revision: record.version.1,
+            owner: OwnerId(u32::from_str_radix(parts.next()?, 16).ok()?),
+            value: parts.next().map(str::to_owned),
+        })
+    }
+}
+
+/// How many replies a write waits for.
+#[derive(Clone, Copy)]
+enum Await {
+    Quorum,
+    All,
+}
+
+/// Writes and refreshes the label of one guard. It keeps neither the lock nor the client alive.
+pub(super) struct LabelWriter {
+    /// One for each client of the guard. There is at least one.
+    groups: Vec<Group>,
+    held: Held,
+    /// How long Redis keeps a label that is not refreshed.
+    lasts: Duration,
+    refresh_every: Duration,
+    state: Mutex<State>,
+}
+
+/// The keys and owner tokens of the guard's locks that belong to one client.
+struct Group {
+    nodes: Broadcaster,
+    locks: Arc<[(Arc<[u8]>, OwnerToken)]>,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    text: Option<String>,
+    /// Zero until the first write, which starts the refresh.
+    revision: u64,
+}
+
+impl LabelWriter {
+    pub(super) async fn new(guard: &Guard) -> Result<Arc<Self>, Loss> {
+        let mut groups: Vec<(&super::HeldPart, Vec<_>)> = Vec::new();
+        for (part, (key, secret)) in guard.parts().zip(guard.secrets().await?) {
+            let mut known = groups.iter_mut();
+            match known.find(|(first, _)| Arc::ptr_eq(&first.core, &part.core)) {
+                Some((_, locks)) => locks.push((key, secret.owner)),
+                None => groups.push((part, vec![(key, secret.owner)])),
+            }
+        }
+        let groups = groups.into_iter().map(|(part, locks)| Group {
+            nodes: Broadcaster::new(&part.core, part.claim.look().handle),
+            locks: locks.into(),
+        });
+        Ok(Arc::new(LabelWriter {
+            groups: groups.collect(),
+            held: guard.held(),
+            lasts: guard.first.core.settings().max_ttl.saturating_mul(2),
+            refresh_every: guard.first.claim.hold.spec().terms.timing.ttl() / 2,
+            state: Mutex::default(),
+        }))
+    }
+
+    /// The nodes of the guard's first lock.
+    pub(super) fn nodes(&self) -> &Broadcaster {
+        &self.groups[0].nodes
+    }
+
+    pub(super) fn first_lock(&self) -> (Arc<[u8]>, OwnerToken) {
+        self.groups[0].locks[0].clone()
+    }
+
+    pub(super) fn held(&self) -> &Held {
+        &self.held
+    }
+
+    pub(super) fn text(&self) -> Option<String> {
+        self.state().text.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn advance(&self, text: Option<&str>) -> State {
+        let mut state = self.state();
+        state.text = text.map(|text| truncate(text).to_owned());
+        state.revision += 1;
+        state.clone()
+    }
+
+    /// Changes or removes the label. Returns the number of nodes that confirmed it.
+    async fn set(self: &Arc<Self>, text: Option<&str>, wait: Await) -> usize {
+        let state = self.advance(text);
+        let written = self.send(&state, wait);
+        if state.revision == 1 {
+            background::spawn(Arc::clone(self).refresh());
+        }
+        written.await
+    }
+
+    /// Rewrites the label until the hold ends, which also restores it on nodes that lost it.
+    async fn refresh(self: Arc<Self>) {
+        let mut lost = self.held.lost();
+        let loss = loop {
+            match select(&mut lost, pin!(self.nodes().sleep(self.refresh_every))).await {
+                Either::Left((loss, _)) => break loss,
+                Either::Right((Err(_), _)) => return,
+                Either::Right((Ok(()), _)) => {}
+            }
+            let state = self.state().clone();
+            if state.text.is_some() {
+                drop(self.send(&state, Await::Quorum));
+            }
+        };
+        // A detached lock is still held, so it keeps its label. Otherwise the next holder in this
+        // client, which may inherit the owner token, must not inherit the label.
+        if loss != Loss::Detached {
+            drop(self.send(&self.advance(None), Await::Quorum));
+        }
+    }
+
+    /// Makes the keys of a detached lock expire after `left`, with `text` as their label. The
+    /// operations are sent immediately, and the future counts the nodes that confirm them.
+    pub(super) fn expire_after(
+        &self,
+        left: Duration,
+        text: &str,
+    ) -> impl Future<Output = usize> + use<> {
+        if self.text().is_some() {
+            // Nobody leads under a lock that has no holder.
+            drop(self.announce(&self.advance(None), 0));
+        }
+        self.send_label(Some(truncate(text)), left, true, Await::All)
+    }
+
+    /// Sends `state` immediately. The future counts the nodes that confirm it.
+    fn send(&self, state: &State, wait: Await) -> impl Future<Output = usize> + use<> {
+        let label = self.send_label(state.text.as_deref(), self.lasts, false, wait);
+        let record = self.announce(state, self.nodes().quorum().needed());
+        async move {
+            let labelled = label.await;
+            match (record, wait) {
+                (Some(record), Await::Quorum) => labelled.min(record.await),
+                _ => labelled,
+            }
+        }
+    }
+
+    fn send_label(
+        &self,
+        text: Option<&str>,
+        lasts: Duration,
+        leave: bool,
+        wait: Await,
+    ) -> impl Future<Output = usize> + use<> {
+        // To the stores an empty text means removal.
+        let text = text.map_or("", |text| if text.is_empty() { " " } else { text });
+        let send = |Group { nodes, locks }: &Group| {
+            let op = AdminOp::Label {
+                locks: Arc::clone(locks),
+                text: text.to_owned(),
+                lasts,
+                leave,
+            };
+            let enough = match wait {
+                Await::Quorum => nodes.quorum().needed(),
+                Await::All => usize::MAX,
+            };
+            nodes.write(&op, enough)
+        };
+        let counts = join_all(self.groups.iter().map(send));
+        async move { counts.await.into_iter().min().unwrap_or(0) }
+    }
+
+    /// Writes the leader record. Only a single exclusive lock with a fencing token has one.
+    fn announce(
+        &self,
+        state: &State,
+        enough: usize,
+    ) -> Option<impl Future<Output = usize> + use<>> {
+        let term = self.held.fencing_token();
+        if term == FencingToken::NONE || term.is_shared() || !self.held.others.is_empty() {
+            return None;
+        }
+        let (lock, owner) = self.first_lock();
+        let announcement = Announcement {
+            term: term.into(),
+            revision: state.revision,
+            owner: OwnerId(owner.head()),
+            value: state.text.clone(),
+        };
+        let op = AdminOp::WriteRecord(Arc::new(RecordWrite {
+            key: leader_key(&lock),
+            lock,
+            owner,
+            record: announcement.into_record(),
+            lasts: Some(self.lasts),
+        }));
+        Some(self.nodes().write(&op, enough))
+    }
+}
+
+/// Cuts `text` to the longest label, between two characters.
+fn truncate(text: &str) -> &str {
+    let ends = text.char_indices().map(|(at, c)| at + c.len_utf8());
+    let end = ends.take_while(|end| *end <= MAX_LABEL_BYTES).last();
+    &text[..end.unwrap_or(0)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_is_cut_between_two_characters() {
+        assert_eq!(truncate("short"), "short");
+        assert_eq!(truncate(""), "");
+        assert_eq!(truncate(&"x".repeat(300)).len(), 256);
+        assert_eq!(truncate(&format!("x{}", "é".repeat(200))).len(), 255);
+    }
+
+    #[test]
+    fn an_empty_value_differs_from_a_resignation() {
+        for value in [None, Some(""), Some(" a b ")] {
+            let sent = Announcement {
+                term: 129,
+                revision: 2,
+                owner: OwnerId(0xab),
+                value: value.map(str::to_owned),
+            };
+            let record = sent.clone().into_record();
+            assert_eq!(Announcement::from_record(&record), Some(sent));
+        }
+    }
+}

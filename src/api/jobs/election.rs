@@ -1,0 +1,155 @@
+//! Leader election: a labelled lock that is acquired again after every loss (P36).
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use tracing::{debug, info};
+
+use crate::api::broadcast::Broadcaster;
+use crate::api::guard::{Held, Label, MAX_LABEL_BYTES};
+use crate::api::lock::Lock;
+use crate::error::{AcquireError, ConfigError, Origin, Printable, PublishError, ReleaseError};
+use crate::quorum::FencingToken;
+
+/// The pause after a campaign that failed, such as one that used up `retry.attempts`.
+const CAMPAIGN_DELAY: Duration = Duration::from_millis(250);
+
+/// The current term, as [`Lock::lead`] passes it to the work. It dereferences to [`Held`], for
+/// `is_held` and `lost`.
+#[derive(Clone, Debug)]
+pub struct Leader {
+    held: Held,
+    label: Label,
+}
+
+impl Leader {
+    /// The term, which is the fencing token of the lock. It grows from leader to leader. Send it with
+    /// every order, so that the receiver can refuse a deposed leader.
+    #[must_use]
+    pub fn term(&self) -> FencingToken {
+        self.held.fencing_token()
+    }
+
+    /// Replaces the value that watchers see for the rest of this term.
+    ///
+    /// # Errors
+    /// [`PublishError::Invalid`] for more than 256 bytes or a NUL character, [`PublishError::Lost`]
+    /// if the term has ended, and [`PublishError::Unconfirmed`] if no quorum has stored the value.
+    ///
+    /// # Cancel safety
+    /// The value is published even if the future is dropped after its first poll.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let lock = client.lock("primary");
+    /// lock.lead("starting", async |leader| leader.publish("10.0.0.7:8080").await).await??;
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias = "proclaim")]
+    pub async fn publish(&self, value: &str) -> Result<(), PublishError> {
+        check_value(value)?;
+        let is_stored = self.held.is_held() && self.label.publish(value).await;
+        match self.held.loss() {
+            Some(loss) => Err(PublishError::Lost(loss)),
+            None if is_stored => Ok(()),
+            None => Err(PublishError::Unconfirmed),
+        }
+    }
+}
+
+impl Deref for Leader {
+    type Target = Held;
+
+    fn deref(&self) -> &Held {
+        &self.held
+    }
+}
+
+impl Lock {
+    /// Campaigns for the lock, and runs `work` while this process leads. If the lock is lost, the
+    /// work is dropped at its next `await`, and the campaign starts again. When the work returns, the
+    /// leader resigns and the call returns the result.
+    ///
+    /// Each term starts by publishing `value`, such as this process's address, which
+    /// [`Client::watch`](crate::Client::watch) reports. The campaign has no time limit, whatever
+    /// [`Lock::wait`] says, and continues through outages. A leader that dies is replaced within one
+    /// TTL. Tasks that the work has spawned are not stopped; give them a clone of the [`Leader`].
+    ///
+    /// # Errors
+    /// Only those that a retry cannot fix: [`AcquireError::Rejected`], [`AcquireError::Closed`],
+    /// [`AcquireError::Thread`], and [`AcquireError::Invalid`], which includes a value of more than
+    /// 256 bytes, a set or a shared lock, and `fencing = false`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work and resigns.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let campaign = client.lock("scheduler").lead("10.0.0.7:8080", async |leader| {
+    ///     println!("leading in term {}", leader.term());
+    /// });
+    /// campaign.await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("campaign", "elect", "election"))]
+    pub fn lead<T, F>(
+        &self,
+        value: &str,
+        mut work: F,
+    ) -> impl Future<Output = Result<T, AcquireError>> + use<T, F>
+    where
+        F: AsyncFnMut(Leader) -> T,
+    {
+        let checked = check_value(value).and_then(|()| self.single("lead"));
+        let lock = self.clone().label(value).wait_forever();
+        async move {
+            let resource = checked?;
+            if !resource.core.settings().fencing {
+                let problem = "an election needs fencing tokens as its terms";
+                let error = ConfigError::new(problem, "leave fencing on");
+                return Err(error.of("fencing", "false", &Origin::Code).into());
+            }
+            let name = Printable(&resource.name);
+            loop {
+                let guard = match lock.acquire().await {
+                    Ok(guard) => guard,
+                    Err(error) if error.is_retryable() => {
+                        debug!(resource = %name, %error, "campaigning again");
+                        let nodes = Broadcaster::start(&resource.core)?;
+                        nodes.sleep(CAMPAIGN_DELAY).await?;
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                };
+                let Ok(label) = guard.label().await else {
+                    continue;
+                };
+                let held = guard.held();
+                let loss = match guard.until_lost(work(Leader { held, label })).await {
+                    Ok(output) => match guard.release().await {
+                        Err(ReleaseError::Lost(loss)) => loss,
+                        Ok(()) | Err(ReleaseError::Unconfirmed { .. }) => return Ok(output),
+                    },
+                    Err(loss) => loss,
+                };
+                info!(resource = %name, %loss, "no longer the leader");
+            }
+        }
+    }
+}
+
+/// A label may be truncated, but a truncated address would mislead its watchers.
+fn check_value(value: &str) -> Result<(), ConfigError> {
+    if value.len() <= MAX_LABEL_BYTES && !value.contains('\0') {
+        return Ok(());
+    }
+    let problem = "a leader's value has at most 256 bytes and no NUL character";
+    let error = ConfigError::new(problem, "publish an address or a name");
+    Err(error.of("value", &format!("{} bytes", value.len()), &Origin::Code))
+}

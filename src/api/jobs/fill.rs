@@ -1,0 +1,240 @@
+//! Waits until a lock is free without taking it, and fills a cache on top of that (P37).
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+
+use super::observer::{Interest, Observation, Observer, not_awaited};
+use crate::api::admin::LockState;
+use crate::api::background;
+use crate::api::broadcast::Broadcaster;
+use crate::api::guard::Held;
+use crate::api::lock::{Lock, Resource};
+use crate::error::{AcquireError, Attempt, Headline, NodeVote, RunError, Vote};
+use crate::proto::{FaultKind, KeyState};
+
+/// The longest pause between two attempts at a lock that looks free and cannot be acquired.
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
+
+/// Where one waiting caller receives the observations.
+type Waiter = UnboundedSender<Arc<Observation>>;
+
+impl Lock {
+    /// Waits until the lock has no holder, without acquiring it. All callers that wait are woken
+    /// together, and those of one client share one subscription and one read.
+    ///
+    /// `Ok` means that the lock was free at some moment during the call. It may be held again by the
+    /// time the call returns, and a lock that is handed from waiter to waiter may never be seen free.
+    /// The wait is limited like that of [`Lock::acquire`].
+    ///
+    /// # Errors
+    /// [`AcquireError::Contended`] or [`AcquireError::Unavailable`] at the end of the wait,
+    /// [`AcquireError::Invalid`] for a set or a shared lock, and otherwise as for [`Lock::acquire`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future has no effect.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// // Start serving only when no migration is running.
+    /// client.lock("migration").wait_until_free().await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias = "wait_for_unlock")]
+    pub async fn wait_until_free(&self) -> Result<(), AcquireError> {
+        let resource = self.single("wait_until_free")?;
+        wait_until_free(&resource, self.wait_limit()).await
+    }
+
+    /// Returns a value from your cache, and has one caller in all processes compute it on a miss.
+    ///
+    /// `look` reads the cache. On a miss one caller gets the lock, looks again, and runs `fill`, which
+    /// must store the value before it returns it. The others wait until the lock is free and then all
+    /// look at once. If `fill` fails or its process dies, one of them takes over. The value itself
+    /// never passes through the lock's store.
+    ///
+    /// The call ends in `await??`: the first `?` is for the lock, the second for the closures.
+    ///
+    /// # Errors
+    /// [`RunError::Acquire`] as for [`Lock::wait_until_free`], with one wait for the whole call.
+    /// [`RunError::Lost`] if the lock was lost while `fill` ran, which stops it as in [`Lock::run`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops `fill` and releases the lock, so that another caller takes over.
+    ///
+    /// # Round trips
+    /// None on a hit.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let cache = std::sync::OnceLock::new();
+    /// let look = || async { std::io::Result::Ok(cache.get().copied()) };
+    /// let fill = async |_held| Ok(*cache.get_or_init(|| 6 * 7));
+    /// assert_eq!(client.lock("answer").fill_once(look, fill).await??, 42);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("single_flight", "stampede", "get_or_insert_with"))]
+    pub fn fill_once<T, E, L, LW, F, FW>(
+        &self,
+        mut look: L,
+        fill: F,
+    ) -> impl Future<Output = Result<Result<T, E>, RunError>> + use<T, E, L, LW, F, FW>
+    where
+        L: FnMut() -> LW,
+        LW: Future<Output = Result<Option<T>, E>>,
+        F: FnOnce(Held) -> FW,
+        FW: Future<Output = Result<T, E>>,
+    {
+        let lock = self.clone();
+        async move {
+            let resource = lock.single("fill_once").map_err(AcquireError::from)?;
+            let clock = &resource.core.source().clock;
+            let started = clock.now();
+            let left = || lock.wait_limit().saturating_sub(clock.now().since(started));
+            let mut backoff = Duration::ZERO;
+            let guard = loop {
+                if let Some(found) = look().await.transpose() {
+                    return Ok(found);
+                }
+                if !backoff.is_zero() {
+                    // The lock was free and the cache is still empty: the filler has failed, or the
+                    // attempts have collided. A random pause lets one caller win.
+                    let mut random = SmallRng::seed_from_u64(resource.core.next_seed());
+                    let pause = backoff.mul_f64(random.random()).min(left());
+                    Broadcaster::start(&resource.core)?.sleep(pause).await?;
+                }
+                match lock.try_acquire().await {
+                    Ok(guard) => break guard,
+                    Err(error) if error.is_retryable() && !left().is_zero() => {}
+                    Err(error) => return Err(error.into()),
+                }
+                wait_until_free(&resource, left()).await?;
+                backoff = (backoff * 2).clamp(Duration::from_millis(4), MAX_BACKOFF);
+            };
+            let look_or_fill = |held| async move {
+                // The previous holder may have filled the cache since this caller looked.
+                if let Some(found) = look().await.transpose() {
+                    return found;
+                }
+                fill(held).await
+            };
+            lock.run_with(guard, look_or_fill).await
+        }
+    }
+}
+
+async fn wait_until_free(resource: &Resource, limit: Duration) -> Result<(), AcquireError> {
+    let nodes = Broadcaster::start(&resource.core)?;
+    let started = nodes.now();
+    let (waiter, mut observations) = mpsc::unbounded_channel();
+    let group = join_group(resource)?;
+    let _ = group.send(waiter);
+    let mut timeout = pin!(nodes.sleep(limit));
+    // Even a caller that does not wait gets one observation.
+    let mut next = observations.recv().await;
+    loop {
+        let observation = next.filter(|_| !resource.core.is_closed());
+        let observation = observation.ok_or(AcquireError::Closed)?;
+        if observation.state == LockState::Free {
+            return Ok(());
+        }
+        if !is_rejected(&nodes, &observation) {
+            match select(timeout.as_mut(), pin!(observations.recv())).await {
+                Either::Left((slept, _)) => slept?,
+                Either::Right((received, _)) => {
+                    next = received;
+                    continue;
+                }
+            }
+        }
+        let waited = nodes.now().since(started);
+        return Err(not_free(resource, &nodes, &observation, waited));
+    }
+}
+
+/// Returns the inlet of the task that observes this lock for the client, and starts the task if there
+/// is none. The task ends when the last caller drops the inlet.
+fn join_group(resource: &Resource) -> Result<Arc<UnboundedSender<Waiter>>, AcquireError> {
+    resource.core.shared(&resource.key, || {
+        let (inlet, arrivals) = mpsc::unbounded_channel();
+        let observer = Observer::start(resource, Interest::Release)?;
+        background::spawn(observe(observer, arrivals));
+        Ok(inlet)
+    })
+}
+
+async fn observe(observer: Observer, mut arrivals: UnboundedReceiver<Waiter>) {
+    let mut waiters = Vec::from_iter(arrivals.recv().await);
+    while !arrivals.is_closed() {
+        // A caller only gets reads that started after it arrived, since older ones may be stale.
+        waiters.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
+        let observation = Arc::new(observer.read().await);
+        waiters.retain(|waiter| waiter.send(Arc::clone(&observation)).is_ok());
+        let changed = observer.changed(&observation.state, Duration::MAX);
+        match select(pin!(changed), pin!(arrivals.recv())).await {
+            Either::Left((Ok(()), _)) => {}
+            Either::Right((Some(waiter), _)) => waiters.push(waiter),
+            Either::Left((Err(_), _)) | Either::Right((None, _)) => return,
+        }
+    }
+}
+
+/// Whether so many nodes refuse this client that waiting is pointless.
+fn is_rejected(nodes: &Broadcaster, observation: &Observation) -> bool {
+    let rejects = |key: &&KeyState| match key {
+        KeyState::Failed(fault) => fault.is_permanent(),
+        key => **key == KeyState::Foreign,
+    };
+    observation.keys.iter().filter(rejects).count() > nodes.quorum().spare()
+}
+
+fn not_free(
+    resource: &Resource,
+    nodes: &Broadcaster,
+    observation: &Observation,
+    waited: Duration,
+) -> AcquireError {
+    let vote = |(node, key): (&Arc<str>, &KeyState)| NodeVote {
+        node: Arc::clone(node),
+        vote: match key {
+            KeyState::Lock { left, .. } => Vote::Held { left: *left },
+            KeyState::Shared { left, .. } => Vote::Shared { left: *left },
+            KeyState::Absent => Vote::Absent,
+            KeyState::Foreign => Vote::Failed(FaultKind::NotALock.into()),
+            KeyState::Failed(fault) if *fault == not_awaited() => Vote::NotWaitedFor,
+            KeyState::Failed(fault) => Vote::Failed(fault.clone()),
+        },
+    };
+    let attempt = |headline| {
+        Box::new(Attempt {
+            headline,
+            resource: Arc::clone(&resource.name),
+            votes: nodes
+                .names
+                .iter()
+                .zip(&observation.keys)
+                .map(vote)
+                .collect(),
+            needed: nodes.quorum().needed(),
+            rounds: 0,
+            waited,
+            held_here: false,
+        })
+    };
+    match observation.state {
+        _ if is_rejected(nodes, observation) => AcquireError::Rejected(attempt(Headline::Rejected)),
+        LockState::Unknown => AcquireError::Unavailable(attempt(Headline::Unavailable)),
+        _ => AcquireError::Contended(attempt(Headline::Contended)),
+    }
+}

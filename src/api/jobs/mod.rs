@@ -1,0 +1,17 @@
+//! The common uses of a lock, each as one call: once per period, leader election, filling a cache.
+//!
+//! They are built on the public lock and on records, which are small values that only the holder
+//! can write. None of them changes how a lock is acquired or held.
+
+mod done_mark;
+mod election;
+mod fill;
+mod observer;
+mod once;
+mod watcher;
+
+pub use done_mark::LastRun;
+pub(crate) use done_mark::last_run;
+pub use election::Leader;
+pub use once::{Job, JobRun};
+pub use watcher::{Leadership, Watcher};

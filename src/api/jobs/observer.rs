@@ -1,0 +1,175 @@
+//! Follows the state of a lock without taking it (P36, P37).
+//!
+//! A notification carries no state. It only prompts a read from a quorum, so one that is lost, late
+//! or duplicated can delay an observation but never falsify it.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{Either, select};
+use futures::stream::{FuturesUnordered, StreamExt};
+
+use super::done_mark::record_of;
+use crate::api::admin::{LockState, verdict};
+use crate::api::broadcast::Broadcaster;
+use crate::api::guard::Announcement;
+use crate::api::lock::Resource;
+use crate::engine::{Command, Signal};
+use crate::error::AcquireError;
+use crate::proto::record::leader_key;
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState};
+
+/// The interval between reads while notifications cannot be relied on.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The shortest wait for an expiry. etcd reports zero throughout a lease's last second.
+const MIN_EXPIRY_WAIT: Duration = Duration::from_millis(20);
+
+/// Stands for the reply of a node that has not answered yet.
+pub(super) fn not_awaited() -> Fault {
+    Fault::new(FaultKind::Timeout, "not awaited")
+}
+
+/// What an observer is notified of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interest {
+    /// Releases by any holder.
+    Release,
+    /// Writes of the leader record.
+    Leader,
+}
+
+pub(super) struct Observation {
+    pub(super) state: LockState,
+    pub(super) keys: Vec<KeyState>,
+    /// The latest announcement by the current holder, under [`Interest::Leader`].
+    pub(super) announcement: Option<Announcement>,
+}
+
+/// A subscription on all nodes, which ends when this is dropped.
+pub(super) struct Observer {
+    pub(super) nodes: Broadcaster,
+    lock: Arc<[u8]>,
+    interest: Interest,
+    signal: Arc<Signal>,
+    /// The interval between reads in case a notification is lost, as for waiters (P12).
+    recheck: Duration,
+}
+
+impl Observer {
+    pub(super) fn start(resource: &Resource, interest: Interest) -> Result<Self, AcquireError> {
+        let nodes = Broadcaster::start(&resource.core)?;
+        let signal = Signal::new(match interest {
+            Interest::Release => Arc::clone(&resource.key),
+            Interest::Leader => leader_key(&resource.key).into(),
+        });
+        nodes.handle.send(Command::Watch(Arc::clone(&signal)));
+        Ok(Observer {
+            nodes,
+            lock: Arc::clone(&resource.key),
+            interest,
+            signal,
+            recheck: (resource.core.settings().ttl / 3).max(Duration::from_secs(2)),
+        })
+    }
+
+    /// Reads from all nodes, and returns as soon as the replies so far are conclusive.
+    pub(super) async fn read(&self) -> Observation {
+        // This read covers the notifications that have arrived so far.
+        let _ = tokio::task::unconstrained(self.signal.raised()).now_or_never();
+        let count = self.nodes.names.len();
+        let mut pending: FuturesUnordered<_> =
+            (0..count).map(|node| self.read_node(node)).collect();
+        let mut keys = vec![KeyState::Failed(not_awaited()); count];
+        let mut announcements = Vec::new();
+        loop {
+            if let Some((node, key, announcement)) = pending.next().await {
+                keys[node] = key;
+                announcements.extend(announcement);
+            }
+            if count - pending.len() < self.nodes.quorum().needed() {
+                continue;
+            }
+            let restarted = self.nodes.restart_faults().await;
+            let keys = keys.iter().cloned().zip(restarted);
+            let keys = keys.map(|(key, fault)| verdict::discount_restarted(key, fault));
+            let observation = Observation::new(keys.collect(), &announcements);
+            let is_conclusive = match observation.state {
+                LockState::Held { .. } if self.interest == Interest::Leader => {
+                    observation.announcement.is_some()
+                }
+                LockState::Split | LockState::Unknown => false,
+                _ => true,
+            };
+            if is_conclusive || pending.is_empty() {
+                return observation;
+            }
+        }
+    }
+
+    async fn read_node(&self, node: usize) -> (usize, KeyState, Option<Announcement>) {
+        let (nodes, lock) = (&self.nodes, self.lock.to_vec());
+        let (key, record) = match self.interest {
+            Interest::Release => (nodes.send(node, AdminOp::ReadAndNotify(lock)), None),
+            Interest::Leader => (
+                nodes.send(node, AdminOp::Read(vec![lock])),
+                Some(nodes.send(node, AdminOp::ReadRecord(leader_key(&self.lock)))),
+            ),
+        };
+        let key = match key.await {
+            Ok(AdminReply::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
+            Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
+            Err(fault) => KeyState::Failed(fault),
+        };
+        let announcement = match record {
+            Some(record) => record_of(&record.await).and_then(Announcement::from_record),
+            None => None,
+        };
+        (node, key, announcement)
+    }
+
+    /// Waits until the lock may differ from `state`, or for `limit` at most.
+    pub(super) async fn changed(
+        &self,
+        state: &LockState,
+        limit: Duration,
+    ) -> Result<(), AcquireError> {
+        // With a quorum of subscriptions, every change on a quorum reaches one of them.
+        let is_notified = self.signal.subscriptions() >= self.nodes.quorum().needed();
+        let pause = match state {
+            LockState::Split | LockState::Unknown => POLL_INTERVAL,
+            _ if !is_notified => POLL_INTERVAL,
+            _ => self.recheck,
+        };
+        // Most stores do not report an expiry.
+        let expiry = state.left().unwrap_or(Duration::MAX);
+        let pause = pause.min(expiry.saturating_add(MIN_EXPIRY_WAIT)).min(limit);
+        match select(pin!(self.nodes.sleep(pause)), pin!(self.signal.raised())).await {
+            Either::Left((slept, _)) => slept,
+            Either::Right(_) => Ok(()),
+        }
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        let signal = Arc::clone(&self.signal);
+        self.nodes.handle.send(Command::Unwatch(signal));
+    }
+}
+
+impl Observation {
+    fn new(keys: Vec<KeyState>, announcements: &[Announcement]) -> Self {
+        let state = verdict::judge(&keys);
+        let of_holder = announcements.iter();
+        let of_holder = of_holder.filter(|it| Some(it.owner) == state.owner());
+        let announcement = of_holder.max_by_key(|it| (it.term, it.revision)).cloned();
+        Observation {
+            state,
+            keys,
+            announcement,
+        }
+    }
+}

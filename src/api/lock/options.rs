@@ -1,0 +1,130 @@
+//! Options that take effect once a lock is held: its label, and its minimum time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Lock, Target, set};
+use crate::api::core::Core;
+use crate::api::guard::Guard;
+use crate::error::{ConfigError, Origin};
+
+#[derive(Clone, Default)]
+pub(super) struct HoldOptions {
+    label: Option<String>,
+    at_least: Duration,
+}
+
+/// A single exclusive lock, validated.
+#[derive(Clone)]
+pub(crate) struct Resource {
+    pub(crate) core: Arc<Core>,
+    pub(crate) name: Arc<[u8]>,
+    pub(crate) key: Arc<[u8]>,
+}
+
+impl Lock {
+    /// Publishes `text` beside the lock for as long as it is held, such as a host name.
+    /// [`Client::status`](crate::Client::status), [`Client::list`](crate::Client::list) and
+    /// [`Client::watch`](crate::Client::watch) show it.
+    ///
+    /// The first 256 bytes are stored. Everyone who may read the keys can read them. Writing the label
+    /// adds one round trip to the acquisition; if it fails, the lock is acquired anyway and the write
+    /// is repeated later. A [shared](Lock::shared) lock has no label.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let guard = client.lock("import").label("web-3").acquire().await?;
+    /// assert_eq!(client.status("import").await?.label.as_deref(), Some("web-3"));
+    /// # drop(guard);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub fn label(mut self, text: impl Into<String>) -> Self {
+        Arc::make_mut(self.options.get_or_insert_default()).label = Some(text.into());
+        self
+    }
+
+    /// Keeps the lock taken for at least `minimum` after it was acquired, even if the guard is
+    /// released or dropped earlier, or the process dies. The release does not wait for that time: it
+    /// sets the expiry of the keys.
+    ///
+    /// `minimum` is limited by the setting `max_ttl`, and the lock must be exclusive; otherwise the
+    /// acquisition fails with [`AcquireError::Invalid`](crate::AcquireError::Invalid). A loss of the
+    /// lock or [`Client::close`](crate::Client::close) while the guard lives ends the minimum. For a
+    /// scheduled job, [`Lock::once_per`] is usually the better tool.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let lock = client.lock("alert").at_least(std::time::Duration::from_secs(30));
+    /// lock.run(async |_held| println!("paging")).await?;
+    /// assert!(lock.try_acquire().await.unwrap_err().is_contended());
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("lock_at_least_for", "cooldown"))]
+    pub fn at_least(mut self, minimum: Duration) -> Self {
+        Arc::make_mut(self.options.get_or_insert_default()).at_least = minimum;
+        self
+    }
+
+    /// Returns the lock's one resource, for the calls that work on no other kind of lock.
+    pub(crate) fn single(&self, call: &str) -> Result<Resource, ConfigError> {
+        let invalid = |kind| {
+            let error = ConfigError::new("needs one exclusive lock", "use `client.lock(name)`");
+            Err(error.of(call, kind, &Origin::Code))
+        };
+        match &self.target {
+            Target::Invalid(error) => Err(error.clone()),
+            Target::All(_) | Target::Any(_) => invalid("a set"),
+            Target::One(_) if self.overrides.shared => invalid("a shared lock"),
+            Target::One(part) => Ok(Resource {
+                core: Arc::clone(&part.core),
+                name: Arc::clone(&part.resource),
+                key: part.spec(&self.overrides)?.key,
+            }),
+        }
+    }
+
+    fn is_shared(&self) -> bool {
+        self.overrides.shared || self.parts().iter().any(set::is_shared)
+    }
+}
+
+impl HoldOptions {
+    pub(super) fn check(&self, lock: &Lock) -> Result<(), ConfigError> {
+        let invalid = |problem: &str, remedy: &str| {
+            let value = humantime::format_duration(self.at_least).to_string();
+            Err(ConfigError::new(problem, remedy).of("at_least", &value, &Origin::Code))
+        };
+        let limits = lock.parts().iter().map(|it| it.core.settings().max_ttl);
+        match limits.min() {
+            Some(max_ttl) if self.at_least > max_ttl => {
+                let max_ttl = humantime::format_duration(max_ttl);
+                let problem = format!("is longer than max_ttl, which is {max_ttl}");
+                invalid(&problem, "use `once_per`, which has no such limit")
+            }
+            _ if lock.is_shared() && !self.at_least.is_zero() => {
+                invalid("needs an exclusive lock", "leave out `shared`")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies the options to a new guard. A loss meanwhile shows in the guard itself.
+    pub(super) async fn apply(&self, guard: Guard) -> Guard {
+        if !self.at_least.is_zero() {
+            let _ = guard.keep_at_least(self.at_least).await;
+        }
+        if let Some(text) = &self.label
+            && !guard.fencing_token().is_shared()
+            && let Ok(label) = guard.label().await
+        {
+            label.publish(text).await;
+        }
+        guard
+    }
+}

@@ -1,0 +1,46 @@
+//! The errors of jobs and elections.
+
+use super::{AcquireError, ConfigError, Loss};
+
+/// Why [`Job::run`](crate::Job::run) has no result.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JobError {
+    /// The lock was not acquired, and the work never started.
+    #[error(transparent)]
+    Acquire(#[from] AcquireError),
+    /// The lock was lost before the run was recorded. Another host may repeat the work.
+    #[error("the lock was lost before the run was recorded: {0}")]
+    Lost(Loss),
+    /// No quorum could read the done mark, or store it for
+    /// [`Job::mark_first`](crate::Job::mark_first). The work never started.
+    #[error("the job was not started: no quorum of nodes could read or write its done mark")]
+    Unavailable,
+    /// The work succeeded, but no quorum stored the done mark. Another host may repeat the work.
+    #[error("the job succeeded, but no quorum of nodes stored its done mark, so it may run again")]
+    Unrecorded,
+}
+
+impl JobError {
+    /// Whether another holder had the lock for the whole wait, which usually means that the job is
+    /// still running on another host.
+    #[must_use]
+    pub fn is_contended(&self) -> bool {
+        matches!(self, JobError::Acquire(error) if error.is_contended())
+    }
+}
+
+/// Why [`Leader::publish`](crate::Leader::publish) failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PublishError {
+    /// No quorum has confirmed the value. It is written again for as long as the term lasts.
+    #[error("the value is not confirmed by a quorum of nodes yet")]
+    Unconfirmed,
+    /// The term has ended.
+    #[error("the leadership is lost: {0}")]
+    Lost(Loss),
+    /// The value cannot be stored. Nothing was sent.
+    #[error(transparent)]
+    Invalid(#[from] ConfigError),
+}

@@ -1,0 +1,128 @@
+//! Jobs, elections, cache fills and labels.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::future::{join, join_all};
+use quorumlock::{Client, Leadership, Watcher};
+use support::helpers::{MS, block_on};
+use tokio::time::{sleep, timeout};
+
+use super::bed::{Bed, TTL};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Its observers read again only every 10 s, so anything that they learn sooner was pushed.
+fn observer(bed: &Bed) -> Client {
+    bed.client_with(|config| config.max_ttl(30 * TTL).ttl(30 * TTL))
+}
+
+/// Shorter than an observer's interval, and than the TTL of the locks that it observes.
+const PUSHED: Duration = Duration::from_secs(6);
+
+pub fn a_job_runs_once_and_a_failed_run_is_taken_over(bed: &Bed) {
+    let hosts = [(); 3].map(|()| bed.steady_client());
+    let attempts = AtomicUsize::new(0);
+    let work = async |_held| match attempts.fetch_add(1, SeqCst) {
+        0 => Err("the first runner fails"),
+        _ => Ok(()),
+    };
+    block_on(async {
+        let before = SystemTime::now() - TTL;
+        let run = |host: &Client| host.lock("report").once_per(HOUR).run(work);
+        let outcomes = join_all(hosts.iter().map(run)).await;
+        let mut outcomes: Vec<_> = outcomes.into_iter().map(Result::unwrap).collect();
+        outcomes.sort();
+        let failed = Err("the first runner fails");
+        assert_eq!(outcomes, [Ok(None), Ok(Some(())), failed]);
+        assert_eq!(run(&hosts[0]).await.unwrap(), Ok(None));
+
+        let last = hosts[1].status("report").await.unwrap().last_run.unwrap();
+        assert!(before <= last.started && last.started <= last.finished);
+        assert!(last.finished <= SystemTime::now() + TTL, "{last:?}");
+        let listed = hosts[1].list("report").await.locks;
+        assert!(listed.iter().all(|it| it.resource == b"report"));
+
+        let at = |hour| SystemTime::UNIX_EPOCH + HOUR * hour;
+        for (hour, is_due) in [(2, true), (2, false), (1, false), (3, true)] {
+            let job = hosts[2].lock("invoices").once_for(at(hour));
+            assert_eq!(job.run(work).await.unwrap().unwrap().is_some(), is_due);
+        }
+    });
+}
+
+async fn next(watcher: &mut Watcher) -> Leadership {
+    let change = timeout(PUSHED, watcher.next()).await;
+    change.expect("a pushed change").expect("an open client")
+}
+
+pub fn watchers_are_told_of_leaders_values_and_resignations(bed: &Bed) {
+    let (candidate, other) = (observer(bed), observer(bed));
+    block_on(async {
+        let mut watcher = other.watch("primary").unwrap();
+        assert_eq!(next(&mut watcher).await, Leadership::Nobody);
+        for _ in 0..2 {
+            let campaign = candidate.lock("primary").lead("starting", async |leader| {
+                let led_with = |value: &str| Leadership::Leader {
+                    term: leader.term(),
+                    value: value.to_owned(),
+                };
+                assert_eq!(next(&mut watcher).await, led_with("starting"));
+                leader.publish("é :8080").await.unwrap();
+                assert_eq!(next(&mut watcher).await, led_with("é :8080"));
+                let status = other.status("primary").await.unwrap();
+                assert_eq!(status.label.as_deref(), Some("é :8080"));
+            });
+            campaign.await.unwrap();
+            assert_eq!(next(&mut watcher).await, Leadership::Nobody);
+        }
+
+        let _guard = candidate.lock("primary").label("stuck").await.unwrap();
+        let seen = next(&mut watcher).await;
+        assert!(matches!(seen, Leadership::Leader { .. }), "{seen:?}");
+        let _ = other.force_release("primary").await.unwrap();
+        assert_eq!(next(&mut watcher).await, Leadership::Nobody);
+        other.close().await.unwrap();
+        assert_eq!(watcher.next().await, None);
+    });
+}
+
+pub fn a_cache_is_filled_once_and_a_release_wakes_who_waits_until_free(bed: &Bed) {
+    let clients = [(); 3].map(|()| observer(bed));
+    let (cache, fills) = (OnceLock::new(), AtomicUsize::new(0));
+    block_on(async {
+        let get = |client: &Client| {
+            let look = || async { Ok::<_, ()>(cache.get().copied()) };
+            client.lock("answer").fill_once(look, async |_held| {
+                fills.fetch_add(1, SeqCst);
+                sleep(100 * MS).await;
+                Ok(*cache.get_or_init(|| 42))
+            })
+        };
+        let answers = join_all(clients.iter().cycle().take(60).map(get)).await;
+        assert!(answers.into_iter().all(|it| it.unwrap() == Ok(42)));
+        assert_eq!(fills.load(SeqCst), 1);
+
+        let guard = clients[0].lock("migration").await.unwrap();
+        let lock = clients[1].lock("migration");
+        let hasty = lock.clone().wait(Duration::ZERO);
+        assert!(hasty.wait_until_free().await.unwrap_err().is_contended());
+        let release = async {
+            sleep(100 * MS).await;
+            let released = Instant::now();
+            guard.release().await.unwrap();
+            released
+        };
+        let free = async { lock.wait_until_free().await.map(|()| Instant::now()) };
+        let (released, free) = join(release, free).await;
+        let free = free.unwrap();
+        assert!(released < free && free < released + PUSHED);
+
+        let alert = clients[0].lock("alert").label("paged").at_least(20 * TTL);
+        alert.run(async |_held| ()).await.unwrap();
+        let status = clients[1].status("alert").await.unwrap();
+        assert_eq!(status.label.as_deref(), Some("paged"));
+        assert!(status.state.left().unwrap() <= 21 * TTL, "{status}");
+    });
+}
