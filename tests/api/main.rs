@@ -11,4 +11,5 @@ mod config;
 mod config_forms;
 mod fuzz;
 mod in_memory;
+mod jobs;
 mod types;

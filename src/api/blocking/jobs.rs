@@ -1,5 +1,6 @@
 //! Jobs, elections and cache fills with calls that block.
 
+use std::cell::RefCell;
 use std::future::ready;
 use std::ops::Deref;
 use std::time::{Duration, SystemTime};
@@ -48,12 +49,13 @@ impl Lock {
     ///
     /// # Errors
     /// As for [`Lock::lead`](crate::Lock::lead). [`Client::close`] on another thread ends a campaign.
-    pub fn lead<T>(
-        &self,
-        value: &str,
-        mut work: impl FnMut(Leader) -> T,
-    ) -> Result<T, AcquireError> {
-        wait(self.lock.lead(value, async |leader| work(Leader(leader))))
+    pub fn lead<T>(&self, value: &str, work: impl FnMut(Leader) -> T) -> Result<T, AcquireError> {
+        let work = RefCell::new(work);
+        let term = |leader| {
+            let work = &work;
+            async move { work.borrow_mut()(Leader(leader)) }
+        };
+        wait(self.lock.lead(value, term))
     }
 
     /// Blocks until the lock has no holder: [`Lock::wait_until_free`](crate::Lock::wait_until_free).

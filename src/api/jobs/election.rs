@@ -78,6 +78,9 @@ impl Lock {
     /// [`Lock::wait`] says, and continues through outages. A leader that dies is replaced within one
     /// TTL. Tasks that the work has spawned are not stopped; give them a clone of the [`Leader`].
     ///
+    /// Each term runs a clone of `work`. So the closure may borrow anything immutably, and own anything
+    /// that is `Clone`. State that must change across terms belongs in a `Mutex` or an atomic.
+    ///
     /// # Errors
     /// Only those that a retry cannot fix: [`AcquireError::Rejected`], [`AcquireError::Closed`],
     /// [`AcquireError::Thread`], and [`AcquireError::Invalid`], which includes a value of more than
@@ -98,13 +101,14 @@ impl Lock {
     /// # }
     /// ```
     #[doc(alias("campaign", "elect", "election"))]
-    pub fn lead<T, F>(
+    pub fn lead<T, F, W>(
         &self,
         value: &str,
-        mut work: F,
-    ) -> impl Future<Output = Result<T, AcquireError>> + use<T, F>
+        work: F,
+    ) -> impl Future<Output = Result<T, AcquireError>> + use<T, F, W>
     where
-        F: AsyncFnMut(Leader) -> T,
+        F: FnOnce(Leader) -> W + Clone,
+        W: Future<Output = T>,
     {
         let checked = check_value(value).and_then(|()| self.single("lead"));
         let lock = self.clone().label(value).wait_forever();
@@ -131,7 +135,8 @@ impl Lock {
                     continue;
                 };
                 let held = guard.held();
-                let loss = match guard.until_lost(work(Leader { held, label })).await {
+                let term = work.clone()(Leader { held, label });
+                let loss = match guard.until_lost(term).await {
                     Ok(output) => match guard.release().await {
                         Err(ReleaseError::Lost(loss)) => loss,
                         Ok(()) | Err(ReleaseError::Unconfirmed { .. }) => return Ok(output),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::{join, join_all};
 use quorumlock::{Client, Leadership, Watcher};
 use support::helpers::{MS, block_on};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::bed::{Bed, TTL};
@@ -52,39 +53,39 @@ pub fn a_job_runs_once_and_a_failed_run_is_taken_over(bed: &Bed) {
     });
 }
 
-async fn next(watcher: &mut Watcher) -> Leadership {
-    let change = timeout(PUSHED, watcher.next()).await;
+async fn next(watcher: &Mutex<Watcher>) -> Leadership {
+    let change = timeout(PUSHED, watcher.lock().await.next()).await;
     change.expect("a pushed change").expect("an open client")
 }
 
 pub fn watchers_are_told_of_leaders_values_and_resignations(bed: &Bed) {
     let (candidate, other) = (observer(bed), observer(bed));
     block_on(async {
-        let mut watcher = other.watch("primary").unwrap();
-        assert_eq!(next(&mut watcher).await, Leadership::Nobody);
+        let watcher = Mutex::new(other.watch("primary").unwrap());
+        assert_eq!(next(&watcher).await, Leadership::Nobody);
         for _ in 0..2 {
             let campaign = candidate.lock("primary").lead("starting", async |leader| {
                 let led_with = |value: &str| Leadership::Leader {
                     term: leader.term(),
                     value: value.to_owned(),
                 };
-                assert_eq!(next(&mut watcher).await, led_with("starting"));
+                assert_eq!(next(&watcher).await, led_with("starting"));
                 leader.publish("é :8080").await.unwrap();
-                assert_eq!(next(&mut watcher).await, led_with("é :8080"));
+                assert_eq!(next(&watcher).await, led_with("é :8080"));
                 let status = other.status("primary").await.unwrap();
                 assert_eq!(status.label.as_deref(), Some("é :8080"));
             });
             campaign.await.unwrap();
-            assert_eq!(next(&mut watcher).await, Leadership::Nobody);
+            assert_eq!(next(&watcher).await, Leadership::Nobody);
         }
 
         let _guard = candidate.lock("primary").label("stuck").await.unwrap();
-        let seen = next(&mut watcher).await;
+        let seen = next(&watcher).await;
         assert!(matches!(seen, Leadership::Leader { .. }), "{seen:?}");
         let _ = other.force_release("primary").await.unwrap();
-        assert_eq!(next(&mut watcher).await, Leadership::Nobody);
+        assert_eq!(next(&watcher).await, Leadership::Nobody);
         other.close().await.unwrap();
-        assert_eq!(watcher.next().await, None);
+        assert_eq!(watcher.into_inner().next().await, None);
     });
 }
 

@@ -4,6 +4,7 @@ mod blocked;
 mod close;
 #[cfg(feature = "postgres")]
 mod examples;
+mod fill;
 mod forked;
 mod growth;
 mod killed;

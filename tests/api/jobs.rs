@@ -1,0 +1,162 @@
+//! Jobs, elections and cache fills as a service compiles them, and what they refuse.
+#![deny(unfulfilled_lint_expectations)]
+
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use quorumlock::{AcquireError, Client, JobError, Leadership, Lock, RunError, blocking};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[tokio::test]
+async fn every_call_can_be_spawned_without_keeping_its_lock() -> anyhow::Result<()> {
+    let client = Client::in_memory(3);
+    let run = tokio::spawn(client.lock("run").run(async |_held| 1));
+    let job = client.lock("job").once_per(HOUR);
+    let job = tokio::spawn(job.run(async |_held| anyhow::Ok(2)));
+    let name = String::from("ada");
+    let lead = tokio::spawn(client.lock("lead").lead("me", async move |_| name.len()));
+    let look = || async { anyhow::Ok(None) };
+    let fill = tokio::spawn(client.lock("fill").fill_once(look, async |_held| Ok(4)));
+    let borrowing = tokio::spawn(async move {
+        let name = String::from("grace");
+        let lock = client.lock("borrow");
+        let campaign = lock.lead("me", async |leader| {
+            leader.publish(&name).await.map(|()| name.len())
+        });
+        let length = campaign.await??;
+        lock.wait_until_free().await?;
+        client.watch("borrow")?.next().await;
+        anyhow::Ok(length)
+    });
+    assert_eq!((run.await??, job.await???), (1, Some(2)));
+    assert_eq!((lead.await??, fill.await???, borrowing.await??), (3, 4, 5));
+    Ok(())
+}
+
+#[tokio::test]
+async fn awaiting_a_lock_acquires_it() {
+    let client = Client::in_memory(3);
+    let _guard = client.lock("a").await.unwrap();
+    let busy = client.lock("a").wait(Duration::ZERO);
+    assert!(busy.run(async |_held| ()).await.unwrap_err().is_contended());
+    let job = busy.once_per(HOUR).run(async |_held| Ok::<_, ()>(()));
+    assert!(job.await.unwrap_err().is_contended());
+    assert!(!RunError::Acquire(AcquireError::Closed).is_contended());
+}
+
+/// Never called. An expectation without its warning is an error.
+#[allow(dead_code)]
+async fn ignoring_warns(client: &Client) {
+    #[expect(unused_must_use)]
+    client.lock("a").await;
+    #[expect(unused_must_use)]
+    client.lock("a").label("me");
+    #[expect(unused_must_use)]
+    client.lock("a").once_per(HOUR);
+    #[expect(unused_must_use)]
+    client.lock("a").run(async |_held| ());
+    #[expect(unused_must_use)]
+    client.watch("a").unwrap();
+}
+
+#[test]
+fn open_takes_one_url_or_any_list() {
+    fn generic<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Client {
+        Client::open(urls).unwrap()
+    }
+    let url = String::from("redis://a");
+    let clients = [
+        Client::open("redis://a").unwrap(),
+        Client::open(&url).unwrap(),
+        Client::open([&url]).unwrap(),
+        Client::open::<&str>(url.split(',')).unwrap(),
+        generic(vec![url.clone()]),
+        blocking::Client::open(url).unwrap().into(),
+    ];
+    assert!(
+        clients
+            .iter()
+            .all(|it| format!("{it:?}").contains("a:6379"))
+    );
+}
+
+#[tokio::test]
+async fn bad_input_is_refused_with_its_name_before_anything_is_sent() {
+    let client = Client::in_memory(3);
+    let lock = || client.lock("a");
+    let job = async |job: quorumlock::Job| match job.is_done().await {
+        Err(JobError::Acquire(error)) => error,
+        other => panic!("{other:?}"),
+    };
+    let lead = async |lock: Lock, value: &str| lock.lead(value, async |_| ()).await.unwrap_err();
+    let set = client.lock_all(["a", "b"]);
+    for (error, names) in [
+        (job(lock().once_per(Duration::ZERO)).await, "once_per"),
+        (job(lock().once_for(SystemTime::UNIX_EPOCH)).await, "1970"),
+        (job(set.once_per(HOUR)).await, "a set"),
+        (lead(lock().shared(), "me").await, "a shared lock"),
+        (lead(lock(), &"x".repeat(257)).await, "257 bytes"),
+        (set.wait_until_free().await.unwrap_err(), "a set"),
+        (client.watch("").unwrap_err(), "resource"),
+        (lock().at_least(HOUR).await.unwrap_err(), "max_ttl"),
+        (
+            lock().shared().at_least(HOUR / 100).await.unwrap_err(),
+            "exclusive",
+        ),
+        (
+            Lock::all([lock().label("me")]).await.unwrap_err(),
+            "whole set",
+        ),
+    ] {
+        assert!(matches!(error, AcquireError::Invalid(_)), "{error}");
+        assert!(error.to_string().contains(names), "{error}");
+    }
+    assert!(client.nodes().await.iter().all(|node| !node.votes()));
+}
+
+#[tokio::test]
+async fn extreme_periods_work_and_another_locks_guard_does_not() {
+    let client = Client::in_memory(3);
+    for expected in [Some(()), None] {
+        let job = client.lock("once").once_per(Duration::MAX);
+        let ran = job.run(async |_held| Ok::<_, ()>(())).await.unwrap();
+        assert_eq!(ran, Ok(expected));
+    }
+    let guard = client.lock("other").await.unwrap();
+    let error = client.lock("job").once_per(HOUR).begin(&guard).await;
+    assert!(error.unwrap_err().to_string().contains("the job's lock"));
+}
+
+#[test]
+fn the_blocking_calls_run_once_lead_and_fill() {
+    let client = blocking::Client::in_memory(3);
+    let (runs, cache) = (AtomicU32::new(0), Arc::new(OnceLock::new()));
+    let count = || Ok::<_, ()>(runs.fetch_add(1, SeqCst));
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                let job = client.lock("job").once_per(HOUR);
+                job.run(|_held| count()).unwrap().unwrap();
+                let fill = |_held| count().map(|_| *cache.get_or_init(|| 42));
+                let look = || Ok(cache.get().copied());
+                assert_eq!(client.lock("fill").fill_once(look, fill).unwrap(), Ok(42));
+            });
+        }
+    });
+    assert_eq!(runs.load(SeqCst), 2);
+
+    let mut watcher = client.watch("primary").unwrap();
+    let campaign = client.lock("primary").lead("starting", |leader| {
+        leader.publish("ready").unwrap();
+        let (term, value) = (leader.term(), "ready".to_owned());
+        assert_eq!(watcher.next(), Some(Leadership::Leader { term, value }));
+    });
+    campaign.unwrap();
+    assert_eq!(watcher.next(), Some(Leadership::Nobody));
+    assert_eq!(watcher.next_within(Duration::from_millis(5)), None);
+    client.lock("primary").wait_until_free().unwrap();
+    client.close().unwrap();
+    assert_eq!(watcher.next(), None);
+}
