@@ -47,6 +47,13 @@ pub(crate) enum Action {
         #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..=1_000))]
         permits: Option<u16>,
     },
+    /// Print a line for each change of a lock's leader, until interrupted
+    ///
+    /// A leader is a holder with a label, as every `quorumlock run` is. Its term is its fencing token. A
+    /// line says who leads, "nobody", or "cannot tell". With --json each line is one object.
+    Watch {
+        resource: OsString,
+    },
     /// List the locks whose names begin with PREFIX, or all locks
     List {
         #[arg(default_value = "")]
@@ -127,6 +134,14 @@ pub(crate) struct Run {
     /// runs a short job, although their clocks differ. At most max_ttl
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) at_least: Option<Duration>,
+    /// Run the command once per PERIOD across all hosts, and end with 0 if it has already run. A run
+    /// counts only if it succeeds: otherwise a host that is still waiting (--wait) takes over
+    #[arg(long, value_name = "PERIOD", value_parser = duration)]
+    #[arg(conflicts_with_all = ["also", "permits", "shared", "at_least"])]
+    pub(crate) once_per: Option<Duration>,
+    /// With --once-per: count the run before it starts, so that it is never repeated
+    #[arg(long, requires = "once_per")]
+    pub(crate) mark_first: bool,
     /// Also hold the lock on NAME; repeat it for more. The command runs when all are held
     #[arg(long, value_name = "NAME", conflicts_with = "permits")]
     pub(crate) also: Vec<OsString>,
@@ -137,9 +152,9 @@ pub(crate) struct Run {
     /// A description, which status and list show beside host, process and time
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
-    /// What to do if the lock is held elsewhere
-    #[arg(long, value_name = "WHAT", default_value = "fail")]
-    pub(crate) if_held: IfHeld,
+    /// What to do if the lock is held elsewhere [default: fail; with --once-per, skip after the wait]
+    #[arg(long, value_name = "WHAT")]
+    pub(crate) if_held: Option<IfHeld>,
     /// Do not say who holds the lock, neither while waiting for it nor with status 75
     #[arg(long, short)]
     pub(crate) quiet: bool,
@@ -176,6 +191,12 @@ impl Run {
         at_once
             .or(self.timeout.as_ref().map(seconds))
             .or(self.wait.clone())
+    }
+
+    /// Whether a lock that stays held elsewhere is no failure.
+    pub(crate) fn skips_if_held(&self) -> bool {
+        self.if_held
+            .map_or(self.once_per.is_some(), |it| it == IfHeld::Skip)
     }
 
     /// The program to run, and its arguments.

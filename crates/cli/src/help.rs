@@ -49,6 +49,8 @@ pub(crate) const RUN: Sections = &[
       wait for up to ten minutes, and label the lock for others
   quorumlock run --if-held skip --at-least 50s feeds ./fetch-feeds
       every host starts this short job each minute: one of them runs it
+  quorumlock run --once-per 1h report ./report
+      every host starts it hourly: one runs it, and another if that one fails
   quorumlock run --also stock orders ./move-orders
       hold two locks, or wait for both
   quorumlock run --permits 3 uploads ./upload
@@ -65,7 +67,7 @@ pub(crate) const RUN: Sections = &[
    64  wrong usage or configuration; nothing was sent
    69  the nodes did not grant the lock in time, or refuse to
    70  internal error
-   75  another client holds the lock (0 with --if-held skip)
+   75  another client holds the lock (0 with --if-held skip or --once-per)
    76  the lock was lost while the command ran, however it ended
   126  the command cannot be run
   127  the command was not found

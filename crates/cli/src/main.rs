@@ -30,6 +30,7 @@ mod release;
 mod run;
 mod settings;
 mod table;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -82,6 +83,7 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
         Action::Release { resource, force } => {
             runtime()?.block_on(release::release(&client()?, &resource, force, out))
         }
+        Action::Watch { resource } => runtime()?.block_on(watch::watch(&client()?, &resource, out)),
         Action::Check => runtime()?.block_on(inspect::check(&client()?, out)),
         Action::Config { toml: false } => config::config(&settings()?, out),
         Action::Config { toml: true } => config::toml(&settings()?, out),

@@ -1,7 +1,7 @@
 //! `run`: a command under a lock.
 //!
 //! ```text
-//!   plan (settings fit, nothing sent) ─► wait ──► child ──► watch ──► end: release | leave
+//!   plan (settings fit, nothing sent) ─► wait ──► child ─► supervise ─► end: release | leave
 //!                                         │                  │
 //!                        a signal ends it ┘                  └ loss: TERM, KILL, and no release
 //! ```
@@ -12,14 +12,14 @@ mod descendants;
 mod finish;
 mod plan;
 mod signals;
+mod supervise;
 mod terminal;
-mod watch;
 pub(crate) mod watchdog;
 
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorumlock::{AcquireError, Guard};
+use quorumlock::{AcquireError, Guard, JobError};
 
 use self::acquire::{Outcome, wait_for_lock};
 use self::child::Child;
@@ -27,7 +27,7 @@ use self::finish::RunLabel;
 use self::plan::Plan;
 use self::signals::Signals;
 use self::terminal::Interrupt;
-use super::args::{Common, IfHeld, Run};
+use super::args::{Common, Run};
 use super::exit::{self, Failure};
 use super::out::{self, Out};
 use super::runtime;
@@ -57,8 +57,9 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
 /// The exit status, unless an interrupt has ended the run.
 async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u8, Interrupt> {
     let begun = Instant::now();
-    let guard = match wait_for_lock(plan, &mut signals, out).await {
-        Outcome::Held(guard) => guard,
+    let (guard, job_run) = match wait_for_lock(plan, &mut signals, out).await {
+        Outcome::Held(guard, job_run) => (guard, job_run),
+        Outcome::Done => return Ok(skipped(plan, out)),
         Outcome::Signal(signal) => {
             finish::close_after_signal(&plan.client).await;
             return match signal == Signal::SIGINT as i32 {
@@ -86,10 +87,14 @@ async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u
         }
     };
     let run_label = RunLabel::start(plan, &guard).await;
-    let end = watch::watch(plan, &guard, child, &mut signals, out).await;
+    let end = supervise::supervise(plan, &guard, child, &mut signals, out).await;
     run_label.stop();
     signals.interrupted = false;
-    if let Some(loss) = end.loss.or(guard.loss()) {
+    let mut loss = end.loss.or(guard.loss());
+    if let (Some(run), None, exit::OK) = (job_run, loss, end.code) {
+        loss = finish::record(*run, &guard, out).await;
+    }
+    if let Some(loss) = loss {
         out.report("lost", format!("lock {resource} was lost: {loss}"));
         finish::close(&plan.client, guard, &run_label).await;
         return Ok(exit::LOST);
@@ -113,9 +118,24 @@ async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u
     }
 }
 
-async fn failed(plan: &Plan<'_>, error: &AcquireError, out: Out) -> u8 {
+fn skipped(plan: &Plan<'_>, out: Out) -> u8 {
+    if plan.args.verbose {
+        out.report(
+            "skipped",
+            format!("skipped: {} has already run in this period", plan.name()),
+        );
+    }
+    exit::OK
+}
+
+async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
+    let JobError::Acquire(error) = error else {
+        // The nodes could not tell whether the tick is due, so the command has not run.
+        out.report("unavailable", error);
+        return exit::UNAVAILABLE;
+    };
     match error {
-        AcquireError::Contended(_) if plan.args.if_held == IfHeld::Skip => exit::OK,
+        AcquireError::Contended(_) if plan.args.skips_if_held() => exit::OK,
         AcquireError::Contended(_) => {
             if !plan.args.quiet {
                 let name = plan.name();

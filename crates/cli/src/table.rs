@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use humantime::format_duration;
-use quorumlock::{KeyState, Listing, LockState, Status};
+use humantime::{format_duration, format_rfc3339_seconds};
+use quorumlock::{KeyState, LastRun, Listing, LockState, Status};
 
 use super::holder::{Holder, describe_holder};
 
@@ -17,6 +17,7 @@ pub(crate) fn status(status: &Status) -> String {
             "owner {owner}… on {nodes} of {all} nodes, {left}\n"
         ));
     }
+    text.extend(status.last_run.as_ref().map(last_run));
     text.push_str(&quorum(status));
     let head = ["node", "key"].map(str::to_owned);
     let rows = status.nodes.iter().map(|node| {
@@ -46,6 +47,12 @@ pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -
     let rows = columns([head].into_iter().chain(rows));
     let (name, quorum) = (name(&lock.resource), quorum(lock));
     format!("semaphore {name}: {count} held\n{quorum}\n\n{rows}")
+}
+
+fn last_run(run: &LastRun) -> String {
+    let took = run.finished.duration_since(run.started).unwrap_or_default();
+    let finished = format_rfc3339_seconds(run.finished);
+    format!("last run finished {finished}, and took {took:.1?}\n")
 }
 
 fn state(status: &Status) -> String {

@@ -4,9 +4,8 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use quorumlock::{AcquireError, Client, Guard, NodeState, Status};
+use quorumlock::{AcquireError, Client, Guard, JobError, JobRun, NodeState, Status};
 
-use super::super::args::IfHeld;
 use super::super::holder::{Holder, describe_holder};
 use super::super::out::Out;
 use super::plan::Plan;
@@ -27,17 +26,20 @@ const REPORT_WAIT_AFTER: Duration = Duration::from_secs(2);
 
 /// The result of waiting for the lock.
 pub(super) enum Outcome {
-    Held(Guard),
+    /// With `--once-per` there is also a run to record.
+    Held(Guard, Option<Box<JobRun>>),
+    /// The tick of `--once-per` is already done.
+    Done,
     /// This signal came first. The lock is not held.
     Signal(i32),
-    Failed(AcquireError),
+    Failed(JobError),
 }
 
 pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: Out) -> Outcome {
     let outcome = tokio::select! {
         biased;
         signal = signals.next() => return Outcome::Signal(signal),
-        outcome = acquire(plan) => outcome,
+        outcome = acquire_if_due(plan) => outcome,
         never = explain(plan, out) => match never {},
     };
     // A signal that came together with the grant is seen only after one look at the sources of
@@ -48,7 +50,7 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
             drop(outcome);
             Outcome::Signal(signal)
         }
-        (None, Ok(guard)) => Outcome::Held(guard),
+        (None, Ok(outcome)) => outcome,
         (None, Err(error)) => Outcome::Failed(error),
     }
 }
@@ -56,7 +58,7 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
 /// Reports once who holds the lock, and how long the wait may last.
 async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
     tokio::time::sleep(REPORT_WAIT_AFTER).await;
-    if !plan.args.quiet && !plan.once && plan.args.if_held == IfHeld::Fail {
+    if !plan.args.quiet && !plan.once && !plan.args.skips_if_held() {
         let end = match plan.wait {
             Some(wait) => format!("gives up in {:.0?}", wait.saturating_sub(REPORT_WAIT_AFTER)),
             None => "waits for as long as it takes".to_owned(),
@@ -132,6 +134,24 @@ async fn wait_for_votes(client: &Client) -> bool {
     true
 }
 
+async fn acquire_if_due(plan: &Plan<'_>) -> Result<Outcome, JobError> {
+    let Some(job) = &plan.job else {
+        return Ok(Outcome::Held(acquire(plan).await?, None));
+    };
+    if job.is_done().await? {
+        return Ok(Outcome::Done);
+    }
+    let guard = acquire(plan).await?;
+    Ok(match job.begin(&guard).await? {
+        Some(run) => Outcome::Held(guard, Some(Box::new(run))),
+        None => {
+            // A release that fails only makes the other hosts wait for the TTL.
+            let _ = guard.release().await;
+            Outcome::Done
+        }
+    })
+}
+
 async fn acquire(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
     let mut lock = plan.lock.clone();
     if plan.once {
@@ -139,7 +159,7 @@ async fn acquire(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
     }
     let mut tries = 0;
     // Wait for votes only if the user did not ask for a single try explicitly.
-    let mut for_votes = plan.once && plan.wait != Some(Duration::ZERO);
+    let mut for_votes = (plan.once || plan.job.is_some()) && plan.wait != Some(Duration::ZERO);
     loop {
         let outcome = lock.acquire().await;
         if let Err(AcquireError::Unavailable(_)) = outcome
@@ -149,9 +169,7 @@ async fn acquire(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
             continue;
         }
         let error = match outcome {
-            Err(error @ AcquireError::Contended(_))
-                if plan.once || plan.args.if_held == IfHeld::Skip =>
-            {
+            Err(error @ AcquireError::Contended(_)) if plan.once || plan.args.skips_if_held() => {
                 error
             }
             outcome => return outcome,

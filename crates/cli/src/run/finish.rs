@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use quorumlock::{Client, Guard, Label, Loss, ReleaseError};
+use quorumlock::{Client, Guard, JobError, JobRun, Label, Loss, ReleaseError};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -62,6 +62,19 @@ impl RunLabel {
     async fn remove(&self) {
         if let Some(label) = self.label.get() {
             label.remove().await;
+        }
+    }
+}
+
+/// Records a successful run of `--once-per`. Returns the cause if the lock was lost before that.
+pub(super) async fn record(run: JobRun, guard: &Guard, out: Out) -> Option<Loss> {
+    match run.finish(guard).await {
+        Ok(()) => None,
+        Err(JobError::Lost(loss)) => Some(loss),
+        // The command has succeeded, so its status stands.
+        Err(error) => {
+            out.report("unconfirmed", error);
+            None
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use quorumlock::{Client, Lock};
+use quorumlock::{Client, Job, Lock};
 
 use super::super::args::{Common, IfHeld, Run};
 use super::super::exit::{self, Failure};
@@ -19,6 +19,8 @@ pub(super) struct Plan<'a> {
     pub(super) client: Client,
     /// What the command runs under.
     pub(super) lock: Lock,
+    /// With `--once-per`, the tick that this invocation stands for.
+    pub(super) job: Option<Job>,
     /// A single try: no wait was asked for.
     pub(super) once: bool,
     /// The longest wait, where there is one.
@@ -77,13 +79,14 @@ impl<'a> Plan<'a> {
             );
             return Err(Failure::new(exit::USAGE, text));
         }
-        let patient = args.if_held == IfHeld::Fail && args.at_least.is_none();
+        let patient = args.if_held != Some(IfHeld::Skip) && args.at_least.is_none();
         // "forever" is not a duration.
         let wait = effective(&config, "wait").ok();
         let at_once = wait.is_some_and(|wait| wait.is_zero());
         Ok(Plan {
             args,
             client,
+            job: job(&lock, args),
             lock,
             once: at_once || (wait_flag.is_none() && !patient),
             wait,
@@ -116,6 +119,15 @@ impl<'a> Plan<'a> {
 fn names(args: &Run) -> impl Iterator<Item = &[u8]> {
     let also = args.also.iter().map(|name| name.as_bytes());
     std::iter::once(args.resource.as_bytes()).chain(also)
+}
+
+fn job(lock: &Lock, args: &Run) -> Option<Job> {
+    let job = lock.once_per(args.once_per?);
+    Some(if args.mark_first {
+        job.mark_first()
+    } else {
+        job
+    })
 }
 
 fn lock(client: &Client, args: &Run) -> Lock {

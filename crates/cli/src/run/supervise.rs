@@ -50,7 +50,7 @@ enum Phase {
     Killed { since: Instant },
 }
 
-struct Watch<'a> {
+struct Supervisor<'a> {
     plan: &'a Plan<'a>,
     guard: &'a Guard,
     child: Child,
@@ -65,7 +65,7 @@ struct Watch<'a> {
     out: Out,
 }
 
-pub(super) async fn watch(
+pub(super) async fn supervise(
     plan: &Plan<'_>,
     guard: &Guard,
     child: Child,
@@ -73,7 +73,7 @@ pub(super) async fn watch(
     out: Out,
 ) -> End {
     let terminal = Terminal::of(child.group());
-    let mut watch = Watch {
+    let mut supervisor = Supervisor {
         plan,
         guard,
         child,
@@ -87,34 +87,34 @@ pub(super) async fn watch(
     };
     let mut lost = pin!(guard.lost());
     let mut loss = None;
-    while !watch.over() {
+    while !supervisor.over() {
         tokio::select! {
             biased;
             why = &mut lost, if loss.is_none() => {
                 loss = Some(why);
-                watch.kill();
+                supervisor.kill();
             }
-            signal = signals.next() => watch.signal(signal),
-            () = tokio::time::sleep(watch.pause()) => {}
+            signal = signals.next() => supervisor.signal(signal),
+            () = tokio::time::sleep(supervisor.pause()) => {}
         }
-        watch.reap();
-        watch.check();
-        watch.report_leftovers();
+        supervisor.reap();
+        supervisor.check();
+        supervisor.report_leftovers();
     }
-    if !watch.child.is_gone() {
+    if !supervisor.child.is_gone() {
         let name = plan.name();
         let text = format!(
             "processes keep running without lock {name}: they cannot be ended by this user, or hang in the system"
         );
         out.report("alive", text);
     }
-    let of_child = watch.terminal.take_back();
-    watch.child.watchdog.dismiss();
-    let code = watch.child.code().unwrap_or(exit::INTERNAL);
+    let of_child = supervisor.terminal.take_back();
+    supervisor.child.watchdog.dismiss();
+    let code = supervisor.child.code().unwrap_or(exit::INTERNAL);
     // A child that was told to end is no success, even if an extension came through after that.
-    let ended = !matches!(watch.phase, Phase::Running);
-    let loss = loss.or_else(|| ended.then(|| watch.cause()));
-    let interrupted = watch.child.interrupted && (of_child || signals.interrupted);
+    let ended = !matches!(supervisor.phase, Phase::Running);
+    let loss = loss.or_else(|| ended.then(|| supervisor.cause()));
+    let interrupted = supervisor.child.interrupted && (of_child || signals.interrupted);
     End {
         code,
         loss,
@@ -122,7 +122,7 @@ pub(super) async fn watch(
     }
 }
 
-impl Watch<'_> {
+impl Supervisor<'_> {
     fn over(&mut self) -> bool {
         let stuck = match self.phase {
             // A lock that is held all the same goes on excluding others.
