@@ -45,13 +45,22 @@ fn usable(config: &Config) -> String {
         Ok(()) => {
             let rows = config.effective();
             said.push_str(&format!("{rows:?}"));
-            // What passed the check can be used.
+            said.push_str(&printed(config));
+// What passed the check can be used.
             let client = Client::with_config(config.clone());
             assert!(client.is_ok(), "{:?}", client.err());
         }
         Err(error) => said.push_str(&shown(&error)),
     }
     said
+}
+
+/// The settings as a file, which must read back to the same ones.
+fn printed(config: &Config) -> String {
+    let text = config.to_toml().expect("settings from text can be printed");
+    let back = Config::from_toml(&text).and_then(|back| back.fingerprint());
+    assert_eq!(back.ok(), config.fingerprint().ok(), "{text}");
+    text
 }
 
 fn shown(error: &ConfigError) -> String {
