@@ -103,7 +103,9 @@ pub(super) fn without_password(text: &str) -> (String, bool) {
     let pairs = query.split_terminator('&');
     let query = pairs.filter(&mut is_public).collect::<Vec<_>>().join("&");
     let mut url = url.to_owned();
-    let start = url.find("://").map_or(url.len(), |at| at + 3);
+    // `unix:/path` has no authority, whatever its path contains.
+    let scheme_end = url.find(":/").filter(|at| url[*at..].starts_with("://"));
+    let start = scheme_end.map_or(url.len(), |at| at + 3);
     let authority = url[start..].split('/').next().unwrap_or_default();
     // An empty password is no secret, and says that the user has none.
     if let (Some(colon), Some(at)) = (authority.find(':'), authority.rfind('@'))

@@ -46,7 +46,7 @@ fn usable(config: &Config) -> String {
             let rows = config.effective();
             said.push_str(&format!("{rows:?}"));
             said.push_str(&printed(config));
-// What passed the check can be used.
+            // What passed the check can be used.
             let client = Client::with_config(config.clone());
             assert!(client.is_ok(), "{:?}", client.err());
         }
