@@ -21,7 +21,7 @@ const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_millis(150);
 /// Shorter runs have no label: their end would wait until it is deleted.
 const LABEL_DELAY: Duration = Duration::from_millis(100);
 
-/// The label of this run, written again before it runs out.
+/// The label of this run. The library refreshes it while the lock is held.
 pub(super) struct RunLabel {
     /// Once it was written.
     label: Arc<OnceLock<Label>>,
@@ -35,15 +35,11 @@ impl RunLabel {
         let holder = Holder::here(plan.args.label.as_deref());
         let label = Arc::new(OnceLock::new());
         let writer = plan.client.label(guard).await.ok().map(|new| {
-            let (text, every) = (holder.to_label(), plan.max_ttl);
+            let text = holder.to_label();
             let label = Arc::clone(&label);
             tokio::spawn(async move {
                 tokio::time::sleep(LABEL_DELAY).await;
-                let label = label.get_or_init(|| new);
-                loop {
-                    label.write(&text).await;
-                    tokio::time::sleep(every).await;
-                }
+                label.get_or_init(|| new).write(&text).await;
             })
         });
         RunLabel {

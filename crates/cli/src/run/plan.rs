@@ -31,8 +31,6 @@ pub(super) struct Plan<'a> {
     pub(super) grace: Duration,
     /// KILL comes so long before the end of validity.
     pub(super) kill_margin: Duration,
-    /// For how long a label is good.
-    pub(super) max_ttl: Duration,
 }
 
 impl<'a> Plan<'a> {
@@ -93,7 +91,6 @@ impl<'a> Plan<'a> {
             max_hold,
             grace,
             kill_margin,
-            max_ttl,
         })
     }
 
