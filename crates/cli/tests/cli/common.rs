@@ -99,7 +99,9 @@ impl Site {
         let start = key(resource).into_bytes();
         let left = || {
             let mut keys = probe.all_keys().into_iter();
-            keys.find(|(_, key)| key.starts_with(&start) && !stays(key))
+            // The leader record outlives its lock on purpose, and expires by itself.
+            let outlives = |key: &[u8]| stays(key) || key.ends_with(b"}:leader");
+            keys.find(|(_, key)| key.starts_with(&start) && !outlives(key))
         };
         let gone = eventually(within, || left().is_none());
         if let Some((_, key)) = left().filter(|_| !gone) {
