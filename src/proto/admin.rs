@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::record::{Record, RecordWrite};
-use super::{Fault, KeyState, OwnerToken};
+use super::{Fault, KeyState, OwnerToken, StoreFinding};
 
 /// What an operator asks of a node.
 #[derive(Clone, Debug)]
@@ -94,6 +94,7 @@ pub(crate) struct ServerInfo {
     pub(crate) fault: Option<Fault>,
     /// Whether that was tried.
     pub(crate) tried: bool,
+    pub(crate) findings: Vec<StoreFinding>,
 }
 
 impl ServerInfo {

@@ -20,6 +20,7 @@ use crate::clock::Instant;
 
 mod admin;
 mod fault;
+mod finding;
 #[cfg(feature = "serde")]
 pub(crate) mod json;
 pub(crate) mod key;
@@ -33,6 +34,8 @@ mod work;
 
 pub(crate) use admin::{AdminOp, AdminReply, ServerInfo, printable};
 pub use fault::{Fault, FaultKind};
+pub use finding::Severity;
+pub(crate) use finding::StoreFinding;
 pub use key_state::{KeyState, OwnerId};
 pub(crate) use owner::{Head, OwnerToken};
 pub(crate) use register::{register_key, slot_of, tag};

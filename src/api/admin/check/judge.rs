@@ -20,6 +20,7 @@ struct Case<'a> {
 
 pub(super) fn judge(settings: &Settings, looks: Vec<Look>) -> Report {
     let quorum = Quorum::of(looks.len());
+    let of_stores: Vec<_> = looks.iter().flat_map(|it| it.findings.clone()).collect();
     let (nodes, clock_spread) = measured(looks);
     let mut case = Case {
         settings,
@@ -38,7 +39,7 @@ pub(super) fn judge(settings: &Settings, looks: Vec<Look>) -> Report {
     case.without_info();
     case.clocks_apart();
     case.node_timeout();
-    let mut findings = case.findings;
+    let mut findings = [case.findings, of_stores].concat();
     findings.sort_by_key(|finding| Reverse(finding.severity));
     let votes = nodes.iter().filter(|node| node.votes).count();
     Report {

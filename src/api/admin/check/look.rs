@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::NodeReport;
+use super::{Finding, NodeReport};
 use crate::api::client::Client;
 use crate::clock::Instant;
 use crate::proto::{AdminOp, AdminReply, Fault, NodeState, ServerInfo, key};
@@ -13,6 +13,8 @@ use crate::proto::{AdminOp, AdminReply, Fault, NodeState, ServerInfo, key};
 pub(super) struct Look {
     pub(super) report: NodeReport,
     pub(super) samples: Vec<Sample>,
+    /// What the store itself has found.
+    pub(super) findings: Vec<Finding>,
 }
 
 /// One round trip, and what the node's clock showed at some moment of it.
@@ -40,6 +42,13 @@ impl Client {
         let key = key::lock_key(&self.core().settings().prefix, b"");
         let admin_op = AdminOp::Inspect([&key[..], b":check"].concat());
         if let AdminReply::Server(server) = self.ask(node, admin_op).await? {
+            let findings = server.findings.iter().map(|found| Finding {
+                severity: found.severity,
+                node: Some(look.report.name.clone()),
+                measured: found.measured.clone(),
+                remedy: found.remedy.clone(),
+            });
+            look.findings = findings.collect();
             look.report.tells(*server);
         }
         let begin = self.now();
@@ -67,6 +76,7 @@ impl Look {
                 ..NodeReport::default()
             },
             samples: Vec::new(),
+            findings: Vec::new(),
         }
     }
 }
@@ -98,6 +108,7 @@ impl NodeReport {
             missing_permissions: self.missing_permissions,
             fault: self.fault,
             tried: _,
+            findings: _,
         } = server;
     }
 

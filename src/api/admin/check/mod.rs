@@ -6,11 +6,12 @@
 //!   settings ───────────────────────────────────────────┘
 //! ```
 
-use std::fmt;
 use std::time::Duration;
 
 use crate::api::client::Client;
 use crate::proto::{Fault, NodeState};
+
+pub use crate::proto::Severity;
 
 mod judge;
 mod look;
@@ -140,30 +141,6 @@ pub struct Finding {
     pub measured: String,
     /// What to do.
     pub remedy: String,
-}
-
-/// How much a finding matters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[cfg_attr(feature = "serde", serde(rename_all = "lowercase"))]
-#[non_exhaustive]
-pub enum Severity {
-    /// Good to know; nothing has to be done.
-    Note,
-    /// It works, with less in reserve than there should be.
-    Warning,
-    /// Locks cannot be had, or cannot be trusted, before something is done.
-    Critical,
-}
-
-impl fmt::Display for Severity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Severity::Note => "note",
-            Severity::Warning => "warning",
-            Severity::Critical => "CRITICAL",
-        })
-    }
 }
 
 /// For operators.

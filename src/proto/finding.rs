@@ -1,0 +1,52 @@
+//! What a store itself has to report to `check`.
+
+use std::fmt;
+
+/// Something that only the store can judge. `check` reports it as a finding about that node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct StoreFinding {
+    pub(crate) severity: Severity,
+    /// What was seen, and what follows from it.
+    pub(crate) measured: String,
+    /// What to do, in the store's own terms.
+    pub(crate) remedy: String,
+}
+
+impl StoreFinding {
+    #[allow(dead_code, reason = "only optional stores have findings")]
+    pub(crate) fn new(
+        severity: Severity,
+        measured: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        StoreFinding {
+            severity,
+            measured: measured.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+/// How much a finding matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "lowercase"))]
+#[non_exhaustive]
+pub enum Severity {
+    /// Good to know; nothing has to be done.
+    Note,
+    /// It works, with less in reserve than there should be.
+    Warning,
+    /// Locks cannot be had, or cannot be trusted, before something is done.
+    Critical,
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Severity::Note => "note",
+            Severity::Warning => "warning",
+            Severity::Critical => "CRITICAL",
+        })
+    }
+}
