@@ -43,7 +43,7 @@ impl Source {
             let target = node.target(&settings.hooks);
             match node.location.clone() {
                 Location::Redis(endpoint) => Peer::Redis(target, endpoint),
-                Location::Store(address) => Peer::Store(target, address),
+                Location::Store(address) => Peer::Store(target, address, settings.ttl),
             }
         });
         let mut set = settings.node_names();

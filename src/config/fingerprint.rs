@@ -59,7 +59,10 @@ fn identity(node: &NodeAddress) -> Vec<String> {
 fn namespace(store: &Address) -> String {
     match *store {
         #[cfg(feature = "postgres")]
-        Address::Postgres(_) => "postgres".to_owned(),
+        Address::Postgres(_) => match store.namespace() {
+            Some(schema) => format!("postgres {schema}"),
+            None => "postgres".to_owned(),
+        },
         #[cfg(feature = "etcd")]
         Address::Etcd(_) => "etcd".to_owned(),
         #[cfg(feature = "zookeeper")]

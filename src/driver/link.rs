@@ -21,7 +21,8 @@ use crate::store::{Address, StoreEvent, Worker};
 pub(crate) enum Peer {
     Redis(Target, Endpoint),
     /// A store other than Redis, which connects on a thread of its own.
-    Store(Target, Address),
+    /// With the default TTL.
+    Store(Target, Address, Duration),
     /// An in-memory server. Each call opens a connection.
     #[cfg_attr(not(feature = "test-util"), expect(dead_code))]
     Memory(Arc<dyn Fn() -> Box<dyn Socket> + Send + Sync>),
@@ -172,9 +173,11 @@ impl Link {
                 let detail = format!("{MAX_ATTEMPTS} tries to connect have not come back");
                 Err(Fault::new(FaultKind::Timeout, detail))
             }
-            Peer::Store(target, address) => Ok(State::Store(
-                address.open(target, Arc::clone(&self.attempts)),
-            )),
+            Peer::Store(target, address, ttl) => Ok(State::Store(address.open(
+                target,
+                *ttl,
+                Arc::clone(&self.attempts),
+            ))),
             Peer::Redis(target, endpoint) => {
                 let (reactor, attempts) = (Handle::current(), Arc::clone(&self.attempts));
                 let dialling = dial(target.clone(), endpoint.clone(), within, reactor, attempts);

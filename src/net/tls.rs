@@ -1,7 +1,7 @@
 //! TLS by rustls, with the application's crypto provider, or else with *ring*.
 
 #[cfg(all(feature = "tls", feature = "postgres"))]
-pub(crate) use enabled::config;
+pub(crate) use enabled::provider;
 #[cfg(feature = "tls")]
 pub(crate) use enabled::{handshake, is_tls_error};
 

@@ -1,6 +1,7 @@
 //! The addresses of the stores other than Redis, and the dispatch from an address to its store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Worker;
 #[cfg(feature = "etcd")]
@@ -35,13 +36,13 @@ pub(crate) struct ParsedUrl {
 }
 
 impl Address {
-    /// Parses a URL. Returns `None` if its scheme is Redis's or unknown.
+    /// Parses a URL, or PostgreSQL's `key=value` pairs. Returns `None` if its scheme is Redis's or unknown.
     pub(crate) fn read(url: &str) -> Option<Result<ParsedUrl, ConfigError>> {
-        match url.split_once("://")?.0.to_ascii_lowercase().as_str() {
+        match store_of(url)?.as_str() {
             #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => Some(postgres::Address::read(url)),
+            "postgres" => Some(postgres::Address::read(url)),
             #[cfg(not(feature = "postgres"))]
-            "postgres" | "postgresql" => Some(Err(ConfigError::new(
+            "postgres" => Some(Err(ConfigError::new(
                 "names a PostgreSQL server, which this build has no support for",
                 "enable the feature `postgres` of quorumlock",
             ))),
@@ -76,6 +77,16 @@ impl Address {
         }
     }
 
+    /// What selects the store's keys besides its name, as far as a connection has learnt it.
+    pub(crate) fn namespace(&self) -> Option<String> {
+        match self {
+            #[cfg(feature = "postgres")]
+            Address::Postgres(address) => address.namespace.get(),
+            #[allow(unreachable_patterns)]
+            _ => None,
+        }
+    }
+
     /// The TLS files, if the URL asks for TLS.
     pub(crate) fn tls(&mut self) -> Option<&mut TlsFiles> {
         match *self {
@@ -93,20 +104,44 @@ impl Address {
         not(any(feature = "etcd", feature = "postgres", feature = "zookeeper")),
         expect(unused_variables)
     )]
-    pub(crate) fn open(&self, target: &Target, attempt: Arc<DialAttempts>) -> Worker {
+    pub(crate) fn open(
+        &self,
+        target: &Target,
+        ttl: Duration,
+        attempt: Arc<DialAttempts>,
+    ) -> Worker {
         match *self {
             #[cfg(feature = "postgres")]
             Address::Postgres(ref address) => {
-                Worker::spawn::<postgres::Session>(address, target, attempt)
+                Worker::spawn::<postgres::Session>(address, target, ttl, attempt)
             }
             #[cfg(feature = "etcd")]
             Address::Etcd(ref members) => {
-                Worker::spawn::<etcd::EtcdStore>(members, target, attempt)
+                Worker::spawn::<etcd::EtcdStore>(members, target, ttl, attempt)
             }
             #[cfg(feature = "zookeeper")]
             Address::Zookeeper(ref members) => {
-                Worker::spawn::<zookeeper::ZookeeperStore>(members, target, attempt)
+                Worker::spawn::<zookeeper::ZookeeperStore>(members, target, ttl, attempt)
             }
         }
+    }
+}
+
+/// The scheme of a URL in lower case, and `postgres` for every spelling that leads to PostgreSQL.
+fn store_of(text: &str) -> Option<String> {
+    let is_key =
+        |key: &str| !key.is_empty() && key.chars().all(|it| it.is_ascii_lowercase() || it == '_');
+    // A value of such a pair may contain `://`, so pairs are recognised first.
+    if text
+        .split_once('=')
+        .is_some_and(|(key, _)| is_key(key.trim()))
+    {
+        return Some("postgres".to_owned());
+    }
+    let scheme = text.split_once("://")?.0.to_ascii_lowercase();
+    // JDBC puts a prefix before the scheme, and SQLAlchemy a driver after it.
+    match scheme.trim_start_matches("jdbc:").split('+').next() {
+        Some("postgres" | "postgresql") => Some("postgres".to_owned()),
+        _ => Some(scheme),
     }
 }

@@ -12,6 +12,8 @@
 //! and metrics are shared with Redis, so a store only has to connect and to carry out requests.
 //! `docs/design.md` shows how to add one.
 
+use std::time::Duration;
+
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::proto::{BatchReply, Credentials, Fault, NodeIdentity, Op};
@@ -43,7 +45,8 @@ pub(crate) trait Store: Sized {
     /// fewer, because an extension that comes meanwhile waits for the whole batch.
     const MAX_BATCH: usize = 128;
 
-    /// Connects, logs in, and identifies the server.
+    /// Connects, logs in, and identifies the server. `default_ttl` is the setting `ttl`, for a store
+    /// whose sessions must fit its leases.
     ///
     /// # Errors
     /// No connection could be made. The next attempt follows after a pause.
@@ -51,6 +54,7 @@ pub(crate) trait Store: Sized {
         address: Self::Address,
         credentials: Credentials,
         notifier: Notifier,
+        default_ttl: Duration,
     ) -> Result<(Self, NodeIdentity), Fault>;
 
     /// Carries out a batch in any order, and returns the replies in the order of the requests. An

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::thread;
+use std::time::Duration;
 
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -28,6 +29,7 @@ impl Worker {
     pub(super) fn spawn<S: Store>(
         address: &S::Address,
         target: &Target,
+        default_ttl: Duration,
         attempt: Arc<DialAttempts>,
     ) -> Worker {
         let (batches, inbox) = mpsc::unbounded_channel();
@@ -35,7 +37,7 @@ impl Worker {
         let (address, target, notifier) = (address.clone(), target.clone(), Notifier(outbox));
         let run = move || {
             let _attempt = attempt;
-            if let Err(error) = run::<S>(address, &target, inbox, &notifier) {
+            if let Err(error) = run::<S>(address, &target, default_ttl, inbox, &notifier) {
                 notifier.disconnected(Fault::new(FaultKind::Unreachable, error.to_string()));
             }
         };
@@ -71,6 +73,7 @@ impl Worker {
 fn run<S: Store>(
     address: S::Address,
     target: &Target,
+    default_ttl: Duration,
     inbox: UnboundedReceiver<Vec<Op>>,
     notifier: &Notifier,
 ) -> io::Result<()> {
@@ -80,7 +83,7 @@ fn run<S: Store>(
             biased;
             // The driver has given the connection up.
             () = notifier.0.closed() => {}
-            why = serve::<S>(address, target, inbox, notifier) => notifier.disconnected(why),
+            why = serve::<S>(address, target, default_ttl, inbox, notifier) => notifier.disconnected(why),
         }
     });
     // A name lookup cannot be cancelled. Dropping the runtime waits for it, so that this thread
@@ -93,12 +96,13 @@ fn run<S: Store>(
 async fn serve<S: Store>(
     address: S::Address,
     target: &Target,
+    default_ttl: Duration,
     mut inbox: UnboundedReceiver<Vec<Op>>,
     notifier: &Notifier,
 ) -> Fault {
     let connect = async {
         let credentials = target.credentials().await?;
-        S::connect(address, credentials, notifier.clone()).await
+        S::connect(address, credentials, notifier.clone(), default_ttl).await
     };
     let mut store = match connect.await {
         Ok((store, identity)) => {

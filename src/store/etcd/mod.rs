@@ -13,6 +13,8 @@
 //! The client connects to the member that answers first, which forwards requests to the leader. When
 //! that member fails or loses its majority, the next connection leads to another one.
 
+use std::time::Duration;
+
 use futures::future::try_join_all;
 
 use super::address::Address;
@@ -57,6 +59,7 @@ impl Store for EtcdStore {
         members: Members,
         credentials: Credentials,
         notifier: Notifier,
+        _default_ttl: Duration,
     ) -> Result<(Self, NodeIdentity), Fault> {
         let account = Account::from_credentials(credentials)?;
         let connect = async |member| connect::connect(&members, member, account.as_ref()).await;

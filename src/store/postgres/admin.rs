@@ -6,10 +6,11 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Error, Row};
 
 use super::errors::{self, fault};
+use super::inspect::INSPECT;
 use super::session::{LOCK_TIMEOUT, Session};
 use super::statements::Sql;
 use crate::proto::record::{Record, is_leader_key};
-use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Reply, ServerInfo, printable};
+use crate::proto::{AdminOp, AdminReply, Fault, KeyState, Reply};
 
 static READ: Sql = Sql::new(
     "
@@ -79,18 +80,6 @@ static WRITE_RECORD: Sql = Sql::new(
     ],
 );
 
-static INSPECT: Sql = Sql::new(
-    "
-    SELECT has_table_privilege('quorumlock_lease', 'SELECT')
-           AND has_table_privilege('quorumlock_lease', 'INSERT')
-           AND has_table_privilege('quorumlock_lease', 'UPDATE'),
-           current_setting('server_version'), current_setting('fsync'),
-           extract(epoch FROM pg_postmaster_start_time())::text,
-           floor(extract(epoch FROM clock_timestamp() - pg_postmaster_start_time()))::bigint,
-           current_setting('transaction_read_only')::boolean",
-    &[],
-);
-
 impl Session {
     /// Carries out one administrative operation.
     ///
@@ -131,7 +120,7 @@ impl Session {
         };
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
-        let answer = results.and_then(|results| read(admin_op, &results, committed.time));
+        let answer = results.and_then(|results| self.read(admin_op, &results, committed.time));
         if let (AdminOp::ForceRelease(key), Ok(_)) = (admin_op, &answer) {
             self.notify(&[&key[..]]).await?;
         }
@@ -142,62 +131,48 @@ impl Session {
         }
         Ok(Reply::Admin(Box::new(answer)))
     }
-}
 
-/// Makes the reply from the rows of the operation's statements.
-fn read(admin_op: &AdminOp, results: &[Vec<Row>], time: Duration) -> Result<AdminReply, Fault> {
-    let rows = results.last().map_or(&[][..], Vec::as_slice);
-    let leases = || {
-        rows.iter()
-            .map(lease)
-            .collect::<Result<_, _>>()
-            .map_err(fault)
-    };
-    Ok(match admin_op {
-        AdminOp::ForceRelease(_) if rows.is_empty() => AdminReply::Keys(vec![KeyState::Absent]),
-        AdminOp::Read(_) | AdminOp::ReadAndNotify(_) | AdminOp::ForceRelease(_) => {
-            AdminReply::Keys(leases()?)
-        }
-        AdminOp::List { .. } => {
-            let names = rows.iter().map(|row| row.try_get(0));
-            AdminReply::Names {
-                names: names.collect::<Result<_, _>>().map_err(fault)?,
-                next: None,
+    /// Makes the reply from the rows of the operation's statements.
+    fn read(
+        &self,
+        admin_op: &AdminOp,
+        results: &[Vec<Row>],
+        time: Duration,
+    ) -> Result<AdminReply, Fault> {
+        let rows = results.last().map_or(&[][..], Vec::as_slice);
+        let leases = || {
+            rows.iter()
+                .map(lease)
+                .collect::<Result<_, _>>()
+                .map_err(fault)
+        };
+        Ok(match admin_op {
+            AdminOp::ForceRelease(_) if rows.is_empty() => AdminReply::Keys(vec![KeyState::Absent]),
+            AdminOp::Read(_) | AdminOp::ReadAndNotify(_) | AdminOp::ForceRelease(_) => {
+                AdminReply::Keys(leases()?)
             }
-        }
-        AdminOp::ReadRecord(_) => {
-            let stored = rows.first().map(|row| row.try_get::<_, Option<&str>>(0));
-            let stored = stored.transpose().map_err(fault)?.flatten();
-            AdminReply::Record(stored.and_then(|stored| Record::decode(stored.as_bytes())))
-        }
-        AdminOp::Label { .. } | AdminOp::WriteRecord(_) => {
-            AdminReply::Done(results.iter().all(|rows| !rows.is_empty()))
-        }
-        AdminOp::Inspect(_) => {
-            let row = rows.first().ok_or_else(errors::unreadable)?;
-            if !row.try_get::<_, bool>(0).map_err(fault)? {
-                return Err(errors::denied());
+            AdminOp::List { .. } => {
+                let names = rows.iter().map(|row| row.try_get(0));
+                AdminReply::Names {
+                    names: names.collect::<Result<_, _>>().map_err(fault)?,
+                    next: None,
+                }
             }
-            AdminReply::Server(Box::new(server(row).map_err(fault)?))
-        }
-        AdminOp::Time => AdminReply::Time(Some(time)),
-    })
-}
-
-/// Reads the row of [`INSPECT`].
-fn server(row: &Row) -> Result<ServerInfo, Error> {
-    let uptime: i64 = row.try_get(4)?;
-    Ok(ServerInfo {
-        product: Some("PostgreSQL".into()),
-        version: Some(printable(row.try_get(1)?)),
-        fsync: row.try_get(2)?,
-        run_id: row.try_get(3)?,
-        uptime: Some(Duration::from_secs(uptime.max(0) as u64)),
-        fault: row.try_get::<_, bool>(5)?.then(errors::read_only),
-        // Nothing was written: the disk may be full.
-        tried: false,
-        ..ServerInfo::default()
-    })
+            AdminOp::ReadRecord(_) => {
+                let stored = rows.first().map(|row| row.try_get::<_, Option<&str>>(0));
+                let stored = stored.transpose().map_err(fault)?.flatten();
+                AdminReply::Record(stored.and_then(|stored| Record::decode(stored.as_bytes())))
+            }
+            AdminOp::Label { .. } | AdminOp::WriteRecord(_) => {
+                AdminReply::Done(results.iter().all(|rows| !rows.is_empty()))
+            }
+            AdminOp::Inspect(_) => {
+                let row = rows.first().ok_or_else(errors::unreadable)?;
+                AdminReply::Server(Box::new(self.server_info(row).map_err(fault)?))
+            }
+            AdminOp::Time => AdminReply::Time(Some(time)),
+        })
+    }
 }
 
 /// Reads a row of owner, remaining milliseconds and label. A free lock has no owner.

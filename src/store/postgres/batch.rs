@@ -141,7 +141,7 @@ impl Session {
                 Op::Release { key, owner, .. } => releases.push(place, key, owner, [0; 3]),
                 Op::Admin(admin_op) => replies[place] = self.serve_admin(admin_op).await?,
                 Op::Subscribe { .. } => {
-                    if !self.listen().await? {
+                    if !self.listen() {
                         replies[place] = Reply::Failed(FaultKind::NotServing.into());
                     }
                 }

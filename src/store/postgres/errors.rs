@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::io;
 
 use tokio_postgres::Error;
-use tokio_postgres::error::DbError;
+use tokio_postgres::error::{DbError, SqlState};
 
 use crate::net::dial::socket_fault;
 use crate::proto::{Fault, FaultKind};
@@ -53,6 +53,46 @@ pub(super) fn unreadable() -> Fault {
     Fault::new(FaultKind::Protocol, "a reply does not fit its statement")
 }
 
+/// The fault for a login that has failed. `ignored_file` says why the password file was not used.
+pub(super) fn login_fault(error: Error, ignored_file: Option<&str>) -> Fault {
+    let said = match error.as_db_error() {
+        Some(error) => error.message().to_owned(),
+        None => error.source().map(ToString::to_string).unwrap_or_default(),
+    };
+    let says = |words: &[&str]| words.iter().any(|it| said.contains(it));
+    // PgBouncer gives all its errors one code, and the server gives one to all refusals but a wrong
+    // password. So only the text tells them apart.
+    let is_pooler = error.code() == Some(&SqlState::PROTOCOL_VIOLATION);
+    let (kind, advice) = if says(&["client certificate", "certificate authentication"]) {
+        (FaultKind::Tls, "see sslcert and sslkey")
+    } else if says(&["did not use channel binding"]) {
+        (
+            FaultKind::Tls,
+            "channel_binding=require needs SCRAM with channel binding",
+        )
+    } else if says(&["channel binding"]) {
+        (
+            FaultKind::Tls,
+            "if a proxy ends TLS, set channel_binding=disable",
+        )
+    } else if said == "password missing" {
+        let places = "set it in the URL, in PGPASSWORD or in ~/.pgpass";
+        (FaultKind::Auth, ignored_file.unwrap_or(places))
+    } else if is_pooler && says(&["authentication failed", "no such user", "login rejected"]) {
+        return Fault::new(FaultKind::Auth, said);
+    } else if is_pooler && says(&["no such database"]) {
+        return Fault::new(FaultKind::NotSetUp, said);
+    } else if is_pooler && says(&["unsupported startup parameter"]) {
+        (
+            FaultKind::NotSetUp,
+            "the pooler takes no `options`, so use ALTER ROLE … SET",
+        )
+    } else {
+        return fault(error);
+    };
+    Fault::new(kind, format!("{said}: {advice}"))
+}
+
 /// The class of an error.
 pub(super) fn fault(error: Error) -> Fault {
     if let Some(error) = error.as_db_error() {
@@ -61,7 +101,6 @@ pub(super) fn fault(error: Error) -> Fault {
     let what = error.to_string();
     let cause = error.source().map(|cause| cause.to_string());
     let kind = match &*what {
-        "error performing TLS handshake" => FaultKind::Tls,
         "authentication error" | "invalid configuration" => FaultKind::Auth,
         "connection closed" => FaultKind::ConnectionLost,
         _ => match error
@@ -81,7 +120,9 @@ fn server_fault(error: &DbError) -> Fault {
     let known = CODES.iter().find(|(start, _)| code.starts_with(start));
     match known.map(|(_, kind)| *kind) {
         Some(FaultKind::NotSetUp) if code == "42P01" => no_table(),
-        Some(FaultKind::Permission) => denied(),
+        Some(FaultKind::Permission) if error.message().contains("table quorumlock_lease") => {
+            denied()
+        }
         kind => Fault::new(kind.unwrap_or(FaultKind::ServerError), error.message()),
     }
 }

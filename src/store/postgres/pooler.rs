@@ -15,10 +15,12 @@ use super::stream::NoHandshake;
 /// tokio-postgres reveals it only inside a cancel request, so one is written into memory.
 pub(super) async fn announced_pid(client: &Client) -> Option<i32> {
     let mut written = Vec::new();
-    // "S" accepts the request for TLS that may come first.
-    let memory = tokio::io::join(&b"S"[..], &mut written);
+    let memory = tokio::io::join(tokio::io::empty(), &mut written);
     let token = client.cancel_token();
-    token.cancel_query_raw(memory, NoHandshake).await.ok()?;
+    token
+        .cancel_query_raw(memory, NoHandshake(None))
+        .await
+        .ok()?;
     // The request ends with the process id and the secret key.
     let (pid, _secret) = written.last_chunk::<8>()?.split_first_chunk()?;
     Some(i32::from_be_bytes(*pid))

@@ -4,16 +4,22 @@
 //! transaction. So nothing is left on a server connection that a pooler lends to the application
 //! next. Only a direct connection keeps state: prepared statements and `LISTEN`.
 
+use std::cell::{Cell, OnceCell};
 use std::time::Duration;
 
-use futures::future::{join, join_all, try_join_all};
+use futures::future::{join, join_all, join3};
 use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement};
 
+use super::address::{Address, PoolMode};
 use super::errors::{self, fault};
+use super::notifications::{self, Carrier};
 use super::pooler;
 use super::statements::{PREPARED, Query, Sql};
+use super::stream::Connection;
+use super::table::Table;
 use crate::proto::{Fault, FaultKind, NodeIdentity};
+use crate::store::Notifier;
 
 /// Opens a transaction.
 ///
@@ -31,9 +37,10 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;\
     SET LOCAL idle_in_transaction_session_timeout = 5000;\
     SET LOCAL lock_timeout = ";
 
-/// The server's time in seconds, its start in microseconds, and the process that answers.
+/// The server's time in seconds, its start in microseconds, the process that answers, and the table.
 const IDENTIFY: &str = "SELECT extract(epoch FROM clock_timestamp()), \
-    floor(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, pg_backend_pid()";
+    floor(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, pg_backend_pid(), \
+    to_regclass('quorumlock_lease')::oid";
 
 /// Keeps an idle connection open. The setting exists since PostgreSQL 14.
 const NO_IDLE_TIMEOUT: &str =
@@ -44,6 +51,8 @@ pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub(crate) struct Session {
     client: Client,
+    carrier: Carrier,
+    table: Table,
     /// When the server started, in microseconds since 1970.
     started: i64,
     /// `None` behind a pooler.
@@ -53,9 +62,11 @@ pub(crate) struct Session {
 /// The state of a connection that has its server process to itself.
 struct Direct {
     pid: i32,
-    /// In the order of [`PREPARED`].
-    prepared: Vec<Statement>,
+    /// In the order of [`PREPARED`]. Each is prepared beside its first run, to save a round trip.
+    prepared: [OnceCell<Statement>; PREPARED.len()],
     is_listening: bool,
+    /// Session-level commands that go out with the next transactions, for the same reason.
+    pending: Cell<Vec<&'static str>>,
 }
 
 /// The rows of one statement, or why its transaction was rolled back.
@@ -71,25 +82,43 @@ pub(super) struct Committed {
 
 impl Session {
     /// Makes a new connection ready for locks.
-    pub(super) async fn begin(client: Client) -> Result<(Session, NodeIdentity), Fault> {
+    ///
+    /// # Errors
+    /// The server cannot serve locks: it is a standby, is read-only although `needs_writable` is
+    /// set, or lacks the table.
+    pub(super) async fn open(
+        client: Client,
+        connection: Connection,
+        address: &Address,
+        needs_writable: bool,
+        notifier: &Notifier,
+    ) -> Result<(Session, NodeIdentity), Fault> {
+        let carrier = notifications::spawn(connection, notifier.clone());
         let row = client
             .query_typed_one(include_str!("sql/describe.sql"), &[])
             .await;
         let row = row.map_err(fault)?;
-        if row.try_get(0).map_err(fault)? {
+        if row.try_get("is_standby").map_err(fault)? {
             let detail = "a standby: locks need the primary";
             return Err(Fault::new(FaultKind::NotServing, detail));
         }
-        if !row.try_get::<_, bool>(4).map_err(fault)? {
-            return Err(errors::no_table());
+        if needs_writable && row.try_get("is_read_only").map_err(fault)? {
+            return Err(errors::read_only());
         }
-        let started: i64 = row.try_get(1).map_err(fault)?;
-        let now: i64 = row.try_get(2).map_err(fault)?;
-        let pid = row.try_get(3).map_err(fault)?;
-        let direct = match pooler::announced_pid(&client).await == Some(pid) {
-            true => Some(Direct::prepare(&client, pid).await.map_err(fault)?),
-            false => None,
+        let table = Table::read(&row)?;
+        let started: i64 = row.try_get("started").map_err(fault)?;
+        let now: i64 = row.try_get("now").map_err(fault)?;
+        let pid = row.try_get("pid").map_err(fault)?;
+        let is_direct = match address.pool_mode {
+            Some(mode) => mode == PoolMode::Session,
+            None => pooler::announced_pid(&client).await == Some(pid),
         };
+        let direct = is_direct.then(|| Direct {
+            pid,
+            prepared: Default::default(),
+            is_listening: false,
+            pending: Cell::new(vec![NO_IDLE_TIMEOUT]),
+        });
         let since = Duration::from_micros(started.unsigned_abs());
         let age = Duration::from_micros(now.unsigned_abs()).saturating_sub(since);
         let identity = NodeIdentity {
@@ -102,24 +131,36 @@ impl Session {
         };
         let session = Session {
             client,
+            carrier,
+            table,
             started,
             direct,
         };
         Ok((session, identity))
     }
 
-    /// Subscribes to releases. Returns `false` behind a pooler, where the subscription would stay
+    /// From now on the end of this connection is reported to the driver.
+    pub(super) fn report_end(&mut self) {
+        self.carrier.report_end();
+    }
+
+    pub(super) fn table(&self) -> &Table {
+        &self.table
+    }
+
+    pub(super) fn is_pooled(&self) -> bool {
+        self.direct.is_none()
+    }
+
+    /// Subscribes to releases with the next [`Session::run`]. Returns `false` behind a pooler,
+    /// where the subscription would stay
     /// on a connection of the pool, and its notifications would go to other clients.
-    pub(super) async fn listen(&mut self) -> Result<bool, Fault> {
-        let Some(direct) = &mut self.direct else {
-            return Ok(false);
-        };
-        if !direct.is_listening {
-            let listen = self.client.batch_execute("LISTEN quorumlock").await;
-            listen.map_err(fault)?;
+    pub(super) fn listen(&mut self) -> bool {
+        if let Some(direct) = self.direct.as_mut().filter(|it| !it.is_listening) {
+            direct.pending.get_mut().push("LISTEN quorumlock");
             direct.is_listening = true;
         }
-        Ok(true)
+        self.direct.is_some()
     }
 
     /// Runs each query in a transaction of its own, all in one round trip.
@@ -134,7 +175,11 @@ impl Session {
         queries: &[Query<'_>],
         lock_timeout: Duration,
     ) -> Result<Committed, Fault> {
-        let begin = format!("{BEGIN}{}", lock_timeout.as_millis());
+        let mut begin = format!("{BEGIN}{}", lock_timeout.as_millis());
+        if self.is_pooled() {
+            // Other clients of the pool may have left any search path behind, as pg_dump does.
+            begin = format!("{begin};SET LOCAL search_path = {}", self.table.schema);
+        }
         let (first, next) = (format!("{begin};{IDENTIFY}"), format!("COMMIT;{begin}"));
         // tokio-postgres sends a request when its future is first polled, and `join` polls in order.
         let transactions = queries.iter().enumerate().map(|(index, query)| {
@@ -152,7 +197,9 @@ impl Session {
                 false => Ok(join_all(transactions).await),
             }
         };
-        let (identity, rest) = join(self.client.simple_query(&first), rest).await;
+        let (setup, identity, rest) =
+            join3(self.set_up(), self.client.simple_query(&first), rest).await;
+        setup.map_err(fault)?;
         let time = self.check_identity(&identity.map_err(fault)?)?;
         let mut results = Vec::with_capacity(queries.len());
         for (rows, commit) in rest.map_err(fault)? {
@@ -178,25 +225,48 @@ impl Session {
         committed.results.pop().ok_or_else(errors::unreadable)
     }
 
-    async fn query(&self, query: &Query<'_>) -> Result<Vec<Row>, Error> {
-        if let Some(statement) = self.prepared(query.sql) {
-            return self.client.query(statement, &query.values).await;
+    async fn set_up(&self) -> Result<(), Error> {
+        match self.direct.as_ref().map(|direct| direct.pending.take()) {
+            Some(commands) if !commands.is_empty() => {
+                self.client.batch_execute(&commands.join(";")).await
+            }
+            _ => Ok(()),
         }
-        let values = query.values.iter().copied();
-        let typed: Vec<_> = values.zip(query.sql.types.iter().cloned()).collect();
-        self.client.query_typed(query.sql.text, &typed).await
     }
 
-    fn prepared(&self, sql: &Sql) -> Option<&Statement> {
+    async fn query(&self, Query { sql, values }: &Query<'_>) -> Result<Vec<Row>, Error> {
+        let slot = self.slot(sql);
+        if let Some(statement) = slot.and_then(OnceCell::get) {
+            return self.client.query(statement, values).await;
+        }
+        let prepare = async {
+            if let Some(slot) = slot {
+                let _ = slot.set(self.client.prepare_typed(sql.text, sql.types).await?);
+            }
+            Ok(())
+        };
+        let typed: Vec<_> = values
+            .iter()
+            .copied()
+            .zip(sql.types.iter().cloned())
+            .collect();
+        // Preparing goes first. If it failed after the query, `COMMIT` would roll back in silence.
+        let (prepared, rows) = join(prepare, self.client.query_typed(sql.text, &typed)).await;
+        prepared.and(rows)
+    }
+
+    /// Where the prepared form of a statement is kept, if it is to be prepared.
+    fn slot(&self, sql: &Sql) -> Option<&OnceCell<Statement>> {
         let index = PREPARED.iter().position(|it| std::ptr::eq(*it, sql))?;
-        self.direct.as_ref()?.prepared.get(index)
+        Some(&self.direct.as_ref()?.prepared[index])
     }
 
     /// Reads the reply to [`IDENTIFY`], and returns the server's time.
     ///
     /// # Errors
     /// Another server has answered. A pooler keeps its clients connected during a restart or a
-    /// failover, but the engine has to learn of the new server's clock.
+    /// failover, but the engine has to learn of the new server's clock. Or the table's name now
+    /// leads to another table, where new clients take their locks.
     fn check_identity(&self, reply: &[SimpleQueryMessage]) -> Result<Duration, Fault> {
         let identity = reply.iter().find_map(|message| {
             let SimpleQueryMessage::Row(row) = message else {
@@ -204,35 +274,25 @@ impl Session {
             };
             let column = |index: usize| row.try_get(index).ok().flatten();
             let time = Duration::try_from_secs_f64(column(0)?.parse().ok()?).ok()?;
-            Some((time, column(1)?.parse().ok()?, column(2)?.parse().ok()?))
+            let table = column(3).and_then(|oid| oid.parse().ok());
+            Some((
+                time,
+                column(1)?.parse().ok()?,
+                column(2)?.parse().ok()?,
+                table,
+            ))
         });
-        let (time, started, pid): (_, i64, i32) = identity.ok_or_else(errors::unreadable)?;
+        let (time, started, pid, table): (_, i64, i32, Option<u32>) =
+            identity.ok_or_else(errors::unreadable)?;
         if started != self.started || self.direct.as_ref().is_some_and(|it| it.pid != pid) {
             let detail = "the connection now leads to another server";
             return Err(Fault::new(FaultKind::ConnectionLost, detail));
         }
+        if table != Some(self.table.oid) {
+            let detail = "the table quorumlock_lease was moved or replaced";
+            return Err(Fault::new(FaultKind::ConnectionLost, detail));
+        }
         Ok(time)
-    }
-}
-
-impl Direct {
-    async fn prepare(client: &Client, pid: i32) -> Result<Direct, Error> {
-        let prepare = |sql: &&'static Sql| client.prepare_typed(sql.text, sql.types);
-        let commit = format!("{NO_IDLE_TIMEOUT};COMMIT");
-        let ((), prepared, ()) = tokio::try_join!(
-            // The first error is the cause. Later ones only say that the transaction is aborted.
-            biased;
-            // While the table is locked, every attempt to connect would otherwise leave a waiting
-            // process on the server.
-            client.batch_execute("BEGIN; SET LOCAL lock_timeout = '1s'"),
-            try_join_all(PREPARED.iter().map(prepare)),
-            client.batch_execute(&commit),
-        )?;
-        Ok(Direct {
-            pid,
-            prepared,
-            is_listening: false,
-        })
     }
 }
 

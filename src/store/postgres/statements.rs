@@ -43,4 +43,4 @@ pub(super) static MARK_WANTED: Sql = Sql::new(include_str!("sql/mark_wanted.sql"
 pub(super) static NOTIFY: Sql = Sql::new(include_str!("sql/notify.sql"), &[KEYS]);
 
 /// The statements that a direct connection prepares. Planning one takes longer than running it.
-pub(super) static PREPARED: [&Sql; 5] = [&GRANT, &EXTEND, &RELEASE, &MARK_WANTED, &NOTIFY];
+pub(super) const PREPARED: [&Sql; 5] = [&GRANT, &EXTEND, &RELEASE, &MARK_WANTED, &NOTIFY];

@@ -9,8 +9,17 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
-/// Takes the place of a TLS handshake, and leaves the stream as it is.
-pub(super) struct NoHandshake;
+/// A TCP, TLS or Unix stream.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+pub(super) type Connection =
+    tokio_postgres::Connection<Box<dyn Stream>, Established<Box<dyn Stream>>>;
+
+/// Takes the place of a TLS handshake, and leaves the stream as it is. It holds the certificate
+/// hash for channel binding, if the stream is encrypted.
+pub(super) struct NoHandshake(pub(super) Option<Vec<u8>>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnect<S> for NoHandshake {
     type Stream = Established<S>;
@@ -18,15 +27,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnect<S> for NoHandshake {
     type Future = Ready<Result<Established<S>, Infallible>>;
 
     fn connect(self, stream: S) -> Self::Future {
-        ready(Ok(Established(stream)))
+        ready(Ok(Established(stream, self.0)))
     }
 }
 
-pub(super) struct Established<S>(S);
+pub(super) struct Established<S>(S, Option<Vec<u8>>);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream for Established<S> {
     fn channel_binding(&self) -> ChannelBinding {
-        ChannelBinding::none()
+        let hash = self.1.clone();
+        hash.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 

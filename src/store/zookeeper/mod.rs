@@ -55,6 +55,7 @@ impl Store for ZookeeperStore {
         members: Members,
         who: Credentials,
         notifier: Notifier,
+        _default_ttl: Duration,
     ) -> Result<(ZookeeperStore, NodeIdentity), Fault> {
         let account = Account::from_credentials(who)?;
         let reach = async |place: &members::Member| {

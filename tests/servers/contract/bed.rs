@@ -18,6 +18,8 @@ pub enum Bed {
     Memory(quorumlock::testing::Cluster),
     #[cfg(feature = "postgres")]
     Postgres(Postgres),
+    #[cfg(feature = "postgres")]
+    Pooled(crate::postgres::application::BusyPool, Postgres),
     #[cfg(feature = "etcd")]
     Etcd(Etcd),
     #[cfg(feature = "zookeeper")]
@@ -120,6 +122,17 @@ impl Bed {
         Bed::Postgres(server)
     }
 
+    /// PostgreSQL behind PgBouncer in transaction mode, beside a busy application.
+    #[cfg(feature = "postgres")]
+    pub fn pooled() -> Bed {
+        let server = Postgres::start();
+        server.psql(quorumlock::POSTGRES_TABLE);
+        Bed::Pooled(
+            crate::postgres::application::BusyPool::start(&server),
+            server,
+        )
+    }
+
     #[cfg(feature = "etcd")]
     pub fn etcd() -> Bed {
         Bed::Etcd(etcd(3, &[]))
@@ -179,6 +192,8 @@ impl Bed {
             Bed::Memory(_) => Vec::new(),
             #[cfg(feature = "postgres")]
             Bed::Postgres(server) => vec![server.url("postgres")],
+            #[cfg(feature = "postgres")]
+            Bed::Pooled(pool, _) => vec![pool.url()],
             #[cfg(feature = "etcd")]
             Bed::Etcd(members) => {
                 let url = |host| format!("etcd://{host}");
@@ -213,7 +228,7 @@ impl Bed {
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes.nodes().iter().for_each(|node| node.hang()),
             #[cfg(feature = "postgres")]
-            Bed::Postgres(server) => server.pause(),
+            Bed::Postgres(server) | Bed::Pooled(_, server) => server.pause(),
             #[cfg(feature = "etcd")]
             Bed::Etcd(members) => members.signal_all(libc::SIGSTOP),
             #[cfg(feature = "zookeeper")]
@@ -227,7 +242,7 @@ impl Bed {
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes.nodes().iter().for_each(|node| node.resume()),
             #[cfg(feature = "postgres")]
-            Bed::Postgres(server) => server.resume(),
+            Bed::Postgres(server) | Bed::Pooled(_, server) => server.resume(),
             #[cfg(feature = "etcd")]
             Bed::Etcd(members) => members.signal_all(libc::SIGCONT),
             #[cfg(feature = "zookeeper")]
@@ -242,7 +257,7 @@ impl Bed {
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes.nodes().iter().for_each(|node| node.kill()),
             #[cfg(feature = "postgres")]
-            Bed::Postgres(server) => server.kill(),
+            Bed::Postgres(server) | Bed::Pooled(_, server) => server.kill(),
             #[cfg(feature = "etcd")]
             Bed::Etcd(members) => (0..members.len()).for_each(|member| members.kill(member)),
             #[cfg(feature = "zookeeper")]
@@ -260,7 +275,7 @@ impl Bed {
                 .iter()
                 .for_each(|node| node.restart_with_data()),
             #[cfg(feature = "postgres")]
-            Bed::Postgres(server) => server.restart(),
+            Bed::Postgres(server) | Bed::Pooled(_, server) => server.restart(),
             #[cfg(feature = "etcd")]
             Bed::Etcd(members) => {
                 (0..members.len()).for_each(|member| members.restart(member));

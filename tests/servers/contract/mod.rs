@@ -21,6 +21,8 @@ macro_rules! suite {
         suite!(@ memory Bed::memory(5); $($file: $($case)*;)*);
         #[cfg(feature = "postgres")]
         suite!(@ on_postgres Bed::postgres(); $($file: $($case)*;)*);
+        #[cfg(feature = "postgres")]
+        suite!(@ on_postgres_pooler Bed::pooled(); $($file: $($case)*;)*);
         #[cfg(feature = "etcd")]
         suite!(@ on_etcd Bed::etcd(); $($file: $($case)*;)*);
         #[cfg(feature = "zookeeper")]

@@ -46,3 +46,23 @@ fn grant_and_extension_survive_a_crash_after_a_reload_to_asynchronous_commits() 
         assert_eq!(ends(), extended);
     });
 }
+
+/// The server reports such a commit as a success, with a warning.
+#[test]
+fn grant_whose_wait_for_a_standby_is_cancelled_does_not_count() {
+    let server = super::faults::server();
+    server.psql("ALTER ROLE postgres SET synchronous_commit = local");
+    reload(&server, "synchronous_standby_names", "absent");
+    // The checkpointer passes the setting on to committing sessions.
+    server.psql("CHECKPOINT");
+    let client = open(patient([server.url("postgres")], LONG));
+    block_on(async {
+        let lock = client.lock("job");
+        let grant = tokio::spawn(async move { lock.try_acquire().await.map(drop) });
+        let cancel =
+            "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        soon(async || server.psql(cancel) == "t").await;
+        let refused = grant.await.expect("no panic").unwrap_err();
+        assert!(matches!(refused, AcquireError::Unavailable(_)), "{refused}");
+    });
+}

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use tokio_postgres::{NoTls, SimpleQueryMessage};
-
+use super::application::{SESSION_STATE, ask, connect};
 use super::faults::server;
 use crate::contract::bed::{TTL, soon};
 use support::helpers::*;
@@ -11,26 +10,6 @@ use support::*;
 
 /// For waits that end long before.
 const PLENTY: Duration = Duration::from_secs(20);
-
-/// Everything that a client can leave behind on a server connection.
-const SESSION_STATE: &str = "
-    SELECT concat_ws(' ', current_setting('transaction_isolation'),
-        (SELECT string_agg(name, ' ') FROM pg_settings
-         WHERE source = 'session' AND name <> 'application_name'),
-        (SELECT string_agg(name, ' ') FROM pg_prepared_statements),
-        (SELECT string_agg(channel, ' ') FROM pg_listening_channels() AS channel))";
-
-/// The first value of a query, as an application behind the pooler sees it.
-async fn ask(url: &str, sql: &str) -> String {
-    let (client, connection) = tokio_postgres::connect(url, NoTls).await.expect("a login");
-    tokio::spawn(connection);
-    let reply = client.simple_query(sql).await.expect("an answer");
-    let value = reply.iter().find_map(|message| match message {
-        SimpleQueryMessage::Row(row) => row.get(0),
-        _ => None,
-    });
-    value.expect("a value").to_owned()
-}
 
 /// Takes, awaits, inspects and releases a lock from two clients.
 async fn hand_over(server: &Postgres, url: &str) {
@@ -55,15 +34,38 @@ fn transaction_pooler_keeps_no_state_of_ours() {
     let pooler = PgBouncer::start(&server, "transaction", 1);
     block_on(async {
         hand_over(&server, &pooler.url()).await;
-        assert_eq!(ask(&pooler.url(), SESSION_STATE).await, "serializable");
+        let application = connect(&pooler.url()).await.expect("a login");
+        assert_eq!(
+            ask(&application, SESSION_STATE).await.expect("an answer"),
+            "serializable"
+        );
+    });
+}
+
+#[test]
+fn holder_ignores_settings_that_others_leave_in_a_transaction_pooler() {
+    let server = server();
+    let pooler = PgBouncer::start(&server, "transaction", 1);
+    block_on(async {
+        let client = open(patient([pooler.url()], 10 * TTL));
+        let guard = take(&client, "job").await;
+        let dump = connect(&pooler.url()).await.expect("a login");
+        let leak = "SET search_path = ''; SET default_transaction_isolation = serializable";
+        dump.batch_execute(leak).await.expect("an answer");
+        guard.extend().await.expect("still held");
+        guard.release().await.expect("in time");
     });
 }
 
 #[test]
 fn locks_work_through_a_session_pooler() {
     let server = server();
-    let pooler = PgBouncer::start(&server, "session", 4);
+    let pooler = PgBouncer::start(&server, "session", 8);
+    server.psql("ALTER DATABASE postgres SET log_statement = 'all'");
     block_on(hand_over(&server, &pooler.url()));
+    assert!(!server.log().contains("LISTEN"));
+    block_on(hand_over(&server, &(pooler.url() + "&pool_mode=session")));
+    assert!(server.log().contains("LISTEN quorumlock"));
 }
 
 #[test]

@@ -68,6 +68,12 @@ fn whatever_happens_to_postgresql_a_lock_is_a_lock() {
     soaked(&Bed::postgres());
 }
 
+#[cfg(feature = "postgres")]
+#[test]
+fn locks_exclude_through_a_postgres_pooler_under_faults() {
+    soaked(&Bed::pooled());
+}
+
 #[cfg(feature = "etcd")]
 #[test]
 fn whatever_happens_to_etcd_a_lock_is_a_lock() {

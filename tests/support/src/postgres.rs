@@ -155,15 +155,56 @@ impl Postgres {
         }
     }
 
+    /// One of PostgreSQL's client programs.
+    fn client(&self, name: &str) -> PathBuf {
+        let server = fs::canonicalize(&self.program).expect("the server's program");
+        let beside = server.with_file_name(name);
+        if beside.is_file() {
+            beside
+        } else {
+            name.into()
+        }
+    }
+
+    /// Whether `psql` logs in with this connection string.
+    pub fn psql_connects(&self, connection: &str) -> bool {
+        let psql = Command::new(self.client("psql"))
+            .args(["-Xwc", "SELECT", connection])
+            .output();
+        psql.unwrap_or_else(|error| panic!("psql: {error}"))
+            .status
+            .success()
+    }
+
+    /// Starts a standby that streams from this server.
+    pub fn standby(&self) -> Postgres {
+        let dir = tempfile::Builder::new()
+            .prefix("pg")
+            .tempdir()
+            .expect("a directory");
+        let account = Account::fit(dir.path());
+        let mut backup = account.command(&self.client("pg_basebackup"), dir.path());
+        backup.args(["-D", "data", "-RN", "-c", "fast", "-U", "postgres", "-h"]);
+        let done = backup.arg(self.dir()).output().expect("pg_basebackup");
+        assert!(
+            done.status.success(),
+            "{}",
+            String::from_utf8_lossy(&done.stderr)
+        );
+        let standby = Postgres {
+            dir,
+            program: self.program.clone(),
+            account,
+            child: Mutex::default(),
+            port: None,
+        };
+        standby.launch();
+        standby
+    }
+
     /// Runs SQL by `psql`, and returns what it prints: bare values, a row a line.
     pub fn psql(&self, sql: &str) -> String {
-        let program = self.program.with_file_name("psql");
-        let program = if program.is_file() {
-            program
-        } else {
-            "psql".into()
-        };
-        let mut psql = Command::new(program);
+        let mut psql = Command::new(self.client("psql"));
         psql.args([
             "-X",
             "-qAt",

@@ -75,7 +75,9 @@ impl Server {
             // These tests ignore notifications.
             let notifier = Notifier(mpsc::unbounded_channel().0);
             let members = self.members.clone();
-            match EtcdStore::connect(members, Credentials::default(), notifier).await {
+            match EtcdStore::connect(members, Credentials::default(), notifier, Duration::ZERO)
+                .await
+            {
                 Ok((store, _)) => return store,
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             }

@@ -1,0 +1,312 @@
+//! A PostgreSQL connection string, with the meaning that libpq gives it.
+//!
+//! tokio-postgres has a parser of its own. It lacks most TLS parameters and the environment, and
+//! appends `?host=` and `?port=` where libpq replaces them.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio_postgres::config::ChannelBinding;
+
+use crate::error::ConfigError;
+use crate::net::dial::TlsFiles;
+use crate::store::address::{self, ParsedUrl};
+
+mod parameters;
+mod ssl;
+mod syntax;
+#[cfg(test)]
+mod tests;
+
+use parameters::{Environment, Parameters, user_file};
+pub(super) use ssl::{Ssl, SslMode};
+
+/// Where the server is, and how to connect to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    pub(super) servers: Vec<Server>,
+    /// `load_balance_hosts=random`.
+    pub(super) shuffle: bool,
+    /// `target_session_attrs=read-write`.
+    pub(super) needs_writable: bool,
+    pub(super) database: Option<String>,
+    /// User and password from the service file or the environment. They yield to those of the node.
+    pub(super) default_user: Option<String>,
+    pub(super) default_password: Option<Secret>,
+    pub(super) password_file: Option<PathBuf>,
+    pub(super) options: Option<String>,
+    pub(super) application_name: String,
+    /// The limit for each address of each server.
+    pub(super) connect_timeout: Option<Duration>,
+    pub(super) tcp: Tcp,
+    pub(super) channel_binding: ChannelBinding,
+    pub(super) ssl: Ssl,
+    /// The node's own TLS files, which override those in `ssl`. `None` unless TLS is required.
+    pub(crate) tls: Option<TlsFiles>,
+    pub(super) pool_mode: Option<PoolMode>,
+    pub(crate) namespace: Namespace,
+}
+
+/// One entry of the list of hosts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Server {
+    /// A name, an IP address, or the directory of a socket.
+    pub(super) host: String,
+    /// `hostaddr`: where to connect without looking `host` up.
+    pub(super) ip: Option<IpAddr>,
+    pub(super) port: u16,
+}
+
+/// The options of a TCP socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Tcp {
+    pub(super) keepalives: bool,
+    pub(super) idle: Duration,
+    pub(super) interval: Duration,
+    pub(super) count: u32,
+    pub(super) user_timeout: Option<Duration>,
+}
+
+/// What the user says of a pooler. Without it, any pooler is taken to be in transaction mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PoolMode {
+    Session,
+    Transaction,
+}
+
+/// A password that `Debug` does not show.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Secret(pub(super) String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[secret]")
+    }
+}
+
+/// What the node's name leaves open about the table, for the fingerprint: a schema other than
+/// `public`, and a database that the connection string does not name.
+///
+/// Only the server knows these, so each connection records them here, for all clones.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Namespace(Arc<Mutex<Option<String>>>);
+
+impl Namespace {
+    pub(crate) fn get(&self) -> Option<String> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    pub(super) fn set(&self, namespace: Option<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = namespace;
+    }
+}
+
+/// It is learnt and not configured, so it does not tell two addresses apart.
+impl PartialEq for Namespace {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Namespace {}
+
+const DEFAULT_PORT: u16 = 5432;
+
+impl Address {
+    /// Parses a URL or a string of `key=value` pairs, with defaults from the service file and the
+    /// `PG*` variables.
+    ///
+    /// # Errors
+    /// The error names the parameter that is wrong, and never a value.
+    pub(crate) fn read(text: &str) -> Result<ParsedUrl, ConfigError> {
+        let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
+        Address::read_in(text, &environment)
+    }
+
+    fn read_in(text: &str, environment: Environment<'_>) -> Result<ParsedUrl, ConfigError> {
+        let mut parameters = syntax::parse(text)?;
+        let (username, password) = (parameters.text("user"), parameters.text("password"));
+        parameters.add_defaults(environment)?;
+        let address = Address::new(&parameters, environment)?;
+        Ok(ParsedUrl {
+            name: address.name(),
+            address: address::Address::Postgres(Box::new(address)),
+            username,
+            password,
+        })
+    }
+
+    fn new(parameters: &Parameters, environment: Environment<'_>) -> Result<Address, ConfigError> {
+        // These have one value that works here.
+        parameters.choice("gssencmode", &[("disable", ()), ("prefer", ())])?;
+        parameters.choice("min_protocol_version", &[("3.0", ())])?;
+        parameters.choice(
+            "replication",
+            &["false", "off", "no", "0"].map(|it| (it, ())),
+        )?;
+
+        let attrs = "target_session_attrs";
+        if let Some("read-only" | "standby" | "prefer-standby") = parameters.get(attrs) {
+            let problem = "asks for a standby, and locks need the primary";
+            return Err(parameters.invalid(attrs, problem, "write read-write, or remove it"));
+        }
+        let writable = [("any", false), ("primary", false), ("read-write", true)];
+        let shuffle = [("disable", false), ("random", true)];
+        let channel_binding = [
+            ("disable", ChannelBinding::Disable),
+            ("prefer", ChannelBinding::Prefer),
+            ("require", ChannelBinding::Require),
+        ];
+        let pool_modes = [
+            ("session", PoolMode::Session),
+            ("transaction", PoolMode::Transaction),
+        ];
+        let servers = servers(parameters)?;
+        let ssl = Ssl::new(parameters, environment)?;
+        let needs_tls = ssl.mode.is_required() && !servers.iter().all(Server::is_socket);
+        let application_name = parameters.get("application_name");
+        let application_name = application_name.or(parameters.get("fallback_application_name"));
+        let password_file = parameters.get("passfile").map(PathBuf::from);
+        Ok(Address {
+            servers,
+            shuffle: parameters.choice("load_balance_hosts", &shuffle)? == Some(true),
+            needs_writable: parameters.choice(attrs, &writable)? == Some(true),
+            database: parameters.text("dbname"),
+            default_user: parameters.text("user"),
+            default_password: parameters.text("password").map(Secret),
+            password_file: password_file
+                .or_else(|| user_file(environment, ".pgpass", "pgpass.conf")),
+            options: parameters.text("options"),
+            application_name: application_name.unwrap_or("quorumlock").to_owned(),
+            connect_timeout: positive(parameters, "connect_timeout")?.map(Duration::from_secs),
+            tcp: Tcp::new(parameters)?,
+            channel_binding: (parameters.choice("channel_binding", &channel_binding)?)
+                .unwrap_or(ChannelBinding::Prefer),
+            ssl,
+            tls: needs_tls.then(TlsFiles::default),
+            pool_mode: parameters.choice("pool_mode", &pool_modes)?,
+            namespace: Namespace::default(),
+        })
+    }
+
+    /// The servers and the database, for errors, logs and the fingerprint.
+    fn name(&self) -> String {
+        let servers: Vec<_> = self.servers.iter().map(Server::to_string).collect();
+        match self.named_database() {
+            Some(database) => format!("{}/{database}", servers.join(",")),
+            None => servers.join(","),
+        }
+    }
+
+    /// The database, if it is part of the node's name.
+    pub(super) fn named_database(&self) -> Option<&str> {
+        self.database.as_deref().filter(|name| is_plain(name))
+    }
+}
+
+/// Whether text can be shown as a name, and is unlikely to be a stray part of a password.
+fn is_plain(text: &str) -> bool {
+    text.chars()
+        .all(|it| it.is_ascii_alphanumeric() || "-_.:".contains(it))
+}
+
+/// A number for which libpq takes zero or less to mean the default.
+fn positive(parameters: &Parameters, key: &str) -> Result<Option<u64>, ConfigError> {
+    let number = parameters.number::<i32>(key)?;
+    Ok(number
+        .and_then(|it| u64::try_from(it).ok())
+        .filter(|it| *it > 0))
+}
+
+/// Pairs up `host`, `hostaddr` and `port`.
+fn servers(parameters: &Parameters) -> Result<Vec<Server>, ConfigError> {
+    let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(|key| parameters.list(key));
+    let count = hosts.len().max(ips.len()).max(1);
+    let mismatch = |key| parameters.invalid(key, "does not fit `host`", "give one for each host");
+    if !hosts.is_empty() && !ips.is_empty() && hosts.len() != ips.len() {
+        return Err(mismatch("hostaddr"));
+    }
+    if ports.len() > 1 && ports.len() != count {
+        return Err(mismatch("port"));
+    }
+    let invalid = |key, problem| {
+        let remedy = "write postgres://user@host:5432/database, and escape the password";
+        parameters.invalid(key, problem, remedy)
+    };
+    let server = |index: usize| {
+        let item = |list: &[&str]| list.get(index).copied().unwrap_or_default().to_owned();
+        let ip = Some(item(&ips))
+            .filter(|it| !it.is_empty())
+            .map(|it| it.parse::<IpAddr>());
+        let ip = ip
+            .transpose()
+            .map_err(|_| invalid("hostaddr", "is not an IP address"))?;
+        let port = match ports.get(index).or(ports.first()).map(|it| it.trim()) {
+            None | Some("") => Some(DEFAULT_PORT),
+            Some(port) => port.parse().ok().filter(|port| *port > 0),
+        };
+        let port = port.ok_or_else(|| invalid("port", "is not a number from 1 to 65535"))?;
+        let host = match item(&hosts) {
+            host if !host.is_empty() => host,
+            _ => ip.map_or_else(|| default_host().to_owned(), |ip| ip.to_string()),
+        };
+        let server = Server { host, ip, port };
+        match server.is_socket() || is_plain(&server.host) {
+            true => Ok(server),
+            false => Err(invalid(
+                "host",
+                "is neither a name, an address nor a directory",
+            )),
+        }
+    };
+    (0..count).map(server).collect()
+}
+
+/// Where psql connects without a host. libpq's build decides that: distributions use the first
+/// directory, and PostgreSQL's own default is the second.
+pub(super) fn default_host() -> &'static str {
+    const PACKAGED: &str = "/var/run/postgresql";
+    match cfg!(unix) {
+        true if Path::new(PACKAGED).is_dir() => PACKAGED,
+        true => "/tmp",
+        false => "localhost",
+    }
+}
+
+impl Server {
+    pub(super) fn is_socket(&self) -> bool {
+        cfg!(unix) && self.ip.is_none() && self.host.starts_with('/')
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Server { host, port, .. } = self;
+        match self.is_socket() {
+            true if *port == DEFAULT_PORT => write!(f, "unix:{host}"),
+            true => write!(f, "unix:{host}:{port}"),
+            false if host.contains(':') => write!(f, "[{host}]:{port}"),
+            false => write!(f, "{host}:{port}"),
+        }
+    }
+}
+
+impl Tcp {
+    /// By default a server that has vanished is noticed within seconds, as with Redis.
+    fn new(parameters: &Parameters) -> Result<Tcp, ConfigError> {
+        let or = |key, default| Ok::<_, ConfigError>(positive(parameters, key)?.unwrap_or(default));
+        Ok(Tcp {
+            keepalives: parameters.number::<i32>("keepalives")? != Some(0),
+            idle: Duration::from_secs(or("keepalives_idle", 5)?),
+            interval: Duration::from_secs(or("keepalives_interval", 1)?),
+            count: u32::try_from(or("keepalives_count", 3)?).unwrap_or(u32::MAX),
+            user_timeout: positive(parameters, "tcp_user_timeout")?.map(Duration::from_millis),
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! The two forms of a libpq connection string: a URL, and `key=value` pairs.
+//!
+//! No error repeats a value. A character that should have been escaped can move part of a password
+//! into any other part of the string.
+
+use percent_encoding::percent_decode_str;
+
+use super::parameters::{Parameters, is_known};
+use crate::error::ConfigError;
+
+const URL_FORM: &str = "write postgres://user@host:5432/database?sslmode=verify-full; in user names \
+                        and passwords write @ as %40, / as %2F, ? as %3F, & as %26 and % as %25";
+
+const PAIRS_FORM: &str = "write host=db.example dbname=app user=app, and put a value that has \
+                          spaces in single quotes";
+
+/// Splits a connection string into its parameters. Of two with one name the later one counts.
+pub(super) fn parse(text: &str) -> Result<Parameters, ConfigError> {
+    match text.split_once("://") {
+        Some((scheme, rest)) if !scheme.contains('=') => parse_url(rest),
+        _ => parse_pairs(text),
+    }
+}
+
+fn invalid_url(problem: &str) -> ConfigError {
+    ConfigError::new(problem, URL_FORM)
+}
+
+fn decode(text: &str) -> Result<String, ConfigError> {
+    match percent_decode_str(text).decode_utf8() {
+        Ok(text) if !text.contains('\0') => Ok(text.into_owned()),
+        _ => Err(invalid_url("a part of the URL does not decode to text")),
+    }
+}
+
+/// Parses `[user[:password]@][host][:port][,…][/database][?key=value&…]`.
+fn parse_url(url: &str) -> Result<Parameters, ConfigError> {
+    let (account, rest) = match url.split_once('@') {
+        Some((account, rest)) if !account.contains('/') => (account, rest),
+        _ => ("", url),
+    };
+    let (user, password) = account.split_once(':').unwrap_or((account, ""));
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (servers, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let in_account = account
+        .split_once('?')
+        .and_then(|(_, it)| it.split_once('='));
+    if in_account.is_some_and(|(key, _)| is_known(key)) || database.contains(['&', '=']) {
+        return Err(invalid_url("a parameter is taken for a part of a name"));
+    }
+    if database.contains(',') && database.contains('/') {
+        let remedy = "write postgres://primary:5432,standby:5432/database";
+        return Err(ConfigError::new(
+            "the URL has a database after each host",
+            remedy,
+        ));
+    }
+    if rest.contains('@') {
+        return Err(invalid_url("the URL has an @ in its host or database"));
+    }
+
+    let servers: Vec<_> = servers
+        .split(',')
+        .map(split_port)
+        .collect::<Result<_, _>>()?;
+    let (hosts, ports): (Vec<_>, Vec<_>) = servers.into_iter().unzip();
+    let mut parameters = Parameters::default();
+    for (key, value) in [
+        ("user", user),
+        ("password", password),
+        ("host", &hosts.join(",")),
+        ("port", &ports.join(",")),
+        ("dbname", database),
+    ] {
+        if !value.is_empty() {
+            parameters.set(key, decode(value)?, None)?;
+        }
+    }
+
+    // With an unescaped / in the password, the real @ comes later, and what looks like a parameter
+    // may be part of the password.
+    let may_be_password = account.is_empty() && query.contains('@');
+    let mut previous = String::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let Some((key, value)) = pair.split_once('=') else {
+            return Err(invalid_url("a parameter of the URL has no ="));
+        };
+        let key = decode(key)?;
+        let hidden = describe(&previous).or(may_be_password.then_some("a parameter"));
+        parameters.set(&key, decode(value)?, hidden)?;
+        previous = key;
+    }
+    Ok(parameters)
+}
+
+/// What to call an unknown parameter that follows `previous`, if its own name may be a secret.
+fn describe(previous: &str) -> Option<&'static str> {
+    (previous == "password").then_some("the parameter after `password`")
+}
+
+/// Splits `host:port` or `[address]:port`. Either part may be empty.
+fn split_port(server: &str) -> Result<(&str, &str), ConfigError> {
+    let Some(bracketed) = server.strip_prefix('[') else {
+        return Ok(server.split_once(':').unwrap_or((server, "")));
+    };
+    match bracketed.split_once(']') {
+        Some((host, "")) if !host.is_empty() => Some((host, "")),
+        Some((host, rest)) if !host.is_empty() => rest.strip_prefix(':').map(|port| (host, port)),
+        _ => None,
+    }
+    .ok_or_else(|| invalid_url("an IPv6 address is not written as [::1]:5432"))
+}
+
+/// Parses `key = value key = 'a value'`, where a backslash escapes the next character.
+fn parse_pairs(text: &str) -> Result<Parameters, ConfigError> {
+    let invalid = |problem: &str| ConfigError::new(problem, PAIRS_FORM);
+    let mut parameters = Parameters::default();
+    let (mut rest, mut previous) = (text.trim_start(), "");
+    while !rest.is_empty() {
+        let pair = rest
+            .split_once('=')
+            .map(|(key, it)| (key.trim_end(), it.trim_start()));
+        let Some((key, after)) = pair.filter(|(key, _)| !key.contains(char::is_whitespace)) else {
+            return Err(invalid("a word of the connection string has no ="));
+        };
+        let is_quoted = after.starts_with('\'');
+        let mut characters = after[usize::from(is_quoted)..].chars();
+        let mut value = String::new();
+        loop {
+            match characters.next() {
+                Some('\\') => value.extend(characters.next()),
+                Some('\'') if is_quoted => break,
+                Some(character) if is_quoted || !character.is_whitespace() => value.push(character),
+                None if is_quoted => return Err(invalid("a quote is not closed")),
+                _ => break,
+            }
+        }
+        parameters.set(key, value, describe(previous))?;
+        (rest, previous) = (characters.as_str().trim_start(), key);
+    }
+    Ok(parameters)
+}

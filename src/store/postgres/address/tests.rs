@@ -1,0 +1,146 @@
+use proptest::prelude::*;
+
+use super::*;
+
+fn read_in(text: &str, variables: &[(&str, &str)]) -> Result<ParsedUrl, String> {
+    let variables = [variables, &[("HOME", "/nonexistent")]].concat();
+    let environment = |name: &str| {
+        let found = variables.iter().find(|(it, _)| *it == name);
+        found.map(|(_, value)| (*value).to_owned())
+    };
+    Address::read_in(text, &environment).map_err(|error| error.to_string())
+}
+
+fn read(text: &str) -> ParsedUrl {
+    read_in(text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+fn error(text: &str, variables: &[(&str, &str)]) -> String {
+    let error = read_in(text, variables).err();
+    error.unwrap_or_else(|| panic!("{text} is accepted"))
+}
+
+#[test]
+fn name_has_servers_and_database_and_no_secret() {
+    for (text, name) in [
+        ("postgres://h/app", "h:5432/app"),
+        ("postgresql://ada:secret@h:7000/app", "h:7000/app"),
+        ("postgres://a:1,b/app", "a:1,b:5432/app"),
+        ("postgres://[::1]:7000", "[::1]:7000"),
+        ("postgres://h:1/app?port=2", "h:2/app"),
+        (
+            "postgres://h/app?host=a,b&port=7&dbname=other",
+            "a:7,b:7/other",
+        ),
+        ("hostaddr=10.0.0.1 dbname=app", "10.0.0.1:5432/app"),
+        #[cfg(unix)]
+        (
+            "postgres:///app?host=/run/pg&password=secret",
+            "unix:/run/pg/app",
+        ),
+        #[cfg(unix)]
+        ("postgres://%2Frun%2Fpg:5433/app", "unix:/run/pg:5433/app"),
+    ] {
+        assert_eq!(read(text).name, name, "{text}");
+    }
+}
+
+#[test]
+fn all_spellings_of_one_connection_are_equal() {
+    let plain = read("postgres://ada:p%40s%20'@h:7/app?sslmode=require");
+    for text in [
+        r"host=h port = 7 dbname=app user=ada password='p@s \'' sslmode=require",
+        r" host='h'  port=7 dbname=app user=ada password=p@s\ ' requiressl=1 ",
+        "postgresql+asyncpg://ada:p%40s%20'@h:7/app?sslmode=require&client_encoding=utf8",
+        "jdbc:postgresql://h:7/app?user=ada&password=p@s%20'&ssl=true",
+        "postgres://other@x:1/y?host=h&port=7&dbname=app&user=ada&password=p%40s%20'&sslmode=require&",
+    ] {
+        let parsed = read(text);
+        assert_eq!(parsed.address, plain.address, "{text}");
+        assert_eq!(parsed.username.as_deref(), Some("ada"));
+        assert_eq!(parsed.password.as_deref(), Some("p@s '"));
+    }
+    let parsed = read("postgres://a%2Fb%3F:%C3%B6?%2F%25@h/c%26d%3De");
+    assert_eq!(parsed.username.as_deref(), Some("a/b?"));
+    assert_eq!(parsed.password.as_deref(), Some("ö?/%"));
+}
+
+#[test]
+fn string_overrides_service_file_which_overrides_environment() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let services =
+        "[other]\nport=1\n\n[locks]\n# A comment.\nhost=service\nport=2\n[next]\ndbname=x\n";
+    std::fs::write(file.path(), services).unwrap();
+    let variables = [
+        ("PGSERVICEFILE", file.path().to_str().unwrap()),
+        ("PGHOST", "variable"),
+        ("PGPORT", "3"),
+        ("PGDATABASE", "app"),
+        ("PGUSER", "ada"),
+        ("PGPASSWORD", "secret"),
+    ];
+    for (text, name) in [
+        ("postgres://", "variable:3/app"),
+        ("postgres://h", "h:3/app"),
+        ("service=locks", "service:2/app"),
+        ("postgres://h/own?service=locks", "h:2/own"),
+    ] {
+        let parsed = read_in(text, &variables).unwrap();
+        assert_eq!(parsed.name, name, "{text}");
+        // Otherwise they would collide with a user or password that is set beside the URL.
+        assert_eq!((parsed.username, parsed.password), (None, None));
+        assert!(!format!("{:?}", parsed.address).contains("\"secret"));
+    }
+    assert!(error("service=none", &variables).contains("not defined"));
+}
+
+#[test]
+fn error_names_the_parameter() {
+    for (text, named) in [
+        ("postgres://h?colour=blue", "`colour`"),
+        ("postgres://h?sslmod=require", "write `sslmode`"),
+        ("postgres://h?currentSchema=x", "search_path"),
+        ("host=h require_auth=md5", "`require_auth` is not supported"),
+        ("host=h gssencmode=require", "`gssencmode`"),
+        ("host=h target_session_attrs=standby", "need the primary"),
+        ("host=h sslmode=prefer sslrootcert=system", "too weak"),
+        ("host=h sslnegotiation=direct", "sslmode=require"),
+        ("host=a,b port=1,2,3", "`port`"),
+        ("host=h hostaddr=h", "`hostaddr`"),
+        ("host=h connect_timeout=10s", "`connect_timeout`"),
+        ("host=h password='open", "quote"),
+        ("postgres://[::1", "IPv6"),
+        ("postgres://a/app,b/app", "after each host"),
+    ] {
+        let error = error(text, &[]);
+        assert!(error.contains(named), "{text}: {error}");
+    }
+    assert!(error("host=h", &[("PGSSLMODE", "on")]).contains("`sslmode` (from PGSSLMODE)"));
+    assert!(error("host=h", &[("PGREQUIREAUTH", "md5")]).contains("PGREQUIREAUTH"));
+}
+
+#[test]
+fn error_repeats_no_part_of_a_badly_escaped_password() {
+    for text in [
+        "postgres://ada:se@cret@h/app",
+        "postgres://ada:secret",
+        "postgres://ada:1/secret@h/app",
+        "postgres://ada:1/x?secret=1@h/app",
+        "postgres://h?sslmode=secret",
+        "postgres://h/app&password=secret",
+        "postgres://h:7000?password=se@cret",
+        "postgres://h/app?password=my&secret=1",
+        "host=h password=my secret",
+        "host=h password=my secret=1",
+    ] {
+        let error = error(text, &[]);
+        assert!(!error.contains("cret"), "{text}: {error}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_text_is_parsed_or_refused(text in "(postgres://|host=)[a-z0-9é@:/?&=,%'\\\\ \\[\\]]{0,30}") {
+        let _ = read_in(&text, &[]);
+    }
+}

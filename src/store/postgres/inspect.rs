@@ -1,0 +1,111 @@
+//! What `check` learns of a PostgreSQL server.
+
+use std::time::Duration;
+
+use tokio_postgres::{Error, Row};
+
+use super::errors;
+use super::session::Session;
+use super::statements::Sql;
+use crate::proto::{ServerInfo, Severity, StoreFinding, printable};
+
+pub(super) static INSPECT: Sql = Sql::new(include_str!("sql/inspect.sql"), &[]);
+
+impl Session {
+    /// Reads the row of [`INSPECT`].
+    pub(super) fn server_info(&self, row: &Row) -> Result<ServerInfo, Error> {
+        let uptime: i64 = row.try_get("uptime")?;
+        let fault = match (row.try_get("is_allowed")?, row.try_get("is_read_only")?) {
+            (false, _) => Some(errors::denied()),
+            (true, true) => Some(errors::read_only()),
+            (true, false) => None,
+        };
+        let mut findings = table_findings(row, &printable(&self.table().schema))?;
+        findings.extend(failover_finding(row)?);
+        if self.is_pooled() {
+            findings.push(StoreFinding::new(
+                Severity::Note,
+                "a pooler or proxy is in between, so waiters poll and statements are not prepared",
+                "if it keeps one server connection for each client, add pool_mode=session to the URL",
+            ));
+        }
+        Ok(ServerInfo {
+            product: Some("PostgreSQL".into()),
+            version: Some(printable(row.try_get("version")?)),
+            fsync: row.try_get("fsync")?,
+            run_id: row.try_get("started")?,
+            uptime: Some(Duration::from_secs(uptime.max(0).unsigned_abs())),
+            fault,
+            findings,
+            // Nothing was written, so the disk may still be full.
+            tried: false,
+            ..ServerInfo::default()
+        })
+    }
+}
+
+fn table_findings(row: &Row, schema: &str) -> Result<Vec<StoreFinding>, Error> {
+    let mut findings = Vec::new();
+    if row.try_get("is_unlogged")? {
+        findings.push(StoreFinding::new(
+            Severity::Critical,
+            "quorumlock_lease is unlogged: a crash or a failover frees all locks",
+            "ALTER TABLE quorumlock_lease SET LOGGED",
+        ));
+    }
+    if let Some(others) = row.try_get::<_, Option<&str>>("other_schemas")? {
+        findings.push(StoreFinding::new(
+            Severity::Warning,
+            format!(
+                "this client uses quorumlock_lease in the schema {schema}, and there is another in {}: \
+                 clients of different tables do not exclude each other",
+                printable(others)
+            ),
+            "drop all tables but one, or give the roles of all clients the same search_path",
+        ));
+    }
+    if row.try_get("is_filtered")? {
+        findings.push(StoreFinding::new(
+            Severity::Warning,
+            "a row-level security policy may hide rows of quorumlock_lease from this role: status and \
+             list would miss those locks",
+            "give the role a policy with USING (true)",
+        ));
+    }
+    if let Some(roles) = row.try_get::<_, Option<&str>>("api_roles")? {
+        findings.push(StoreFinding::new(
+            Severity::Warning,
+            format!(
+                "the API roles {roles} have access to quorumlock_lease: their users can read owner \
+                 tokens or free locks"
+            ),
+            format!("REVOKE ALL ON {schema}.quorumlock_lease FROM PUBLIC, {roles}"),
+        ));
+    }
+    Ok(findings)
+}
+
+/// What weakens a failover although every grant is committed synchronously.
+fn failover_finding(row: &Row) -> Result<Option<StoreFinding>, Error> {
+    let count = |column| row.try_get::<_, i64>(column);
+    let (severity, measured, remedy) = match row.try_get("waits_for_standbys")? {
+        false if count("standbys")? > 0 => (
+            Severity::Warning,
+            "replication is asynchronous: a standby that is promoted may lack the last grants, and \
+             grant those locks again",
+            "name the standbys that may be promoted in synchronous_standby_names",
+        ),
+        true if count("senders")? == 0 => (
+            Severity::Critical,
+            "synchronous_standby_names is set and no standby is connected: grants wait for one",
+            "start a standby, or clear synchronous_standby_names",
+        ),
+        true if count("lagging")? > 0 => (
+            Severity::Note,
+            "some standbys are not synchronous, and may lack the last grants",
+            "promote only a synchronous standby",
+        ),
+        _ => return Ok(None),
+    };
+    Ok(Some(StoreFinding::new(severity, measured, remedy)))
+}

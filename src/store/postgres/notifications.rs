@@ -1,0 +1,76 @@
+//! The task that carries a connection's bytes, and passes on what the server sends unasked.
+
+use std::future::poll_fn;
+
+use tokio::sync::oneshot;
+use tokio_postgres::AsyncMessage;
+
+use super::errors::fault;
+use super::stream::Connection;
+use crate::proto::{Fault, FaultKind};
+use crate::store::Notifier;
+
+/// Drives `connection` until it ends or the returned handle is dropped.
+///
+/// Several addresses may be tried at once, and the end of a connection that lost is no news. So
+/// the end is reported only after [`Carrier::report_end`].
+pub(super) fn spawn(connection: Connection, notifier: Notifier) -> Carrier {
+    let (chosen, is_chosen) = oneshot::channel();
+    let task = tokio::spawn(async move {
+        let why = carry(connection, &notifier).await;
+        if is_chosen.await.is_ok() {
+            notifier.disconnected(why);
+        }
+    });
+    Carrier {
+        task: task.abort_handle(),
+        chosen: Some(chosen),
+    }
+}
+
+pub(super) struct Carrier {
+    task: tokio::task::AbortHandle,
+    chosen: Option<oneshot::Sender<()>>,
+}
+
+impl Carrier {
+    pub(super) fn report_end(&mut self) {
+        if let Some(chosen) = self.chosen.take() {
+            let _ = chosen.send(());
+        }
+    }
+}
+
+impl Drop for Carrier {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn carry(mut connection: Connection, notifier: &Notifier) -> Fault {
+    loop {
+        match poll_fn(|context| connection.poll_message(context)).await {
+            Some(Ok(AsyncMessage::Notification(notification))) => {
+                if let Some(prefix) = from_hex(notification.payload()) {
+                    notifier.released(prefix);
+                }
+            }
+            // If the wait for a synchronous standby is cancelled, the server warns and then reports
+            // success. A failover could lose that commit, so its reply must not be delivered.
+            Some(Ok(AsyncMessage::Notice(it))) if it.routine() == Some("SyncRepWaitForLSN") => {
+                let detail = "a commit was not confirmed by a synchronous standby";
+                return Fault::new(FaultKind::ConnectionLost, detail);
+            }
+            Some(Ok(_)) => {}
+            Some(Err(error)) => return fault(error),
+            None => return FaultKind::ConnectionLost.into(),
+        }
+    }
+}
+
+/// The bytes that `encode(…, 'hex')` has written.
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let digits = text.as_bytes().chunks(2);
+    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    digits.map(byte).collect()
+}
