@@ -10,14 +10,14 @@
 //! interrupted with Ctrl-C, the next one takes over at once. If it dies, that takes up to a TTL.
 //!
 //! A leader that was paused may do one more thing before it notices that it no longer leads. So each
-//! of its orders carries the term, a fencing token that grows from leader to leader, and whoever gets
-//! the order refuses a smaller term than it has seen (`quorumlock::fence`).
+//! of its orders carries the term, a fencing token that grows from leader to leader, and its receiver
+//! refuses a smaller term than it has seen (`quorumlock::fence`).
 
 use std::convert::Infallible;
 use std::error::Error;
 use std::time::Duration;
 
-use quorumlock::{Client, Config, Held, Lock, RunError};
+use quorumlock::{Client, Config, Leader, Leadership, Watcher};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How long it takes at most until a dead leader is replaced.
@@ -34,14 +34,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
         (7101..=7105).map(node).collect::<Vec<_>>().join(",")
     });
     let client = Client::with_config(Config::new(nodes.split(',')).ttl(TTL))?;
-    let lock = client.lock("leader");
+    tokio::spawn(follow(client.watch("leader")?, name.clone()));
+    let campaign = client
+        .lock("leader")
+        .lead(&name, async |leader| work(leader, &name).await);
 
     // What systemd and Kubernetes send.
     let mut terminated = signal(SignalKind::terminate())?;
     println!("{name} stands");
     tokio::select! {
         // Dropping this on a signal stops the work and releases the lock.
-        hopeless = stand(&lock, &name) => return Err(hopeless.into()),
+        Err(error) = campaign => return Err(error.into()),
         interrupted = tokio::signal::ctrl_c() => interrupted?,
         _ = terminated.recv() => {}
     }
@@ -50,32 +53,26 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(client.close().await?)
 }
 
-/// Leads whenever possible. Returns an error that trying again cannot solve: a wrong setting, or nodes
-/// that reject us.
-async fn stand(lock: &Lock, name: &str) -> RunError {
-    loop {
-        match lock.run(async |held| lead(&held, name).await).await {
-            Ok(never) => match never {},
-            // The work has been stopped. Somebody else may lead by now. Try again.
-            Err(RunError::Lost(loss)) => println!("{name} steps down: {loss}"),
-            // Somebody else leads, or too few nodes answer. This comes every 30 s, after `wait`.
-            Err(RunError::Acquire(error)) if error.is_retryable() => {
-                println!("{name} waits: {error}");
-            }
-            Err(error) => return error,
-        }
-    }
-}
-
-/// What a leader does. It is stopped at an `await` when the lock is lost.
-async fn lead(held: &Held, name: &str) -> Infallible {
-    let term = held.fencing_token();
+/// What a leader does in one term. It is stopped at an `await` when the lock is lost.
+async fn work(leader: Leader, name: &str) -> Infallible {
+    let term = leader.term();
     println!("{name} leads, term {term}");
     loop {
         tokio::time::sleep(PERIOD).await;
         // Check before each step that matters: the process may have been paused.
-        if held.is_held() {
+        if leader.is_held() {
             println!("{name} is at work, term {term}");
+        }
+    }
+}
+
+/// What any process can do, candidate or not: follow who leads.
+async fn follow(mut watcher: Watcher, name: String) {
+    while let Some(change) = watcher.next().await {
+        match change {
+            Leadership::Leader { term, value } => println!("{name} sees {value} in term {term}"),
+            Leadership::Nobody => println!("{name} sees no leader"),
+            Leadership::Unknown => println!("{name} cannot tell who leads"),
         }
     }
 }

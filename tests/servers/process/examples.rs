@@ -230,15 +230,15 @@ fn a_leader_steps_down_on_loss_and_hands_over_when_it_leaves() {
     let (first, term) = news.leader();
     assert_eq!(first, "ada");
     let bob = candidate("bob", &nodes, &send);
-    news.of("bob stands");
+    news.of(&format!("bob sees ada in term {term}"));
 
     for node in nodes.iter() {
         node.probe().command(&["DEL", "quorumlock:{leader}"]);
     }
-    // The next one may lead before: a holder hears of a deletion at its next extension.
-    news.of("ada steps down: ");
     let (next, second_term) = news.leader();
     assert!(second_term > term, "{second_term} after {term}");
+
+    news.of(&format!("ada sees {next} in term {second_term}"));
 
     // An interrupted leader releases, and says so by its exit status.
     let (mut leaves, mut stays) = match next.as_str() {

@@ -174,7 +174,7 @@ fn a_nightly_job_runs_once_a_period_among_three_processes() {
         command
             .arg(name)
             .env("CRON", "*/8 * * * * *")
-            .env("AT_LEAST", "5");
+            .env("PERIOD", "8");
         Service::start(command, &nodes)
     };
     let mut hosts = ["web-1", "web-2", "web-3"].map(host);

@@ -2,43 +2,33 @@
 //!
 //! ```text
 //! scripts/cluster up
-//! AT_LEAST=5 CRON='*/10 * * * * *' cargo run --manifest-path examples/services/Cargo.toml --bin cron -- web-1
-//! AT_LEAST=5 CRON='*/10 * * * * *' cargo run --manifest-path examples/services/Cargo.toml --bin cron -- web-2
+//! PERIOD=10 CRON='*/10 * * * * *' cargo run --manifest-path examples/services/Cargo.toml --bin cron -- web-1
+//! PERIOD=10 CRON='*/10 * * * * *' cargo run --manifest-path examples/services/Cargo.toml --bin cron -- web-2
 //! ```
 //!
-//! The scheduler rings on every host at about the same time. Whoever gets the lock does the job, and
-//! leaves the lock behind it: a host whose clock is late finds it held and does nothing, although
-//! the job may be over by then. So one run a period is what comes of it as long as
+//! The scheduler fires on every host at about the same time. One host does the job and marks it as
+//! done. The others wait for it, and take over if it fails or dies.
 //!
-//! - clocks are apart by less than [`AT_LEAST`] without [`WAIT`], and the period is longer than both;
-//! - the job's host lives. If it dies, the lock runs out after its TTL, and nobody does the job again
-//!   unless another host still waits for it. Where that matters, write down what was done.
-//!
-//! For a job that is a program of its own see `quorumlock run --at-least`.
+//! For a job that is a program of its own see `quorumlock run --once-per`.
 
 use std::env;
 use std::error::Error;
+use std::io;
 use std::time::Duration;
 
-use futures::future::{Either, select};
-use quorumlock::{AcquireError, Client, Guard, Held};
+use quorumlock::{Client, Held};
 use tokio_cron_scheduler::{Job, JobScheduler};
 
-/// For how long nobody else gets the lock, however short the job is: up to `max_ttl`. Tests, which
-/// have no time, say less in a variable of this name, in seconds.
-const AT_LEAST: Duration = Duration::from_secs(30);
-
-/// How long a host waits for the lock. Not for its turn: hosts that ask at one moment may split the
-/// nodes between them, and then agree in a few round trips.
-const WAIT: Duration = Duration::from_secs(1);
+/// The time between two ticks of the schedule. The variable `PERIOD` overrides it, in seconds.
+const PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let host = env::args().nth(1).unwrap_or_else(|| "web-1".to_owned());
     let when = env::var("CRON").unwrap_or_else(|_| "0 0 2 * * *".to_owned());
-    let at_least = match env::var("AT_LEAST") {
+    let period = match env::var("PERIOD") {
         Ok(seconds) => Duration::from_secs(seconds.parse()?),
-        Err(_) => AT_LEAST,
+        Err(_) => PERIOD,
     };
     let client = services::client()?;
 
@@ -46,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let of_job = (client.clone(), host.clone());
     let job = Job::new_async(when.as_str(), move |_id, _scheduler| {
         let (client, host) = of_job.clone();
-        Box::pin(async move { once(&client, &host, at_least).await })
+        Box::pin(async move { tick(&client, &host, period).await })
     })?;
     scheduler.add(job).await?;
     scheduler.start().await?;
@@ -54,34 +44,28 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     services::told_to_end().await?;
     scheduler.shutdown().await?;
-    // A job that is still at work hears of it as of any loss.
+    // This stops a job that is still running, and another host takes over.
     Ok(client.close().await?)
 }
 
-async fn once(client: &Client, host: &str, at_least: Duration) {
-    match client.lock("nightly").wait(WAIT).acquire().await {
-        Ok(guard) => work(client, guard, host, at_least).await,
-        Err(AcquireError::Contended(_)) => println!("{host} skips: done elsewhere"),
-        // Nobody may have done it: this is one for the alerts.
-        Err(error) => println!("{host} could not ask: {error}"),
-    }
-}
-
-async fn work(client: &Client, guard: Guard, host: &str, at_least: Duration) {
-    let held = guard.held();
-    let job = std::pin::pin!(nightly(&held, host));
-    match select(guard.lost(), job).await {
-        Either::Left((loss, _job)) => println!("{host} was stopped: {loss}"),
-        // Instead of a release: the keys run out by themselves.
-        Either::Right(((), _lost)) => match client.leave(guard, at_least, "done").await {
-            Ok(_nodes) => println!("{host} is done"),
-            Err(error) => println!("{host} is done, but others may do it again: {error}"),
-        },
+async fn tick(client: &Client, host: &str, period: Duration) {
+    let job = client
+        .lock("nightly")
+        .label(host)
+        .wait(period / 2)
+        .once_per(period);
+    match job.run(|held| nightly(held, host)).await {
+        Ok(Ok(Some(()))) => println!("{host} is done"),
+        Ok(Ok(None)) => println!("{host} skips: done elsewhere"),
+        Ok(Err(error)) => println!("{host} failed, and another host may try: {error}"),
+        // The job may not have run anywhere: this is one for the alerts.
+        Err(error) => println!("{host} could not run the job: {error}"),
     }
 }
 
 /// The job. It is dropped at an `await` when the lock is lost; what it writes carries the token.
-async fn nightly(held: &Held, host: &str) {
+async fn nightly(held: Held, host: &str) -> io::Result<()> {
     println!("{host} works, token {}", held.fencing_token());
     tokio::time::sleep(Duration::from_millis(50)).await;
+    Ok(())
 }
