@@ -160,3 +160,29 @@ fn the_blocking_calls_run_once_lead_and_fill() {
     client.close().unwrap();
     assert_eq!(watcher.next(), None);
 }
+
+#[tokio::test]
+async fn without_fencing_labels_and_jobs_work_and_elections_say_why_not() {
+    let cluster = quorumlock::testing::Cluster::new(3);
+    let client = cluster
+        .client_with(cluster.config().fencing(false))
+        .unwrap();
+    let job = client.lock("job").label("web-3").once_per(HOUR);
+    let label = job.run(async |_held| client.status("job").await.map(|it| it.label));
+    assert_eq!(label.await.unwrap().unwrap(), Some(Some("web-3".into())));
+    let error = client.lock("primary").lead("me", async |_| ()).await;
+    assert!(error.unwrap_err().to_string().contains("fencing"));
+}
+
+#[tokio::test]
+async fn a_label_and_a_minimum_cover_every_lock_of_a_set_across_clients() {
+    let clients = [Client::in_memory(3), Client::in_memory(5)];
+    let set = Lock::all(clients.iter().map(|client| client.lock("ledger")));
+    let set = set.label("moving").at_least(Duration::from_secs(50));
+    set.run(async |_held| ()).await.unwrap();
+    for client in &clients {
+        let status = client.status("ledger").await.unwrap();
+        assert_eq!(status.label.as_deref(), Some("moving"));
+        assert!(status.state.left() > Some(Duration::from_secs(20)));
+    }
+}

@@ -168,3 +168,38 @@ fn a_watcher_is_not_a_waiter_and_does_not_poll() {
     run(&world, ms(4_000));
     assert_eq!(last(&log), Leadership::Unknown);
 }
+
+#[test]
+fn a_slow_node_does_not_delay_what_watchers_learn() {
+    let world = world(5);
+    let observer = process(&world, ms(30_000));
+    world.link(observer.0, 0).latency(ms(200), ms(200));
+    let (log, _watching) = watch(&world, &observer);
+    let led = Log::default();
+    let _candidates = [(); 2].map(|()| campaign(&world, &led));
+    run(&world, ms(1_500));
+    let changes = leaders(&led);
+    run(&world, ms(20));
+    assert!(leaders(&log).starts_with(&changes), "{:?}", leaders(&log));
+}
+
+/// The second value has reached one node only, and then the watcher stops hearing from that node.
+#[test]
+fn a_watcher_keeps_a_value_that_the_remaining_nodes_do_not_have_yet() {
+    let world = world(3);
+    let (leader, observer) = (process(&world, ms(30_000)), process(&world, TTL));
+    let (log, _watching) = watch(&world, &observer);
+    let network = world.clone();
+    let campaign = leader.1.lock(JOB).lead("0", async move |term| {
+        network.sleep(ms(50)).await;
+        (1..3).for_each(|node| network.link(leader.0, node).hold());
+        let _ = term.publish("1").await;
+        pending::<()>().await;
+    });
+    let _campaign = world.spawn(leader.0, campaign);
+    run(&world, ms(100));
+    world.server(0).kill();
+    run(&world, ms(100));
+    let values: Vec<_> = leaders(&log).into_iter().map(|(_, value)| value).collect();
+    assert_eq!(values, ["0", "1"]);
+}

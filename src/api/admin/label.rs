@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::api::client::Client;
-use crate::api::guard::{Guard, Label};
+use crate::api::guard::{Await, Guard, Label};
 use crate::error::{ExtendError, Loss};
 
 /// For operators.
@@ -81,6 +81,6 @@ impl Client {
         left: Duration,
         text: &str,
     ) -> Result<usize, ExtendError> {
-        guard.keep_for(left, text).await
+        guard.keep_for(left, text, Await::All).await
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::label::{Label, LabelWriter};
+use super::label::{Await, Label, LabelWriter};
 use super::{Guard, whole_millis};
 use crate::clock::Instant;
 use crate::engine::Command;
@@ -44,7 +44,10 @@ impl Drop for Extras {
             claim.hold.end(Loss::Detached);
             claim.handle.send(Command::Detach(claim.id));
         }
-        drop(self.writer.expire_after(whole_millis(left), &self.text()));
+        drop(
+            self.writer
+                .expire_after(whole_millis(left), &self.text(), Await::Quorum),
+        );
     }
 }
 
@@ -100,14 +103,19 @@ impl Guard {
 
     /// Gives up the guard, and lets the keys expire after `left` with `text` as their label. Returns
     /// the number of nodes that have set that expiry.
-    pub(crate) async fn keep_for(self, left: Duration, text: &str) -> Result<usize, ExtendError> {
+    pub(crate) async fn keep_for(
+        self,
+        left: Duration,
+        text: &str,
+        wait: Await,
+    ) -> Result<usize, ExtendError> {
         let until = self.first.core.source().clock.now().after(left);
         let label = self.label().await.map_err(ExtendError::Lost)?;
         let is_covered = self.cover(left).await?;
         self.leave().await.map_err(ExtendError::Lost)?;
         let nodes = label.writer.nodes();
         let left = whole_millis(until.since(nodes.now()));
-        let confirmed = label.writer.expire_after(left, text).await;
+        let confirmed = label.writer.expire_after(left, text, wait).await;
         match is_covered || confirmed >= nodes.quorum().needed() {
             true => Ok(confirmed),
             false => Err(ExtendError::Unconfirmed),
@@ -118,7 +126,7 @@ impl Guard {
     pub(super) async fn release_after(self, left: Duration) -> Result<(), ReleaseError> {
         let text = self.extras.get().map(Extras::text).unwrap_or_default();
         let nodes = self.first.core.source().names.len();
-        match self.keep_for(left, &text).await {
+        match self.keep_for(left, &text, Await::Quorum).await {
             Ok(_) => Ok(()),
             Err(ExtendError::Lost(loss)) => Err(ReleaseError::Lost(loss)),
             Err(ExtendError::Unconfirmed | ExtendError::Invalid(_)) => {

@@ -105,7 +105,7 @@ impl Announcement {
 
 /// How many replies a write waits for.
 #[derive(Clone, Copy)]
-enum Await {
+pub(crate) enum Await {
     Quorum,
     All,
 }
@@ -222,12 +222,13 @@ impl LabelWriter {
         &self,
         left: Duration,
         text: &str,
+        wait: Await,
     ) -> impl Future<Output = usize> + use<> {
         if self.text().is_some() {
             // Nobody leads under a lock that has no holder.
             drop(self.announce(&self.advance(None), 0));
         }
-        self.send_label(Some(truncate(text)), left, true, Await::All)
+        self.send_label(Some(truncate(text)), left, true, wait)
     }
 
     /// Sends `state` immediately. The future counts the nodes that confirm it.

@@ -27,7 +27,7 @@ pub(crate) use extend::whole_millis;
 use extras::Extras;
 pub use held::Held;
 pub use label::Label;
-pub(crate) use label::{Announcement, MAX_LABEL_BYTES};
+pub(crate) use label::{Announcement, Await, MAX_LABEL_BYTES};
 use link::LossLink;
 pub use lost::Lost;
 

@@ -96,13 +96,8 @@ impl Observer {
             let keys = keys.iter().cloned().zip(restarted);
             let keys = keys.map(|(key, fault)| verdict::discount_restarted(key, fault));
             let observation = Observation::new(keys.collect(), &announcements);
-            let is_conclusive = match observation.state {
-                LockState::Held { .. } if self.interest == Interest::Leader => {
-                    observation.announcement.is_some()
-                }
-                LockState::Split | LockState::Unknown => false,
-                _ => true,
-            };
+            // An announcement that this quorum lacks is still being written, and will notify again.
+            let is_conclusive = !matches!(observation.state, LockState::Split | LockState::Unknown);
             if is_conclusive || pending.is_empty() {
                 return observation;
             }

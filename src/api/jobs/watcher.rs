@@ -161,13 +161,16 @@ impl WatchState {
             LockState::Unknown => return Some(Leadership::Unknown),
             _ => return Some(Leadership::Nobody),
         }
-        let seen = observation.announcement.as_ref()?;
+        // Nodes that restart lose the record until its next refresh, which changes no leader.
+        let known = self.latest.as_ref();
+        let known = known.filter(|it| Some(it.owner) == observation.state.owner());
+        let seen = observation.announcement.as_ref().or(known)?.clone();
         let latest = self.latest.get_or_insert_with(|| seen.clone());
         if seen.term < latest.term {
             return None;
         }
         if (seen.term, seen.revision) > (latest.term, latest.revision) {
-            *latest = seen.clone();
+            *latest = seen;
         }
         let term = FencingToken::from_u64(latest.term);
         let leader = |value| Leadership::Leader { term, value };
