@@ -60,6 +60,7 @@ impl Config {
             restart_guard,
             restart_delay,
             fencing: given.fencing,
+            queue: given.queue,
             given: given.clone(),
         };
         settings.terms(None, settings.auto_extend)?;

@@ -32,6 +32,7 @@ pub(crate) struct Settings {
     pub(crate) restart_guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) fencing: bool,
+    pub(crate) queue: bool,
     /// As they were given, for messages.
     pub(super) given: Values,
 }

@@ -192,4 +192,10 @@ settings! {
     /// Without it guards have [`FencingToken::NONE`](crate::FencingToken::NONE). All clients of one
     /// lock must agree on it.
     "fencing" fencing(bool): bool = true, OrZero, [];
+
+    /// Whether clients that wait for a lock get it in order of arrival, on Redis and Valkey. Default: yes.
+    ///
+    /// Without the queue every release wakes all waiting clients, and a random one wins. Clients with and
+    /// without it can share a lock.
+    "queue" queue(bool): bool = true, OrZero, ["fair", "fifo"];
 }

@@ -47,6 +47,7 @@ impl Connection {
             } => self.on_reply(id, op, reply, sent, now)?,
             Output::Released(release, reply) => self.on_release_reply(release, reply, now)?,
             Output::Retry(release) => self.pending_releases.push(release, now),
+            Output::Queue(key, message) => self.emit(Event::Queue { key, message }, false),
             Output::Identified(identity) => self.on_identity(identity, now),
             // Messages may still arrive for a key that is no longer wanted.
             Output::Subscribed(key) => {

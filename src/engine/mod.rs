@@ -10,6 +10,7 @@
 //! | [`record`] | the state of one lock: its round, its lease, its pending releases, its contention |
 //! | [`table`] | all records, by id and by key |
 //! | [`waiters`] | the pending `acquire` calls, and their order in each lock's wait queue |
+//! | [`inbox`] | the client's channel, on which the nodes announce its turns |
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`outbox`] | requests, log notices and metrics on their way out |
@@ -27,12 +28,14 @@ use tokio::sync::oneshot;
 use crate::clock::{Clock, Instant};
 use crate::error::{AcquireError, Loss};
 use crate::hash::FastMap;
+use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{AdminOp, Event, NodeIdentity, Op, Reply, Request, RequestId};
 
 mod alarms;
 mod command;
 mod hold;
 mod id;
+mod inbox;
 mod lock;
 mod meters;
 mod nodes;
@@ -144,9 +147,8 @@ impl Engine {
         self.watchers.on_event(node, &event);
         match event {
             Event::Reply { id, reply } => self.on_reply(node, id, reply, now),
-            Event::Subscribed(key) => {
-                self.with_key(&key, now, |lock| lock.on_subscribed(node, now));
-            }
+            Event::Subscribed(key) => self.on_subscribed(node, &key, now),
+            Event::Queue { key, message } => self.on_queue_message(node, &key, message, now),
             Event::Notification { key, notification } => {
                 self.with_key(&key, now, |lock| {
                     lock.on_notification(node, notification, now)
@@ -403,6 +405,32 @@ impl Engine {
         }
     }
 
+    fn on_subscribed(&mut self, node: usize, key: &[u8], now: Instant) {
+        let inbox = self.parts.inbox.as_mut();
+        if !inbox.is_some_and(|inbox| inbox.on_subscribed(node, key)) {
+            return self.with_key(key, now, |lock| lock.on_subscribed(node, now));
+        }
+        for id in self.table.ids_where(|record| record.contention.is_some()) {
+            self.with_lock(id, now, |lock| lock.check_place(now));
+        }
+    }
+
+    fn on_queue_message(&mut self, node: usize, key: &[u8], message: QueueMessage, now: Instant) {
+        if let Some(id) = self.table.find(key) {
+            self.with_lock(id, now, |lock| lock.on_queue_message(node, message, now));
+        } else if let (QueueMessage::Turn { .. }, Some(inbox)) = (message, &self.parts.inbox) {
+            // The node has missed that this client left, so the turn is passed on.
+            let (key, op) = (
+                key.into(),
+                QueueOp::Leave {
+                    client: inbox.client(),
+                },
+            );
+            let id = self.parts.outbox.new_id(LockId::NONE);
+            self.parts.outbox.send(node, id, Op::Queue { key, op });
+        }
+    }
+
     fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
         if self.parts.nodes.on_reply(node, &reply, now) {
             self.parts.report_node_states(now);
@@ -434,6 +462,9 @@ impl Engine {
         let before = self.parts.nodes.availability(now);
         let had_quorum = self.parts.nodes.quorum_answers();
         effects(self);
+        if let (Link::Connecting(_) | Link::Down(_), Some(inbox)) = (&link, &mut self.parts.inbox) {
+            inbox.on_disconnect(node);
+        }
         self.parts.nodes.set_link(node, link, now);
         self.parts.report_node_states(now);
         if had_quorum && !self.parts.nodes.quorum_answers() {

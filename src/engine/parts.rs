@@ -1,6 +1,7 @@
 //! The parts of the engine that all locks use. They are lent to each state transition, beside the lock's record.
 
 use super::id::{LockId, WaiterId};
+use super::inbox::Inbox;
 use super::nodes::Nodes;
 use super::outbox::Outbox;
 use super::scheduler::Scheduler;
@@ -38,6 +39,8 @@ pub(crate) struct Parts {
     /// Chooses the fencing tokens that rounds propose (P9).
     pub(super) proposals: Proposals,
     pub(super) waiters: Waiters,
+    /// `None` if waiting clients do not queue on the nodes.
+    pub(super) inbox: Option<Inbox>,
     pub(super) scheduler: Scheduler,
     pub(super) timers: Timers<Due>,
     pub(super) outbox: Outbox,
@@ -55,6 +58,7 @@ impl Parts {
         let quorum = Quorum::of(config.names.len());
         Parts {
             nodes: Nodes::new(&config, quorum, clock.now()),
+            inbox: (config.queue_prefix.clone()).map(|prefix| Inbox::new(prefix, quorum)),
             proposals: Proposals::new(quorum.nodes(), config.max_ttl),
             config,
             quorum,

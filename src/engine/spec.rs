@@ -65,6 +65,8 @@ pub(crate) struct Terms {
 pub(crate) struct EngineConfig {
     /// The names of the nodes, in the order of the node list.
     pub(crate) names: Arc<[Arc<str>]>,
+    /// The prefix of all keys if waiting clients queue on the nodes (P32), and `None` otherwise.
+    pub(crate) queue_prefix: Option<Arc<[u8]>>,
     pub(crate) guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) drift: Drift,

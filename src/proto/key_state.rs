@@ -57,6 +57,7 @@ impl KeyState {
                 holders: None,
                 left,
             },
+            Some(owner) if owner.is_reservation() => KeyState::Absent,
             Some(owner) => KeyState::Lock {
                 owner: OwnerId(owner.head()),
                 left,

@@ -26,6 +26,7 @@ pub(crate) mod json;
 pub(crate) mod key;
 mod key_state;
 mod owner;
+pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod register;
 pub(crate) mod side_keys;
@@ -108,6 +109,8 @@ pub(crate) enum Op {
         owner: OwnerToken,
         tell: bool,
     },
+    /// An operation on the lock's queue of waiting clients (P32). Only Redis nodes are sent one.
+    Queue { key: Arc<[u8]>, op: queue::QueueOp },
     /// Deliver notifications for the key, over this connection and all that follow (P12). The reply is
     /// [`Reply::Done`], and [`Event::Subscribed`] follows when the subscription is active.
     Subscribe { key: Arc<[u8]> },
@@ -134,6 +137,7 @@ impl Op {
             | Op::Release { key, .. }
             | Op::SetWriterIntent { key, .. }
             | Op::ClearWriterIntent { key, .. }
+            | Op::Queue { key, .. }
             | Op::Subscribe { key }
             | Op::Unsubscribe { key } => Some(key),
             Op::RecordFounders { .. } | Op::Admin(_) => None,
@@ -145,6 +149,10 @@ impl Op {
         matches!(
             self,
             Op::Grant { .. }
+                | Op::Queue {
+                    op: queue::QueueOp::Grant { .. },
+                    ..
+                }
                 | Op::Extend { .. }
                 | Op::Admin(
                     AdminOp::Read(_)
@@ -167,6 +175,14 @@ pub(crate) enum Reply {
     Held {
         contender: Option<ContenderId>,
         left: Option<Duration>,
+    },
+    /// As [`Reply::Held`], and the client has a place in the lock's queue (P32).
+    Queued {
+        contender: Option<ContenderId>,
+        /// When the client should check again if it hears nothing.
+        left: Option<Duration>,
+        /// Whether the holder will not wake the queue, so that the client must subscribe to the lock (P33).
+        watch: bool,
     },
     /// The register now stores this number; `None`: the key is not ours any more.
     Raised(Option<u64>),
@@ -247,6 +263,11 @@ pub(crate) enum Event {
     Notification {
         key: Arc<[u8]>,
         notification: Notification,
+    },
+    /// A message on the client's own channel about the lock with this key (P32).
+    Queue {
+        key: Vec<u8>,
+        message: queue::QueueMessage,
     },
     /// The node has lost its data under a live connection. Comes before the answers that were given
     /// without it.

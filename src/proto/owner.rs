@@ -15,6 +15,9 @@ pub(crate) struct OwnerToken {
 /// The first four bytes that all owner tokens of a lock set have in common.
 pub(crate) type Head = OnceLock<[u8; 4]>;
 
+/// The scripts know this as the digits `51e0e1`.
+const WAKES_QUEUE: [u8; 3] = [0x51, 0xe0, 0xe1];
+
 impl OwnerToken {
     /// The length of its text.
     pub(crate) const DIGITS: usize = 40;
@@ -65,6 +68,21 @@ impl OwnerToken {
         OwnerToken { shared, ..self }
     }
 
+    /// The same token, marked as that of a client whose release wakes the lock's queue (P33).
+    pub(crate) fn waking_queue(mut self) -> Self {
+        self.bytes[4..7].copy_from_slice(&WAKES_QUEUE);
+        self
+    }
+
+    pub(crate) fn wakes_queue(&self) -> bool {
+        self.bytes[4..7] == WAKES_QUEUE
+    }
+
+    /// Whether this value of a lock's key is no holder's, but reserves the lock for a waiting client (P32).
+    pub(crate) fn is_reservation(&self) -> bool {
+        self.bytes[..11] == [0xff; 11]
+    }
+
     pub(crate) fn is_shared(&self) -> bool {
         self.shared
     }
@@ -81,7 +99,6 @@ impl OwnerToken {
     }
 
     /// The last eight bytes, which differ even within a lock set.
-    #[cfg(feature = "etcd")]
     pub(crate) fn tail(&self) -> u64 {
         let tail = self.bytes.last_chunk().copied();
         u64::from_be_bytes(tail.unwrap_or_default())

@@ -5,6 +5,11 @@ pub(crate) fn readers_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":readers"].concat()
 }
 
+/// The key of the sorted set of clients that wait for the lock (P32).
+pub(crate) fn queue_key(lock_key: &[u8]) -> Vec<u8> {
+    [lock_key, b":queue"].concat()
+}
+
 /// The key of the label: `<owner token> <text>`.
 pub(crate) fn label_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":label"].concat()

@@ -132,6 +132,11 @@ impl Acquisition {
     }
 }
 
+/// The longest time between two checks of a waiter.
+pub(crate) fn check_interval(ttl: Duration) -> Duration {
+    POLL.max(ttl / 3)
+}
+
 /// When to check a held lock again if no notification arrives. An expiry publishes nothing, so this is when the
 /// holder's keys have expired on a quorum.
 pub(crate) fn next_check(
@@ -141,7 +146,7 @@ pub(crate) fn next_check(
     rtt: Duration,
     random: u64,
 ) -> Instant {
-    let poll = POLL.max(ttl / 3);
+    let poll = check_interval(ttl);
     let free = free.map_or(poll, |free| free + MILLISECOND + fraction(rtt * 2, random));
     now.after(free.min(poll))
 }

@@ -88,6 +88,15 @@ impl Contest {
         }
     }
 
+    /// When the first of the keys that have refused the round expires.
+    pub(crate) fn earliest_expiry(&self) -> Option<Duration> {
+        self.refusals
+            .iter()
+            .flatten()
+            .filter_map(|it| it.left)
+            .min()
+    }
+
     /// The time until a quorum of nodes is free, given that `ours` of them are already.
     fn free(&self, ours: usize, left: impl Iterator<Item = Option<Duration>>) -> Option<Duration> {
         let mut left: SmallVec<[Duration; 5]> = left.flatten().collect();

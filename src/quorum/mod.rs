@@ -42,7 +42,7 @@ pub(crate) mod schedule;
 mod tests;
 pub(crate) mod timing;
 
-pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, next_check};
+pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, check_interval, next_check};
 pub use backoff::Jitter;
 pub(crate) use backoff::Retry;
 pub(crate) use clock_monitor::ClockMonitor;

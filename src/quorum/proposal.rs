@@ -81,13 +81,9 @@ impl Proposals {
 
     /// The next proposal for a register. Zero, which is none, before any node has told its time.
     pub(crate) fn next(&mut self, register: u16, now: Instant) -> u64 {
-        let mut offsets: SmallVec<[i64; 5]> =
-            self.offsets.iter().flatten().map(Offset::middle).collect();
-        offsets.sort_unstable();
-        let Some(&median) = offsets.get(offsets.len() / 2) else {
+        let Some(time) = self.node_nanos(now).map(number) else {
             return 0;
         };
-        let time = number(signed(now.as_nanos()).saturating_add(median));
         let known = &mut self.known[usize::from(register) % REGISTERS];
         let next = time.max(known.saturating_add(BLOCK));
         if next >= LARGEST {
@@ -95,6 +91,21 @@ impl Proposals {
         }
         *known = next;
         next
+    }
+
+    /// The time since 1970 at the moment `at`, by the median of the nodes' clocks.
+    fn node_nanos(&self, at: Instant) -> Option<i64> {
+        let mut offsets: SmallVec<[i64; 5]> =
+            self.offsets.iter().flatten().map(Offset::middle).collect();
+        offsets.sort_unstable();
+        let median = offsets.get(offsets.len() / 2)?;
+        Some(signed(at.as_nanos()).saturating_add(*median))
+    }
+
+    /// The same in microseconds, which order the waiting clients (P32). `None` before any node has told its time.
+    pub(crate) fn node_micros(&self, at: Instant) -> Option<u64> {
+        // Twice this must be exact as a score, which a clock after the year 2112 would not be.
+        Some((self.node_nanos(at)?.max(0) as u64 / 1_000).min(LARGEST / 2 - 1))
     }
 
     /// A register stores `number`, as some node says.

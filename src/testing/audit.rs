@@ -104,8 +104,14 @@ fn asked<'a>(words: &[&'a [u8]]) -> Option<(Script, &'a [u8], &'a [u8])> {
         [b"EVAL" | b"EVALSHA", script, keys, key, rest @ ..] => {
             let keys: usize = std::str::from_utf8(keys).ok()?.parse().ok()?;
             let owner = rest.get(keys.checked_sub(1)?)?;
-            let script = Script::find(script).filter(|it| *it != Script::Label);
-            Some((script?, key, owner))
+            let script = match Script::find(script)? {
+                Script::Label | Script::Requeue | Script::Leave => return None,
+                Script::QueueGrant => Script::Grant,
+                Script::QueueShare => Script::Share,
+                Script::QueueRelease => Script::Release,
+                script => script,
+            };
+            Some((script, key, owner))
         }
         _ => None,
     }

@@ -6,6 +6,17 @@ use super::redis::{Redis, Session};
 use super::resp;
 pub use super::rng::Rng as Chance;
 use crate::clock::Instant;
+use crate::store::redis::Script;
+
+/// The connection that [`Bare::listen`] subscribes.
+const LISTENER: u64 = u64::MAX;
+
+/// The text of the library's script with this name, as it is sent. It is empty for an unknown name.
+#[must_use]
+pub fn script_text(name: &str) -> &'static str {
+    let script = Script::ALL.into_iter().find(|it| format!("{it:?}") == name);
+    script.map_or("", Script::text)
+}
 
 /// A server with one connection, which is told the time.
 #[derive(Clone, Debug)]
@@ -25,6 +36,29 @@ impl Bare {
         redis.version = version.to_owned();
         let session = Session::new(connection);
         Bare { redis, session }
+    }
+
+    /// Subscribes a second connection to `channel`, or unsubscribes it.
+    pub fn listen(&mut self, channel: &[u8], listens: bool) {
+        let command: &[u8] = if listens {
+            b"SUBSCRIBE"
+        } else {
+            b"UNSUBSCRIBE"
+        };
+        let _ = self
+            .redis
+            .call(&mut Session::new(LISTENER), &[command, channel]);
+        self.redis.pushed.clear();
+    }
+
+    /// The messages that the second connection has been sent since the last call.
+    #[must_use]
+    pub fn take_messages(&mut self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for (_, message) in self.redis.pushed.drain(..) {
+            message.write(false, &mut out);
+        }
+        out
     }
 
     /// The reply to one command, with its notifications, executed at the Unix time `time`.

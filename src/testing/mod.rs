@@ -34,6 +34,7 @@ mod journal;
 mod network;
 mod node;
 mod pipe;
+mod queue_scripts;
 mod redis;
 mod resp;
 mod rng;

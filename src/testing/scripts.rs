@@ -1,5 +1,6 @@
 //! The scripts of this library, line by line in Rust: a server in memory has no Lua.
 
+use super::queue_scripts::{leave, queue_grant, queue_release, requeue};
 use super::redis::{Answer, Error, Redis, Session};
 use super::resp::Reply;
 use crate::proto::record::Record;
@@ -12,7 +13,7 @@ pub(super) struct Call<'a> {
 }
 
 /// What stands in the key of a lock that is shared.
-const SHARED: &[u8] = &[b'0'; 40];
+pub(super) const SHARED: &[u8] = &[b'0'; 40];
 
 /// Runs the script with this text. `KEYS` and `ARGV` go in.
 pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
@@ -23,21 +24,26 @@ pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8
         Some(Script::Extend) => extend(call, keys, argv),
         Some(Script::Release) => release(call, keys, argv),
         Some(Script::Share) => share(call, keys, argv),
-        Some(Script::Force) => force(call, keys),
+        Some(Script::Force) => force(call, keys, argv),
         Some(Script::Record) => record(call, keys, argv),
         Some(Script::Label) => label(call, keys, argv),
+        Some(Script::QueueGrant) => queue_grant(call, keys, argv, grant),
+        Some(Script::QueueShare) => queue_grant(call, keys, argv, share),
+        Some(Script::QueueRelease) => queue_release(call, keys, argv),
+        Some(Script::Requeue) => requeue(call, keys, argv),
+        Some(Script::Leave) => leave(call, keys, argv),
         None => Err("ERR a script that is not of this library".into()),
     }
 }
 
 impl Call<'_> {
     /// `redis.call`. An error ends the script; what was written stays.
-    fn call(&mut self, words: &[&[u8]]) -> Answer {
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> Answer {
         self.redis.call(self.session, words)
     }
 
     /// The first 41 bytes of a text, which are more than an owner token has.
-    fn owner(&mut self, key: &[u8]) -> Result<Vec<u8>, Error> {
+    pub(super) fn owner(&mut self, key: &[u8]) -> Result<Vec<u8>, Error> {
         Ok(text(self.call(&[b"GETRANGE", key, b"0", b"40"])?))
     }
 
@@ -49,7 +55,7 @@ impl Call<'_> {
         self.call(&[b"ZADD", key, format!("{score:.0}").as_bytes(), b"t"])
     }
 
-    fn left(&mut self, key: &[u8]) -> Result<i64, Error> {
+    pub(super) fn left(&mut self, key: &[u8]) -> Result<i64, Error> {
         Ok(int(&self.call(&[b"PTTL", key])?))
     }
 }
@@ -105,7 +111,7 @@ fn extend(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     Ok(Reply::Int(2))
 }
 
-fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
+pub(super) fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     let key = keys[0];
     let owner = script.owner(key)?;
     let mut deleted = 0;
@@ -174,7 +180,7 @@ fn share(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     if join && there {
         let parts = vec![Reply::bulk(me), Reply::Int(left as i64)];
         return Ok(Reply::Array(parts));
-    } else if join && script.left(wish)? != -2 {
+    } else if join && !wish.is_empty() && script.left(wish)? != -2 {
         let owner = script.call(&[b"GETRANGE", wish, b"0", b"40"])?;
         return Ok(Reply::Array(vec![owner, Reply::Int(script.left(wish)?)]));
     } else if argv[2] == b"stay" && !there {
@@ -231,7 +237,7 @@ fn raise(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     Ok(whole(token))
 }
 
-fn force(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
+fn force(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     let owner = script.owner(keys[0])?;
     let left = Reply::Int(script.left(keys[0])?);
     let label = script.call(&[b"GETRANGE", keys[1], b"0", b"300"]);
@@ -239,6 +245,7 @@ fn force(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
     if owner.len() == 40 && owner.iter().all(digits) {
         script.call(&[b"DEL", keys[0]])?;
         let _ = script.call(&[b"PUBLISH", keys[0], b"1 freed"]);
+        let _ = script.call(&[b"PUBLISH", argv[0], &[b"1 forced ", keys[0]].concat()]);
     }
     let label = label.unwrap_or_else(Reply::Error);
     Ok(Reply::Array(vec![Reply::Bulk(owner), left, label]))
@@ -341,14 +348,14 @@ impl Call<'_> {
     }
 }
 
-fn double(reply: &Reply) -> f64 {
+pub(super) fn double(reply: &Reply) -> f64 {
     match reply {
         Reply::Double(number) => *number,
         _ => 0.0,
     }
 }
 
-fn text(reply: Reply) -> Vec<u8> {
+pub(super) fn text(reply: Reply) -> Vec<u8> {
     match reply {
         Reply::Bulk(bytes) => bytes,
         Reply::Text(text) => text.into_bytes(),
@@ -356,7 +363,7 @@ fn text(reply: Reply) -> Vec<u8> {
     }
 }
 
-fn int(reply: &Reply) -> i64 {
+pub(super) fn int(reply: &Reply) -> i64 {
     match reply {
         Reply::Int(number) => *number,
         _ => 0,
@@ -364,7 +371,7 @@ fn int(reply: &Reply) -> i64 {
 }
 
 /// `tonumber`
-fn number(text: &[u8]) -> f64 {
+pub(super) fn number(text: &[u8]) -> f64 {
     let text = std::str::from_utf8(text).unwrap_or_default();
     text.parse().unwrap_or(0.0)
 }

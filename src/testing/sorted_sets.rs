@@ -20,6 +20,10 @@ impl Redis {
             }
             ("ZCARD", []) => Ok(Reply::Int(count as i64)),
             ("ZRANGE", [from, to, b"WITHSCORES"]) => range(scores, integer(from)?, integer(to)?),
+            ("ZRANGE", [b"0", b"-1"]) => {
+                let members = scores.into_iter().flat_map(BTreeMap::keys);
+                Ok(Reply::Array(members.map(Reply::bulk).collect()))
+            }
             ("ZADD", [options @ .., score, member]) => self.add(key, options, (score, member)),
             ("ZREM", [member]) => self.keep(key, |of, _| of != *member),
             ("ZREMRANGEBYSCORE", [b"-inf", end]) => {

@@ -54,6 +54,7 @@ mod new_client;
 mod new_set;
 mod plots;
 mod programs;
+mod queue;
 mod release;
 mod replay;
 mod rounds;

@@ -21,8 +21,9 @@ fn waiter(world: &World, who: &(ProcessId, Client)) -> Task<Guard> {
     world.spawn(who.0, async move { lock.acquire().await.unwrap() })
 }
 
+/// How many clients each node would wake, in its queue or on the lock's channel.
 fn listeners(world: &World) -> Vec<usize> {
-    let server = |node| world.server(node).listeners(JOB);
+    let server = |node| world.server(node).queued(JOB) + world.server(node).listeners(JOB);
     (0..world.nodes()).map(server).collect()
 }
 
@@ -238,7 +239,9 @@ fn take_turns(world: &World, processes: usize, time: Duration, how: fn(Config) -
 #[test]
 fn processes_take_turns_with_short_gaps_and_few_requests() {
     for processes in [2, 8, 16] {
-        for how in [|config| config, |config: Config| config.fencing(false)] {
+        let ways: [fn(Config) -> Config; 3] =
+            [|it| it, |it| it.fencing(false), |it| it.queue(false)];
+        for how in ways {
             let world = world(5);
             let turns = take_turns(&world, processes, ms(3_000), how);
             let Turns {

@@ -146,16 +146,20 @@ impl LockContext<'_> {
         };
         let contended =
             (self.contention()).is_some_and(|it| it.on_round_start(round.contender_id()));
+        let place = self.place_for_round(now);
         match is_duplicate {
             true => round.refuse(self.parts.quorum),
-            false => round.send(contended, self.parts, now),
+            false => round.send(contended, place, self.parts, now),
         }
+        self.on_round_sent(&round);
         self.record.state = State::Acquiring(round);
         self.evaluate_round(now);
     }
 
     pub(super) fn on_vote(&mut self, node: usize, reply: Reply, now: Instant) {
-        if let (Reply::Held { .. }, Some(contention)) = (&reply, self.contention()) {
+        if let (Reply::Held { .. } | Reply::Queued { .. }, Some(contention)) =
+            (&reply, self.contention())
+        {
             contention.on_refusal(node);
         }
         let Some(round) = self.record.round_mut() else {
@@ -225,6 +229,7 @@ impl LockContext<'_> {
             self.roll_back(&round, now);
             return self.serve_next(now);
         };
+        let had_to_wait = first.rounds() > 0;
         let lease = Lease::new(&round, first.spec.clone(), deadline, token, self.parts, now);
         self.record.state = State::Held(lease);
         self.record.refusal = None;
@@ -233,6 +238,7 @@ impl LockContext<'_> {
             contention.on_granted(is_reader, now);
         }
         self.clear_writer_intent(false);
+        self.on_turn_taken(&round, had_to_wait);
         self.deliver(round.tally().granted().len(), now);
         self.answer_overdue(now);
         self.resume_queue(now);

@@ -80,6 +80,12 @@ impl LockContext<'_> {
             }
         }
         if let Some((reply, result)) = extended.reply {
+            // This may have been the extension of a downgrade, which lets waiting readers in.
+            if self.record.is_reader
+                && (self.record.lease()).is_some_and(|it| !it.hold().spec().shared)
+            {
+                self.wake_queue(self.parts.quorum.all());
+            }
             answer(reply, result);
         }
     }

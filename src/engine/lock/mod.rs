@@ -14,6 +14,7 @@
 //! |---|---|---|
 //! | [`acquire`] | the call | the guard |
 //! | [`wait`] | a refusal | the next round, or an error |
+//! | [`queue`] | a refusal | this client's turn among all clients |
 //! | [`hold`] | the grant | extensions, or a loss |
 //! | [`release`] | the end of a hold | a hand-over, or the deletion of the keys |
 //!
@@ -32,6 +33,7 @@ use crate::proto::{Reply, RequestId};
 
 mod acquire;
 mod hold;
+mod queue;
 mod release;
 mod shared;
 mod ticket;
@@ -84,6 +86,7 @@ impl<'a> LockContext<'a> {
 
     /// Routes a node's reply to the request that waits for it.
     pub(super) fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
+        self.track_reply(node, id, &reply);
         match &mut self.record.state {
             State::Acquiring(round) if round.id() == id => return self.on_vote(node, reply, now),
             State::Acquiring(round) if round.is_raise(id) => {

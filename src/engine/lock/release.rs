@@ -65,6 +65,7 @@ impl LockContext<'_> {
         ));
         if let Some(contention) = &mut self.record.contention {
             contention.refresh(now);
+            contention.membership().go_to_back(now);
         }
         self.parts.scheduler.push_release(self.id);
         self.serve_next(now);
@@ -109,6 +110,8 @@ impl LockContext<'_> {
         let Some(index) = releases.iter().position(|it| it.id() == Some(id)) else {
             return;
         };
+        let found_no_key =
+            releases[index].ends_lease() && matches!(reply, Reply::Released { deleted: false, .. });
         if releases[index].on_reply(node, reply, has_vote, self.parts, now) {
             releases.remove(index);
             if releases.is_empty() {
@@ -116,13 +119,16 @@ impl LockContext<'_> {
                 *releases = ThinVec::new();
             }
         }
+        if found_no_key {
+            self.wake_queue([node].into_iter().collect());
+        }
         let quorum = self.parts.quorum;
         if let (&Reply::Released { listeners, .. }, Some(main)) = (reply, self.main_record())
             && (listeners > 0 || main.contention.is_some())
         {
             let contention = main
                 .contention
-                .get_or_insert_with(|| Contention::new(quorum));
+                .get_or_insert_with(|| Contention::new(quorum, now));
             contention.on_released(id, node, listeners, now);
         }
     }
@@ -137,6 +143,7 @@ impl LockContext<'_> {
             self.release_keys(Loss::Closed, None, now);
         }
         self.clear_writer_intent(true);
+        self.leave_queue();
         self.record.state = State::Free;
     }
 }

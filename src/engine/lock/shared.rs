@@ -80,8 +80,10 @@ impl LockContext<'_> {
 
     /// A round has ended without a refusal, so the callers who waited for its result go on.
     pub(in crate::engine) fn resume_queue(&mut self, now: Instant) {
+        // Callers who wait for a turn go on as well, if the reader has used up the client's place.
+        let lost_place = self.has_lost_place();
         let state = self.main_record().map(|main| &main.state);
-        if !matches!(state, Some(State::Waiting { listens: false, .. })) {
+        if !matches!(state, Some(&State::Waiting { listens, .. }) if !listens || lost_place) {
             return;
         }
         if self.record.is_reader {
@@ -162,7 +164,7 @@ impl LockContext<'_> {
             return;
         };
         let contention = &mut self.record.contention;
-        (contention.get_or_insert_with(|| Contention::new(parts.quorum))).set_intent();
+        (contention.get_or_insert_with(|| Contention::new(parts.quorum, now))).set_intent();
         let intent = Op::SetWriterIntent {
             key: Arc::clone(&self.record.key),
             owner,

@@ -1,14 +1,13 @@
 //! Waiting for a lock that a round could not get (P12).
 //!
 //! ```text
-//!   on_round_failed ─► on_refused ─┬─► subscribe, and try once more
-//!                                  ├─► await_release ─► on_notification* ─► on_hint ─► sleep_until ─► end_wait
+//!   on_round_failed ─► on_refused ─┬─► enter the nodes' queue or subscribe, and try once more
+//!                                  ├─► await_release ─► a turn (queue.rs), or on_hint ─► end_wait
 //!                                  ├─► sleep_until ─► end_wait, which schedules the next round
 //!                                  └─► give_up, and on to the next caller
 //! ```
-//!
-//! Nodes notify their subscribers when a lock is released or taken. A notification is only a hint of when to
-//! try, and never counts as a vote.
+//! Where there is no queue of clients, nodes notify all subscribers of a lock when it is released or taken. A
+//! notification is only a hint of when to try, and never counts as a vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +16,10 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::id::WaiterId;
+use crate::engine::inbox::Inbox;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
-use crate::engine::record::{Contention, Refusal, State};
+use crate::engine::record::{Contention, Queued, Refusal, State};
 use crate::engine::waiters::Waiter;
 use crate::engine::wake::answer;
 use crate::error::Vote;
@@ -39,6 +39,7 @@ impl LockContext<'_> {
         if let Some(sample) = round.rtt_sample(now).filter(|_| contended) {
             self.parts.rtt.record(sample);
         }
+        self.on_turn_failed(&round, contended, now);
         self.roll_back(&round, now);
         if round.attaches() {
             return self.on_ticket_refused(round.owner(), refusal, now);
@@ -79,18 +80,14 @@ impl LockContext<'_> {
         if self.record.is_reader {
             return self.on_reader_refused(refusal, contest);
         }
-        let contention = self.record.contention.as_deref();
-        let failed = Failed {
-            why: refusal.why(),
-            contest,
-            subscribed: contention.is_some_and(Contention::is_subscribed),
-            listening: contention.is_some_and(Contention::is_listening),
-            freed: contention.is_some_and(Contention::was_released),
-            rtt: self.parts.rtt.mean(),
+        let queued = if self.has_place() {
+            refusal.queued()
+        } else {
+            Queued::No
         };
         // If readers hold the lock, an overdue reader may still get it, so overdue callers are answered only
         // once it is clear that a writer goes on waiting ahead of them.
-        let by_readers = refusal.is_by_readers();
+        let (why, by_readers) = (refusal.why(), refusal.is_by_readers());
         self.record.refusal = Some(Box::new(refusal));
         if !by_readers {
             self.answer_overdue(now);
@@ -99,6 +96,9 @@ impl LockContext<'_> {
             if by_readers && self.is_first_a_reader() {
                 return self.schedule_round(now);
             }
+            let is_patient = self.first_waiter().is_some_and(|it| it.is_patient(now));
+            let uses_queue = is_patient && contest.is_some() && self.use_queue(now);
+            let failed = self.describe_failure(why, contest, uses_queue.then_some(queued));
             let next = self.next_step(first, &failed, now);
             if by_readers && next != Next::GiveUp {
                 self.answer_overdue(now);
@@ -106,25 +106,56 @@ impl LockContext<'_> {
             if let (true, Next::RetryAt(until) | Next::Await(until)) = (by_readers, next) {
                 self.set_writer_intent(until, now);
             }
-            match next {
-                Next::GiveUp => self.give_up(first, now),
-                Next::Listen => {
-                    // The lock may be released before the subscription takes effect, so try once more.
-                    self.subscribe();
-                    return self.schedule_round(now);
-                }
-                Next::Await(until) => return self.await_release(until),
-                Next::RetryAt(until) => {
-                    if let Some(Contested::Held { .. }) = contest {
-                        // This caller polls, but the holder only yields to clients that have subscribed.
-                        self.subscribe();
-                    }
-                    return self.sleep_until(until);
-                }
+            // Without the queue, the lock's own channel tells of releases. A caller who polls subscribes as
+            // well, because a holder only yields to clients that have.
+            let is_held = matches!(contest, Some(Contested::Held { .. }));
+            match (next, uses_queue, queued) {
+                (Next::GiveUp, ..) | (_, true, Queued::No) => {}
+                (_, true, Queued::Yes) => self.unsubscribe(),
+                (_, true, Queued::Watching) => self.subscribe(now),
+                (_, false, _) if is_held => self.subscribe(now),
+                (_, false, _) => {}
             }
+            match next {
+                Next::GiveUp => {
+                    self.give_up(first, now);
+                    continue;
+                }
+                // The lock may be released before the client can hear of it, so it tries once more.
+                Next::Listen => self.schedule_round(now),
+                Next::Await(until) => self.await_release(until),
+                Next::RetryAt(until) => self.sleep_until(until),
+            }
+            return self.follow_messages(now);
         }
         self.answer_overdue(now);
         self.on_queue_empty(now);
+    }
+
+    /// Describes a failed round to the rules. `queued` is `None` for a caller who does not wait in the nodes' queue.
+    fn describe_failure(
+        &self,
+        why: Shortfall,
+        contest: Option<Contested>,
+        queued: Option<Queued>,
+    ) -> Failed {
+        let contention = self.record.contention.as_deref();
+        let (subscribed, listening) = match queued {
+            Some(Queued::No) => (false, false),
+            Some(_) => (true, self.parts.inbox.as_ref().is_some_and(Inbox::is_live)),
+            None => (
+                contention.is_some_and(Contention::is_subscribed),
+                contention.is_some_and(Contention::is_listening),
+            ),
+        };
+        Failed {
+            why,
+            contest,
+            subscribed,
+            listening,
+            freed: contention.is_some_and(Contention::was_released),
+            rtt: self.parts.rtt.mean(),
+        }
     }
 
     /// Counts a failed round for a caller, and decides what that caller does next.
@@ -142,20 +173,30 @@ impl LockContext<'_> {
 
     /// Waits for the holder's release, or until `until` in case its keys expire or notifications are lost.
     fn await_release(&mut self, until: Instant) {
-        self.subscribe().on_race_lost();
+        if let Some(contention) = self.contention() {
+            contention.on_race_lost();
+        }
         let listens = true;
         self.record.state = State::Waiting { until, listens };
     }
 
     /// Asks the nodes for notifications about the lock, unless that has been done.
-    fn subscribe(&mut self) -> &mut Contention {
+    fn subscribe(&mut self, now: Instant) {
         let quorum = self.parts.quorum;
-        let contention = (self.record.contention).get_or_insert_with(|| Contention::new(quorum));
+        let contention =
+            (self.record.contention).get_or_insert_with(|| Contention::new(quorum, now));
         if contention.subscribe() {
             let key = Arc::clone(&self.record.key);
             self.parts.broadcast(self.id, &Op::Subscribe { key });
         }
-        contention
+    }
+
+    pub(super) fn unsubscribe(&mut self) {
+        let quorum = self.parts.quorum;
+        if self.contention().is_some_and(|it| it.unsubscribe(quorum)) {
+            let key = Arc::clone(&self.record.key);
+            self.parts.broadcast(self.id, &Op::Unsubscribe { key });
+        }
     }
 
     pub(in crate::engine) fn on_subscribed(&mut self, node: usize, now: Instant) {
@@ -183,7 +224,13 @@ impl LockContext<'_> {
         let State::Waiting { listens, .. } = self.record.state else {
             return;
         };
+        let has_place = self.has_place();
+        let uses_queue = self.has_lost_place();
         match hint {
+            // Only the first client of the queue listens here. It does not yield, since the holder was outside the
+            // queue and the next turn is the queue's (P33).
+            Some(Hint::Freed) if has_place && listens => self.end_wait(now),
+            _ if has_place => {}
             Some(Hint::Freed) if listens => {
                 let delay = self
                     .contention()
@@ -198,8 +245,10 @@ impl LockContext<'_> {
                 if let Some(first) = self.first_waiter()
                     && first.is_patient(now)
                     && first.rounds() > 0
+                    && !uses_queue
                 {
                     let ttl = first.spec.terms.timing.ttl();
+                    self.subscribe(now);
                     self.await_release(next_check(now, Some(left), ttl, rtt, jitter));
                 }
             }
@@ -330,27 +379,19 @@ impl LockContext<'_> {
             contention.on_queue_empty(now);
         }
         self.clear_writer_intent(true);
+        self.leave_queue();
     }
 
     /// Ends a subscription that no caller has needed for a while. A holder still remembers that it has rivals.
     pub(super) fn expire_contention(&mut self, now: Instant) {
         let is_held = self.record.lease().is_some();
-        let Some(contention) = self
-            .record
-            .contention
-            .as_mut()
-            .filter(|it| it.expires() <= now)
-        else {
+        if (self.record.contention.as_ref()).is_none_or(|it| now < it.expires()) {
             return;
-        };
-        if contention.is_subscribed() {
-            let key = Arc::clone(&self.record.key);
-            self.parts.broadcast(self.id, &Op::Unsubscribe { key });
         }
-        if is_held && contention.has_rivals() {
-            contention.keep_rivals_only(self.parts.quorum);
-        } else {
-            self.record.contention = None;
+        self.unsubscribe();
+        match &mut self.record.contention {
+            Some(contention) if is_held && contention.has_rivals() => contention.keep(),
+            contention => *contention = None,
         }
     }
 }

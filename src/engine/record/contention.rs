@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::Membership;
 use crate::clock::Instant;
 use crate::proto::{ContenderId, Notification, RequestId};
 use crate::quorum::backoff::fraction;
@@ -12,6 +13,8 @@ use crate::quorum::{Hint, Notifications, Quorum};
 const LINGER: Duration = Duration::from_millis(250);
 
 pub(crate) struct Contention {
+    membership: Membership,
+    /// The notifications on the lock's own channel, for waiting without the queue or beside it (P33).
     notifications: Notifications,
     subscribed: bool,
     /// The number of other clients that wait, as the nodes last reported it.
@@ -34,9 +37,10 @@ pub(crate) struct Contention {
 }
 
 impl Contention {
-    pub(crate) fn new(quorum: Quorum) -> Box<Self> {
+    pub(crate) fn new(quorum: Quorum, now: Instant) -> Box<Self> {
         let long_ago = Instant::from_nanos(0);
         Box::new(Contention {
+            membership: Membership::new(now),
             notifications: Notifications::new(quorum),
             subscribed: false,
             others: 0,
@@ -51,7 +55,41 @@ impl Contention {
         })
     }
 
-    /// Whether other clients are known to wait for the lock.
+    pub(crate) fn membership(&mut self) -> &mut Membership {
+        &mut self.membership
+    }
+
+    pub(crate) fn has_place(&self) -> bool {
+        self.membership.has_place()
+    }
+
+    /// A caller needs this, so it does not expire.
+    pub(crate) fn keep(&mut self) {
+        self.idle_since = Instant::FAR;
+    }
+
+    /// It is this client's turn on `node`. Returns how long it yields to the clients that listen outside the queue.
+    pub(crate) fn on_turn(
+        &mut self,
+        node: usize,
+        listeners: u32,
+        rtt: Duration,
+        jitter: u64,
+    ) -> Duration {
+        self.others = self.without_us(node, listeners);
+        match self.has_rivals() {
+            true => rtt + self.delay(rtt, jitter),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Returns whether there was a subscription, which the nodes must now be told to end.
+    pub(crate) fn unsubscribe(&mut self, quorum: Quorum) -> bool {
+        self.notifications = Notifications::new(quorum);
+        std::mem::take(&mut self.subscribed)
+    }
+
+    /// Whether clients outside the queue are known to wait for the lock.
     pub(crate) fn has_rivals(&self) -> bool {
         self.others > 0
     }
@@ -82,7 +120,7 @@ impl Contention {
     pub(crate) fn on_round_start(&mut self, name: ContenderId) -> bool {
         self.notifications.begin();
         self.own_id = name;
-        self.subscribed || self.has_rivals()
+        self.subscribed || self.has_rivals() || self.membership.is_on()
     }
 
     /// `node` has refused a round. That is newer than its notifications so far.
@@ -213,13 +251,6 @@ impl Contention {
 
     pub(crate) fn expires(&self) -> Instant {
         self.idle_since.after(LINGER)
-    }
-
-    /// Ends the subscription but keeps the number of rivals, for the end of a long hold.
-    pub(crate) fn keep_rivals_only(&mut self, quorum: Quorum) {
-        self.subscribed = false;
-        self.idle_since = Instant::FAR;
-        self.notifications = Notifications::new(quorum);
     }
 }
 

@@ -15,6 +15,7 @@ mod contention;
 mod extension;
 mod join;
 mod lease;
+mod membership;
 mod refusal;
 mod release;
 mod round;
@@ -22,7 +23,8 @@ mod round;
 pub(super) use contention::Contention;
 pub(super) use join::JoinStep;
 pub(super) use lease::{Lease, LeaseRequest};
-pub(super) use refusal::Refusal;
+pub(super) use membership::Membership;
+pub(super) use refusal::{Queued, Refusal};
 pub(super) use release::PendingRelease;
 pub(super) use round::{Decision, PendingRound};
 

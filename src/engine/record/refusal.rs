@@ -13,6 +13,16 @@ pub(crate) struct Refusal {
     /// What each node said, in the order of the node list.
     votes: Box<[Vote]>,
     at: Instant,
+    queued: Queued,
+}
+
+/// Whether a refused round has left the client in the nodes' queue (P32).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Queued {
+    No,
+    Yes,
+    /// Yes, but the holder will not wake the queue, so the client must subscribe to the lock (P33).
+    Watching,
 }
 
 impl Refusal {
@@ -27,6 +37,7 @@ impl Refusal {
             why,
             votes,
             at: now,
+            queued: Queued::No,
         }
     }
 
@@ -42,6 +53,14 @@ impl Refusal {
             None if !voters.contains(node) => Vote::Failed(nodes.no_vote_reason(node, now)),
             None => Vote::NotWaitedFor,
         })
+    }
+
+    pub(crate) fn with_queued(self, queued: Queued) -> Self {
+        Refusal { queued, ..self }
+    }
+
+    pub(crate) fn queued(&self) -> Queued {
+        self.queued
     }
 
     pub(crate) fn why(&self) -> Shortfall {

@@ -15,6 +15,7 @@ pub(crate) struct PendingRelease {
     /// `None` until it is sent.
     id: Option<RequestId>,
     owner: OwnerToken,
+    ends_lease: bool,
     targets: NodeSet,
     /// The end of the lease's validity. A key that is missing before then was deleted.
     valid_until: Instant,
@@ -37,6 +38,7 @@ impl PendingRelease {
     fn new(owner: OwnerToken, targets: NodeSet, valid_until: Instant, expired_at: Instant) -> Self {
         PendingRelease {
             id: None,
+            ends_lease: false,
             owner,
             targets,
             valid_until,
@@ -64,6 +66,7 @@ impl PendingRelease {
         let owner = lease.secret().owner;
         PendingRelease {
             failed: parts.quorum.all().minus(targets),
+            ends_lease: true,
             job: Some(now),
             reply,
             loss,
@@ -79,6 +82,11 @@ impl PendingRelease {
             absent: quorum.all().minus(targets),
             ..Self::new(round.owner(), targets, now, expired_at)
         })
+    }
+
+    /// Whether it ends a lease, as opposed to rolling back a round.
+    pub(crate) fn ends_lease(&self) -> bool {
+        self.ends_lease
     }
 
     pub(crate) fn id(&self) -> Option<RequestId> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::Refusal;
+use super::{Queued, Refusal};
 use crate::clock::Instant;
 use crate::engine::command::AcquireKind;
 use crate::engine::id::LockId;
@@ -15,6 +15,7 @@ use crate::engine::parts::Parts;
 use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::error::Vote as ReportedVote;
+use crate::proto::queue::{Place, QueueOp};
 use crate::proto::{ContenderId, Fault, FaultKind, Op, OwnerToken, Reply, RequestId};
 use crate::quorum::{
     Agreement, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall, Verdict, Vote,
@@ -41,6 +42,11 @@ pub(crate) struct PendingRound {
     proposal: u64,
     /// The requests that raise fencing registers in a second round trip.
     raises: SmallVec<[RequestId; 1]>,
+    /// The place that the round claims in the nodes' queue (P32), and the nodes that have kept it there.
+    place: Option<Place>,
+    queued_on: NodeSet,
+    /// Whether one of those nodes has said that the holder will not wake the queue.
+    must_watch: bool,
 }
 
 /// The result of a round so far.
@@ -68,6 +74,9 @@ impl PendingRound {
             AcquireKind::All(head) => (parts.random.owner)()?.beginning(head),
             AcquireKind::Single | AcquireKind::Any(_) => (parts.random.owner)()?,
         };
+        if parts.inbox.is_some() && kind.adopts().is_none() {
+            owner = owner.waking_queue();
+        }
         if spec.shared {
             owner = owner.sharing();
         }
@@ -89,12 +98,22 @@ impl PendingRound {
             fence: fencing.then(|| Fence::new(quorum, proposal, reach)),
             proposal,
             raises: SmallVec::new(),
+            place: None,
+            queued_on: NodeSet::EMPTY,
+            must_watch: false,
             spec,
         }))
     }
 
     /// Sends the request to every usable node. `contended` says that other clients may want the lock.
-    pub(crate) fn send(&mut self, contended: bool, parts: &mut Parts, now: Instant) {
+    pub(crate) fn send(
+        &mut self,
+        contended: bool,
+        place: Option<Place>,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        self.place = place;
         for node in parts.quorum.all().iter() {
             if let Some(fault) = parts.nodes.skip_reason(node, now) {
                 self.count(node, Reply::NotSent(fault), parts);
@@ -127,13 +146,26 @@ impl PendingRound {
             // Zero lets the node choose, if our proposal is too far ahead of its clock.
             let fits = parts.proposals.may_send(node, self.proposal, now);
             let proposal = if fits { self.proposal } else { 0 };
-            Op::Grant {
-                key,
-                owner,
-                ttl_millis,
-                slot: self.spec.register,
-                proposal: self.fence.is_some().then_some(proposal),
-                wanted,
+            let (slot, proposal) = (self.spec.register, self.fence.is_some().then_some(proposal));
+            match self.place {
+                None => Op::Grant {
+                    key,
+                    owner,
+                    ttl_millis,
+                    slot,
+                    proposal,
+                    wanted,
+                },
+                Some(place) => Op::Queue {
+                    key,
+                    op: QueueOp::Grant {
+                        owner,
+                        ttl_millis,
+                        slot,
+                        proposal,
+                        place,
+                    },
+                },
             }
         };
         parts.outbox.send(node, self.id, op);
@@ -173,6 +205,13 @@ impl PendingRound {
         {
             parts.proposals.saw(self.spec.register, stored);
         }
+        match reply {
+            Reply::Queued { watch, .. } => {
+                self.queued_on.insert(node);
+                self.must_watch |= watch;
+            }
+            _ => self.queued_on.remove(node),
+        }
         self.count(node, reply, parts);
         let after = now.since(self.started());
         parts.outbox.count(Meter::NodeAnswered { node, after });
@@ -193,7 +232,10 @@ impl PendingRound {
                 (Vote::Granted, ReportedVote::Granted)
             }
             Reply::Renewed => (Vote::Granted, ReportedVote::Granted),
-            Reply::Held { contender, left } => {
+            Reply::Held { contender, left }
+            | Reply::Queued {
+                contender, left, ..
+            } => {
                 if let Some(contender) = contender {
                     self.contest.refused(node, contender, left);
                 }
@@ -323,6 +365,11 @@ impl PendingRound {
         let voters = parts.nodes.voters_since(self.started(), now);
         let raising = self.fence.as_ref().map_or(NodeSet::EMPTY, Fence::raising);
         let timeout = |what: &str| ReportedVote::Failed(Fault::new(FaultKind::Timeout, what));
+        let queued = match (self.queued_on.is_empty(), self.must_watch) {
+            (true, _) => Queued::No,
+            (false, false) => Queued::Yes,
+            (false, true) => Queued::Watching,
+        };
         Refusal::new(why, &parts.nodes, now, |node| match &self.reported[node] {
             Some(ReportedVote::Granted) if !voters.contains(node) => {
                 ReportedVote::Failed(parts.nodes.no_vote_reason(node, now))
@@ -337,6 +384,7 @@ impl PendingRound {
             }
             None => ReportedVote::NotWaitedFor,
         })
+        .with_queued(queued)
     }
 
     /// Whether `waiter` asks for exactly what this round was started for. The caller who started it may have
@@ -357,7 +405,28 @@ impl PendingRound {
 
     /// Whether a rival has a quorum, or the vote is split.
     pub(crate) fn contest(&self) -> Contested {
-        self.contest.standing(self.tally.granted())
+        let granted = self.tally.granted();
+        match self.contest.standing(granted) {
+            // A round that meets a hand-over sees the last holder, the reservation and the next holder side by
+            // side. That is no split that a client further back in the queue has to resolve.
+            Contested::Split { .. }
+                if granted.is_empty() && !self.queued_on.is_empty() && !self.must_watch =>
+            {
+                Contested::Held {
+                    free: self.contest.earliest_expiry(),
+                }
+            }
+            standing => standing,
+        }
+    }
+
+    pub(crate) fn place(&self) -> Option<Place> {
+        self.place
+    }
+
+    /// The nodes that have refused the round and kept the client in their queue.
+    pub(crate) fn queued_on(&self) -> NodeSet {
+        self.queued_on
     }
 
     /// The name under which notifications refer to this round's keys.

@@ -69,6 +69,7 @@ impl Scene {
         let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
         let rules = EngineConfig {
             names: ["a", "b", "c"].map(Arc::from).into(),
+            queue_prefix: None,
             guard: RestartGuard::Off,
             restart_delay: ms(5000),
             drift: Drift::new(0.0, ms(0)).expect("no drift"),
@@ -240,6 +241,7 @@ fn kinds(requests: &[(usize, Request)]) -> String {
         Op::Raise { .. } => 'R',
         Op::Extend { .. } => 'E',
         Op::Release { .. } => 'L',
+        Op::Queue { .. } => 'K',
         Op::Subscribe { .. } => 'S',
         Op::Unsubscribe { .. } => 'U',
         Op::Admin(_) => 'Q',

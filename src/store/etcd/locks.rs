@@ -76,6 +76,7 @@ impl EtcdStore {
             | Op::Unsubscribe { .. }
             | Op::RecordFounders { .. }
             | Op::SetWriterIntent { .. }
+            | Op::Queue { .. }
             | Op::ClearWriterIntent { .. } => Ok(Reply::Done),
         }
     }

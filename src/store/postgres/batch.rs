@@ -148,6 +148,7 @@ impl Session {
                 // One `LISTEN` serves all locks. Shared locks and sets of nodes exist only on Redis.
                 Op::Unsubscribe { .. }
                 | Op::SetWriterIntent { .. }
+                | Op::Queue { .. }
                 | Op::ClearWriterIntent { .. }
                 | Op::RecordFounders { .. } => {}
             }

@@ -9,6 +9,7 @@ use super::errors::fault;
 use super::pipeline::Pipeline;
 use super::requests::read_time;
 use super::words::digits;
+use crate::proto::queue::all_clients_channel;
 use crate::proto::record::Record;
 use crate::proto::side_keys::{label_key, label_of, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
@@ -26,7 +27,7 @@ const DRY_RUN: [(&str, &[&str]); 7] = [
 ];
 
 /// Writes the commands of an operator's request, and returns how many replies they have.
-pub(super) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
+pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usize {
     match admin_op {
         AdminOp::Read(keys) => {
             keys.iter().for_each(|key| read_key(key, to));
@@ -59,7 +60,8 @@ pub(super) fn write(admin_op: &AdminOp, to: &mut Pipeline) -> usize {
             1
         }
         AdminOp::ForceRelease(key) => {
-            to.call(Script::Force, &[Some(key), Some(&label_key(key))], &[]);
+            let keys = [Some(&key[..]), Some(&label_key(key))];
+            to.call(Script::Force, &keys, &[&all_clients_channel(prefix)]);
             1
         }
         AdminOp::Label {

@@ -17,8 +17,9 @@ use redis::{PushKind, Value};
 use super::errors::{code, fault};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
-use super::{identity, requests};
+use super::{Script, identity, queue, requests};
 use crate::clock::Instant;
+use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
     Credentials, Event, Fault, FaultKind, NodeIdentity, Notification, Op, PendingRelease, Reply,
     RequestId, Work,
@@ -49,6 +50,8 @@ pub(crate) enum Output {
     /// The server has confirmed the subscription to this key.
     Subscribed(Vec<u8>),
     Notification(Vec<u8>, Notification),
+    /// A message about the queue of the lock with this key.
+    Queue(Vec<u8>, QueueMessage),
 }
 
 /// The state that begins and ends with one connection to a Redis server.
@@ -68,8 +71,8 @@ pub(crate) struct RedisChannel {
     time_asked: Option<Instant>,
     /// For how long the server has sent bytes without completing a reply.
     stalled: Duration,
-    /// When the server last ran the release script. Shortly after that, its digest is enough.
-    release_ran: Option<Instant>,
+    /// When the server last ran a release script. Shortly after that, its digest is enough.
+    release_ran: Option<(Script, Instant)>,
     /// Whether the server did not know the digest, or does not allow `EVALSHA`.
     no_digests: bool,
 }
@@ -171,7 +174,8 @@ impl RedisChannel {
     }
 
     pub(crate) fn send_release(&mut self, release: PendingRelease, now: Instant) {
-        let cached = |ran| now.since(ran) < SCRIPT_CACHED;
+        let script = requests::release_script(&release.owner);
+        let cached = |(ran, at)| ran == script && now.since(at) < SCRIPT_CACHED;
         let by_digest = !self.no_digests && self.release_ran.is_some_and(cached);
         requests::write_release(&release, by_digest, &mut self.pipeline);
         let purpose = match by_digest {
@@ -257,7 +261,15 @@ impl RedisChannel {
     ) -> Result<Option<Output>, Fault> {
         let first = replies.first().unwrap_or(&Value::Nil);
         match purpose {
+            Purpose::Work(Work::Request(id, Op::Queue { key, op }))
+                if queue::rejects_digest(first) =>
+            {
+                return Ok(self.resend_with_text(id, key, op, sent, now));
+            }
             Purpose::Work(Work::Request(id, op)) => {
+                if let (Op::Queue { op, .. }, Value::Int(_) | Value::Array(_)) = (&op, first) {
+                    self.pipeline.set_known(queue::script(op), !self.no_digests);
+                }
                 let reply = requests::read(&op, &self.keyspace.prefix, replies);
                 return Ok(Some(Output::Reply {
                     id,
@@ -275,7 +287,7 @@ impl RedisChannel {
             Purpose::Work(Work::Release(release)) | Purpose::ReleaseByDigest(release) => {
                 let reply = requests::read_release(first);
                 if let Reply::Released { .. } = reply {
-                    self.release_ran = Some(now);
+                    self.release_ran = Some((requests::release_script(&release.owner), now));
                 }
                 return Ok(Some(Output::Released(release, reply)));
             }
@@ -301,6 +313,34 @@ impl RedisChannel {
         Ok(None)
     }
 
+    /// Sends a queue operation again, after the server has rejected the digest of its script.
+    ///
+    /// A grant must not overtake its own release (P2). If that is in flight, the grant is reported as not sent.
+    fn resend_with_text(
+        &mut self,
+        id: RequestId,
+        key: Arc<[u8]>,
+        op: QueueOp,
+        sent: Instant,
+        now: Instant,
+    ) -> Option<Output> {
+        self.no_digests = true;
+        self.pipeline.set_known(queue::script(&op), false);
+        let is_released = matches!(&op, QueueOp::Grant { owner, .. } if self.releases().any(|it| it.owner.is(owner)));
+        let op = Op::Queue { key, op };
+        if !is_released {
+            self.send_request(id, op, now);
+            return None;
+        }
+        let reply = Reply::NotSent(FaultKind::Timeout.into());
+        Some(Output::Reply {
+            id,
+            op,
+            reply,
+            sent,
+        })
+    }
+
     fn on_push(&mut self, kind: &PushKind, data: Vec<Value>) -> Option<Output> {
         let mut data = data.into_iter();
         let (Value::BulkString(key), payload) = (data.next()?, data.next()?) else {
@@ -314,7 +354,10 @@ impl RedisChannel {
         match (kind, payload) {
             (PushKind::Subscribe, _) => Some(Output::Subscribed(key)),
             (PushKind::Message, Value::BulkString(text)) => {
-                Some(Output::Notification(key, Notification::parse(&text)))
+                Some(match QueueMessage::parse(&text) {
+                    Some((message, lock)) => Output::Queue(lock.to_vec(), message),
+                    None => Output::Notification(key, Notification::parse(&text)),
+                })
             }
             _ => None,
         }
@@ -364,10 +407,13 @@ impl RedisChannel {
     /// Passes on the events that waited for the marker. With a `doubt` the marker could not be read, so
     /// successes become failures: they may come from a server that has lost its data.
     fn release_held_back(&mut self, doubt: Option<&Fault>, events: &mut VecDeque<Event>) {
-        use Reply::{Failed, Held, Released};
+        use Reply::{Failed, Held, Queued, Released};
         for mut event in self.held_back.drain(..) {
             if let (Some(why), Event::Reply { reply, .. }) = (doubt, &mut event)
-                && !matches!(reply, Held { .. } | Released { .. } | Failed(_))
+                && !matches!(
+                    reply,
+                    Held { .. } | Queued { .. } | Released { .. } | Failed(_)
+                )
             {
                 *reply = Failed(why.clone());
             }

@@ -1,6 +1,7 @@
 -- Deletes the lock's key whoever holds it, for an operator, and tells its waiters.
 --
 -- KEYS[1]  the lock's key, which is also the channel of its notifications    KEYS[2]  its label
+-- ARGV[1]  the channel of all clients, which wakes those in the lock's queue (P32)
 -- Returns  { owner, PTTL, label } as they were; an error where the key is of another type
 --
 -- What is not a lock is left alone. The delete comes before the notification, as in release.lua. The register
@@ -13,5 +14,6 @@ local answer = { owner, redis.call('PTTL', KEYS[1]), redis.pcall('GETRANGE', KEY
 if #owner == 40 and not string.find(owner, '[^0-9a-f]') then
   redis.call('DEL', KEYS[1])
   redis.pcall('PUBLISH', KEYS[1], '1 freed')
+  redis.pcall('PUBLISH', ARGV[1], '1 forced ' .. KEYS[1])
 end
 return answer

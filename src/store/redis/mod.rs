@@ -14,6 +14,7 @@ mod errors;
 mod identity;
 mod login;
 mod pipeline;
+mod queue;
 mod replies;
 mod requests;
 mod script;

@@ -52,6 +52,8 @@ pub(super) struct Pipeline {
     /// The replies so far to the oldest group of commands.
     values: Vec<Value>,
     in_flight: VecDeque<InFlight>,
+    /// Which of the queue's scripts the server has run, so that their digests are enough.
+    known: [bool; Script::ALL.len()],
 }
 
 /// The size limit of a reply about a lock. Its longest part is the name of a channel.
@@ -80,13 +82,36 @@ impl Pipeline {
 
     /// Writes a call of a script. Keys that are `None` are left out.
     pub(super) fn call(&mut self, script: Script, keys: &[Option<&[u8]>], arguments: &[&[u8]]) {
+        self.call_as(script, false, keys, arguments);
+    }
+
+    /// As [`Pipeline::call`], but with the script's digest in place of its text if `by_digest` is set.
+    pub(super) fn call_as(
+        &mut self,
+        script: Script,
+        by_digest: bool,
+        keys: &[Option<&[u8]>],
+        arguments: &[&[u8]],
+    ) {
         let keys = keys.iter().copied().flatten();
         let count = keys.clone().count();
+        let (command, script): (&[u8], _) = match by_digest {
+            true => (b"EVALSHA", script.digest().as_bytes()),
+            false => (b"EVAL", script.text().as_bytes()),
+        };
         self.command(3 + count + arguments.len())
-            .word(b"EVAL")
-            .word(script.text().as_bytes())
+            .word(command)
+            .word(script)
             .number(count as u64)
             .all(keys.chain(arguments.iter().copied()));
+    }
+
+    pub(super) fn knows(&self, script: Script) -> bool {
+        self.known[script as usize]
+    }
+
+    pub(super) fn set_known(&mut self, script: Script, known: bool) {
+        self.known[script as usize] = known;
     }
 
     /// Records that the commands written last have `replies` replies.

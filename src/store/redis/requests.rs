@@ -7,9 +7,9 @@ use redis::Value;
 use super::errors::{code, fault};
 use super::pipeline::Pipeline;
 use super::words::digits;
-use super::{Script, admin};
+use super::{Script, admin, queue};
 use crate::proto::register::{founders_key, register_of};
-use crate::proto::side_keys::{readers_key, writer_intent_key};
+use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};
 use crate::proto::{Fault, FaultKind, Op, OwnerToken, PendingRelease, Reply, register_key};
 
 /// Writes the commands of an operation, and returns how many replies they have. `zadd_gt` says whether plain
@@ -119,7 +119,8 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
             let words: [&[u8]; 6] = [b"SET", &key, record.as_bytes(), b"PX", &ttl, b"NX"];
             to.write(&words[..if *complete { 5 } else { 6 }]);
         }
-        Op::Admin(admin_op) => return admin::write(admin_op, to),
+        Op::Queue { key, op } => queue::write(key, op, prefix, to.knows(queue::script(op)), to),
+        Op::Admin(admin_op) => return admin::write(admin_op, prefix, to),
         // The connection keeps track of these beyond their reply, and sends them separately.
         Op::Release { .. } | Op::Subscribe { .. } | Op::Unsubscribe { .. } => return 0,
     }
@@ -128,19 +129,19 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
 
 /// Writes a release, with the digest of its script or with the text.
 pub(super) fn write_release(release: &PendingRelease, by_digest: bool, to: &mut Pipeline) {
-    let readers = readers_key_of(&release.key, &release.owner);
-    let script = Script::Release;
-    let command = to.command(5 + usize::from(readers.is_some()));
-    let call = match by_digest {
-        // The digest costs the server a fifth less.
-        true => command.word(b"EVALSHA").word(script.digest().as_bytes()),
-        false => command.word(b"EVAL").word(script.text().as_bytes()),
-    };
-    let keys = match readers {
-        None => call.word(b"1").word(&release.key),
-        Some(readers) => call.word(b"2").word(&release.key).word(&readers),
-    };
-    keys.word(&release.owner.hex());
+    let (key, owner) = (&*release.key, &release.owner);
+    let readers = readers_key_of(key, owner);
+    let queue = owner.wakes_queue().then(|| queue_key(key));
+    let keys = [Some(key), readers.as_deref(), queue.as_deref()];
+    to.call_as(release_script(owner), by_digest, &keys, &[&owner.hex()]);
+}
+
+/// The script that releases a lock of `owner`.
+pub(super) fn release_script(owner: &OwnerToken) -> Script {
+    match owner.wakes_queue() {
+        true => Script::QueueRelease,
+        false => Script::Release,
+    }
 }
 
 /// The key of the set of readers, if `owner` is a reader.
@@ -179,6 +180,7 @@ pub(super) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
             },
             replies,
         ) => granted(replies, owner, *proposal),
+        (Op::Queue { op, .. }, replies) => queue::read(op, replies),
         (Op::Raise { .. }, [Value::Int(-1)]) => Ok(Reply::Raised(None)),
         (Op::Raise { .. }, [Value::Int(number)]) => stored(*number).map(Reply::Raised),
         (Op::Extend { .. }, [Value::Int(1)]) => Ok(Reply::Renewed),
@@ -189,7 +191,10 @@ pub(super) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
     };
     answer.unwrap_or_else(|why| match (why.kind(), op) {
         // One register serves many names, so it has to be named itself.
-        (FaultKind::Register, Op::Grant { key, .. } | Op::Raise { key, .. }) => {
+        (
+            FaultKind::Register,
+            Op::Grant { key, .. } | Op::Raise { key, .. } | Op::Queue { key, .. },
+        ) => {
             let (register, what) = (register_key(prefix, key), why.detail().unwrap_or_default());
             let detail = format!("{}: {what}", register.escape_ascii());
             Reply::Failed(Fault::new(FaultKind::Register, detail))
@@ -205,7 +210,11 @@ const HELD: Reply = Reply::Held {
 };
 
 /// An error behind a `SET` that succeeded is a fault, never a refusal: the key must be released.
-fn granted(replies: &[Value], owner: &OwnerToken, proposal: Option<u64>) -> Result<Reply, Fault> {
+pub(super) fn granted(
+    replies: &[Value],
+    owner: &OwnerToken,
+    proposal: Option<u64>,
+) -> Result<Reply, Fault> {
     let granted = |stored| Ok(Reply::Granted { stored });
     match replies {
         // These are the replies to plain commands.
@@ -250,7 +259,7 @@ fn stored(number: i64) -> Result<Option<u64>, Fault> {
 }
 
 /// Reads a refusal: the value of the key, and its `PTTL` if the script has asked for that.
-fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, Fault> {
+pub(super) fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, Fault> {
     let Value::BulkString(text) = there else {
         return Err(fault(there));
     };

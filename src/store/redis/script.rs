@@ -14,10 +14,15 @@ pub(crate) enum Script {
     Force,
     Label,
     Record,
+    QueueGrant,
+    QueueShare,
+    QueueRelease,
+    Requeue,
+    Leave,
 }
 
 impl Script {
-    pub(crate) const ALL: [Script; 9] = [
+    pub(crate) const ALL: [Script; 14] = [
         Script::Introduce,
         Script::Grant,
         Script::Raise,
@@ -27,11 +32,16 @@ impl Script {
         Script::Force,
         Script::Label,
         Script::Record,
+        Script::QueueGrant,
+        Script::QueueShare,
+        Script::QueueRelease,
+        Script::Requeue,
+        Script::Leave,
     ];
 
     /// The text to send: without comments and indentation.
     pub(crate) fn text(self) -> &'static str {
-        static TEXTS: OnceBox<[String; 9]> = OnceBox::new();
+        static TEXTS: OnceBox<[String; Script::ALL.len()]> = OnceBox::new();
         let files = [
             include_str!("introduce.lua"),
             include_str!("grant.lua"),
@@ -42,13 +52,18 @@ impl Script {
             include_str!("force.lua"),
             include_str!("label.lua"),
             include_str!("record.lua"),
+            include_str!("queue/grant_exclusive.lua"),
+            include_str!("queue/grant_shared.lua"),
+            include_str!("queue/release.lua"),
+            include_str!("queue/requeue.lua"),
+            include_str!("queue/leave.lua"),
         ];
         &TEXTS.get_or_init(|| Box::new(files.map(bare)))[self as usize]
     }
 
     /// The SHA-1 digest under which a server caches the script.
     pub(crate) fn digest(self) -> &'static str {
-        static DIGESTS: OnceBox<[redis::Script; 9]> = OnceBox::new();
+        static DIGESTS: OnceBox<[redis::Script; Script::ALL.len()]> = OnceBox::new();
         let digests = || Box::new(Script::ALL.map(|script| redis::Script::new(script.text())));
         DIGESTS.get_or_init(digests)[self as usize].get_hash()
     }
@@ -62,8 +77,23 @@ impl Script {
     }
 }
 
+/// The files that a script can include with a line `-- include <name>`.
+const INCLUDES: [(&str, &str); 5] = [
+    ("grant.lua", include_str!("grant.lua")),
+    ("share.lua", include_str!("share.lua")),
+    ("release.lua", include_str!("release.lua")),
+    ("queue/common.lua", include_str!("queue/common.lua")),
+    ("queue/grant.lua", include_str!("queue/grant.lua")),
+];
+
+/// Resolves the includes of a script, and removes its comments, indentation and empty lines.
 fn bare(text: &str) -> String {
-    let lines = text.lines().map(str::trim);
-    let code: Vec<_> = lines.filter(|line| !line.starts_with("--")).collect();
-    code.join("\n")
+    let code = text.lines().map(str::trim).filter_map(|line| {
+        let name = line.strip_prefix("-- include ");
+        match INCLUDES.iter().find(|(known, _)| Some(*known) == name) {
+            Some((_, included)) => Some(bare(included)),
+            None => (!line.is_empty() && !line.starts_with("--")).then(|| line.to_owned()),
+        }
+    });
+    code.collect::<Vec<_>>().join("\n")
 }

@@ -28,7 +28,7 @@ local till = owner == me and now + left or tonumber(call('ZSCORE', KEYS[2], me) 
 local there = till >= now
 if join and there then
   return { me, left }
-elseif join and call('PTTL', KEYS[3]) ~= -2 then
+elseif join and KEYS[3] and call('PTTL', KEYS[3]) ~= -2 then
   return { call('GETRANGE', KEYS[3], '0', '40'), call('PTTL', KEYS[3]) }
 elseif ARGV[3] == 'stay' and not there then
   return 0

@@ -78,6 +78,7 @@ impl ZookeeperStore {
             }
             // Nobody shares a lock here, and nobody wishes that they did not.
             Op::SetWriterIntent { .. }
+            | Op::Queue { .. }
             | Op::ClearWriterIntent { .. }
             | Op::RecordFounders { .. } => Ok(Reply::Done),
         }

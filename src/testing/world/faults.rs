@@ -8,6 +8,8 @@ use super::super::{Node, server};
 use super::{ProcessId, World};
 use crate::clock::Instant;
 use crate::proto::key;
+use crate::proto::side_keys::queue_key;
+use crate::testing::data::Value;
 
 impl World {
     /// A server, with all that can happen to one.
@@ -130,6 +132,23 @@ impl Server {
             let mut channels = server.redis.channels.iter();
             let channel = channels.find(|(channel, _)| channel.ends_with(&ending));
             channel.map_or(0, |(_, listeners)| listeners.len())
+        })
+    }
+
+    /// How many clients are in the queue of `resource`.
+    #[must_use]
+    pub fn queued(&self, resource: &str) -> usize {
+        let ending = queue_key(&key::lock_key("", resource.as_bytes()));
+        self.act("", |server, now| {
+            let now = server.redis.look_at_clock(now);
+            let mut entries = server.redis.data.unexpired(now);
+            match entries
+                .find(|(key, _)| key.ends_with(&ending))
+                .map(|(_, it)| &it.value)
+            {
+                Some(Value::Scores(members)) => members.len(),
+                _ => 0,
+            }
         })
     }
 

@@ -232,7 +232,14 @@ impl Pair {
                 self.check(&[&start[..], &[owner, record.as_bytes(), lasts]].concat());
                 self.check(&[b"GETRANGE", key, b"0", b"511"]);
             }
-            0 => self.check(&[b"EVAL", force, b"2", KEYS[0], KEYS[2]]),
+            0 => self.check(&[
+                b"EVAL",
+                force,
+                b"2",
+                KEYS[0],
+                KEYS[2],
+                b"quorumlock:clients",
+            ]),
             _ => {
                 let start: [&[u8]; 5] = [b"EVAL", label, b"2", KEYS[0], KEYS[2]];
                 self.check(&[&start[..], &[owner, text, ttl, leaves]].concat());
@@ -322,7 +329,9 @@ const INTRODUCE: &str = include_str!("../../../src/store/redis/introduce.lua");
 /// A script as it is sent: without comments and indentation.
 fn bare(text: &str) -> String {
     let lines = text.lines().map(str::trim);
-    let code: Vec<_> = lines.filter(|line| !line.starts_with("--")).collect();
+    let code: Vec<_> = lines
+        .filter(|line| !line.is_empty() && !line.starts_with("--"))
+        .collect();
     code.join("\n")
 }
 

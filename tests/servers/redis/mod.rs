@@ -11,5 +11,6 @@ mod inspect;
 mod loss;
 pub mod matrix;
 mod nodes;
+mod queue_twin;
 mod release;
 mod wait;

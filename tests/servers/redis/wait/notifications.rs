@@ -14,18 +14,17 @@ const TTL: Duration = Duration::from_secs(20);
 fn requests(monitor: &Monitor) -> Vec<String> {
     let seen = monitor.seen().into_iter().filter(|seen| seen.from != "lua");
     let names = seen.map(|seen| seen.name());
-    let looks = ["TIME", "GETRANGE", "PUBSUB"];
+    let looks = ["TIME", "GETRANGE", "PUBSUB", "ZCARD"];
     names.filter(|name| !looks.contains(&&**name)).collect()
 }
 
-/// How many connections listen for the lock on each server.
+/// How many clients each server would wake, in the lock's queue or on its channel.
 fn listeners(cluster: &Cluster, name: &str) -> Vec<i64> {
-    let count = |server: &Server| match server.probe().command(&["PUBSUB", "NUMSUB", &key(name)]) {
-        Reply::Array(parts) => match parts.get(1) {
-            Some(Reply::Int(count)) => *count,
-            other => panic!("{other:?}"),
-        },
-        other => panic!("{other:?}"),
+    let count = |server: &Server| {
+        let mut probe = server.probe();
+        let subscribed = probe.command(&["PUBSUB", "NUMSUB", &key(name)]);
+        let queued = probe.command(&["ZCARD", &format!("{}:queue", key(name))]);
+        subscribed.items().unwrap()[1].int().unwrap() + queued.int().unwrap()
     };
     cluster.iter().map(count).collect()
 }
@@ -42,8 +41,8 @@ fn waiter(client: &Client, name: &str) -> tokio::task::JoinHandle<(quorumlock::G
 #[tokio::test]
 async fn a_waiter_sends_nothing_while_it_waits_and_hears_of_the_release() {
     let cluster = Cluster::start(5);
-    for fencing in [true, false] {
-        let config = patient(cluster.urls(), TTL).fencing(fencing);
+    for (fencing, queue) in [(true, true), (false, false)] {
+        let config = patient(cluster.urls(), TTL).fencing(fencing).queue(queue);
         let (holder, me) = (open(config.clone()), open(config));
         let name = format!("notes-{fencing}");
         let guard = take(&holder, &name).await;
@@ -141,6 +140,32 @@ async fn the_permissions_that_the_readme_lists_are_enough() {
     let (holder, me) = (open(config.clone()), open(config));
     let took = hand_over(&holder, &me, "permitted").await;
     assert!(took < SLACK, "{took:?}");
+    // A holder that may not read the queue still wakes a client that waits there.
+    let took = hand_over(&holder, &client(&cluster, TTL), "queued").await;
+    assert!(took < SLACK, "{took:?}");
+}
+
+#[tokio::test]
+async fn clients_with_the_documented_permissions_are_served_in_order_of_arrival() {
+    let cluster = Cluster::start(3);
+    let config = users(&cluster, 4);
+    let clients: Vec<_> = (0..6).map(|_| open(config.clone())).collect();
+    let mut guard = take(&clients[0], "ordered").await;
+    let mut waiting = Vec::new();
+    for (place, client) in (1..).zip(&clients[1..]) {
+        waiting.push(waiter(client, "ordered"));
+        let is_queued = || listeners(&cluster, "ordered") == [place; 3];
+        assert!(eventually_async(Duration::from_secs(5), is_queued).await);
+    }
+    for next in waiting {
+        drop(guard);
+        let served = tokio::time::timeout(Duration::from_secs(5), next).await;
+        guard = served.expect("its turn").expect("no panic").0;
+    }
+    for server in cluster.iter() {
+        let denied = server.probe().command(&["ACL", "LOG"]);
+        assert_eq!(denied.items().map(<[_]>::len), Some(0), "{denied:?}");
+    }
 }
 
 /// A key that an operator deletes by hand.

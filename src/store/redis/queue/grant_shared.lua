@@ -1,0 +1,5 @@
+-- A reader's grant through the queue: see grant.lua in this folder.
+local function grant(KEYS)
+  -- include share.lua
+end
+-- include queue/grant.lua

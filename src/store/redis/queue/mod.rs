@@ -1,0 +1,107 @@
+//! The queue of waiting clients as Redis commands (P32). Its logic is in the scripts of this folder.
+
+use redis::Value;
+
+use super::Script;
+use super::errors::code;
+use super::pipeline::Pipeline;
+use super::requests::{granted, held};
+use super::words::digits;
+use crate::proto::queue::{Place, QueueOp, client_channel};
+use crate::proto::register::register_of;
+use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};
+use crate::proto::{Fault, Reply};
+
+/// The script that carries out `op`.
+pub(super) fn script(op: &QueueOp) -> Script {
+    match op {
+        QueueOp::Grant { owner, .. } if owner.is_shared() => Script::QueueShare,
+        QueueOp::Grant { .. } => Script::QueueGrant,
+        QueueOp::Requeue { .. } => Script::Requeue,
+        QueueOp::Leave { .. } => Script::Leave,
+    }
+}
+
+/// Writes the one command of `op`, with the digest of its script or with the text.
+pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], by_digest: bool, to: &mut Pipeline) {
+    let (queue, readers) = (queue_key(key), readers_key(key));
+    let mut call = |keys: &[Option<&[u8]>], arguments: &[&[u8]], place: Option<&Place>| {
+        let place = place.map(|place| {
+            let member = client_channel(prefix, place.client);
+            (member, digits(place.rank), digits(place.keep_millis))
+        });
+        let mut arguments = arguments.to_vec();
+        arguments.extend(place.iter().flat_map(|(a, b, c)| [&a[..], b, c]));
+        to.call_as(script(op), by_digest, keys, &arguments);
+    };
+    match op {
+        QueueOp::Grant {
+            owner,
+            ttl_millis,
+            slot,
+            proposal,
+            place,
+        } => {
+            let register = proposal.map(|_| register_of(prefix, *slot));
+            let (register, hex) = (register.as_deref(), owner.hex());
+            let (ttl, token) = (digits(*ttl_millis), digits(proposal.unwrap_or(0)));
+            let (key, readers, queue) = (Some(key), Some(&readers[..]), Some(&queue[..]));
+            if owner.is_shared() {
+                let intent = key.map(writer_intent_key);
+                let keys = [key, readers, intent.as_deref(), register, readers, queue];
+                call(&keys, &[&hex, &ttl, b"join", &token], Some(place));
+            } else {
+                let keys = [key, register, readers, queue];
+                call(&keys, &[&hex, &ttl, b"1", &token], Some(place));
+            }
+        }
+        QueueOp::Requeue { owner, place } => {
+            let readers = owner.is_shared().then_some(&readers[..]);
+            call(
+                &[Some(key), readers, Some(&queue)],
+                &[&owner.hex()],
+                Some(place),
+            );
+        }
+        QueueOp::Leave { client } => {
+            let member = client.map(|client| client_channel(prefix, client));
+            call(
+                &[Some(key), Some(&queue)],
+                &[&member.unwrap_or_default()],
+                None,
+            );
+        }
+    }
+}
+
+/// Reads the reply to what [`write`] has written.
+pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
+    // If one of the other operations fails, waiters only find out at their next check.
+    let QueueOp::Grant {
+        owner, proposal, ..
+    } = op
+    else {
+        return Ok(Reply::Done);
+    };
+    if let [Value::Array(parts)] = replies
+        && let [holder, Value::Int(left), Value::Int(watch)] = &parts[..]
+        && let Reply::Held { contender, left } = held(holder, owner, Some(*left))?
+    {
+        let watch = *watch == 1;
+        return Ok(Reply::Queued {
+            contender,
+            left,
+            watch,
+        });
+    }
+    granted(replies, owner, *proposal)
+}
+
+/// Whether the server did not run a script because it does not know its digest, or does not allow `EVALSHA`.
+pub(super) fn rejects_digest(reply: &Value) -> bool {
+    let Value::ServerError(error) = reply else {
+        return false;
+    };
+    let names_command = |text: &str| text.to_ascii_lowercase().contains("evalsha");
+    code(reply) == "NOSCRIPT" || error.details().is_some_and(names_command)
+}

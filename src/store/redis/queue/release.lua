@@ -1,0 +1,39 @@
+-- Releases a lock as ../release.lua does, and gives the turn to the first waiting client (P32).
+--
+-- KEYS     those of ../release.lua, then the queue
+-- ARGV[1]  owner token
+-- Returns  as ../release.lua
+--
+-- The client behind the first is told that it is next, and checks the lock when the reservation has expired.
+-- While others listen on the lock's own channel nothing is reserved, because they are not in the queue and would
+-- never get a turn (P33).
+local function release(KEYS)
+  -- include release.lua
+end
+local lock, queue = KEYS[1], KEYS[#KEYS]
+local keys = { lock, KEYS[3] and KEYS[2] }
+if redis.call('PTTL', queue) == -2 then
+  return release(keys)
+end
+-- include queue/common.lua
+local before, result = call('PTTL', lock), release(keys)
+local after, listeners = call('PTTL', lock), math.floor(result / 2)
+-- A failure of the queue must not look like a failure of the release.
+local is_done = pcall(function()
+  if result % 2 == 0 or after ~= -2 and before - after <= 1000 then
+    return
+  elseif after ~= -2 then
+    -- The remaining readers end much earlier than the first waiter was told.
+    notify(0, 'next')
+  elseif listeners > 0 then
+    notify(0, 'turn ' .. listeners)
+    notify(1, 'next')
+  elseif give_turn() then
+    notify(0, 'next')
+  end
+end)
+if not is_done then
+  -- This user may not read the queue, so it wakes all waiting clients, as a forced release does.
+  redis.pcall('PUBLISH', lock:match('^(.*){') .. 'clients', '1 forced ' .. lock)
+end
+return result

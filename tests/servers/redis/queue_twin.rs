@@ -1,0 +1,154 @@
+//! The scripts of the queue of waiting clients on a real server and on the one in memory, in random sequences.
+
+use std::time::{Duration, Instant};
+
+use quorumlock::testing::bare::{Bare, Chance, script_text};
+use support::{Probe, Reply, Server, encode, parse, pick};
+
+const LOCK: &str = "q:{a}";
+const READERS: &str = "q:{a}:readers";
+const INTENT: &str = "q:{a}:wish";
+const QUEUE: &str = "q:{a}:queue";
+const REGISTER: &str = "q:{1}:t";
+const LONG: &str = "10000000";
+
+/// The first four of six clients listen.
+const LISTENING: u64 = 4;
+
+fn member(client: u64) -> String {
+    format!("q:client:{client:016x}")
+}
+
+/// The last client is a released one, whose token has no mark.
+fn owner(client: u64) -> String {
+    let mark = if client < 5 { "51e0e1" } else { "000001" };
+    format!("abcdef01{mark}{client:026x}")
+}
+
+struct Pair {
+    real: Probe,
+    listener: Probe,
+    memory: Bare,
+}
+
+impl Pair {
+    fn listen(&mut self, channel: &str, listens: bool) {
+        let command = if listens { "SUBSCRIBE" } else { "UNSUBSCRIBE" };
+        self.listener.command(&[command, channel]);
+        self.memory.listen(channel.as_bytes(), listens);
+    }
+
+    fn in_memory(&mut self, words: &[&str]) -> Reply {
+        let out = self
+            .memory
+            .answer(&encode(words), Duration::from_secs(1_800_000_000));
+        parse(&out).unwrap().unwrap().0
+    }
+
+    /// Runs a command on both servers, and compares its reply, the resulting state and the messages.
+    ///
+    /// Time stands still in memory. The real server runs one transaction, which also makes a reservation last.
+    fn check(&mut self, words: &[&str]) {
+        let commands: [&[&str]; 6] = [
+            words,
+            &["PEXPIRE", LOCK, LONG],
+            &["GETRANGE", LOCK, "0", "40"],
+            &["ZRANGE", QUEUE, "0", "-1", "WITHSCORES"],
+            &["PTTL", QUEUE],
+            &["PUBLISH", &member(0), "end"],
+        ];
+        self.real.command(&["MULTI"]);
+        commands.iter().for_each(|it| drop(self.real.command(it)));
+        let real = self.real.command(&["EXEC"]);
+        let shown = [&words[..1], &words[2..]].concat();
+        for (command, real) in commands.iter().zip(real.items().unwrap()) {
+            let memory = self.in_memory(command);
+            assert_eq!(
+                rounded(real),
+                rounded(&memory),
+                "{} after {shown:?}",
+                command[0]
+            );
+        }
+        let mut messages = &self.memory.take_messages()[..];
+        while let Some((memory, length)) = parse(messages).unwrap() {
+            let real = self
+                .listener
+                .receive(Instant::now() + Duration::from_secs(10));
+            assert_eq!(real.unwrap(), memory, "{shown:?}");
+            messages = &messages[length..];
+        }
+    }
+
+    fn eval(&mut self, script: &str, keys: &[&str], arguments: &[&str]) {
+        let count = keys.len().to_string();
+        self.check(&[&["EVAL", script_text(script), &count], keys, arguments].concat());
+    }
+
+    fn step(&mut self, chance: &mut Chance) {
+        let client = chance.below(6);
+        let (member, owner) = (member(client), owner(client));
+        let reads = chance.below(5) < 2;
+        let rank = (2 * (8 * chance.below(50) + client) + u64::from(reads)).to_string();
+        let token = (1u64 << 50).to_string();
+        let release_keys: &[&str] = if reads {
+            &[LOCK, READERS, QUEUE]
+        } else {
+            &[LOCK, QUEUE]
+        };
+        match chance.below(20) {
+            0..8 if reads => {
+                let keys = [LOCK, READERS, INTENT, REGISTER, READERS, QUEUE];
+                self.eval(
+                    "QueueShare",
+                    &keys,
+                    &[&owner, LONG, "join", &token, &member, &rank, LONG],
+                );
+            }
+            0..8 => {
+                let keys = [LOCK, REGISTER, READERS, QUEUE];
+                self.eval(
+                    "QueueGrant",
+                    &keys,
+                    &[&owner, LONG, "1", &token, &member, &rank, LONG],
+                );
+            }
+            8..14 => self.eval("QueueRelease", release_keys, &[&owner]),
+            14 => self.eval("Requeue", release_keys, &[&owner, &member, &rank, LONG]),
+            15 => self.eval("Leave", &[LOCK, QUEUE], &[&member]),
+            16 => self.eval("Leave", &[LOCK, QUEUE], &[""]),
+            17 => self.check(&["DEL", LOCK, INTENT]),
+            18 if reads => self.check(&[
+                "SET",
+                INTENT,
+                &format!("ffffffff{}", &owner[8..]),
+                "PX",
+                LONG,
+            ]),
+            _ => self.listen(LOCK, chance.below(3) == 0),
+        }
+    }
+}
+
+/// Hides how much real time has passed in the times to live of a reply.
+fn rounded(reply: &Reply) -> String {
+    match (reply.int(), reply.items()) {
+        (Some(50..=100), _) => "a turn".to_owned(),
+        (Some(9_000_000..=10_000_001), _) => "long".to_owned(),
+        (_, Some(items)) => format!("{:?}", items.iter().map(rounded).collect::<Vec<_>>()),
+        _ => format!("{reply:?}"),
+    }
+}
+
+#[test]
+fn queue_scripts_in_memory_behave_as_on_a_real_server() {
+    let server = Server::start();
+    let mut pair = Pair {
+        real: server.probe(),
+        listener: server.probe(),
+        memory: Bare::new(1, "memory", "7.0.15"),
+    };
+    (0..LISTENING).for_each(|client| pair.listen(&member(client), true));
+    let mut chance = Chance::new(1);
+    (0..pick(1_500, 50_000)).for_each(|_| pair.step(&mut chance));
+}

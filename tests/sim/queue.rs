@@ -1,0 +1,399 @@
+//! The queue of waiting clients (P32, P33): order, cost, and waiters or nodes that fail.
+//!
+//! A client with `queue = false` sends exactly what a released client sends, and stands in for one.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorumlock::testing::world::{ProcessId, Reset, Restart, Task, World};
+use quorumlock::{Client, Guard};
+
+use crate::common::{JOB, acquire, connected, finish, ms, process, run, served, settings, world};
+
+type Who = (ProcessId, Client);
+
+/// With this TTL a waiter's periodic check comes only every 10 s, so it cannot hide a missing message.
+const TTL: Duration = ms(30_000);
+
+/// How long a lock stays reserved for the client whose turn it is.
+const TURN: Duration = ms(100);
+
+/// A release, its message and a round on the slowest node, with some room.
+const HAND_OVER: Duration = ms(25);
+
+fn released_client(world: &World) -> Who {
+    connected(world, settings(world, TTL).queue(false))
+}
+
+fn queued(world: &World) -> Vec<usize> {
+    (0..world.nodes())
+        .map(|node| world.server(node).queued(JOB))
+        .collect()
+}
+
+/// Starts a caller that waits for the lock, and lets it take its place.
+fn wait(world: &World, who: &Who, shared: bool) -> Task<Guard> {
+    let lock = who.1.lock(JOB).wait_forever();
+    let lock = if shared { lock.shared() } else { lock };
+    let task = world.spawn(who.0, async move { lock.acquire().await.unwrap() });
+    run(world, ms(40));
+    task
+}
+
+/// A held lock, and `count` clients that wait for it in this order.
+fn line_up(world: &World, count: usize) -> (Guard, Vec<Who>, Vec<Task<Guard>>) {
+    let holder = process(world, TTL);
+    let clients: Vec<_> = (0..count).map(|_| process(world, TTL)).collect();
+    let guard = acquire(world, &holder);
+    let tasks = clients.iter().map(|who| wait(world, who, false)).collect();
+    assert_eq!(queued(world), vec![count; world.nodes()]);
+    (guard, clients, tasks)
+}
+
+/// Releases `guard`, and expects each of `tasks` to get the lock in turn, `limit` after the one before.
+#[track_caller]
+fn assert_served_in_order(world: &World, mut guard: Guard, tasks: &[Task<Guard>], limit: Duration) {
+    for task in tasks {
+        drop(guard);
+        guard = finish(world, task, limit);
+    }
+}
+
+/// Lets each client take the lock for 2 ms again and again, and returns the order of the holders.
+fn take_turns(world: &World, clients: &[Who]) -> Rc<RefCell<Vec<usize>>> {
+    let order = Rc::new(RefCell::new(Vec::new()));
+    for (index, who) in clients.iter().enumerate() {
+        let (lock, order, clock) = (
+            who.1.lock(JOB).wait_forever(),
+            Rc::clone(&order),
+            world.clone(),
+        );
+        drop(world.spawn(who.0, async move {
+            loop {
+                let guard = lock.acquire().await.unwrap();
+                order.borrow_mut().push(index);
+                clock.sleep(ms(2)).await;
+                drop(guard);
+            }
+        }));
+    }
+    order
+}
+
+/// The most holds of others between two holds of one client, including the time before its first and after
+/// its last.
+fn longest_wait(order: &[usize], clients: usize) -> usize {
+    let of = |client| order.split(|&it| it == client).map(<[_]>::len).max();
+    (0..clients).filter_map(of).max().unwrap()
+}
+
+#[test]
+fn clients_are_served_in_order_of_arrival_and_leave_nothing() {
+    for nodes in [1, 3, 5] {
+        let world = world(nodes);
+        let (guard, _clients, tasks) = line_up(&world, 8);
+        assert_served_in_order(&world, guard, &tasks, HAND_OVER);
+        run(&world, ms(20));
+        assert_eq!(queued(&world), vec![0; nodes]);
+        assert!(world.cluster().holders(JOB).is_empty());
+    }
+}
+
+#[test]
+fn holder_that_asks_again_at_once_goes_to_the_back() {
+    let world = world(5);
+    let (holder, other) = (process(&world, TTL), process(&world, TTL));
+    let guard = acquire(&world, &holder);
+    let waiting = wait(&world, &other, false);
+    drop(guard);
+    let again = wait(&world, &holder, false);
+    assert!(waiting.has_ended() && !again.has_ended());
+    assert_served_in_order(&world, waiting.take().unwrap(), &[again], HAND_OVER);
+}
+
+#[test]
+fn hand_over_costs_the_same_for_any_number_of_clients() {
+    let cost = |count: usize| {
+        let world = world(5);
+        let clients: Vec<_> = (0..count).map(|_| process(&world, TTL)).collect();
+        let order = take_turns(&world, &clients);
+        run(&world, ms(600));
+        let (before, start) = (served(&world), order.take().len());
+        run(&world, ms(1_000));
+        let order = order.take();
+        assert!(start > 0 && order.len() > 60, "{count}: {}", order.len());
+        assert_eq!(longest_wait(&order, count), count - 1, "{order:?}");
+        (served(&world) - before) as f64 / order.len() as f64
+    };
+    let (few, many) = (cost(2), cost(24));
+    assert!(many <= few * 1.5, "{few} and {many} commands");
+}
+
+#[test]
+fn waiters_that_died_are_skipped_at_once() {
+    let world = world(5);
+    let (guard, clients, tasks) = line_up(&world, 5);
+    for dead in &clients[..3] {
+        world.freeze(dead.0, TTL * 100);
+        (0..5).for_each(|node| world.link(dead.0, node).reset(Reset::Before));
+    }
+    run(&world, ms(20));
+    assert_served_in_order(&world, guard, &tasks[3..], HAND_OVER);
+}
+
+#[test]
+fn waiters_that_died_are_dropped_from_the_queue_of_a_held_lock() {
+    let world = world(3);
+    let (_guard, clients, _tasks) = line_up(&world, 4);
+    for dead in [&clients[0], &clients[2]] {
+        world.freeze(dead.0, TTL * 100);
+        (0..3).for_each(|node| world.link(dead.0, node).reset(Reset::Before));
+    }
+    run(&world, ms(2_200));
+    assert_eq!(queued(&world), [2; 3]);
+}
+
+#[test]
+fn paused_first_waiter_costs_one_turn_and_keeps_its_rank() {
+    let world = world(5);
+    let (guard, clients, tasks) = line_up(&world, 3);
+    world.freeze(clients[0].0, ms(300));
+    drop(guard);
+    let second = finish(&world, &tasks[1], TURN + HAND_OVER);
+    run(&world, ms(300));
+    drop(second);
+    let first = finish(&world, &tasks[0], HAND_OVER);
+    assert_served_in_order(&world, first, &tasks[2..], HAND_OVER);
+}
+
+#[test]
+fn several_paused_waiters_cost_one_check_interval_and_a_turn_each() {
+    let world = world(5);
+    let (guard, clients, tasks) = line_up(&world, 5);
+    clients[..4]
+        .iter()
+        .for_each(|who| world.freeze(who.0, TTL * 100));
+    assert_served_in_order(
+        &world,
+        guard,
+        &tasks[4..],
+        ms(2_000) + (TURN + HAND_OVER) * 4,
+    );
+}
+
+#[test]
+fn waiter_that_leaves_at_any_moment_passes_its_turn_on() {
+    for micros in (0..12_000).step_by(750) {
+        let world = world(5);
+        let (guard, _clients, mut tasks) = line_up(&world, 2);
+        drop(guard);
+        run(&world, Duration::from_micros(micros));
+        let first = tasks.remove(0);
+        drop(first.take());
+        first.cancel();
+        drop(finish(&world, &tasks[0], HAND_OVER));
+    }
+}
+
+#[test]
+fn next_waiter_takes_over_from_a_holder_that_dies_after_its_turn() {
+    let world = world(5);
+    let ttl = ms(600);
+    let clients: Vec<_> = (0..3).map(|_| process(&world, ttl)).collect();
+    let guard = acquire(&world, &clients[0]);
+    let tasks = [1, 2].map(|index| wait(&world, &clients[index], false));
+    drop(guard);
+    let _dead = finish(&world, &tasks[0], HAND_OVER);
+    world.freeze(clients[1].0, TTL);
+    drop(finish(&world, &tasks[1], ttl + HAND_OVER));
+}
+
+#[test]
+fn queues_that_differ_between_nodes_serve_everybody() {
+    let world = world(5);
+    let holder = process(&world, TTL);
+    let clients: Vec<_> = (0..5).map(|_| process(&world, TTL)).collect();
+    let guard = acquire(&world, &holder);
+    // Each client misses two other nodes, so that no client is the first on a quorum for long.
+    let mut tasks = Vec::new();
+    for (index, who) in clients.iter().enumerate() {
+        let missed = [index, (index + 1) % 5].map(|node| world.link(who.0, node));
+        missed.iter().for_each(|link| link.swallow());
+        tasks.push(wait(&world, who, false));
+        missed.iter().for_each(|link| link.mend());
+    }
+    assert_eq!(queued(&world), [3; 5]);
+    let mut guard = Some(guard);
+    for _ in 0..tasks.len() {
+        drop(guard.take());
+        run(&world, (TURN + HAND_OVER) * 3);
+        guard = tasks.iter().find_map(Task::take);
+        assert!(guard.is_some(), "{}", world.log());
+    }
+}
+
+#[test]
+fn order_survives_the_loss_of_a_minority_of_the_nodes() {
+    let world = world(5);
+    let (guard, _clients, tasks) = line_up(&world, 4);
+    world.server(0).restart(Restart::Empty);
+    world.server(1).hang();
+    run(&world, ms(100));
+    assert_served_in_order(&world, guard, &tasks, HAND_OVER * 2);
+}
+
+#[test]
+fn waiter_that_was_disconnected_during_its_turn_asks_when_it_is_back() {
+    let world = world(3);
+    let (guard, clients, tasks) = line_up(&world, 1);
+    world.freeze(clients[0].0, ms(50));
+    (0..3).for_each(|node| world.link(clients[0].0, node).reset(Reset::Before));
+    run(&world, ms(10));
+    assert_served_in_order(&world, guard, &tasks, ms(300));
+}
+
+#[test]
+fn order_survives_a_flush_of_the_script_cache() {
+    let world = world(3);
+    let (guard, _clients, tasks) = line_up(&world, 3);
+    (0..3).for_each(|node| world.server(node).forget_scripts());
+    // A release whose digest is unknown is sent again after 100 ms.
+    assert_served_in_order(&world, guard, &tasks, ms(100) + HAND_OVER * 2);
+}
+
+#[test]
+fn forced_release_and_deleted_keys_wake_the_first_waiter() {
+    let world = world(5);
+    let (_guard, clients, tasks) = line_up(&world, 3);
+    let operator = clients[2].1.clone();
+    let forced = world.spawn(
+        clients[2].0,
+        async move { operator.force_release(JOB).await },
+    );
+    finish(&world, &forced, ms(100)).unwrap();
+    let first = finish(&world, &tasks[0], HAND_OVER * 2);
+    run(&world, TURN * 2);
+    (0..5).for_each(|node| world.server(node).delete(JOB));
+    assert_served_in_order(&world, first, &tasks[1..], HAND_OVER * 2);
+}
+
+#[test]
+fn consecutive_readers_are_admitted_together_and_in_their_turn() {
+    let world = world(5);
+    let clients: Vec<_> = (0..7).map(|_| process(&world, TTL)).collect();
+    let guard = acquire(&world, &clients[6]);
+    let kinds = [true, true, true, false, true, true]
+        .into_iter()
+        .enumerate();
+    let tasks: Vec<_> = kinds
+        .map(|(index, shared)| wait(&world, &clients[index], shared))
+        .collect();
+    let mut guards = vec![guard];
+    for group in [0..3, 3..4, 4..6] {
+        guards.clear();
+        run(&world, HAND_OVER);
+        assert!(
+            tasks[group.clone()].iter().all(Task::has_ended),
+            "{group:?}\n{}",
+            world.log()
+        );
+        guards.extend(tasks[group.clone()].iter().filter_map(Task::take));
+        run(&world, TURN * 3);
+        assert!(!tasks[group.end..].iter().any(Task::has_ended), "{group:?}");
+    }
+}
+
+#[test]
+fn semaphore_permits_go_to_clients_in_order_of_arrival() {
+    let world = world(3);
+    let clients: Vec<_> = (0..7).map(|_| process(&world, TTL)).collect();
+    let wait = |who: &Who| {
+        let permit = who.1.semaphore("uploads", 3).wait_forever();
+        let task = world.spawn(who.0, async move { permit.acquire().await.unwrap() });
+        run(&world, ms(100));
+        task
+    };
+    let tasks: Vec<_> = clients.iter().map(wait).collect();
+    for (holder, next) in tasks.iter().zip(&tasks[3..]) {
+        assert!(!next.has_ended());
+        drop(holder.take().unwrap());
+        run(&world, HAND_OVER);
+        assert!(next.has_ended(), "{}", world.log());
+        run(&world, ms(50));
+    }
+}
+
+#[test]
+fn release_by_a_released_client_wakes_the_queue() {
+    for shared in [false, true] {
+        let world = world(5);
+        let holder = released_client(&world);
+        let clients: Vec<_> = (0..3).map(|_| process(&world, TTL)).collect();
+        let guard = wait(&world, &holder, shared).take().unwrap();
+        let tasks: Vec<_> = clients.iter().map(|who| wait(&world, who, false)).collect();
+        assert_eq!(world.server(0).listeners(JOB), 1, "only the first waiter");
+        assert_served_in_order(&world, guard, &tasks, HAND_OVER);
+    }
+}
+
+#[test]
+fn released_clients_and_new_ones_do_not_starve_each_other() {
+    for (old, new) in [(1, 6), (6, 1), (4, 4)] {
+        let world = world(3);
+        let mut clients: Vec<_> = (0..old).map(|_| released_client(&world)).collect();
+        clients.extend((0..new).map(|_| process(&world, TTL)));
+        let order = take_turns(&world, &clients);
+        run(&world, ms(4_000));
+        let (order, count) = (order.take(), old + new);
+        assert!(order.len() > 150, "{old} and {new}: {}", order.len());
+        assert!(
+            longest_wait(&order, count) <= 12 * count,
+            "{old} and {new}: {order:?}"
+        );
+    }
+}
+
+/// Clients with uneven latencies are paused and cut off at random. Whenever one of them is in working order, the
+/// lock must soon have another holder, and in the end all must be served.
+#[test]
+fn free_lock_with_a_live_waiter_is_always_taken() {
+    for seed in 0..crate::seeds::count(4, 300) {
+        let world = World::new(seed, 3 + 2 * (seed as usize % 2), true);
+        (0..world.nodes()).for_each(|node| world.server(node).latency(ms(1), ms(6)));
+        let connect = |_| {
+            connected(
+                &world,
+                settings(&world, ms(1_000)).queue(world.chance(5) > 0),
+            )
+        };
+        let clients: Vec<_> = (0..6).map(connect).collect();
+        let order = take_turns(&world, &clients);
+        for _ in 0..4 {
+            // The first client is spared.
+            for who in clients[1..].iter().filter(|_| world.chance(2) == 0) {
+                run(&world, world.span(ms(0), ms(20)));
+                let node = world.chance(world.nodes() as u64) as usize;
+                match world.chance(3) {
+                    0 => world.link(who.0, node).reset(Reset::After),
+                    1 => world.link(who.0, node).silence(),
+                    _ => world.freeze(who.0, world.span(ms(50), ms(4_000))),
+                }
+            }
+            order.take();
+            // A paused holder's TTL, a check interval, and a turn for each paused waiter.
+            let limit = world.elapsed() + ms(1_000 + 2_000) + (TURN + HAND_OVER) * 6;
+            while order.borrow().len() < 2 {
+                assert!(world.elapsed() < limit, "seed {seed}\n{}", world.log());
+                run(&world, ms(50));
+            }
+        }
+        order.take();
+        let limit = world.elapsed() + ms(10_000);
+        while !(0..6).all(|client| order.borrow().contains(&client)) {
+            assert!(world.elapsed() < limit, "seed {seed}: {:?}", order.borrow());
+            run(&world, ms(100));
+        }
+        world.end();
+    }
+}
