@@ -237,7 +237,7 @@ impl Core {
             clock: source.clock.clone(),
             rules: EngineConfig {
                 names: Arc::clone(&source.names),
-                queue_prefix: (settings.queue && !settings.is_store()).then(|| Arc::clone(&prefix)),
+                queue_prefix: settings.has_queue().then(|| Arc::clone(&prefix)),
                 guard: settings.restart_guard,
                 restart_delay: settings.restart_delay,
                 drift: settings.drift,

@@ -38,6 +38,11 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// Whether waiting clients queue on the nodes (P32).
+    pub(crate) fn has_queue(&self) -> bool {
+        self.queue && !self.is_store()
+    }
+
     /// The times of a lock with this TTL, or with the TTL of the settings.
     ///
     /// # Errors

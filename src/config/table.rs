@@ -197,5 +197,5 @@ settings! {
     ///
     /// Without the queue every release wakes all waiting clients, and a random one wins. Clients with and
     /// without it can share a lock.
-    "queue" queue(bool): bool = true, OrZero, ["fair", "fifo"];
+    "queue" queue(bool): bool = true, OrZero, ["fairness", "fifo"];
 }

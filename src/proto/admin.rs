@@ -38,6 +38,9 @@ pub(crate) enum AdminOp {
     /// Describe the server, and test whether it would grant a lock, using this otherwise unused key. The reply
     /// is [`AdminReply::Server`].
     Inspect(Vec<u8>),
+    /// Count the clients in the queue of the lock with this key (P32). The reply is [`AdminReply::Count`]. Only
+    /// Redis nodes are asked.
+    CountWaiters(Vec<u8>),
     /// Read the server's clock. The reply is [`AdminReply::Time`].
     Time,
 }
@@ -60,6 +63,7 @@ impl AdminOp {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum AdminReply {
     Keys(Vec<KeyState>),
+    Count(usize),
     Names {
         names: Vec<Vec<u8>>,
         /// The cursor for the next page, or `None` after the last one.

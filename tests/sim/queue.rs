@@ -101,6 +101,21 @@ fn clients_are_served_in_order_of_arrival_and_leave_nothing() {
 }
 
 #[test]
+fn status_counts_the_waiting_clients() {
+    let world = world(3);
+    let (_guard, clients, mut tasks) = line_up(&world, 3);
+    let waiting = || {
+        let client = clients[0].1.clone();
+        let status = world.spawn(clients[0].0, async move { client.status(JOB).await });
+        finish(&world, &status, ms(100)).unwrap().waiting
+    };
+    assert_eq!(waiting(), Some(3));
+    tasks.remove(1).cancel();
+    run(&world, ms(20));
+    assert_eq!(waiting(), Some(2));
+}
+
+#[test]
 fn holder_that_asks_again_at_once_goes_to_the_back() {
     let world = world(5);
     let (holder, other) = (process(&world, TTL), process(&world, TTL));
@@ -271,7 +286,7 @@ fn forced_release_and_deleted_keys_wake_the_first_waiter() {
         clients[2].0,
         async move { operator.force_release(JOB).await },
     );
-    finish(&world, &forced, ms(100)).unwrap();
+    assert!(finish(&world, &forced, ms(100)).unwrap().was_held);
     let first = finish(&world, &tasks[0], HAND_OVER * 2);
     run(&world, TURN * 2);
     (0..5).for_each(|node| world.server(node).delete(JOB));

@@ -17,6 +17,11 @@ pub(crate) fn status(status: &Status) -> String {
             "owner {owner}… on {nodes} of {all} nodes, {left}\n"
         ));
     }
+    match status.waiting {
+        None | Some(0) => {}
+        Some(1) => text.push_str("1 client waits\n"),
+        Some(clients) => text.push_str(&format!("{clients} clients wait\n")),
+    }
     text.extend(status.last_run.as_ref().map(last_run));
     text.push_str(&quorum(status));
     let head = ["node", "key"].map(str::to_owned);

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
@@ -81,18 +81,37 @@ impl Client {
         let resource = resource.as_ref();
         let keys = self.keys(resource, |key| AdminOp::Read(vec![key]));
         let mark = AdminOp::ReadRecord(done_key(&self.lock(resource).single("status")?.key));
-        let (keys, marks) = join(keys, self.all(|node| self.ask(node, mark.clone()))).await;
+        let marks = self.all(|node| self.ask(node, mark.clone()));
+        let (keys, marks, waiting) = join3(keys, marks, self.waiting(resource)).await;
         let keys = keys?;
         Ok(Status {
             resource: resource.to_vec(),
             state: verdict::judge(&keys),
             label: verdict::label(&keys),
             last_run: last_run(&marks),
+            waiting,
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),
             nodes: self.named(keys),
         })
+    }
+
+    /// Returns the number of waiting clients that a quorum of nodes reaches, since each normally queues on a quorum.
+    async fn waiting(&self, resource: &[u8]) -> Option<usize> {
+        let settings = self.core().settings();
+        if !settings.has_queue() {
+            return None;
+        }
+        let count = AdminOp::CountWaiters(key::lock_key(&settings.prefix, resource));
+        let replies = self.all(|node| self.ask(node, count.clone())).await;
+        let count = |reply| match reply {
+            Ok(AdminReply::Count(count)) => Some(count),
+            _ => None,
+        };
+        let mut counts: Vec<_> = replies.into_iter().filter_map(count).collect();
+        counts.sort_unstable();
+        counts.into_iter().nth_back(self.quorum().needed() - 1)
     }
 
     /// Returns every node's reply to `admin_op` about the key of `resource`.

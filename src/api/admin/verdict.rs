@@ -29,6 +29,11 @@ pub struct Status {
     /// The last successful run of a [`Job`](crate::Job) under this lock, if there has been one.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub last_run: Option<LastRun>,
+    /// How many clients wait for the lock in the nodes' queue. A client counts once, however many of its callers
+    /// wait. `None` if there is no queue, as on other stores than Redis, or if no quorum has told, which needs
+    /// `+zcard`.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub waiting: Option<usize>,
     /// How many nodes make a quorum.
     pub needed: usize,
     /// Eight digits that stand for the configured nodes, in any order: services that show different

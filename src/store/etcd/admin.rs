@@ -43,7 +43,7 @@ impl EtcdStore {
             }
             AdminOp::Inspect(key) => AdminReply::Server(Box::new(self.inspect(key).await?)),
             // etcd does not report its time, so this only measures a round trip. A refusal is one too.
-            AdminOp::Time => match self.api.get(PROBE_KEY).await {
+            AdminOp::Time | AdminOp::CountWaiters(_) => match self.api.get(PROBE_KEY).await {
                 Err(status) if !status.says("permission denied") => return Err(status),
                 _ => AdminReply::Time(None),
             },

@@ -116,7 +116,7 @@ impl Session {
                     .collect()
             }
             AdminOp::Inspect(_) => vec![INSPECT.with(&[])],
-            AdminOp::Time => Vec::new(),
+            AdminOp::Time | AdminOp::CountWaiters(_) => Vec::new(),
         };
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
@@ -170,7 +170,7 @@ impl Session {
                 let row = rows.first().ok_or_else(errors::unreadable)?;
                 AdminReply::Server(Box::new(self.server_info(row).map_err(fault)?))
             }
-            AdminOp::Time => AdminReply::Time(Some(time)),
+            AdminOp::Time | AdminOp::CountWaiters(_) => AdminReply::Time(Some(time)),
         })
     }
 }

@@ -11,7 +11,7 @@ use super::requests::read_time;
 use super::words::digits;
 use crate::proto::queue::all_clients_channel;
 use crate::proto::record::Record;
-use crate::proto::side_keys::{label_key, label_of, readers_key};
+use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
 
 /// The commands of a lock, where each that would write has an invalid argument. A node refuses them for every
@@ -90,6 +90,10 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             }
             3 + DRY_RUN.len()
         }
+        AdminOp::CountWaiters(key) => {
+            to.write(&[b"ZCARD", &queue_key(key)]);
+            1
+        }
         AdminOp::Time => {
             to.write(&[b"TIME"]);
             1
@@ -136,6 +140,7 @@ pub(super) fn answer(
             AdminReply::Record(Record::decode(&parse::<Vec<u8>>(stored)?))
         }
         (AdminOp::WriteRecord(_), [is_ours]) => AdminReply::Done(parse::<i64>(is_ours)? == 1),
+        (AdminOp::CountWaiters(_), [count]) => AdminReply::Count(parse(count)?),
         (AdminOp::Time, [time]) => AdminReply::Time(read_time(time)),
         _ => return Err(FaultKind::Protocol.into()),
     })

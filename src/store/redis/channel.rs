@@ -264,12 +264,10 @@ impl RedisChannel {
             Purpose::Work(Work::Request(id, Op::Queue { key, op }))
                 if queue::rejects_digest(first) =>
             {
+                (self.pipeline).on_digest_rejected(queue::script(&op), code(first) != "NOSCRIPT");
                 return Ok(self.resend_with_text(id, key, op, sent, now));
             }
             Purpose::Work(Work::Request(id, op)) => {
-                if let (Op::Queue { op, .. }, Value::Int(_) | Value::Array(_)) = (&op, first) {
-                    self.pipeline.set_known(queue::script(op), !self.no_digests);
-                }
                 let reply = requests::read(&op, &self.keyspace.prefix, replies);
                 return Ok(Some(Output::Reply {
                     id,
@@ -324,8 +322,6 @@ impl RedisChannel {
         sent: Instant,
         now: Instant,
     ) -> Option<Output> {
-        self.no_digests = true;
-        self.pipeline.set_known(queue::script(&op), false);
         let is_released = matches!(&op, QueueOp::Grant { owner, .. } if self.releases().any(|it| it.owner.is(owner)));
         let op = Op::Queue { key, op };
         if !is_released {

@@ -52,8 +52,9 @@ pub(super) struct Pipeline {
     /// The replies so far to the oldest group of commands.
     values: Vec<Value>,
     in_flight: VecDeque<InFlight>,
-    /// Which of the queue's scripts the server has run, so that their digests are enough.
-    known: [bool; Script::ALL.len()],
+    /// The scripts whose text [`Pipeline::call_cached`] has sent.
+    cached: [bool; Script::ALL.len()],
+    digests_denied: bool,
 }
 
 /// The size limit of a reply about a lock. Its longest part is the name of a channel.
@@ -106,12 +107,23 @@ impl Pipeline {
             .all(keys.chain(arguments.iter().copied()));
     }
 
-    pub(super) fn knows(&self, script: Script) -> bool {
-        self.known[script as usize]
+    /// As [`Pipeline::call`], but the text is sent only once on a connection. The reply must be checked for
+    /// a rejected digest.
+    pub(super) fn call_cached(
+        &mut self,
+        script: Script,
+        keys: &[Option<&[u8]>],
+        arguments: &[&[u8]],
+    ) {
+        let by_digest =
+            mem::replace(&mut self.cached[script as usize], true) && !self.digests_denied;
+        self.call_as(script, by_digest, keys, arguments);
     }
 
-    pub(super) fn set_known(&mut self, script: Script, known: bool) {
-        self.known[script as usize] = known;
+    /// The server has rejected the digest of `script`: it has forgotten it, or `EVALSHA` is `denied`.
+    pub(super) fn on_digest_rejected(&mut self, script: Script, denied: bool) {
+        self.cached[script as usize] = false;
+        self.digests_denied |= denied;
     }
 
     /// Records that the commands written last have `replies` replies.

@@ -119,7 +119,7 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
             let words: [&[u8]; 6] = [b"SET", &key, record.as_bytes(), b"PX", &ttl, b"NX"];
             to.write(&words[..if *complete { 5 } else { 6 }]);
         }
-        Op::Queue { key, op } => queue::write(key, op, prefix, to.knows(queue::script(op)), to),
+        Op::Queue { key, op } => queue::write(key, op, prefix, to),
         Op::Admin(admin_op) => return admin::write(admin_op, prefix, to),
         // The connection keeps track of these beyond their reply, and sends them separately.
         Op::Release { .. } | Op::Subscribe { .. } | Op::Unsubscribe { .. } => return 0,

@@ -64,7 +64,7 @@ impl ZookeeperStore {
                 ..ServerInfo::default()
             })),
             // It tells none; the trip is what is measured.
-            AdminOp::Time => {
+            AdminOp::Time | AdminOp::CountWaiters(_) => {
                 self.connection.read(ROOT).await?;
                 AdminReply::Time(None)
             }

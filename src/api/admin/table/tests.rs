@@ -13,6 +13,7 @@ fn the_state_of_locks_is_said_in_a_line_each() {
         needed: 3,
         label: None,
         last_run: None,
+        waiting: None,
         fingerprint: String::new(),
         settings_fingerprint: String::new(),
     };

@@ -22,8 +22,8 @@ pub(super) fn script(op: &QueueOp) -> Script {
     }
 }
 
-/// Writes the one command of `op`, with the digest of its script or with the text.
-pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], by_digest: bool, to: &mut Pipeline) {
+/// Writes the one command of `op`.
+pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) {
     let (queue, readers) = (queue_key(key), readers_key(key));
     let mut call = |keys: &[Option<&[u8]>], arguments: &[&[u8]], place: Option<&Place>| {
         let place = place.map(|place| {
@@ -32,7 +32,7 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], by_digest: bool, to
         });
         let mut arguments = arguments.to_vec();
         arguments.extend(place.iter().flat_map(|(a, b, c)| [&a[..], b, c]));
-        to.call_as(script(op), by_digest, keys, &arguments);
+        to.call_cached(script(op), keys, &arguments);
     };
     match op {
         QueueOp::Grant {
