@@ -84,9 +84,13 @@ async fn the_lock_alone_is_deleted_and_whoever_waits_is_told() {
     let monitor = Monitor::on(cluster[0].port());
     let freed = client.force_release("job").await.expect("an answer");
     assert!(freed.was_held, "{freed}");
-    let note = || monitor.of("PUBLISH").len() == 1;
-    assert!(eventually(SLACK, note), "the note goes out");
-    assert_eq!(monitor.of("PUBLISH")[0].args[1], key("job").into_bytes());
+    let told =
+        |channel: &str| (monitor.of("PUBLISH").iter()).any(|it| it.args[1] == channel.as_bytes());
+    let note = || told(&key("job")) && told("quorumlock:clients");
+    assert!(
+        eventually(SLACK, note),
+        "listeners and queued clients are told"
+    );
     assert_eq!(probe.get(key("job")), None);
     assert!(probe.get(key("job") + ":label").is_some());
     assert!(probe.get(key("other")).is_some());

@@ -140,7 +140,10 @@ async fn the_permissions_that_the_readme_lists_are_enough() {
     let (holder, me) = (open(config.clone()), open(config));
     let took = hand_over(&holder, &me, "permitted").await;
     assert!(took < SLACK, "{took:?}");
+
     // A holder that may not read the queue still wakes a client that waits there.
+    let cluster = Cluster::start(3);
+    let holder = open(users(&cluster, 3));
     let took = hand_over(&holder, &client(&cluster, TTL), "queued").await;
     assert!(took < SLACK, "{took:?}");
 }
