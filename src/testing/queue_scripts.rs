@@ -6,6 +6,8 @@ use super::scripts::{Call, SHARED, double, int, number, release, text};
 
 const RESERVED: &[u8] = &[b'f'; 23];
 
+type Script = fn(&mut Call<'_>, &[&[u8]], &[&[u8]]) -> Answer;
+
 /// A member of the queue, and whether it is a reader.
 type Entry = (Vec<u8>, bool);
 
@@ -181,7 +183,7 @@ pub(super) fn queue_grant(
     script: &mut Call<'_>,
     keys: &[&[u8]],
     argv: &[&[u8]],
-    grant: fn(&mut Call<'_>, &[&[u8]], &[&[u8]]) -> Answer,
+    grant: Script,
 ) -> Answer {
     let (mut queue, readers) = (Queue::new(script, keys), keys[keys.len() - 2]);
     let mut inner = keys[..keys.len() - 2].to_vec();

@@ -31,6 +31,8 @@ use crate::quorum::{
 /// A client with this many leases spreads their first extensions over time.
 const SPREAD_FROM: usize = 64;
 
+type RequestedExtensions = VecDeque<(Option<Timing>, ExtendReply)>;
+
 pub(crate) struct Lease {
     /// The request that granted it.
     grant: RequestId,
@@ -58,8 +60,7 @@ pub(crate) struct Lease {
     extension: Option<Box<PendingExtension>>,
     /// Extensions that the holder has requested and that have not started, each with its TTL if it names one.
     /// Boxed because most leases have none.
-    #[allow(clippy::box_collection)]
-    requested: Option<Box<VecDeque<(Option<Timing>, ExtendReply)>>>,
+    requested: Option<Box<RequestedExtensions>>,
     /// Callers to wake when the validity falls to a threshold, sorted by threshold.
     warnings: ThinVec<(Duration, oneshot::Sender<()>)>,
     join: Option<Box<PendingJoin>>,
@@ -526,7 +527,7 @@ impl Lease {
             // The holder may have extended it for longer than the next one asked for.
             && self.keys_expire <= theirs.timing.gone(now)
             // Each holder needs a number of the grant's block, and the last number is for readers.
-            && (self.token == 0 || (self.token + 1) % BLOCK != 0)
+            && (self.token == 0 || !(self.token + 1).is_multiple_of(BLOCK))
             && self.schedule.is_sound(now, &ours.timing)
     }
 
