@@ -100,7 +100,9 @@ impl Config {
                     continue;
                 }
                 let problem = "cannot be mixed with another store, since each decides by itself who holds a lock".into();
-                return wrong(problem, "name one store only");
+                let remedy =
+                    "name one store only, and give its members the same scheme, path and TLS files";
+                return wrong(problem, remedy);
             }
             if address.is_store() && self.hooks.connect.is_some() {
                 let problem = "makes its own connections, and connect_with is set".into();

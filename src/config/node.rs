@@ -26,8 +26,9 @@ use crate::store::ParsedUrl;
 /// With the feature `etcd`, `etcd://[user[:password]@]host[:port]` is a member of an etcd cluster, and with
 /// TLS `etcds://`. All members together are one store; user and password are those of the first.
 ///
-/// With the feature `zookeeper`, `zookeeper://[user[:password]@]host[:port]` is a server of ZooKeeper. User and
-/// password are for its scheme `digest`. There is no TLS.
+/// With the feature `zookeeper`, `zookeeper://[user[:password]@]host[:port][/chroot]` is a server of ZooKeeper,
+/// and with TLS `zookeepers://`. User and password are for its scheme `digest`. The TLS URLs of both take the
+/// parameters `ca_file`, `cert_file` and `key_file`.
 ///
 /// Neither `Debug` nor `Display` shows a password.
 ///
@@ -163,8 +164,13 @@ impl Node {
             _ => None,
         };
         let is_tls = files.is_some();
+        let mut half_a_pair = false;
         if let Some(files) = files {
-            files.clone_from(&self.files);
+            // A file that is given beside the URL takes the place of the URL's own.
+            files.ca = self.files.ca.clone().or(files.ca.take());
+            files.certificate = self.files.certificate.clone().or(files.certificate.take());
+            files.key = self.files.key.clone().or(files.key.take());
+            half_a_pair = files.certificate.is_some() != files.key.is_some();
         }
         let (problem, remedy) = if user_twice || passwords > 1 {
             (
@@ -178,12 +184,12 @@ impl Node {
         } else if has_files && !is_tls {
             (
                 "has TLS files, but its URL asks for no TLS",
-                "write rediss://, for PostgreSQL sslmode=require, or drop the files",
+                "write rediss://, etcds:// or zookeepers://, for PostgreSQL sslmode=require, or drop the files",
             )
         } else if is_tls && !cfg!(feature = "tls") {
             let remedy = "enable the feature `tls` of quorumlock, or use a URL without TLS";
             ("asks for TLS, which this build does not have", remedy)
-        } else if self.files.certificate.is_some() != self.files.key.is_some() {
+        } else if half_a_pair {
             ("has only one of cert_file and key_file", "give both")
         } else {
             return Ok(address);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Worker;
 #[cfg(feature = "etcd")]
 use super::etcd;
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+#[cfg(feature = "etcd")]
 use super::members::Members;
 #[cfg(feature = "postgres")]
 use super::postgres;
@@ -23,7 +23,7 @@ pub(crate) enum Address {
     #[cfg(feature = "etcd")]
     Etcd(Members),
     #[cfg(feature = "zookeeper")]
-    Zookeeper(Members),
+    Zookeeper(zookeeper::Ensemble),
 }
 
 /// A store's URL, taken apart.
@@ -47,16 +47,16 @@ impl Address {
                 "enable the feature `postgres` of quorumlock",
             ))),
             #[cfg(feature = "etcd")]
-            "etcd" | "etcds" => Some(Members::read(url, &etcd::URL_SYNTAX)),
+            "etcd" | "etcds" => Some(etcd::URL_SYNTAX.parse(url)),
             #[cfg(not(feature = "etcd"))]
             "etcd" | "etcds" => Some(Err(ConfigError::new(
                 "names an etcd server, which this build has no support for",
                 "enable the feature `etcd` of quorumlock",
             ))),
             #[cfg(feature = "zookeeper")]
-            "zookeeper" => Some(Members::read(url, &zookeeper::URL_SYNTAX)),
+            "zookeeper" | "zookeepers" => Some(zookeeper::URL_SYNTAX.parse(url)),
             #[cfg(not(feature = "zookeeper"))]
-            "zookeeper" => Some(Err(ConfigError::new(
+            "zookeeper" | "zookeepers" => Some(Err(ConfigError::new(
                 "names a ZooKeeper server, which this build has no support for",
                 "enable the feature `zookeeper` of quorumlock",
             ))),
@@ -71,7 +71,9 @@ impl Address {
             #[cfg(feature = "etcd")]
             (Address::Etcd(members), Address::Etcd(other)) => members.join(other),
             #[cfg(feature = "zookeeper")]
-            (Address::Zookeeper(members), Address::Zookeeper(other)) => members.join(other),
+            (Address::Zookeeper(ensemble), Address::Zookeeper(other)) => {
+                ensemble.members.join(&other.members)
+            }
             #[allow(unreachable_patterns)]
             _ => false,
         }
@@ -95,7 +97,7 @@ impl Address {
             #[cfg(feature = "etcd")]
             Address::Etcd(ref mut members) => members.tls.as_mut(),
             #[cfg(feature = "zookeeper")]
-            Address::Zookeeper(ref mut members) => members.tls.as_mut(),
+            Address::Zookeeper(ref mut ensemble) => ensemble.members.tls.as_mut(),
         }
     }
 
@@ -120,8 +122,8 @@ impl Address {
                 Worker::spawn::<etcd::EtcdStore>(members, target, ttl, attempt)
             }
             #[cfg(feature = "zookeeper")]
-            Address::Zookeeper(ref members) => {
-                Worker::spawn::<zookeeper::ZookeeperStore>(members, target, ttl, attempt)
+            Address::Zookeeper(ref ensemble) => {
+                Worker::spawn::<zookeeper::ZookeeperStore>(ensemble, target, ttl, attempt)
             }
         }
     }

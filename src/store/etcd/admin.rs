@@ -58,9 +58,14 @@ impl EtcdStore {
             Err(status) if status.ends_connection() => return Err(status),
             result => result.err().map(Status::fault),
         };
+        let version = match self.api.version().await {
+            Err(status) if status.ends_connection() => return Err(status),
+            // Some releases of 3.5 and 3.6 tell it only to root.
+            version => version.ok(),
+        };
         Ok(ServerInfo {
             product: Some("etcd".into()),
-            version: Some(printable(&self.api.version().await?)),
+            version: version.as_deref().map(printable),
             fault,
             tried: true,
             ..ServerInfo::default()

@@ -29,7 +29,9 @@ impl Api {
 
     async fn call_kv(&self, method: &str, request: Message) -> Result<Bytes, Status> {
         let reply = self.channel.call(method, request).await?;
-        let header = Reader(&reply).message(response::HEADER);
+        // Without a header it is no response of etcd's, and must not pass for an absent key.
+        let header = Reader(&reply).repeated(response::HEADER).next();
+        let header = header.ok_or_else(Status::unreadable)?;
         let revision = || header.number(response_header::REVISION);
         self.first_revision.get_or_init(revision);
         Ok(reply)
@@ -93,6 +95,12 @@ impl Api {
     pub(super) async fn time_to_live(&self, lease: i64) -> Result<i64, Status> {
         let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
         Ok(Reader(&reply).number(lease_response::TTL))
+    }
+
+    /// The TTL in seconds that a lease was created with, or zero if it has expired.
+    pub(super) async fn granted_ttl(&self, lease: i64) -> Result<i64, Status> {
+        let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
+        Ok(Reader(&reply).number(lease_response::GRANTED_TTL))
     }
 
     /// Ends a lease and deletes its keys. A lease that does not exist is no error.

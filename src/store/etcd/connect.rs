@@ -1,16 +1,18 @@
 //! Connects to one etcd member, and learns which cluster it belongs to.
 
+use std::ffi::OsString;
+
 use bytes::Bytes;
 use h2::client::SendRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::fields::{member_list_response, response, response_header};
+use super::fields::{lease_request, member, member_list_response, response, response_header};
 use super::grpc::Channel;
 use super::protobuf::{Message, Reader};
-use super::txn::range;
-use crate::net::tls;
+use super::txn::{NO_LEASE, range};
+use crate::net::dial::TlsFiles;
 use crate::proto::{Fault, FaultKind, NodeIdentity};
-use crate::store::members::{self, Account, Member, Members};
+use crate::store::members::{self, Account, Endpoint};
 
 /// A key that is read for the sake of the round trip. Nothing is stored under it.
 pub(super) const PROBE_KEY: &[u8] = b"\0quorumlock";
@@ -25,44 +27,74 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 /// The window of one call. A page of names or a burst of watch events fits without a round trip.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-/// Connects to `member`, and checks that it can reach a majority.
+/// A connection to a member or a proxy.
+pub(super) struct Connected {
+    pub(super) channel: Channel,
+    pub(super) is_proxy: bool,
+}
+
+/// If no TLS file is configured, takes those of etcdctl's environment variables.
+pub(super) fn default_tls_files(files: &mut TlsFiles, variable: impl Fn(&str) -> Option<OsString>) {
+    let path = |name| variable(name).filter(|it| !it.is_empty()).map(Into::into);
+    if *files == TlsFiles::default() {
+        *files = TlsFiles {
+            ca: path("ETCDCTL_CACERT"),
+            certificate: path("ETCDCTL_CERT"),
+            key: path("ETCDCTL_KEY"),
+        };
+    }
+}
+
+/// Connects, and checks that the member can reach a majority. `several` says that it is not the only
+/// configured one.
 pub(super) async fn connect(
-    members: &Members,
-    member: &Member,
+    endpoint: Endpoint,
     account: Option<&Account>,
-) -> Result<(Channel, NodeIdentity), Fault> {
-    let tcp = member.dial().await?;
-    let (scheme, requests) = match &members.tls {
-        Some(files) => {
-            let secured = tls::handshake(tcp, &member.host, files, &["h2"]).await?;
-            ("https", handshake(secured).await?)
-        }
-        None => ("http", handshake(tcp).await?),
+    several: bool,
+) -> Result<(Connected, NodeIdentity), Fault> {
+    let requests = handshake(endpoint.dial(&["h2"]).await?).await?;
+    let scheme = if endpoint.tls.is_some() {
+        "https"
+    } else {
+        "http"
     };
-    let channel = Channel::new(requests, format!("{scheme}://{member}"), account);
-    let (probe, member_list) = tokio::join!(
+    let channel = Channel::new(requests, format!("{scheme}://{}", endpoint.member), account);
+    // Every response has the cluster id in its header. But an account that is limited to the prefix may
+    // not read this key, and a gRPC proxy answers `MemberList` by itself, without a header. Anybody may
+    // ask about a lease that does not exist.
+    let no_lease = Message::new().number(lease_request::ID, NO_LEASE);
+    let (probe, member_list, lease) = tokio::join!(
         channel.call("KV/Range", range(PROBE_KEY)),
-        channel.call("Cluster/MemberList", Message::new())
+        channel.call("Cluster/MemberList", Message::new()),
+        channel.call("Lease/LeaseTimeToLive", no_lease)
     );
-    let cluster_id = match &probe {
-        Ok(reply) => Reader(reply)
-            .message(response::HEADER)
-            .number(response_header::CLUSTER_ID),
-        // An account that is limited to the prefix may not read this key, but can take locks.
-        Err(status) if status.says("permission denied") => 0,
-        Err(status) => return Err(status.clone().fault()),
-    };
-    // An account that may not list the members skips this check.
-    let is_alone = member_list.is_ok_and(|reply| {
-        let listed = Reader(&reply).repeated(member_list_response::MEMBERS);
-        listed.count() == 1
-    });
-    if is_alone && members.all.len() > 1 {
+    // etcd confirms a read with a majority before it checks the permission.
+    if let Err(status) = &probe
+        && !status.says("permission denied")
+    {
+        return Err(status.clone().fault());
+    }
+    let replies = [&probe, &member_list, &lease].into_iter().flatten();
+    let headers = replies.map(|reply| Reader(reply).message(response::HEADER));
+    let mut cluster_ids = headers.map(|header| header.number(response_header::CLUSTER_ID));
+    let cluster_id = cluster_ids.find(|id| *id != 0);
+    let member_list = member_list.as_deref().unwrap_or_default();
+    let listed = Reader(member_list).repeated(member_list_response::MEMBERS);
+    let member_ids: Vec<_> = listed.map(|it| it.number(member::ID)).collect();
+    // A proxy lists proxies, which have no ids.
+    let is_proxy = member_ids.contains(&0);
+    // Single servers with default settings all have the same cluster id.
+    if several && member_ids.len() == 1 && !is_proxy {
         let detail = "several members are named, and this one is a cluster by itself";
         return Err(Fault::new(FaultKind::NotSetUp, detail));
     }
-    let identity = members::identity(format!("{:x}", cluster_id as u64));
-    Ok((channel, identity))
+    if several && cluster_id.is_none() {
+        let detail =
+            "it does not tell this account its cluster id: allow MemberList, or name one member";
+        return Err(Fault::new(FaultKind::NotSetUp, detail));
+    }
+    let identity = members::identity(format!("{:x}", cluster_id.unwrap_or(0) as u64));
+    Ok((Connected { channel, is_proxy }, identity))
 }
 
 /// Starts HTTP/2.
@@ -79,4 +111,25 @@ where
     // The task's result is not needed: the watch stream is always open, and fails when it ends.
     tokio::spawn(connection);
     Ok(requests)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_of_etcdctl_apply_only_if_no_file_is_configured() {
+        let variable = |name: &str| (name != "ETCDCTL_KEY").then(|| name.into());
+        let mut files = TlsFiles::default();
+        default_tls_files(&mut files, variable);
+        assert_eq!(files.ca, Some("ETCDCTL_CACERT".into()));
+        assert_eq!(files.certificate, Some("ETCDCTL_CERT".into()));
+        let own = TlsFiles {
+            ca: Some("own".into()),
+            ..TlsFiles::default()
+        };
+        let mut files = own.clone();
+        default_tls_files(&mut files, variable);
+        assert_eq!(files, own);
+    }
 }

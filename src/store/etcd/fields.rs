@@ -89,6 +89,8 @@ pub(super) mod lease_request {
 pub(super) mod lease_response {
     pub(crate) const ID: u8 = 2;
     pub(crate) const TTL: u8 = 3;
+    /// Only of `LeaseTimeToLive`.
+    pub(crate) const GRANTED_TTL: u8 = 4;
 }
 
 pub(super) mod watch_request {
@@ -124,6 +126,10 @@ pub(super) mod event {
 
 pub(super) mod member_list_response {
     pub(crate) const MEMBERS: u8 = 2;
+}
+
+pub(super) mod member {
+    pub(crate) const ID: u8 = 1;
 }
 
 pub(super) mod status_response {

@@ -28,7 +28,9 @@ pub(super) fn encode_token(token: u64) -> Vec<u8> {
 /// The fencing token in a register, or zero if there is none.
 pub(super) fn decode_token(register: Option<&KeyValue>) -> u64 {
     let text = register.and_then(|it| std::str::from_utf8(&it.value).ok());
-    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+    let token = text.and_then(|text| text.parse().ok());
+    // A larger number has more than 16 digits, and was not written by a client.
+    token.filter(|token| *token < 10_u64.pow(16)).unwrap_or(0)
 }
 
 #[cfg(test)]

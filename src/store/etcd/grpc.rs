@@ -119,7 +119,9 @@ impl Channel {
         stream.send_data(framed(message), true)?;
         let mut responses = ResponseStream::new(response).await?;
         let reply = responses.next().await?;
-        reply.ok_or_else(|| Status::new(UNAVAILABLE, "no answer"))
+        // The status follows the message. A stream that is dropped before it would also be reset.
+        responses.next().await?;
+        reply.ok_or_else(Status::unreadable)
     }
 
     /// Opens a call in which both sides may send many messages.
@@ -166,6 +168,10 @@ impl ResponseStream {
         let response = response.await?;
         // A call that fails at once has its status in the headers, and no body.
         Status::read(response.headers())?;
+        if !response.status().is_success() {
+            let message = format!("HTTP status {} instead of a gRPC reply", response.status());
+            return Err(Status::new(UNAVAILABLE, message));
+        }
         Ok(ResponseStream {
             body: response.into_body(),
             buffer: BytesMut::new(),
@@ -178,11 +184,15 @@ impl ResponseStream {
             if let Some((head, rest)) = self.buffer.split_first_chunk::<5>() {
                 let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
                 if length > MAX_RESPONSE_BYTES || head[0] != 0 {
-                    return Err(Status::new(UNAVAILABLE, "an answer that cannot be read"));
+                    return Err(Status::unreadable());
                 }
                 if rest.len() >= length {
                     self.buffer.advance(5);
-                    return Ok(Some(self.buffer.split_to(length).freeze()));
+                    let message = self.buffer.split_to(length).freeze();
+                    return match Reader(&message).is_well_formed() {
+                        true => Ok(Some(message)),
+                        false => Err(Status::unreadable()),
+                    };
                 }
             }
             let Some(data) = self.body.data().await else {
@@ -202,6 +212,10 @@ impl Status {
     pub(super) fn new(code: u8, message: impl Into<String>) -> Self {
         let message = message.into();
         Status { code, message }
+    }
+
+    pub(super) fn unreadable() -> Self {
+        Status::new(UNAVAILABLE, "a reply that cannot be read")
     }
 
     fn read(headers: &HeaderMap) -> Result<(), Status> {
@@ -233,6 +247,9 @@ impl Status {
         let kind = match self.code {
             // A new connection gets a new auth token.
             UNAUTHENTICATED => FaultKind::ConnectionLost,
+            // With TLS 1.3 a rejected client certificate shows only after the handshake. h2 passes on
+            // nothing but the text of rustls's error.
+            UNAVAILABLE if self.says("fatal alert") => FaultKind::Tls,
             UNAVAILABLE => FaultKind::NotServing,
             PERMISSION_DENIED => FaultKind::Permission,
             RESOURCE_EXHAUSTED if self.says("space") => FaultKind::OutOfMemory,

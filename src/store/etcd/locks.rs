@@ -183,9 +183,15 @@ impl EtcdStore {
             if lock.value != owner.hex() {
                 return Ok(HELD);
             }
-            let extended = match self.api.keep_alive(lock.lease).await? >= seconds {
-                true => self.fence_old_connections(key, &lock).await?,
-                false => self.replace_lease(key, owner, &lock, seconds).await?,
+            let extended = if self.is_proxy {
+                // A proxy holds a keep-alive back for up to half a second, and then repeats it by
+                // itself for another TTL. A new lease has neither fault.
+                let seconds = seconds.max(self.api.granted_ttl(lock.lease).await?);
+                self.replace_lease(key, owner, &lock, seconds).await?
+            } else if self.api.keep_alive(lock.lease).await? >= seconds {
+                self.fence_old_connections(key, &lock).await?
+            } else {
+                self.replace_lease(key, owner, &lock, seconds).await?
             };
             if extended {
                 return Ok(Reply::Renewed);

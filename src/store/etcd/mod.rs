@@ -35,12 +35,14 @@ mod txn;
 mod watch;
 
 use api::Api;
+use connect::Connected;
 use grpc::Status;
 use watch::WatchStream;
 
 pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
     default_port: 2379,
-    tls_scheme: Some("etcds"),
+    tls_scheme: "etcds",
+    has_chroot: false,
     remedy: "write etcd://host:2379, or with TLS etcds://host:2379; give user names and passwords \
              before the host, encoded as in %40 for @",
     address: Address::Etcd,
@@ -50,24 +52,31 @@ pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
 pub(crate) struct EtcdStore {
     api: Api,
     watches: WatchStream,
+    /// Whether the connection leads to a gRPC proxy instead of a member.
+    is_proxy: bool,
 }
 
 impl Store for EtcdStore {
     type Address = Members;
 
     async fn connect(
-        members: Members,
+        mut members: Members,
         credentials: Credentials,
         notifier: Notifier,
         _default_ttl: Duration,
     ) -> Result<(Self, NodeIdentity), Fault> {
         let account = Account::from_credentials(credentials)?;
-        let connect = async |member| connect::connect(&members, member, account.as_ref()).await;
-        let (channel, identity) = members.connect_any(connect).await?;
+        if let Some(files) = &mut members.tls {
+            connect::default_tls_files(files, |name| std::env::var_os(name));
+        }
+        let several = members.all.len() > 1;
+        let connect = async |endpoint| connect::connect(endpoint, account.as_ref(), several).await;
+        let (Connected { channel, is_proxy }, identity) = members.connect_any(connect).await?;
         let watches = WatchStream::open(&channel, notifier).await;
         let store = EtcdStore {
             watches: watches.map_err(Status::fault)?,
             api: Api::new(channel),
+            is_proxy,
         };
         Ok((store, identity))
     }

@@ -84,24 +84,37 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Whether the bytes are a sequence of whole fields.
+    pub(super) fn is_well_formed(self) -> bool {
+        let mut rest = self.0;
+        while !rest.is_empty() {
+            if next_field(&mut rest).is_none() {
+                return false;
+            }
+        }
+        true
+    }
+
     fn fields(self, wanted: u8) -> impl Iterator<Item = Value<'a>> {
         let mut rest = self.0;
-        let fields = std::iter::from_fn(move || {
-            let tag = varint(&mut rest)?;
-            let value = match tag as u8 & 7 {
-                VARINT => Value::Number(varint(&mut rest)?),
-                FIXED_64 => Value::Bytes(take(&mut rest, 8)?),
-                LENGTH_DELIMITED => {
-                    let length = varint(&mut rest)?;
-                    Value::Bytes(take(&mut rest, length)?)
-                }
-                FIXED_32 => Value::Bytes(take(&mut rest, 4)?),
-                _ => return None,
-            };
-            Some((tag >> 3, value))
-        });
+        let fields = std::iter::from_fn(move || next_field(&mut rest));
         fields.filter_map(move |(field, value)| (field == u64::from(wanted)).then_some(value))
     }
+}
+
+fn next_field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Value<'a>)> {
+    let tag = varint(rest)?;
+    let value = match tag as u8 & 7 {
+        VARINT => Value::Number(varint(rest)?),
+        FIXED_64 => Value::Bytes(take(rest, 8)?),
+        LENGTH_DELIMITED => {
+            let length = varint(rest)?;
+            Value::Bytes(take(rest, length)?)
+        }
+        FIXED_32 => Value::Bytes(take(rest, 4)?),
+        _ => return None,
+    };
+    Some((tag >> 3, value))
 }
 
 fn varint(rest: &mut &[u8]) -> Option<u64> {

@@ -24,7 +24,8 @@ pub(super) struct WatchStream {
     requests: SendStream<Bytes>,
     /// The watch id of each watched key.
     ids: HashMap<Arc<[u8]>, i64>,
-    last_id: i64,
+    /// A gRPC proxy ignores the requested id and counts from zero, so this does too.
+    next_id: i64,
     /// Whether each requested watch was created, in the order of the requests.
     created: UnboundedReceiver<bool>,
 }
@@ -45,7 +46,7 @@ impl WatchStream {
             channel: channel.clone(),
             requests,
             ids: HashMap::new(),
-            last_id: 0,
+            next_id: 0,
             created,
         })
     }
@@ -53,11 +54,10 @@ impl WatchStream {
     /// Requests a watch. [`Self::confirmed`] must follow, once for each key and in the same order.
     pub(super) fn add(&mut self, key: &Arc<[u8]>) -> Result<(), Status> {
         use watch_create_request::{FILTER_NO_PUT, FILTERS, KEY, WATCH_ID};
-        self.last_id += 1;
-        self.ids.insert(Arc::clone(key), self.last_id);
-        let mut request = Message::new()
-            .bytes(KEY, key)
-            .number(WATCH_ID, self.last_id);
+        let id = self.next_id;
+        self.next_id += 1;
+        self.ids.insert(Arc::clone(key), id);
+        let mut request = Message::new().bytes(KEY, key).number(WATCH_ID, id);
         if !is_leader_key(key) {
             request = request.number(FILTERS, FILTER_NO_PUT);
         }

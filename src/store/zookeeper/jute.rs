@@ -1,15 +1,15 @@
-//! Jute, ZooKeeper's written format: fields one behind another, numbers big-endian, and texts behind
+//! Jute, the wire format of ZooKeeper: fields in sequence, numbers big-endian, and strings and buffers after
 //! their length.
 
 use crate::proto::{Fault, FaultKind};
 
 /// A record that is being written.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Record(Vec<u8>);
+pub(super) struct Writer(Vec<u8>);
 
-impl Record {
+impl Writer {
     pub(super) fn new() -> Self {
-        Record::default()
+        Writer::default()
     }
 
     pub(super) fn flag(mut self, flag: bool) -> Self {
@@ -27,33 +27,33 @@ impl Record {
         self
     }
 
-    pub(super) fn text(mut self, text: impl AsRef<[u8]>) -> Self {
-        let text = text.as_ref();
-        self = self.int(i32::try_from(text.len()).unwrap_or(i32::MAX));
-        self.0.extend_from_slice(text);
+    pub(super) fn buffer(mut self, buffer: impl AsRef<[u8]>) -> Self {
+        let buffer = buffer.as_ref();
+        self = self.int(i32::try_from(buffer.len()).unwrap_or(i32::MAX));
+        self.0.extend_from_slice(buffer);
         self
     }
 
-    /// All the fields of another record.
-    pub(super) fn record(mut self, record: &Record) -> Self {
+    /// Appends the fields of another record.
+    pub(super) fn record(mut self, record: &Writer) -> Self {
         self.0.extend_from_slice(&record.0);
         self
     }
 
-    /// As it is sent: behind its length.
+    /// The record after its length, as it is sent.
     pub(super) fn framed(&self) -> Vec<u8> {
-        Record::new().text(&self.0).0
+        Writer::new().buffer(&self.0).0
     }
 }
 
 /// The fields of a record that are still to be read.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], Fault> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or_else(|| {
-            let detail = "an answer that ends too early";
+            let detail = "a truncated reply";
             Fault::new(FaultKind::Protocol, detail)
         })?;
         self.0 = rest;
@@ -74,8 +74,8 @@ impl<'a> Fields<'a> {
         Ok(i64::from_be_bytes(bytes))
     }
 
-    pub(super) fn text(&mut self) -> Result<&'a [u8], Fault> {
-        // Of nothing the length is -1.
+    pub(super) fn buffer(&mut self) -> Result<&'a [u8], Fault> {
+        // A null buffer has length -1.
         let length = usize::try_from(self.int()?).unwrap_or(0);
         self.take(length)
     }
@@ -86,16 +86,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_reads_back_and_a_record_that_is_cut_off_is_an_error() {
-        let record = Record::new().flag(true).int(-4).long(1 << 40).text("job");
+    fn fields_survive_a_round_trip_and_a_truncated_record_is_an_error() {
+        let record = Writer::new().flag(true).int(-4).long(1 << 40).buffer("job");
         let frame = record.framed();
-        let mut fields = Fields(&frame);
+        let mut fields = Reader(&frame);
         assert_eq!(fields.int(), Ok(frame.len() as i32 - 4));
         assert_eq!(fields.flag(), Ok(true));
         assert_eq!(fields.int(), Ok(-4));
         assert_eq!(fields.long(), Ok(1 << 40));
-        let mut cut = Fields(&fields.0[..6]);
-        assert_eq!(fields.text(), Ok(&b"job"[..]));
-        assert!(cut.text().is_err() && fields.int().is_err());
+        let mut cut = Reader(&fields.0[..6]);
+        assert_eq!(fields.buffer(), Ok(&b"job"[..]));
+        assert!(cut.buffer().is_err() && fields.int().is_err());
     }
 }

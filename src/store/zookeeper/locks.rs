@@ -1,303 +1,438 @@
-//! Requests as reads and changes of nodes.
+//! Grant, extension and release as reads and multi-operations.
 //!
-//! A lock is a node with a session of its own, which is its lease: it goes when nobody has gone on with
-//! that session for a TTL. Beside it is a register with the fencing token, as on Redis (P9). Whoever
-//! changes the lock changes the register, too, and only in the version that was read before the lock. So
-//! what was seen of a lock is still true when it is changed, or the change fails and is tried again.
+//! A lock is an ephemeral node. Beside it is a register with the fencing token, as on Redis (P9). Every
+//! write to a lock also writes its register, on condition that the register has the version that was
+//! read before the lock. So a [`Snapshot`] is still true when a write that relies on it commits, or
+//! that write fails and is tried again.
 
+use std::collections::{HashMap, HashSet};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use super::connection::*;
-use super::jute::Record;
-use super::tree::{Changes, Held, Node, ROOT, Stays, data, path};
-use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply};
-use crate::store::Notifier;
+use futures::future::join_all;
+
+use super::error::{Error, NO_NODE};
+use super::format::{Holder, Register};
+use super::messages::{ANY_VERSION, CreateMode, Multi, Node};
+use super::pool::Pool;
+use super::root::Root;
+use super::session::Session;
+use super::{locked, now};
+use crate::clock::Instant;
+use crate::proto::record::leader_key;
+use crate::proto::{OwnerToken, Reply};
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
-pub(crate) struct ZookeeperStore {
-    pub(super) member: Member,
-    pub(super) connection: Connection,
-    /// Who is told when this server is of no use.
-    pub(super) notifier: Option<Notifier>,
+/// How often a request is tried while other clients keep changing its nodes.
+const MAX_ATTEMPTS: usize = 8;
+
+/// How long the result of a write may stand in for a read. A register that is deleted and created again
+/// repeats its versions, so a snapshot must not get older than it could on a slow network.
+const SNAPSHOT_LIFETIME: Duration = Duration::from_millis(250);
+
+/// The most expired locks that are deleted before the next batch has its turn.
+const MAX_EXPIRIES: usize = 128;
+
+/// The locks of one connection.
+pub(super) struct Locks {
+    pub(super) root: Root,
+    pub(super) pool: Pool,
+    /// The locks whose nodes belong to the pool's sessions, by key.
+    leases: Mutex<HashMap<Vec<u8>, Lease>>,
+    /// What this client's latest writes have left, by key.
+    snapshots: Mutex<HashMap<Vec<u8>, Snapshot>>,
 }
 
-/// A lock and its register, as they were at one moment.
-pub(super) struct Seen {
-    /// The paths of both.
-    pub(super) lock: String,
-    pub(super) register: String,
-    pub(super) held: Option<Held>,
-    pub(super) token: u64,
-    fence: Node,
+/// A session lives as long as its client, so the client itself deletes a lock whose TTL has run out.
+#[derive(Clone, Copy)]
+struct Lease {
+    owner: OwnerToken,
+    session: i64,
+    /// The TTL in the node's data.
+    ttl: Duration,
+    /// Counted from a reply, and so later than the holder's deadline.
+    expires: Instant,
 }
 
-/// So often something is tried that others keep changing.
-const TRIES: usize = 8;
+/// A lock and its register at one moment.
+#[derive(Clone)]
+pub(super) struct Snapshot {
+    pub(super) register: Option<Register>,
+    pub(super) holder: Option<Holder>,
+    /// The holder's announcement as a leader (P36). It moves and ends with the lock.
+    pub(super) announcement: Option<String>,
+    taken: Instant,
+}
 
-impl ZookeeperStore {
-    pub(super) async fn answer(&self, op: &Op) -> Reply {
-        for _ in 0..TRIES {
-            match self.attempt(op).await {
-                // Somebody has changed it meanwhile.
-                Err(Failure::Refused(NO_NODE | NODE_EXISTS | BAD_VERSION)) => {}
-                Err(why) => return failed(op, why.fault()),
-                Ok(reply) => return reply,
-            }
-        }
-        failed(op, FaultKind::Busy.into())
+impl Snapshot {
+    pub(super) fn token(&self) -> u64 {
+        self.register.map_or(0, |register| register.token)
     }
 
-    async fn attempt(&self, op: &Op) -> Result<Reply, Failure> {
-        match op {
-            Op::Grant {
-                key,
-                owner,
-                ttl_millis,
-                proposal,
-                ..
-            } => self.grant(key, owner, *ttl_millis, *proposal).await,
-            Op::Extend {
-                key,
-                owner,
-                ttl_millis,
-                ..
-            } => self.extend(key, owner, *ttl_millis).await,
-            Op::Raise {
-                key,
-                owner,
-                to,
-                past,
-            } => self.raise(key, owner, *to, *past).await,
-            Op::Release { key, owner, .. } => self.release(key, owner).await,
-            Op::Subscribe { key } => self.subscribe(key).await,
-            Op::Unsubscribe { key } => self.unsubscribe(key).await,
-            Op::Admin(admin_op) => {
-                let answer = self.question(admin_op).await?;
-                Ok(Reply::Admin(Box::new(Ok(answer))))
-            }
-            // Nobody shares a lock here, and nobody wishes that they did not.
-            Op::SetWriterIntent { .. }
-            | Op::Queue { .. }
-            | Op::ClearWriterIntent { .. }
-            | Op::RecordFounders { .. } => Ok(Reply::Done),
+    fn waiters(&self) -> u32 {
+        self.register.map_or(0, |register| register.waiters)
+    }
+
+    pub(super) fn held_by(&self, owner: &OwnerToken) -> Option<&Holder> {
+        self.holder.as_ref().filter(|it| it.owner == Some(*owner))
+    }
+}
+
+/// What a write does to a lock's node.
+pub(super) enum Change {
+    Keep,
+    Delete,
+    /// Changes the data, and leaves the node in its session.
+    Update(Holder),
+    /// Creates the node in the session that commits, in place of any node that is there.
+    Create(Holder),
+    /// Replaces the announcement by one in the session that commits.
+    Announce(String),
+    /// Stores a permanent record while the lock exists.
+    Record {
+        path: String,
+        data: String,
+        exists: bool,
+    },
+}
+
+/// Repeats `attempt` while it conflicts with the writes of other clients.
+pub(super) async fn retry<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    for _ in 1..MAX_ATTEMPTS {
+        match attempt().await {
+            Err(error) if error.is_conflict() => {}
+            result => return result,
+        }
+    }
+    attempt().await
+}
+
+impl Locks {
+    pub(super) fn new(root: Root, pool: Pool) -> Self {
+        Locks {
+            root,
+            pool,
+            leases: Mutex::default(),
+            snapshots: Mutex::default(),
         }
     }
 
-    /// Takes the lock if it is free.
-    async fn grant(
+    /// Takes the lock if it is free. `contended` says that other clients may want it too.
+    pub(super) async fn grant(
         &self,
         key: &[u8],
         owner: &OwnerToken,
-        ttl_millis: u64,
+        ttl: Duration,
         proposal: Option<u64>,
-    ) -> Result<Reply, Failure> {
-        let seen = self.look(key).await?;
-        if let Some(held) = seen.held {
-            return Ok(refused(held.owner, None));
+        contended: bool,
+    ) -> Result<Reply, Error> {
+        let deadline = now().after(ttl);
+        // A write that fails costs the servers as much as one that succeeds, so a contended lock is read.
+        let seen = match self.take_snapshot(key) {
+            Some(seen) if seen.holder.is_none() && seen.waiters() == 0 && !contended => seen,
+            _ => self.read(key).await?,
+        };
+        if let Some(holder) = &seen.holder {
+            return Ok(refused(holder.owner, None));
         }
-        let token = proposed(proposal).max(seen.token + 128);
-        let lasts = Duration::from_millis(ttl_millis);
-        let before = seen.raise(token);
-        self.lend(&seen.lock, before, owner, "", lasts).await?;
+        let token = proposed(proposal).max(seen.token() + 128);
+        self.create(key, &seen, token, owner, ttl, deadline).await?;
         let stored = proposal.map(|_| token);
         Ok(Reply::Granted { stored })
     }
 
-    /// Creates a lock's node, with a session that lasts for so long, behind other changes.
-    async fn lend(
+    /// Creates the lock's node in a session that is confirmed to last until `deadline`.
+    async fn create(
         &self,
-        lock: &str,
-        before: Changes,
+        key: &[u8],
+        seen: &Snapshot,
+        token: u64,
         owner: &OwnerToken,
-        label: &str,
-        lasts: Duration,
-    ) -> Result<(), Failure> {
-        let lease = Connection::open(&self.member, lasts, None, None).await?;
-        let lease = lease.ok_or(Fault::from(FaultKind::NotServing))?;
-        let longest = lease.session.lasts;
-        let made = if longest < lasts {
-            let detail = format!("a lock lasts {longest:?} at most: see maxSessionTimeout");
-            Err(Fault::new(FaultKind::NotSetUp, detail).into())
-        } else {
-            let data = data(owner, &lease.session, label);
-            let create = before.create(lock, &data, Stays::WithSession, &self.member);
-            lease.commit(create).await
+        ttl: Duration,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let session = self.pool.session_for(ttl, deadline).await?;
+        let label = seen.holder.as_ref().map(|holder| holder.label.clone());
+        let holder = Holder {
+            owner: Some(*owner),
+            session: session.id,
+            ttl,
+            label: label.unwrap_or_default(),
         };
-        if made.is_err() {
-            let _ = lease.close().await;
-        }
-        made
+        self.write(&session, key, seen, token, Change::Create(holder))
+            .await?;
+        let lease = Lease {
+            owner: *owner,
+            session: session.id,
+            ttl,
+            expires: now().after(ttl),
+        };
+        locked(&self.leases).insert(key.to_vec(), lease);
+        session.confirm(deadline).await
     }
 
-    /// Gives a lock that is held a session of another length. Going on with the old one would not do: a
-    /// new leader counts the time that a session began with.
-    pub(super) async fn lend_anew(
-        &self,
-        seen: &Seen,
-        owner: &OwnerToken,
-        label: &str,
-        lasts: Duration,
-    ) -> Result<(), Failure> {
-        let before = seen.raise(seen.token).delete(&seen.lock);
-        self.lend(&seen.lock, before, owner, label, lasts).await
-    }
-
-    /// Goes on with the lock's session. That is a matter of the leader, which may have lost the others
-    /// and not know it yet: so a change is made as well, of nothing.
-    async fn extend(
+    /// Extends the lock in its session, or else moves it to one that lasts long enough. A lock moves
+    /// after a reconnect, when its ticket is attached, and when its TTL grows.
+    pub(super) async fn extend(
         &self,
         key: &[u8],
         owner: &OwnerToken,
-        ttl_millis: u64,
-    ) -> Result<Reply, Failure> {
-        let seen = self.look(key).await?;
-        let Some(held) = &seen.held else {
-            return Ok(Reply::Absent);
-        };
-        if held.owner != Some(*owner) {
-            return Ok(HELD);
-        }
-        let (old, lasts) = (&held.session, Duration::from_millis(ttl_millis));
-        if old.lasts < lasts {
-            self.lend_anew(&seen, owner, &held.label, lasts).await?;
+        ttl: Duration,
+    ) -> Result<Reply, Error> {
+        let started = now();
+        let lease = locked(&self.leases).get(key).copied();
+        let lease = lease.filter(|lease| lease.owner == *owner);
+        if let Some(lease) = lease
+            && self.extend_in_place(key, lease, ttl).await?
+        {
             return Ok(Reply::Renewed);
         }
-        let lease = Connection::open(&self.member, old.lasts, Some(old), None).await?;
-        // A server that allows less has brought the end forward: what was promised before is not true
-        // any more.
-        let Some(lease) = lease.filter(|lease| lease.session.lasts >= old.lasts) else {
-            return Ok(Reply::Absent);
+        let seen = self.read(key).await?;
+        let Some(holder) = seen.held_by(owner) else {
+            return Ok(seen.holder.map_or(Reply::Absent, |_| HELD));
         };
-        lease.commit(Changes::default().check(&seen.lock)).await?;
-        match lease.read(&seen.lock).await? {
-            Some(node) if Held::read(&node) == *held => Ok(Reply::Renewed),
-            _ => Err(Failure::Refused(BAD_VERSION)),
-        }
+        // An extension never shortens a lock (P7).
+        let promised = match lease {
+            Some(lease) if lease.session == holder.session => lease.expires.since(now()),
+            _ => holder.ttl,
+        };
+        let ttl = ttl.max(Duration::from_millis(
+            promised.as_nanos().div_ceil(1_000_000) as u64,
+        ));
+        self.create(key, &seen, seen.token(), owner, ttl, started.after(ttl))
+            .await?;
+        Ok(Reply::Renewed)
     }
 
-    async fn raise(
+    /// Returns `false` if the lease's session does not have the lock, or cannot last long enough.
+    async fn extend_in_place(
+        &self,
+        key: &[u8],
+        lease: Lease,
+        ttl: Duration,
+    ) -> Result<bool, Error> {
+        let deadline = now().after(ttl);
+        let session = self.pool.get(lease.session);
+        let Some(session) = session.filter(|it| ttl <= lease.ttl && it.can_last_until(deadline))
+        else {
+            return Ok(false);
+        };
+        // The check changes nothing, but only a leader with a quorum can commit it. The read is answered
+        // after it, and tells whose the node is.
+        let path = self.root.path_of(key);
+        let committed = session.commit(Multi::new().check(&path, ANY_VERSION));
+        let node = session.get(&path);
+        match committed.await {
+            Err(Error::Code(NO_NODE)) => return Ok(false),
+            committed => committed?,
+        };
+        let holder = node.await?.as_ref().map(Holder::read);
+        if !holder.is_some_and(|it| it.owner == Some(lease.owner) && it.session == session.id) {
+            return Ok(false);
+        }
+        session.confirm(deadline).await?;
+        if let Some(lease) = locked(&self.leases).get_mut(key) {
+            lease.expires = lease.expires.max(now().after(ttl));
+        }
+        Ok(true)
+    }
+
+    /// Raises the register while the lock is this owner's.
+    pub(super) async fn raise(
         &self,
         key: &[u8],
         owner: &OwnerToken,
         to: u64,
         past: bool,
-    ) -> Result<Reply, Failure> {
-        let seen = self.look(key).await?;
+    ) -> Result<Reply, Error> {
+        let seen = self.read(key).await?;
         if seen.held_by(owner).is_none() {
             return Ok(Reply::Raised(None));
         }
-        let token = to.max(seen.token + if past { 128 } else { 0 });
-        let raise = seen.raise(token).check(&seen.lock);
-        self.connection.commit(raise).await?;
+        let token = to.max(seen.token() + if past { 128 } else { 0 });
+        self.write(&self.pool.first, key, &seen, token, Change::Keep)
+            .await?;
         Ok(Reply::Raised(Some(token)))
     }
 
-    /// Ends the lock's session, and its node with it.
-    async fn release(&self, key: &[u8], owner: &OwnerToken) -> Result<Reply, Failure> {
-        let seen = self.look(key).await?;
-        let ours = seen.held_by(owner).map(|held| &held.session);
-        if let Some(session) = ours {
-            let lease = Connection::open(&self.member, session.lasts, Some(session), None);
-            if let Some(lease) = lease.await? {
-                lease.close().await?;
-            }
-        } else if seen.held.is_none() {
-            // A grant that is still on its way has looked at the register before, and fails now.
-            self.connection.commit(seen.raise(seen.token)).await?;
-        }
-        Ok(Reply::Released {
-            deleted: ours.is_some(),
-            listeners: seen.fence.children,
-        })
-    }
-
-    /// Who waits for a lock has a node below its register: so whoever lets it go sees how many do.
-    async fn subscribe(&self, key: &[u8]) -> Result<Reply, Failure> {
-        const FOR_GOOD: i32 = 0;
-        let watch = Record::new().text(path(key)).int(FOR_GOOD);
-        let watched = self.connection.call(ADD_WATCH, watch);
-        let name = self.place(key);
-        let wait = Changes::default().create(&name, "", Stays::WithSession, &self.member);
-        let _ = self.connection.commit(wait).await;
-        watched.await?;
-        Ok(Reply::Done)
-    }
-
-    async fn unsubscribe(&self, key: &[u8]) -> Result<Reply, Failure> {
-        const ANY: i32 = 3;
-        let watch = Record::new().text(path(key)).int(ANY);
-        let ended = self.connection.call(REMOVE_WATCHES, watch);
-        let gone = Changes::default().delete(&self.place(key));
-        let _ = (self.connection.commit(gone).await, ended.await);
-        Ok(Reply::Done)
-    }
-
-    fn place(&self, key: &[u8]) -> String {
-        let session = self.connection.session.id;
-        format!("{}/{session:x}", path(&register(key)))
-    }
-
-    /// Reads a lock and its register as the leader has them. The register comes first: whoever takes the
-    /// lock afterwards changes it.
-    pub(super) async fn look(&self, key: &[u8]) -> Result<Seen, Failure> {
-        let (lock, register) = (path(key), path(&register(key)));
-        let synced = self.connection.call(SYNC, Record::new().text(&lock));
-        let fence = self.connection.read(&register);
-        let held = self.connection.read(&lock);
-        synced.await?;
-        let Some(fence) = fence.await? else {
-            self.make(&register).await?;
-            return Err(Failure::Refused(NO_NODE));
+    /// Deletes the lock if it is this owner's.
+    pub(super) async fn release(&self, key: &[u8], owner: &OwnerToken) -> Result<Reply, Error> {
+        let seen = match self.take_snapshot(key) {
+            Some(seen) if seen.held_by(owner).is_some() => seen,
+            _ => self.read(key).await?,
         };
-        let held = held.await?.as_ref().map(Held::read);
-        Ok(Seen {
-            lock,
-            register,
-            held,
-            token: fence.token()?,
-            fence,
-        })
+        let deleted = seen.held_by(owner).is_some();
+        let listeners = match seen.holder {
+            Some(_) if !deleted => seen.waiters(),
+            // Even for an absent lock the register is written. A grant that is still in flight on an
+            // earlier connection has read it before, and then fails.
+            _ => self.delete(key, &seen).await?.waiters(),
+        };
+        self.forget(key, owner);
+        Ok(Reply::Released { deleted, listeners })
     }
 
-    /// What all nodes are below.
-    pub(super) async fn root(&self) -> Result<Node, Failure> {
-        loop {
-            if let Some(root) = self.connection.read(ROOT).await? {
-                return Ok(root);
-            }
-            self.make(ROOT).await?;
+    pub(super) async fn delete(&self, key: &[u8], seen: &Snapshot) -> Result<Snapshot, Error> {
+        self.write(&self.pool.first, key, seen, seen.token(), Change::Delete)
+            .await
+    }
+
+    /// Ends this client's duty to delete the lock when it expires.
+    pub(super) fn forget(&self, key: &[u8], owner: &OwnerToken) {
+        let mut leases = locked(&self.leases);
+        if leases.get(key).is_some_and(|lease| lease.owner == *owner) {
+            leases.remove(key);
         }
     }
 
-    async fn make(&self, register: &str) -> Result<(), Failure> {
-        for node in [ROOT, register] {
-            let create = Changes::default().create(node, "", Stays::ForGood, &self.member);
-            match self.connection.commit(create).await {
-                Err(Failure::Refused(NODE_EXISTS)) => {}
-                made => made?,
-            }
+    pub(super) fn is_empty(&self) -> bool {
+        locked(&self.leases).is_empty()
+    }
+
+    /// Deletes locks whose TTL has run out, and returns whether there may be more. No batch may run
+    /// meanwhile, because it could extend one of them.
+    pub(super) async fn expire(&self) -> Result<bool, Error> {
+        let now = now();
+        locked(&self.snapshots).retain(|_, seen| now.since(seen.taken) < SNAPSHOT_LIFETIME);
+        let expired: Vec<_> = locked(&self.leases)
+            .extract_if(|_, lease| lease.expires <= now)
+            .take(MAX_EXPIRIES)
+            .collect();
+        let deletions = expired
+            .iter()
+            .map(|(key, lease)| retry(|| self.expire_one(key, lease)));
+        join_all(deletions)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        Ok(expired.len() == MAX_EXPIRIES)
+    }
+
+    async fn expire_one(&self, key: &[u8], lease: &Lease) -> Result<(), Error> {
+        let seen = self.read(key).await?;
+        // In another session, the lock belongs to a client that has attached its ticket.
+        if seen
+            .held_by(&lease.owner)
+            .is_some_and(|it| it.session == lease.session)
+        {
+            self.delete(key, &seen).await?;
         }
         Ok(())
     }
-}
 
-impl Seen {
-    pub(super) fn held_by(&self, owner: &OwnerToken) -> Option<&Held> {
-        let held = self.held.as_ref();
-        held.filter(|held| held.owner == Some(*owner))
+    /// Gives up the connections of the further sessions that have no locks.
+    pub(super) fn drop_idle_sessions(&self) {
+        let leases = locked(&self.leases);
+        let used: HashSet<_> = leases.values().map(|lease| lease.session).collect();
+        self.pool.retain(|session| used.contains(&session));
     }
 
-    /// Stores this token, if nothing has changed since.
-    pub(super) fn raise(&self, token: u64) -> Changes {
-        Changes::default().raise(&self.register, &self.fence, token)
+    /// A recent snapshot. It may be out of date, so it can justify a write, but never a reply.
+    fn take_snapshot(&self, key: &[u8]) -> Option<Snapshot> {
+        let seen = locked(&self.snapshots).remove(key);
+        seen.filter(|seen| now().since(seen.taken) < SNAPSHOT_LIFETIME)
     }
-}
 
-/// What goes wrong with an operator's question says nothing of the store.
-fn failed(op: &Op, why: Fault) -> Reply {
-    match op {
-        Op::Admin(_) => Reply::Admin(Box::new(Err(why))),
-        _ => Reply::Failed(why),
+    /// Reads a lock and its register as the leader has them. The register comes first, because a client
+    /// that takes the lock between the two reads changes it.
+    pub(super) async fn read(&self, key: &[u8]) -> Result<Snapshot, Error> {
+        let (session, taken) = (&self.pool.first, now());
+        let synced = session.sync();
+        let register = session.get(&self.root.path_of(&register(key)));
+        let lock = session.get(&self.root.path_of(key));
+        let announcement = session.get(&self.root.path_of(&leader_key(key)));
+        synced.await?;
+        let text = |node: Node| String::from_utf8_lossy(&node.data).into_owned();
+        Ok(Snapshot {
+            announcement: announcement.await?.map(text),
+            register: register.await?.as_ref().map(Register::read).transpose()?,
+            holder: lock.await?.as_ref().map(Holder::read),
+            taken,
+        })
+    }
+
+    /// Stores `token` and makes `change`, if the register is still as in `seen`. Returns the new state.
+    pub(super) async fn write(
+        &self,
+        session: &Session,
+        key: &[u8],
+        seen: &Snapshot,
+        token: u64,
+        change: Change,
+    ) -> Result<Snapshot, Error> {
+        let (register, text) = (self.root.path_of(&register(key)), token.to_string());
+        let multi = match seen.register {
+            Some(seen) => Multi::new().set(&register, &text, seen.version),
+            None => Multi::new().create(&register, &text, CreateMode::Persistent, &self.root.acl),
+        };
+        let mut written = seen.clone();
+        let multi = self.apply(change, key, multi, &mut written);
+        written.taken = now();
+        let stat = session.commit(multi).await;
+        if matches!(stat, Err(Error::Code(NO_NODE))) && seen.register.is_none() {
+            // The root has been deleted since the client connected.
+            self.root.create(session).await?;
+        }
+        let (version, waiters) = stat?.map_or((0, 0), |stat| (stat.version, stat.children));
+        written.register = Some(Register {
+            token,
+            version,
+            waiters,
+        });
+        locked(&self.snapshots).insert(key.to_vec(), written.clone());
+        Ok(written)
+    }
+
+    /// Adds the operations of `change` to `multi`, and makes the same change to `state`.
+    fn apply(&self, change: Change, key: &[u8], mut multi: Multi, state: &mut Snapshot) -> Multi {
+        let (lock, acl) = (self.root.path_of(key), &self.root.acl);
+        let announcement = || self.root.path_of(&leader_key(key));
+        match change {
+            Change::Keep => multi.check(&lock, ANY_VERSION),
+            Change::Delete => {
+                if state.holder.take().is_some() {
+                    multi = multi.delete(&lock);
+                }
+                if state.announcement.take().is_some() {
+                    multi = multi.delete(&announcement());
+                }
+                multi
+            }
+            Change::Update(holder) => {
+                multi.set(&lock, &state.holder.insert(holder).encode(), ANY_VERSION)
+            }
+            Change::Create(holder) => {
+                let moved = state
+                    .announcement
+                    .clone()
+                    .filter(|_| state.holder.is_some());
+                multi = self.apply(Change::Delete, key, multi, state);
+                let data = state.holder.insert(holder).encode();
+                multi = multi.create(&lock, &data, CreateMode::Ephemeral, acl);
+                match moved {
+                    Some(data) => self.apply(Change::Announce(data), key, multi, state),
+                    None => multi,
+                }
+            }
+            Change::Announce(data) => {
+                if state.announcement.is_some() {
+                    multi = multi.delete(&announcement());
+                }
+                let data = state.announcement.insert(data);
+                multi = multi.check(&lock, ANY_VERSION);
+                multi.create(&announcement(), data, CreateMode::Ephemeral, acl)
+            }
+            Change::Record { path, data, exists } => {
+                multi = multi.check(&lock, ANY_VERSION);
+                match exists {
+                    true => multi.set(&path, &data, ANY_VERSION),
+                    false => multi.create(&path, &data, CreateMode::Persistent, acl),
+                }
+            }
+        }
     }
 }

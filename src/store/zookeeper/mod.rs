@@ -1,190 +1,261 @@
-//! Locks in ZooKeeper: a node for each, with a session of its own (P24, P25).
+//! Locks in ZooKeeper: each is an ephemeral node in a session that the client keeps open (P24, P25).
 //!
-//! | file | what is in it |
+//! | file | job |
 //! |---|---|
-//! | `connection`, `jute` | a session and its requests, over TCP |
-//! | `tree` | how locks are written |
-//! | `locks` | requests as reads and changes of nodes |
-//! | `questions` | what operators ask |
+//! | `locks` | grant, extension, release and expiry |
+//! | `renewal` | until when the leader is known to keep a session |
+//! | `pool` | which session a lock belongs to |
+//! | `waiters` | release notifications |
+//! | `admin`, `check` | `status`, `list`, forced release and labels; `check` |
+//! | `format`, `root` | how and where locks are stored |
+//! | `session`, `messages`, `jute`, `error` | the wire protocol |
 //!
-//! **Why a session for each lock.** A node lives as long as its session, and a session as long as somebody
-//! goes on with it. With one session for all, a lock would have no TTL of its own, would stay when its
-//! guard is gone and the client lives, and could not be handed on. A session costs the servers one more
-//! commit, and needs a connection only while it begins, goes on or ends.
+//! A lock ends when its holder releases it, when the client finds that its TTL has run out, or when the
+//! client is gone and its session expires. Granting, extending and releasing need no new connection.
 //!
-//! **Why no client library.** The crate `zookeeper-client` brings 59 crates and a second reactor, and it keeps
-//! one session alive by itself; here it must be known when the leader counted a session's time anew.
+//! There is no client library in between, because `renewal` needs to know when each heartbeat was
+//! sent, and because libraries resume sessions.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 
 use super::address::Address;
-use super::members::{self, Account, Members, UrlSyntax};
+use super::members::{self, Account, Endpoint, Members, UrlSyntax};
 use super::{Notifier, Store};
+use crate::clock::{Clock, Instant};
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
 
-mod connection;
+mod admin;
+mod check;
+mod error;
+mod format;
 mod jute;
 mod locks;
-mod questions;
-mod tree;
+mod messages;
+mod pool;
+mod renewal;
+mod root;
+mod session;
+mod waiters;
 
-use connection::{ADD_WATCH, Connection, Failure, Member, UNIMPLEMENTED};
-use jute::Record;
-pub(super) use locks::ZookeeperStore;
+use error::{Error, UNIMPLEMENTED};
+use locks::{Locks, retry};
+use pool::Pool;
+use root::Root;
+use session::Session;
+use waiters::Waiters;
 
 pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
     default_port: 2181,
-    tls_scheme: None,
-    remedy: "write zookeeper://host:2181; give user names and passwords before the host, encoded as in \
-             %40 for @",
-    address: Address::Zookeeper,
+    tls_scheme: "zookeepers",
+    has_chroot: true,
+    remedy: "write zookeeper://host:2181/optional/path, or with TLS zookeepers://host:2281; give user \
+             names and passwords before the host, encoded as in %40 for @",
+    address: |members| Address::Zookeeper(Ensemble::new(members)),
 };
 
-/// How long a client that is gone counts as one that waits for locks.
-const LASTS: Duration = Duration::from_secs(6);
+/// How often the client looks for its own locks whose TTL has run out.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// After so many of those intervals, sessions without locks are given up.
+const INTERVALS_PER_IDLE_CHECK: u64 = 150;
+
+/// The servers of one ensemble.
+#[derive(Clone, Debug)]
+pub(crate) struct Ensemble {
+    pub(super) members: Members,
+    /// The TTL in milliseconds for which the next connection's session is made, or zero for the
+    /// default TTL. It is set when a lock needs a longer session and no second connection can be had.
+    next_ttl: Arc<AtomicU64>,
+}
+
+impl Ensemble {
+    fn new(members: Members) -> Self {
+        let next_ttl = Arc::default();
+        Ensemble { members, next_ttl }
+    }
+}
+
+impl PartialEq for Ensemble {
+    fn eq(&self, other: &Self) -> bool {
+        self.members == other.members
+    }
+}
+
+impl Eq for Ensemble {}
+
+/// The connection to one server of an ensemble.
+pub(crate) struct ZookeeperStore {
+    locks: Arc<Locks>,
+    waiters: Waiters,
+    /// Held by a batch and by [`expire_locks`], which must not overlap.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    default_ttl: Duration,
+    next_ttl: Arc<AtomicU64>,
+    notifier: Notifier,
+}
 
 impl Store for ZookeeperStore {
-    type Address = Members;
-
-    /// Each may need a connection, and a server has 60 for one address as a rule.
-    const MAX_BATCH: usize = 16;
+    type Address = Ensemble;
 
     async fn connect(
-        members: Members,
-        who: Credentials,
+        ensemble: Ensemble,
+        credentials: Credentials,
         notifier: Notifier,
-        _default_ttl: Duration,
-    ) -> Result<(ZookeeperStore, NodeIdentity), Fault> {
-        let account = Account::from_credentials(who)?;
-        let reach = async |place: &members::Member| {
-            let (place, account) = (place.clone(), account.clone());
-            reach(Member { place, account }).await
+        default_ttl: Duration,
+    ) -> Result<(Self, NodeIdentity), Fault> {
+        let Ensemble { members, next_ttl } = ensemble;
+        let account = Account::from_credentials(credentials)?;
+        let ttl = match next_ttl.load(Relaxed) {
+            0 => default_ttl,
+            millis => Duration::from_millis(millis),
         };
-        let (mut locks, identity) = members.connect_any(reach).await?;
-        // Only now, since the end of any other connection is no notifier.
-        let session = Some(&locks.connection.session);
-        locks.notifier = Some(notifier.clone());
-        let connection = Connection::open(&locks.member, LASTS, session, Some(notifier)).await?;
-        locks.connection = connection.ok_or(Fault::from(FaultKind::ConnectionLost))?;
-        Ok((locks, identity))
+        let connect = async |endpoint: Endpoint| {
+            let started = now();
+            let timeout = renewal::timeout_for(ttl);
+            let session = Session::open(&endpoint, account.as_ref(), timeout).await?;
+            let connect_time = now().since(started);
+            let mut root = Root::new(&members.chroot, account.is_some());
+            let identity = identify(&session, &mut root).await;
+            let identity = identity.map_err(|error| error.fault(&root.path))?;
+            let (account, notifier) = (account.clone(), notifier.clone());
+            let pool = Pool::new(session, ttl, connect_time, endpoint, account, notifier);
+            Ok((Arc::new(Locks::new(root, pool)), identity))
+        };
+        let (locks, identity) = members.connect_any(connect).await?;
+        let turn = Arc::default();
+        tokio::spawn(expire_locks(
+            Arc::clone(&locks),
+            Arc::clone(&turn),
+            notifier.clone(),
+        ));
+        let store = ZookeeperStore {
+            waiters: Waiters::new(Arc::clone(&locks), notifier.clone()),
+            locks,
+            turn,
+            default_ttl,
+            next_ttl,
+            notifier,
+        };
+        Ok((store, identity))
     }
 
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
-        let replies = join_all(batch.iter().map(|op| self.answer(op))).await;
-        let away = |reply: &Reply| match reply {
-            Reply::Failed(why)
-                if why.is_silence() || why.kind() == FaultKind::ConnectionRefused =>
-            {
-                Some(why.clone())
-            }
-            _ => None,
-        };
-        let reached = |reply: &Reply| {
-            use Reply::{Granted, Released, Renewed};
-            matches!(
-                reply,
-                Granted { .. } | Renewed | Released { deleted: true, .. }
-            )
-        };
-        if !replies.iter().any(reached)
-            && let Some(why) = replies.iter().find_map(away)
-            && let Some(notifier) = self.notifier.clone()
-        {
-            // It may have as many connections as it takes, and another server may have fewer. The answers go first.
-            tokio::spawn(async move { notifier.disconnected(why) });
-        }
-        Ok(BatchReply {
-            // It tells none.
-            time: None,
-            replies,
-        })
+        let _turn = self.turn.lock().await;
+        let replies = join_all(batch.iter().map(|op| self.execute(op))).await;
+        self.reconnect_if_session_is_too_short(batch, &replies);
+        // ZooKeeper does not report its time.
+        let time = None;
+        Ok(BatchReply { time, replies })
     }
 }
 
-/// Begins a session, for which a majority is needed.
-async fn reach(mut member: Member) -> Result<(ZookeeperStore, NodeIdentity), Fault> {
-    let connection = Connection::open(&member, LASTS, None, None).await?;
-    let connection = connection.ok_or(Fault::from(FaultKind::NotServing))?;
-    // An old server hangs up on this, and so on whoever waits for a lock.
-    let watch = connection.call(ADD_WATCH, Record::new().text("/").int(0));
-    if watch.await == Err(Failure::Refused(UNIMPLEMENTED)) {
-        let detail = "locks need ZooKeeper 3.6 or later";
-        return Err(Fault::new(FaultKind::NotSetUp, detail));
+impl ZookeeperStore {
+    async fn execute(&self, op: &Op) -> Reply {
+        let locks = &*self.locks;
+        let fault = |error: Error| error.fault(&locks.root.path);
+        let result = match op {
+            Op::Grant {
+                key,
+                owner,
+                ttl_millis,
+                proposal,
+                wanted,
+                ..
+            } => {
+                let ttl = Duration::from_millis(*ttl_millis);
+                retry(|| locks.grant(key, owner, ttl, *proposal, *wanted)).await
+            }
+            Op::Extend {
+                key,
+                owner,
+                ttl_millis,
+                ..
+            } => retry(|| locks.extend(key, owner, Duration::from_millis(*ttl_millis))).await,
+            Op::Raise {
+                key,
+                owner,
+                to,
+                past,
+            } => retry(|| locks.raise(key, owner, *to, *past)).await,
+            Op::Release { key, owner, .. } => retry(|| locks.release(key, owner)).await,
+            Op::Subscribe { key } => self.waiters.subscribe(key).await,
+            Op::Unsubscribe { key } => self.waiters.unsubscribe(key).await,
+            Op::Admin(op) => {
+                let reply = admin::execute(locks, op, self.default_ttl).await;
+                Ok(Reply::Admin(Box::new(reply.map_err(fault))))
+            }
+            // This store has no restart guard, no queue and no shared locks.
+            Op::RecordFounders { .. }
+            | Op::Queue { .. }
+            | Op::SetWriterIntent { .. }
+            | Op::ClearWriterIntent { .. } => Ok(Reply::Done),
+        };
+        result.unwrap_or_else(|error| Reply::Failed(fault(error)))
     }
-    // Each lock has connections of its own: to this server, also while no name can be resolved.
-    member.place = members::Member {
-        host: connection.there.ip().to_string(),
-        port: connection.there.port(),
-    };
-    let locks = ZookeeperStore {
-        member,
-        connection,
-        notifier: None,
-    };
-    let root = locks.root().await.map_err(Failure::fault)?;
-    // The same on all members, and on no other cluster.
-    let (created, since) = root.born;
-    let identity = members::identity(format!("{created:x}-{since:x}"));
-    Ok((locks, identity))
+
+    /// A grant can need a second connection, for a longer session. If all connections that the server
+    /// allows a host are those of such clients, none would ever get its lock. So a client that holds
+    /// nothing gives its connection up, and makes the next one for that TTL.
+    fn reconnect_if_session_is_too_short(&self, batch: &[Op], replies: &[Reply]) {
+        for (op, reply) in batch.iter().zip(replies) {
+            if let (Op::Grant { ttl_millis, .. }, Reply::Failed(why)) = (op, reply)
+                && (why.is_silence() || why.kind() == FaultKind::ConnectionRefused)
+                && self.locks.is_empty()
+            {
+                self.next_ttl.store(*ttl_millis, Relaxed);
+                let (notifier, why) = (self.notifier.clone(), why.clone());
+                // The task runs after the replies have been passed on.
+                tokio::spawn(async move { notifier.disconnected(why) });
+                return;
+            }
+        }
+    }
+}
+
+/// Checks the server's version, opens the root, and identifies the ensemble by it.
+async fn identify(session: &Session, root: &mut Root) -> Result<NodeIdentity, Error> {
+    let watched = waiters::watch(session, &root.scratch_path());
+    let opened = root.open(session).await;
+    // A server before 3.6 has no persistent watches, and closes the connection after saying so.
+    if watched.await == Err(Error::Code(UNIMPLEMENTED)) {
+        return Err(Error::Code(UNIMPLEMENTED));
+    }
+    // These are the same on all servers of the ensemble, and on no other.
+    let (zxid, time) = opened?.created;
+    Ok(members::identity(format!("{zxid:x}-{time:x}")))
+}
+
+/// Deletes this client's locks when their TTL has run out. The task ends with the store's runtime.
+async fn expire_locks(locks: Arc<Locks>, turn: Arc<tokio::sync::Mutex<()>>, notifier: Notifier) {
+    let mut more = false;
+    for round in 1_u64.. {
+        if !more {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+        }
+        let _turn = turn.lock().await;
+        more = match locks.expire().await {
+            Ok(more) => more,
+            // Without its connection the session expires, and takes the locks along.
+            Err(error) => return notifier.disconnected(error.fault(&locks.root.path)),
+        };
+        if round.is_multiple_of(INTERVALS_PER_IDLE_CHECK) {
+            locks.drop_idle_sessions();
+        }
+    }
+}
+
+/// This clock counts while the machine is suspended, as the servers' timers do (P5).
+fn now() -> Instant {
+    Clock::Boot.now()
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
-mod tests {
-    use std::io::{Read, Write};
-    use std::net::{IpAddr, TcpListener};
-
-    use super::jute::Fields;
-    use super::*;
-
-    /// A member that says `answer` to the first request, and to all others that there is a node.
-    fn member(answer: i32) -> Member {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        std::thread::spawn(move || {
-            let (mut client, _) = listener.accept().unwrap();
-            let mut out = client.try_clone().unwrap();
-            let mut next = || {
-                let mut length = [0; 4];
-                client.read_exact(&mut length).ok()?;
-                let mut request = vec![0; u32::from_be_bytes(length) as usize];
-                client.read_exact(&mut request).ok()?;
-                Some(Fields(&request).int().unwrap())
-            };
-            next();
-            let session = Record::new().int(0).int(4000).long(7).text([1; 16]);
-            out.write_all(&session.flag(false).framed()).unwrap();
-            let mut code = answer;
-            while let Some(number) = next() {
-                // No data, and zeros for all that is told of a node.
-                let node = Record::new().int(number).long(1).int(code).text("");
-                let node = (0..10).fold(node, |node, _| node.long(0));
-                if out.write_all(&node.framed()).is_err() {
-                    return;
-                }
-                code = 0;
-            }
-        });
-        Member {
-            place: members::Member {
-                host: "localhost".to_owned(),
-                port,
-            },
-            account: None,
-        }
-    }
-
-    #[tokio::test]
-    async fn a_lock_stays_with_the_server_that_was_reached() {
-        let (locks, _) = reach(member(0)).await.ok().unwrap();
-        let host = &locks.member.place.host;
-        assert!(host.parse::<IpAddr>().is_ok(), "{host}");
-    }
-
-    #[tokio::test]
-    async fn an_old_server_is_refused() {
-        let why = reach(member(UNIMPLEMENTED)).await.err().unwrap();
-        assert_eq!(why.kind(), FaultKind::NotSetUp, "{why}");
-    }
-}
+mod tests;

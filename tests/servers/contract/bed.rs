@@ -144,13 +144,13 @@ impl Bed {
     }
 
     /// By how much a key may outlive its lease: etcd counts whole seconds, two at least, and looks
-    /// for what has run out twice a second. ZooKeeper counts ticks.
+    /// for what has run out twice a second. A ZooKeeper session outlasts the TTL, and counts ticks.
     pub fn lag(&self) -> Duration {
         match self {
             #[cfg(feature = "etcd")]
             Bed::Etcd(_) => 2 * TTL,
             #[cfg(feature = "zookeeper")]
-            Bed::Zookeeper(_) => 2 * TICK,
+            Bed::Zookeeper(_) => TTL / 2 + 2 * TICK,
             _ => Duration::ZERO,
         }
     }

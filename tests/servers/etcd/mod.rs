@@ -11,6 +11,7 @@ use crate::contract::bed::{Bed, ODD, TTL, certificates, encoded, etcd, kind, soo
 use support::helpers::*;
 use support::{Etcd, Proxy};
 
+mod access;
 mod listing;
 
 const PLENTY: Duration = Duration::from_secs(30);

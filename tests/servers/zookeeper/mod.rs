@@ -10,6 +10,9 @@ use crate::contract::bed::{Ensemble, TTL, kind, soon};
 use support::helpers::*;
 use support::*;
 
+mod access;
+mod sessions;
+
 /// For waits that end long before.
 const PLENTY: Duration = Duration::from_secs(20);
 
@@ -135,26 +138,6 @@ fn each_member_restarts_under_a_holder_and_those_who_wait() {
     });
 }
 
-/// The session then ends sooner than was promised at the extension before.
-#[test]
-fn a_lock_whose_session_is_cut_short_by_the_next_server_is_lost() {
-    let server = Zookeeper::start(1);
-    let client = || open(patient(urls(&server.hosts()), TTL).max_ttl(60 * TTL));
-    let (holder, rival) = (client(), client());
-    block_on(async {
-        let lock = holder.lock("job").ttl(60 * TTL).auto_extend(false);
-        let guard = lock.acquire().await.expect("it is free");
-        server.restart_with(0, "maxSessionTimeout=2000");
-        server.await_leader();
-        soon(async || holder.lock("another").try_acquire().await.is_ok()).await;
-        assert!(guard.is_held(), "{:?}", guard.loss());
-        let extended = guard.extend().await;
-        let next = rival.lock("job").wait(PLENTY).acquire().await;
-        let left = guard.remaining();
-        assert!(next.is_ok() && !guard.is_held(), "{extended:?}, {left:?}");
-    });
-}
-
 /// The connection breaks when the node is there and nobody knows.
 #[test]
 fn a_grant_whose_answer_is_lost_leaves_nothing_behind() {
@@ -191,11 +174,12 @@ fn a_grant_that_arrives_after_its_release_comes_to_nothing() {
             other.refuse();
             let guard = take(&here, "job").await;
             guard.release().await.expect("in time");
-            // A look, a session and the node take one trip each. The last one is late.
+            // A grant reads, unless it has just written, and then writes. The write is held back.
+            tokio::time::sleep(300 * MS).await;
             slow.delay(50 * MS);
             let lock = here.lock("job");
             let taking = tokio::spawn(async move { lock.try_acquire().await });
-            tokio::time::sleep(180 * MS).await;
+            tokio::time::sleep(80 * MS).await;
             slow.hold_requests();
             taking.await.expect("no panic").expect_err("no answer");
             other.reopen();
@@ -210,22 +194,7 @@ fn a_grant_that_arrives_after_its_release_comes_to_nothing() {
     });
 }
 
-/// As one that has as many as it takes, or behind a firewall that lets nobody new in.
-#[test]
-fn a_server_that_takes_no_new_connections_costs_no_lock() {
-    let ensemble = Ensemble::any();
-    let doors = proxies(&ensemble);
-    doors[1..].iter().for_each(Proxy::refuse);
-    let client = client(&ensemble, through(&doors), 3 * TTL);
-    let guard = block_on(take(&client, "job"));
-    doors[1..].iter().for_each(Proxy::reopen);
-    doors[0].turn_away();
-    std::thread::sleep(4 * TTL);
-    assert!(guard.is_held(), "{:?}", guard.loss());
-    drop(block_on(take(&client, "another")));
-}
-
-/// Each of them takes a dozen trips there and back, and not all can be under way at once.
+/// The crowd's requests and the extensions share one connection.
 #[test]
 fn a_crowd_on_a_slow_link_does_not_cost_the_lock_that_is_held() {
     let ensemble = Ensemble::any();

@@ -107,6 +107,26 @@ impl Etcd {
         answer.starts_with("HTTP/1.1 200").then_some(answer)
     }
 
+    /// Starts so many gRPC proxies in front of this cluster.
+    pub fn grpc_proxies(&self, count: usize) -> Members {
+        let proxies = Members::new(count);
+        for (index, host) in proxies.hosts().iter().enumerate() {
+            let mut command = Command::new(&self.program);
+            command.args([
+                "grpc-proxy",
+                "start",
+                "--endpoints",
+                &self.hosts().join(","),
+            ]);
+            command.args(["--listen-addr", host, "--advertise-client-url", host]);
+            command.current_dir(proxies.dir.path());
+            proxies.run(index, command);
+            let up = eventually(START_LIMIT, || TcpStream::connect(host).is_ok());
+            assert!(up, "no proxy:\n{}", proxies.log());
+        }
+        proxies
+    }
+
     /// Starts a member that was killed, with its data.
     pub fn restart(&self, index: usize) {
         self.kill(index);

@@ -16,7 +16,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const JARS: &str = "/usr/share/java";
 
 /// What the server needs. Where one is missing it belongs to a version that does without.
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 18] = [
     "zookeeper",
     "zookeeper-jute",
     "metrics-core",
@@ -30,6 +30,9 @@ const NAMES: [&str; 15] = [
     "netty-buffer",
     "netty-handler",
     "netty-transport",
+    "netty-transport-classes-epoll",
+    "netty-transport-native-epoll",
+    "netty-transport-native-unix-common",
     "netty-codec",
     "netty-resolver",
 ];
@@ -51,10 +54,35 @@ impl Deref for Zookeeper {
 impl Zookeeper {
     /// So many members, once they have a leader.
     pub fn start(members: usize) -> Zookeeper {
+        Zookeeper::start_with(members, "")
+    }
+
+    /// The same, with more lines for `zoo.cfg`.
+    pub fn start_with(members: usize, settings: &str) -> Zookeeper {
         let zookeeper = Zookeeper(Members::new(members));
-        (0..members).for_each(|member| zookeeper.launch(member, ""));
+        (0..members).for_each(|member| zookeeper.launch(member, settings));
         zookeeper.await_leader();
         zookeeper
+    }
+
+    /// One server with a second port that needs TLS and a client certificate, and that port's address.
+    /// `certificates` has `second-ca.pem`, `server.pem` and `server.key`.
+    pub fn start_with_tls(certificates: &Path) -> (Zookeeper, String) {
+        let zookeeper = Zookeeper(Members::new(1));
+        let read = |name| std::fs::read(certificates.join(name)).expect("a PEM file");
+        let keys = zookeeper.dir.path().join("keys.pem");
+        std::fs::write(&keys, [read("server.key"), read("server.pem")].concat()).expect("a file");
+        let port = zookeeper.ports(0)[1];
+        let settings = format!(
+            "secureClientPort={port}\nsecureClientPortAddress=127.0.0.1\n\
+             serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
+             ssl.keyStore.location={}\nssl.trustStore.location={}\nssl.hostnameVerification=false",
+            keys.display(),
+            certificates.join("second-ca.pem").display()
+        );
+        zookeeper.launch(0, &settings);
+        zookeeper.await_leader();
+        (zookeeper, format!("127.0.0.1:{port}"))
     }
 
     fn launch(&self, index: usize, setting: &str) {
@@ -100,6 +128,17 @@ impl Zookeeper {
     pub fn command(&self, words: &[&str]) -> String {
         let said = self.try_command(words);
         said.unwrap_or_else(|errors| panic!("{words:?}: {errors}"))
+    }
+
+    /// Runs several commands in one session, and returns all that they print.
+    pub fn script(&self, commands: &[&str]) -> String {
+        let file = self.dir.path().join("script");
+        std::fs::write(&file, commands.join("\n") + "\nquit\n").expect("a file");
+        let mut command = java("ZooKeeperMain");
+        command.arg("-server").arg(&self.hosts()[0]);
+        command.stdin(std::fs::File::open(file).expect("the script"));
+        let output = command.output().expect("java");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 
     fn try_command(&self, words: &[&str]) -> Result<String, String> {

@@ -1,0 +1,113 @@
+//! quorumlock beside each store's usual client, on the same servers: acquire and release pairs with 1 and
+//! 64 tasks, and hand-overs between 4 clients. The servers sync their logs to disk.
+//!
+//! ```text
+//! scripts/bench stores            all stores
+//! scripts/bench stores --quick    in under a minute
+//! QUORUMLOCK_BENCH_STORE=zookeeper scripts/bench stores
+//! ```
+//!
+//! Ratios are to the first line of each table. The CPU column counts this process only, so it leaves out
+//! the clients that run in processes of their own.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use quorumlock::{Client, Config};
+use support::bench::{Contender, Plan, interleave, is_measured, setting};
+
+mod etcd;
+mod zookeeper;
+
+/// Which locks the tasks take.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Names {
+    /// The tasks share a client, and each takes one free lock again and again.
+    Own,
+    /// The tasks share a client, and every lock has a new name.
+    Fresh,
+    /// Each task has a client of its own, and all want one lock.
+    Shared,
+}
+
+impl Names {
+    fn name(self, prefix: &str, task: usize, turn: usize) -> String {
+        match self {
+            Names::Own => format!("{prefix}:{task}"),
+            Names::Fresh => format!("{prefix}:{task}:{turn}"),
+            Names::Shared => prefix.to_owned(),
+        }
+    }
+}
+
+const CLIENTS: usize = 4;
+
+const SCENARIOS: [(&str, Names, usize); 4] = [
+    ("a free lock", Names::Own, 1),
+    ("free locks with new names", Names::Fresh, 1),
+    ("free locks", Names::Own, 64),
+    ("hand-overs", Names::Shared, CLIENTS),
+];
+
+/// The latency of each operation, and the number of failures.
+type Tally = (Vec<Duration>, usize);
+
+fn sum(tallies: impl IntoIterator<Item = Tally>) -> Tally {
+    let (latencies, failures): (Vec<_>, Vec<usize>) = tallies.into_iter().unzip();
+    (latencies.concat(), failures.iter().sum())
+}
+
+/// Repeats `operation`, which gets the number of its turn, until `end` and at least once.
+async fn repeat(end: Instant, mut operation: impl AsyncFnMut(usize) -> bool) -> Tally {
+    let (mut latencies, mut failures) = (Vec::new(), 0);
+    while latencies.is_empty() || Instant::now() < end {
+        let begin = Instant::now();
+        failures += usize::from(!operation(latencies.len()).await);
+        latencies.push(begin.elapsed());
+    }
+    (latencies, failures)
+}
+
+/// The library, with its default settings but for a timeout that a slow disk does not reach.
+fn library(urls: &[String], names: Names) -> Contender {
+    let config = Config::new(urls.to_vec()).node_timeout(Duration::from_secs(2));
+    let open = |_| Client::with_config(config.clone()).expect("URLs of our own servers");
+    let count = if names == Names::Shared { CLIENTS } else { 1 };
+    let clients: Vec<_> = (0..count).map(open).collect();
+    Contender::whole("quorumlock", move |tasks, prefix, end| {
+        let clients = &clients;
+        let task = |task: usize| {
+            repeat(end, async move |turn| {
+                let lock = clients[task % count].lock(names.name(prefix, task, turn));
+                match lock.wait(Duration::from_secs(60)).acquire().await {
+                    Ok(guard) => guard.release().await.is_ok(),
+                    Err(_) => false,
+                }
+            })
+        };
+        sum(futures::executor::block_on(join_all((0..tasks).map(task))))
+    })
+}
+
+/// Runs every scenario with the contenders that `contenders` makes for it.
+fn compare(store: &str, contenders: impl Fn(Names) -> Vec<Contender>) {
+    let runtime = support::bench::runtime();
+    for (title, names, tasks) in SCENARIOS {
+        let plan = Plan {
+            tasks,
+            rounds: setting("QUORUMLOCK_BENCH_ROUNDS", 15, 1),
+            slice: Duration::from_millis(if is_measured() { 400 } else { 20 }),
+        };
+        let report = runtime.block_on(interleave(plan, &contenders(names)));
+        println!("{store}, {title}: {report}");
+    }
+}
+
+fn main() {
+    let stores: [(&str, fn()); 2] = [("etcd", etcd::run), ("zookeeper", zookeeper::run)];
+    let chosen = std::env::var("QUORUMLOCK_BENCH_STORE").ok();
+    let is_chosen = |name: &str| chosen.as_deref().is_none_or(|chosen| chosen == name);
+    let runs: Vec<_> = stores.iter().filter(|(name, _)| is_chosen(name)).collect();
+    assert!(!runs.is_empty(), "QUORUMLOCK_BENCH_STORE names no store");
+    runs.iter().for_each(|(_, run)| run());
+}

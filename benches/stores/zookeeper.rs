@@ -1,0 +1,74 @@
+//! Three ZooKeeper servers: kazoo's `Lock`, in a Python process with a thread for each task, and the
+//! library.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use support::Zookeeper;
+use support::bench::Contender;
+
+use super::{CLIENTS, Names, compare, library};
+
+pub fn run() {
+    let ensemble = Zookeeper::start_with(3, "tickTime=2000\nforceSync=yes");
+    let hosts = ensemble.hosts();
+    let url = |host| format!("zookeeper://{host}");
+    let urls: Vec<_> = hosts.iter().map(url).collect();
+    compare("ZooKeeper", |names| {
+        let kazoo = kazoo(&hosts, names).into_iter();
+        kazoo.chain([library(&urls, names)]).collect()
+    });
+}
+
+/// The process of `kazoo_worker.py`. It ends when its input is closed.
+struct Worker {
+    child: Child,
+    output: BufReader<ChildStdout>,
+}
+
+impl Worker {
+    fn read_line(&mut self) -> String {
+        let mut line = String::new();
+        self.output
+            .read_line(&mut line)
+            .expect("the worker's output");
+        line
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        let _ = self.child.wait();
+    }
+}
+
+/// Returns `None` if Python or kazoo is not installed.
+fn kazoo(hosts: &[String], names: Names) -> Option<Contender> {
+    let clients = if names == Names::Shared { CLIENTS } else { 1 };
+    let mut python = Command::new("python3");
+    python.args(["-c", include_str!("kazoo_worker.py"), &hosts.join(",")]);
+    python.args([format!("{names:?}"), clients.to_string()]);
+    let started = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let worker = started.ok().and_then(|mut child| {
+        let output = BufReader::new(child.stdout.take()?);
+        let mut worker = Worker { child, output };
+        (worker.read_line() == "ready\n").then_some(worker)
+    });
+    let Some(worker) = worker.map(Mutex::new) else {
+        eprintln!("kazoo is left out: install it with `python3 -m pip install kazoo`");
+        return None;
+    };
+    Some(Contender::whole("kazoo", move |tasks, prefix, end| {
+        let mut worker = worker.lock().expect("no panic");
+        let seconds = end.saturating_duration_since(Instant::now()).as_secs_f64();
+        let input = worker.child.stdin.as_mut().expect("a pipe");
+        writeln!(input, "{tasks} {prefix} {seconds}").expect("the worker runs");
+        let line = worker.read_line();
+        let nanos = line
+            .split_whitespace()
+            .map(|word| word.parse().expect("a number"));
+        (nanos.map(Duration::from_nanos).collect(), 0)
+    }))
+}

@@ -1,0 +1,282 @@
+//! What etcd and ZooKeeper share: a list of members that all serve one store, and the choice of one.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::{Either, ready};
+use futures::stream::{self, FuturesUnordered, Stream, StreamExt};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::net::dial::{TlsFiles, configure_tcp, socket_fault, unresolved};
+use crate::net::tls;
+use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
+
+mod url;
+
+pub(super) use self::url::UrlSyntax;
+
+/// The most addresses of one name that are tried.
+const MAX_ADDRESSES: usize = 16;
+
+/// How long to wait for the other members after one has refused permanently.
+const WAIT_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+
+/// How long to wait for the cluster ids of the other members after one has connected.
+const WAIT_AFTER_SUCCESS: Duration = Duration::from_millis(300);
+
+/// The configured members of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Members {
+    pub(super) all: Vec<Member>,
+    /// `Some` if the URLs ask for TLS.
+    pub(crate) tls: Option<TlsFiles>,
+    /// The path in ZooKeeper's URLs: empty, or with a slash at the start and none at the end.
+    pub(super) chroot: String,
+}
+
+/// The host and port of one member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Member {
+    /// An IPv6 address has no brackets here.
+    host: String,
+    port: u16,
+}
+
+impl Members {
+    /// Adds the members of `other`. Returns `false` if their TLS settings or paths differ.
+    pub(super) fn join(&mut self, other: &Members) -> bool {
+        // The first member's TLS files apply to all, as its account does.
+        let no_files = other.tls == Some(TlsFiles::default());
+        let same_tls = self.tls == other.tls || (self.tls.is_some() && no_files);
+        let same = same_tls && self.chroot == other.chroot;
+        if same {
+            self.all.extend(other.all.iter().cloned());
+        }
+        same
+    }
+
+    /// Connects to all addresses of all members at once, keeps the first connection that succeeds, and
+    /// drops the others. One name may stand for several servers, of which some accept connections and
+    /// cannot serve.
+    pub(super) async fn connect_any<C>(
+        &self,
+        connect: impl AsyncFn(Endpoint) -> Result<(C, NodeIdentity), Fault>,
+    ) -> Result<(C, NodeIdentity), Fault> {
+        let resolve = async |member: &Member| {
+            let addresses = lookup_host((&*member.host, member.port)).await;
+            Ok(addresses.map_err(unresolved)?.collect())
+        };
+        self.race(resolve, connect).await
+    }
+
+    async fn race<C>(
+        &self,
+        resolve: impl AsyncFn(&Member) -> Result<Vec<SocketAddr>, Fault>,
+        connect: impl AsyncFn(Endpoint) -> Result<(C, NodeIdentity), Fault>,
+    ) -> Result<(C, NodeIdentity), Fault> {
+        let attempts = self
+            .all
+            .iter()
+            .map(|member| Box::pin(self.attempts(member, resolve(member), &connect)));
+        let mut attempts = stream::select_all(attempts);
+        let (mut why, mut end) = (Fault::from(FaultKind::Unresolved), None);
+        let (connection, identity) = loop {
+            let left = end.map_or(Duration::MAX, |end: Instant| end - Instant::now());
+            match timeout(left, attempts.next()).await {
+                Ok(Some(Ok(connected))) => break connected,
+                // After a permanent refusal, the other members will refuse too or stay silent.
+                Ok(Some(Err(fault))) if end.is_none() && fault.kind().is_permanent() => {
+                    (why, end) = (fault, Some(Instant::now() + WAIT_AFTER_REFUSAL));
+                }
+                Ok(Some(Err(fault))) if end.is_none() && relevance(&fault) >= relevance(&why) => {
+                    why = fault;
+                }
+                Ok(Some(Err(_))) => {}
+                Ok(None) | Err(_) => return Err(why),
+            }
+        };
+        // Members of two clusters would both grant the same lock.
+        let until = Instant::now() + WAIT_AFTER_SUCCESS;
+        while let Ok(Some(other)) = timeout_at(until, attempts.next()).await {
+            if other.is_ok_and(|(_, other)| other.run_id != identity.run_id) {
+                let detail = "the members are of different clusters: name those of one";
+                return Err(Fault::new(FaultKind::NotSetUp, detail));
+            }
+        }
+        Ok((connection, identity))
+    }
+
+    /// Yields the result of `connect` for each of the member's addresses as it comes.
+    fn attempts<T>(
+        &self,
+        member: &Member,
+        addresses: impl Future<Output = Result<Vec<SocketAddr>, Fault>>,
+        connect: &impl AsyncFn(Endpoint) -> Result<T, Fault>,
+    ) -> impl Stream<Item = Result<T, Fault>> {
+        let endpoint = move |address| Endpoint {
+            member: member.clone(),
+            address,
+            tls: self.tls.clone(),
+        };
+        stream::once(addresses).flat_map(move |found| match found {
+            Ok(addresses) => {
+                let attempts = addresses
+                    .into_iter()
+                    .take(MAX_ADDRESSES)
+                    .map(|it| connect(endpoint(it)));
+                Either::Left(attempts.collect::<FuturesUnordered<_>>())
+            }
+            Err(fault) => Either::Right(stream::once(ready(Err(fault)))),
+        })
+    }
+}
+
+/// Of several failures, the one that got furthest is reported.
+fn relevance(fault: &Fault) -> u8 {
+    match fault.kind() {
+        FaultKind::Unresolved => 0,
+        FaultKind::Unreachable => 1,
+        FaultKind::ConnectionRefused => 2,
+        _ => 3,
+    }
+}
+
+/// One address of a member.
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    pub(super) member: Member,
+    address: SocketAddr,
+    pub(super) tls: Option<TlsFiles>,
+}
+
+/// A connection with or without TLS.
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+impl Endpoint {
+    /// Connects, with keep-alive probes that detect a member that has vanished. `protocols` are offered
+    /// in the TLS handshake.
+    pub(super) async fn dial(&self, protocols: &[&str]) -> Result<Box<dyn Transport>, Fault> {
+        let tcp = TcpStream::connect(self.address)
+            .await
+            .map_err(socket_fault)?;
+        configure_tcp(&SockRef::from(&tcp)).map_err(socket_fault)?;
+        Ok(match &self.tls {
+            Some(files) => {
+                Box::new(tls::handshake(tcp, &self.member.host, files, protocols).await?)
+            }
+            None => Box::new(tcp),
+        })
+    }
+
+    #[cfg(test)]
+    pub(super) fn plain(address: SocketAddr) -> Self {
+        let (host, port) = (address.ip().to_string(), address.port());
+        Endpoint {
+            member: Member { host, port },
+            address,
+            tls: None,
+        }
+    }
+}
+
+/// As in a URL: an IPv6 address stands in brackets.
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+/// A user name and its password.
+#[derive(Clone)]
+pub(super) struct Account {
+    pub(super) username: String,
+    pub(super) password: String,
+}
+
+impl Account {
+    /// Returns `None` if there are no credentials.
+    ///
+    /// # Errors
+    /// There is a password without a user name, which would protect nothing.
+    pub(super) fn from_credentials(credentials: Credentials) -> Result<Option<Self>, Fault> {
+        match (credentials.username, credentials.password) {
+            (None, None) => Ok(None),
+            (None, Some(_)) => Err(Fault::new(
+                FaultKind::Auth,
+                "a password without a user name",
+            )),
+            (Some(username), password) => Ok(Some(Account {
+                username,
+                password: password.unwrap_or_default(),
+            })),
+        }
+    }
+}
+
+/// The identity of a cluster, which is the same through every member.
+pub(super) fn identity(cluster: String) -> NodeIdentity {
+    /// A data age that no restart guard waits for.
+    const LONG: Duration = Duration::from_secs(1 << 32);
+    NodeIdentity {
+        run_id: Some(cluster.into()),
+        since: Duration::ZERO,
+        data_age: LONG,
+        founded: LONG,
+        ..NodeIdentity::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Connects to one name whose addresses have the ports 0, 1 and so on. Nothing is dialled: each
+    /// address has an outcome, which is a cluster id or a fault, or it hangs.
+    async fn race(outcomes: &[Option<Result<&str, FaultKind>>]) -> Result<u16, FaultKind> {
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let members = Members {
+            all: vec![Endpoint::plain(address(0)).member],
+            tls: None,
+            chroot: String::new(),
+        };
+        let resolve = async |_: &Member| Ok((0..outcomes.len() as u16).map(address).collect());
+        let connect = async |endpoint: Endpoint| {
+            let port = endpoint.address.port();
+            match outcomes[usize::from(port)] {
+                Some(cluster) => Ok((port, identity(cluster?.to_owned()))),
+                None => std::future::pending().await,
+            }
+        };
+        let result = members.race(resolve, connect).await;
+        result.map(|(port, _)| port).map_err(|fault| fault.kind())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_leads_to_the_one_address_that_can_serve() {
+        let outcomes = [None, Some(Err(FaultKind::NotServing)), Some(Ok("a"))];
+        assert_eq!(race(&outcomes).await, Ok(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_name_with_addresses_in_two_clusters_is_refused() {
+        assert_eq!(
+            race(&[Some(Ok("a")), Some(Ok("b"))]).await,
+            Err(FaultKind::NotSetUp)
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_without_a_server_hides_no_other_fault() {
+        let outcomes = [FaultKind::Tls, FaultKind::ConnectionRefused].map(|it| Some(Err(it)));
+        assert_eq!(race(&outcomes).await, Err(FaultKind::Tls));
+    }
+}

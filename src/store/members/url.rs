@@ -1,0 +1,181 @@
+//! The URL of one member: `scheme://[user[:password]@]host[:port][/chroot][?ca_file=…]`.
+
+use std::path::PathBuf;
+
+use percent_encoding::percent_decode_str;
+use url::Url;
+
+use super::{Member, Members};
+use crate::error::ConfigError;
+use crate::net::dial::TlsFiles;
+use crate::store::address::{Address, ParsedUrl};
+
+/// How the URLs of one kind of cluster are written.
+pub(crate) struct UrlSyntax {
+    pub(crate) default_port: u16,
+    /// The scheme that asks for TLS.
+    pub(crate) tls_scheme: &'static str,
+    /// Whether a path may follow the host.
+    pub(crate) has_chroot: bool,
+    /// The advice in an error about a URL.
+    pub(crate) remedy: &'static str,
+    pub(crate) address: fn(Members) -> Address,
+}
+
+impl UrlSyntax {
+    /// Parses the URL of one member.
+    ///
+    /// # Errors
+    /// The URL is invalid. The error does not quote it, because it may contain a password.
+    pub(crate) fn parse(&self, text: &str) -> Result<ParsedUrl, ConfigError> {
+        let wrong = |problem: &str| ConfigError::new(problem, self.remedy);
+        let url = Url::parse(text).map_err(|_| wrong("the URL cannot be read"))?;
+        // With a `/`, `?` or `#` in a password, the rest of the password would pass for a path.
+        if url[url::Position::BeforePath..].contains('@') || url.fragment().is_some() {
+            return Err(wrong("an @ or # stands behind the host"));
+        }
+        let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.[]:".contains(c);
+        let host = url.host_str().unwrap_or_default();
+        if host.is_empty() || !host.chars().all(allowed) {
+            return Err(wrong("the host is neither a name nor an address"));
+        }
+        if url.port() == Some(0) {
+            return Err(wrong("the port is 0"));
+        }
+        let member = Member {
+            host: host
+                .trim_start_matches('[')
+                .trim_end_matches(']')
+                .to_owned(),
+            port: url.port().unwrap_or(self.default_port),
+        };
+        let chroot = decode(url.path().strip_suffix('/').unwrap_or(url.path()));
+        if !chroot.is_empty() && !self.has_chroot {
+            let remedy = "remove the path; the setting prefix says where the locks are kept";
+            return Err(ConfigError::new("a path stands behind the host", remedy));
+        }
+        if !chroot.split('/').skip(1).all(is_node_name) {
+            return Err(wrong(
+                "the path has an empty name, or a character that is not allowed",
+            ));
+        }
+        let files = tls_files(&url)?;
+        let is_tls = url.scheme() == self.tls_scheme;
+        if !is_tls && files != TlsFiles::default() {
+            let remedy = format!("write {}://, or drop the files", self.tls_scheme);
+            return Err(ConfigError::new(
+                "has TLS files, but asks for no TLS",
+                remedy,
+            ));
+        }
+        Ok(ParsedUrl {
+            name: format!("{member}{chroot}"),
+            address: (self.address)(Members {
+                all: vec![member],
+                tls: is_tls.then_some(files),
+                chroot,
+            }),
+            username: Some(decode(url.username())).filter(|name| !name.is_empty()),
+            password: url.password().map(decode),
+        })
+    }
+}
+
+fn decode(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// The rule of ZooKeeper's `PathUtils.validatePath`. Commas separate members, here and in its clients.
+fn is_node_name(name: &str) -> bool {
+    let forbidden =
+        |c: char| c.is_control() || matches!(c, ',' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
+    !matches!(name, "" | "." | "..") && !name.contains(forbidden)
+}
+
+/// Reads the query. Its names are those of the config file, or of etcdctl's flags.
+fn tls_files(url: &Url) -> Result<TlsFiles, ConfigError> {
+    let remedy = "the parameters are ca_file, cert_file and key_file, each with a path";
+    let mut files = TlsFiles::default();
+    let pairs = url.query().unwrap_or_default().split('&');
+    for pair in pairs.filter(|pair| !pair.is_empty()) {
+        let (name, path) = pair.split_once('=').unwrap_or(("", ""));
+        let file = match name {
+            "ca_file" | "cacert" => &mut files.ca,
+            "cert_file" | "cert" => &mut files.certificate,
+            "key_file" | "key" => &mut files.key,
+            "" => return Err(ConfigError::new("a parameter is not name=value", remedy)),
+            _ => {
+                return Err(ConfigError::new(
+                    format!("unknown parameter `{name}`"),
+                    remedy,
+                ));
+            }
+        };
+        if path.is_empty() || file.replace(PathBuf::from(decode(path))).is_some() {
+            let problem = format!("the parameter `{name}` is empty, or given twice");
+            return Err(ConfigError::new(problem, remedy));
+        }
+    }
+    Ok(files)
+}
+
+#[cfg(all(test, feature = "etcd", feature = "zookeeper"))]
+mod tests {
+    use super::*;
+
+    fn parse(url: &str) -> Result<ParsedUrl, String> {
+        let parsed = Address::read(url).expect("the URL of a store");
+        parsed.map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_member_is_named_by_host_port_and_chroot() {
+        for (url, name) in [
+            ("etcd://a", "a:2379"),
+            ("etcds://ada:se%40cret@a.example:7000/", "a.example:7000"),
+            ("etcd://[::1]:7000", "[::1]:7000"),
+            ("zookeeper://a", "a:2181"),
+            ("zookeeper://a/", "a:2181"),
+            ("zookeepers://a:2281/team/my%20app/", "a:2281/team/my app"),
+        ] {
+            assert_eq!(parse(url).map(|it| it.name).as_deref(), Ok(name));
+        }
+        let parsed = parse("etcd://ada:se%40cret@a").unwrap();
+        assert_eq!(parsed.password.as_deref(), Some("se@cret"));
+    }
+
+    #[test]
+    fn tls_files_are_parameters() {
+        let mut parsed = parse("etcds://a?cacert=/a+b%26c&cert_file=c&key=k").unwrap();
+        let expected = TlsFiles {
+            ca: Some("/a+b&c".into()),
+            certificate: Some("c".into()),
+            key: Some("k".into()),
+        };
+        assert_eq!(parsed.address.tls().cloned(), Some(expected));
+    }
+
+    #[test]
+    fn an_error_names_the_wrong_part_and_no_secret() {
+        for (url, part) in [
+            ("etcd://", "host"),
+            ("etcd://a b:secret", "cannot be read"),
+            ("etcd://a:0", "port"),
+            ("etcd://a/secret", "prefix"),
+            ("etcd://a?secret", "name=value"),
+            ("etcd://a?colour=secret", "`colour`"),
+            ("etcd://a?ca_file=secret", "etcds://"),
+            ("etcds://a?key=secret&key_file=secret", "twice"),
+            ("zookeeper://ada:1/secret@a", "@"),
+            ("zookeeper://ada:1?secret=@a", "@"),
+            ("zookeeper://a//secret", "empty name"),
+            ("zookeeper://a/secret%00", "character"),
+        ] {
+            let error = parse(url).err().unwrap();
+            assert!(
+                error.contains(part) && !error.contains("secret"),
+                "{url}: {error}"
+            );
+        }
+    }
+}

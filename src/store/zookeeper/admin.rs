@@ -1,0 +1,145 @@
+//! Admin operations: `status`, `list`, forced release, labels and records.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::error::Error;
+use super::format::{Holder, key_of};
+use super::locks::{Change, Locks, retry};
+use crate::proto::record::{Record, RecordWrite};
+use crate::proto::{AdminOp, AdminReply, KeyState, OwnerToken};
+
+pub(super) async fn execute(
+    locks: &Locks,
+    op: &AdminOp,
+    default_ttl: Duration,
+) -> Result<AdminReply, Error> {
+    let (session, root) = (&locks.pool.first, &locks.root);
+    Ok(match op {
+        AdminOp::Read(keys) => key_states(locks, keys).await?,
+        // Every deletion of a lock notifies its subscribers.
+        AdminOp::ReadAndNotify(key) => key_states(locks, std::slice::from_ref(key)).await?,
+        AdminOp::ReadRecord(key) => {
+            let (_, node) = tokio::try_join!(session.sync(), session.get(&root.path_of(key)))?;
+            AdminReply::Record(node.and_then(|node| Record::decode(&node.data)))
+        }
+        AdminOp::WriteRecord(write) => {
+            AdminReply::Done(retry(|| write_record(locks, write)).await?)
+        }
+        AdminOp::List { start, .. } => {
+            let (_, names) = tokio::try_join!(session.sync(), session.children(&root.path))?;
+            let keys = names.iter().map(|name| key_of(name));
+            AdminReply::Names {
+                names: keys.filter(|key| key.starts_with(start)).collect(),
+                next: None,
+            }
+        }
+        AdminOp::ForceRelease(key) => {
+            AdminReply::Keys(vec![retry(|| force_release(locks, key)).await?])
+        }
+        AdminOp::Label {
+            locks: held,
+            text,
+            lasts,
+            leave,
+        } => {
+            let new_ttl = leave.then_some(*lasts);
+            let labels = held
+                .iter()
+                .map(|(key, owner)| retry(move || label(locks, key, owner, text, new_ttl)));
+            let done = try_join_all(labels).await?;
+            AdminReply::Done(done.into_iter().all(|done| done))
+        }
+        AdminOp::Inspect(key) => AdminReply::Server(Box::new(
+            super::check::inspect(locks, key, default_ttl).await?,
+        )),
+        // ZooKeeper does not report its time, so this only measures a round trip through the leader.
+        AdminOp::Time | AdminOp::CountWaiters(_) => {
+            session.sync().await?;
+            AdminReply::Time(None)
+        }
+    })
+}
+
+async fn key_states(locks: &Locks, keys: &[Vec<u8>]) -> Result<AdminReply, Error> {
+    let session = &locks.pool.first;
+    let synced = session.sync();
+    let nodes = keys.iter().map(|key| session.get(&locks.root.path_of(key)));
+    let (_, nodes) = tokio::try_join!(synced, try_join_all(nodes))?;
+    let holders = nodes.iter().map(|node| node.as_ref().map(Holder::read));
+    Ok(AdminReply::Keys(
+        holders.map(|it| key_state(it.as_ref())).collect(),
+    ))
+}
+
+fn key_state(holder: Option<&Holder>) -> KeyState {
+    holder.map_or(KeyState::Absent, Holder::key_state)
+}
+
+/// Deletes exactly the lock whose state it returns. A node that is not a lock is left alone.
+async fn force_release(locks: &Locks, key: &[u8]) -> Result<KeyState, Error> {
+    let seen = locks.read(key).await?;
+    let before = key_state(seen.holder.as_ref());
+    if before.owner().is_some() {
+        locks.delete(key, &seen).await?;
+    }
+    Ok(before)
+}
+
+/// Writes the label of a lock that is this owner's. With `new_ttl`, the lock then expires after that
+/// time, whether or not this client lives.
+async fn label(
+    locks: &Locks,
+    key: &[u8],
+    owner: &OwnerToken,
+    text: &str,
+    new_ttl: Option<Duration>,
+) -> Result<bool, Error> {
+    let seen = locks.read(key).await?;
+    let Some(mut holder) = seen.held_by(owner).cloned() else {
+        return Ok(false);
+    };
+    text.clone_into(&mut holder.label);
+    let Some(ttl) = new_ttl else {
+        let change = Change::Update(holder);
+        locks
+            .write(&locks.pool.first, key, &seen, seen.token(), change)
+            .await?;
+        return Ok(true);
+    };
+    // The lock gets a session of its own, which nobody renews.
+    let session = locks.pool.open(ttl, ttl).await?;
+    (holder.session, holder.ttl) = (session.id, session.timeout);
+    locks
+        .write(&session, key, &seen, seen.token(), Change::Create(holder))
+        .await?;
+    locks.forget(key, owner);
+    Ok(true)
+}
+
+/// Returns whether the lock was the writer's (P35, P36).
+async fn write_record(locks: &Locks, write: &RecordWrite) -> Result<bool, Error> {
+    let seen = locks.read(&write.lock).await?;
+    let Some(holder) = seen.held_by(&write.owner) else {
+        return Ok(false);
+    };
+    // The record is read after the register, whose version every write of it changes.
+    let path = locks.root.path_of(&write.key);
+    let stored = locks.pool.first.get(&path).await?;
+    let old = stored.as_ref().and_then(|node| Record::decode(&node.data));
+    if old.is_some_and(|old| old.version > write.record.version) {
+        return Ok(true);
+    }
+    let (data, exists) = (write.record.encode(), stored.is_some());
+    let change = match write.lasts {
+        Some(_) => Change::Announce(data),
+        None => Change::Record { path, data, exists },
+    };
+    let session = locks.pool.get(holder.session);
+    let session = session.as_ref().unwrap_or(&locks.pool.first);
+    locks
+        .write(session, &write.lock, &seen, seen.token(), change)
+        .await?;
+    Ok(true)
+}

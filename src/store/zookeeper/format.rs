@@ -1,0 +1,95 @@
+//! How locks and registers are stored in nodes. Clients of version 0.1.0 use the same nodes.
+
+use std::time::Duration;
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
+
+use super::messages::Node;
+use crate::proto::{Fault, FaultKind, KeyState, OwnerToken};
+
+/// The characters that a node's name may not contain, or may not consist of.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%').add(b'.');
+
+/// The name of the node for a key.
+pub(super) fn name_of(key: &[u8]) -> impl std::fmt::Display {
+    percent_encode(key, ESCAPED)
+}
+
+/// The key that a node's name, or its whole path, stands for.
+pub(super) fn key_of(path: &[u8]) -> Vec<u8> {
+    let name = path.rsplit(|&byte| byte == b'/').next();
+    percent_decode(name.unwrap_or_default()).collect()
+}
+
+/// The content of a register.
+#[derive(Clone, Copy)]
+pub(super) struct Register {
+    pub(super) token: u64,
+    pub(super) version: i32,
+    /// Each waiting client has a child node here.
+    pub(super) waiters: u32,
+}
+
+impl Register {
+    pub(super) fn read(node: &Node) -> Result<Self, Fault> {
+        let text = std::str::from_utf8(&node.data).unwrap_or("?");
+        let token = if text.is_empty() { "0" } else { text }.parse().ok();
+        // The limit is that of Redis. Tokens follow the clock, which reaches it in 2242.
+        let Some(token) = token.filter(|token| *token < 1 << 53) else {
+            let detail = "not a number that can be raised";
+            return Err(Fault::new(FaultKind::Register, detail));
+        };
+        Ok(Register {
+            token,
+            version: node.stat.version,
+            waiters: node.stat.children,
+        })
+    }
+}
+
+/// The content of a lock's node.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Holder {
+    /// `None` if the node is not a lock.
+    pub(super) owner: Option<OwnerToken>,
+    /// The session that the node belongs to.
+    pub(super) session: i64,
+    /// No holder has been promised the lock for longer than this from now on.
+    pub(super) ttl: Duration,
+    pub(super) label: String,
+}
+
+impl Holder {
+    /// Reads `<owner> ttl=<ms> 0 <label>`, or version 0.1.0's `<owner> <password> <ms> <label>`.
+    pub(super) fn read(node: &Node) -> Self {
+        let text = String::from_utf8_lossy(&node.data);
+        let mut fields = text.splitn(4, ' ');
+        let [owner, second, third, label] = [(); 4].map(|()| fields.next().unwrap_or_default());
+        let millis = second.strip_prefix("ttl=").unwrap_or(third);
+        Holder {
+            owner: OwnerToken::parse(owner.as_bytes()),
+            session: node.stat.session,
+            ttl: Duration::from_millis(millis.parse().unwrap_or(0)),
+            label: label.to_owned(),
+        }
+    }
+
+    /// The node's data.
+    ///
+    /// Version 0.1.0 gives each lock a session of its own. When it attaches a ticket, it resumes that
+    /// session and later closes it, which here would end other locks too. So the data has no password,
+    /// and gives the timeout as 0: such a client then moves the lock to a session of its own.
+    pub(super) fn encode(&self) -> String {
+        let owner = self.owner.map(|owner| owner.text().to_string());
+        let (owner, millis) = (owner.unwrap_or_default(), self.ttl.as_millis());
+        format!("{owner} ttl={millis} 0 {}", self.label)
+    }
+
+    /// ZooKeeper does not tell when a session was last renewed, so the time left is the whole TTL.
+    pub(super) fn key_state(&self) -> KeyState {
+        let label = Some(self.label.clone()).filter(|label| !label.is_empty());
+        self.owner.map_or(KeyState::Foreign, |owner| {
+            KeyState::read(&owner.hex(), Some(self.ttl), label)
+        })
+    }
+}

@@ -1,0 +1,193 @@
+//! The client's sessions: one for each range of TTLs that it uses, and usually only one.
+//!
+//! A session's timeout must exceed the TTL of its locks, or a lock could end before its deadline. It
+//! should not exceed it by much, because the locks of a client that crashes stay for that long.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::renewal::timeout_for;
+use super::session::{Session, SessionEvent};
+use super::{locked, now};
+use crate::clock::Instant;
+use crate::proto::{Fault, FaultKind};
+use crate::store::Notifier;
+use crate::store::members::{Account, Endpoint};
+
+/// The most sessions beside the first.
+const MAX_EXTRA_SESSIONS: usize = 7;
+
+/// How long after a failure no further session is attempted.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The least time that a further session gets to connect.
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(750);
+
+pub(super) struct Pool {
+    /// The session that the client connected with. It also serves all reads and watches.
+    pub(super) first: Arc<Session>,
+    /// The server of all sessions. Its name is not resolved again.
+    pub(super) endpoint: Endpoint,
+    account: Option<Account>,
+    notifier: Notifier,
+    /// A batch waits for a further session, so one that hangs must not cost the first its connection.
+    pub(super) connect_timeout: Duration,
+    state: Mutex<State>,
+    /// Held while a session is opened, so that the requests of a batch share it.
+    opening: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Oldest first.
+    extra: Vec<Arc<Session>>,
+    /// The server's `minSessionTimeout` and `maxSessionTimeout`, once it has applied them.
+    min_timeout: Option<Duration>,
+    max_timeout: Option<Duration>,
+    last_failure: Option<(Instant, Fault)>,
+}
+
+impl State {
+    fn learn_limits(&mut self, requested: Duration, session: &Session) {
+        // The request was rounded up to whole milliseconds.
+        if session.timeout > requested + Duration::from_millis(1) {
+            self.min_timeout = Some(session.timeout);
+        } else if session.timeout < requested {
+            self.max_timeout = Some(session.timeout);
+        }
+    }
+}
+
+impl Pool {
+    /// `first` was opened for locks with `ttl`, which took `connect_time`.
+    pub(super) fn new(
+        first: Session,
+        ttl: Duration,
+        connect_time: Duration,
+        endpoint: Endpoint,
+        account: Option<Account>,
+        notifier: Notifier,
+    ) -> Self {
+        let mut state = State::default();
+        state.learn_limits(timeout_for(ttl), &first);
+        Pool {
+            first: Arc::new(first),
+            endpoint,
+            account,
+            notifier,
+            connect_timeout: (2 * connect_time).max(MIN_CONNECT_TIMEOUT),
+            state: Mutex::new(state),
+            opening: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The session with this id, if its connection is open.
+    pub(super) fn get(&self, id: i64) -> Option<Arc<Session>> {
+        self.all().into_iter().find(|session| session.id == id)
+    }
+
+    fn all(&self) -> Vec<Arc<Session>> {
+        let state = locked(&self.state);
+        let all = std::iter::once(&self.first).chain(&state.extra);
+        all.cloned().collect()
+    }
+
+    /// The open session with the shortest timeout that can last until `deadline`.
+    fn shortest_until(&self, deadline: Instant) -> Option<Arc<Session>> {
+        let all = self.all().into_iter();
+        let lasting = all.filter(|session| session.can_last_until(deadline));
+        lasting.min_by_key(|session| session.timeout)
+    }
+
+    /// A session for a lock with `ttl` that must last until `deadline`.
+    ///
+    /// # Errors
+    /// No open session lasts that long, and no new one can be had that does.
+    pub(super) async fn session_for(
+        &self,
+        ttl: Duration,
+        deadline: Instant,
+    ) -> Result<Arc<Session>, Fault> {
+        let timeout = timeout_for(ttl);
+        let fitting = || {
+            let min_timeout = locked(&self.state).min_timeout.unwrap_or_default();
+            let longest = timeout.saturating_add(timeout / 4).max(min_timeout);
+            let session = self.shortest_until(deadline);
+            session.filter(|session| session.timeout <= longest)
+        };
+        if let Some(session) = fitting() {
+            return Ok(session);
+        }
+        let _opening = self.opening.lock().await;
+        if let Some(session) = fitting() {
+            return Ok(session);
+        }
+        match self.open(timeout, ttl).await {
+            Ok(session) => Ok(self.add(session)),
+            // A session that is too long is safe. It only delays other clients if this one crashes.
+            Err(fault) => self.shortest_until(deadline).ok_or(fault),
+        }
+    }
+
+    /// Opens a session outside the pool, with `timeout` if the server allows it and with at least `ttl`.
+    pub(super) async fn open(&self, timeout: Duration, ttl: Duration) -> Result<Session, Fault> {
+        self.check_ttl(ttl)?;
+        if let Some((at, fault)) = &locked(&self.state).last_failure
+            && now().since(*at) < RETRY_PAUSE
+        {
+            return Err(fault.clone());
+        }
+        let opened = Session::open(&self.endpoint, self.account.as_ref(), timeout);
+        let opened = tokio::time::timeout(self.connect_timeout, opened).await;
+        let late = || Fault::new(FaultKind::Timeout, "no further session in time");
+        match opened.unwrap_or_else(|_| Err(late())) {
+            Ok(session) => {
+                locked(&self.state).learn_limits(timeout, &session);
+                self.check_ttl(ttl).map(|()| session)
+            }
+            Err(fault) => {
+                locked(&self.state).last_failure = Some((now(), fault.clone()));
+                Err(fault)
+            }
+        }
+    }
+
+    /// Fails if the server is known to allow no session as long as `ttl`.
+    pub(super) fn check_ttl(&self, ttl: Duration) -> Result<(), Fault> {
+        match locked(&self.state).max_timeout {
+            Some(longest) if longest < ttl => {
+                let detail = format!(
+                    "a lock lasts {longest:?} at most: lower the ttl, or raise maxSessionTimeout"
+                );
+                Err(Fault::new(FaultKind::NotSetUp, detail))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Dropping a session closes only its connection. Its locks stay until their deadlines, and their
+    /// next extensions move them to another session.
+    fn add(&self, session: Session) -> Arc<Session> {
+        let notifier = self.notifier.clone();
+        session.listen(move |event| {
+            if let SessionEvent::Disconnected(why) = event {
+                notifier.disconnected(why);
+            }
+        });
+        let session = Arc::new(session);
+        let extra = &mut locked(&self.state).extra;
+        // An older one with the same timeout could not be confirmed, or it would have been chosen.
+        extra.retain(|older| older.timeout != session.timeout);
+        if extra.len() == MAX_EXTRA_SESSIONS {
+            extra.remove(0);
+        }
+        extra.push(Arc::clone(&session));
+        session
+    }
+
+    /// Drops the further sessions whose ids `is_used` rejects.
+    pub(super) fn retain(&self, is_used: impl Fn(i64) -> bool) {
+        let extra = &mut locked(&self.state).extra;
+        extra.retain(|session| is_used(session.id));
+    }
+}

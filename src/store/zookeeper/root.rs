@@ -1,0 +1,127 @@
+//! The node that contains all locks and registers, and the ACL of the nodes in it.
+
+use super::error::{Error, NO_AUTH, NODE_EXISTS};
+use super::format::name_of;
+use super::jute::{Reader, Writer};
+use super::messages::{Acl, CreateMode, Multi, Stat, opcode};
+use super::session::Session;
+use crate::proto::{Fault, FaultKind};
+
+/// `<chroot>/quorumlock`.
+pub(super) struct Root {
+    pub(super) path: String,
+    /// The ACL of the nodes that this client creates.
+    pub(super) acl: Vec<Acl>,
+    pub(super) has_account: bool,
+}
+
+impl Root {
+    pub(super) fn new(chroot: &str, has_account: bool) -> Self {
+        Root {
+            path: format!("{chroot}/quorumlock"),
+            acl: acl_below(&[], has_account),
+            has_account,
+        }
+    }
+
+    /// The path of the lock or register with this key.
+    pub(super) fn path_of(&self, key: &[u8]) -> String {
+        format!("{}/{}", self.path, name_of(key))
+    }
+
+    /// A path that is no lock's and no register's, because their names have no dots.
+    pub(super) fn scratch_path(&self) -> String {
+        format!("{}/.probe", self.path)
+    }
+
+    /// Reads the root and its ACL, and first creates it if it is missing.
+    pub(super) async fn open(&mut self, session: &Session) -> Result<Stat, Error> {
+        for _ in 0..3 {
+            let (node, acl) = (session.get(&self.path), self.read_acl(session));
+            if let Some(node) = node.await? {
+                self.acl = acl_below(&acl.await.unwrap_or_default(), self.has_account);
+                return Ok(node.stat);
+            }
+            self.create(session).await?;
+        }
+        Err(Fault::new(
+            FaultKind::Busy,
+            format!("{} keeps being deleted", self.path),
+        )
+        .into())
+    }
+
+    pub(super) fn read_acl(
+        &self,
+        session: &Session,
+    ) -> impl Future<Output = Result<Vec<Acl>, Error>> + use<> {
+        let reply = session.call(opcode::GET_ACL, Writer::new().buffer(&self.path));
+        async { Ok(Acl::read_list(Reader(&reply.await?))?) }
+    }
+
+    /// Creates the root and its missing ancestors.
+    pub(super) async fn create(&self, session: &Session) -> Result<(), Error> {
+        let create = |path| {
+            let multi = Multi::new().create(path, "", CreateMode::Persistent, &self.acl);
+            session.commit(multi)
+        };
+        // Each is its own request, and only the last result counts. ZooKeeper checks the parent's ACL
+        // first, so it refuses an ancestor that exists in a closed `/` with `NO_AUTH`.
+        for (end, _) in self.path.match_indices('/').skip(1) {
+            drop(create(&self.path[..end]));
+        }
+        match create(&self.path).await {
+            Ok(_) | Err(Error::Code(NODE_EXISTS)) => Ok(()),
+            Err(error) if error.is_conflict() || error == Error::Code(NO_AUTH) => {
+                let detail = format!(
+                    "{} does not exist, and this account may not create it: have it created with \
+                     the permissions cdrw, or name a path as in zookeeper://host:2181/team",
+                    self.path
+                );
+                Err(Fault::new(FaultKind::Permission, detail).into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The ACL for a node below a root with the ACL `root`. ZooKeeper has no inheritance.
+///
+/// Every identity that may create locks there can also use those of this client, except that an account
+/// keeps its nodes from `world:anyone`.
+fn acl_below(root: &[Acl], has_account: bool) -> Vec<Acl> {
+    // The server masks the hash of a digest as `x` unless the reader has the admin permission.
+    let is_masked = |entry: &Acl| entry.scheme == "digest" && entry.id.ends_with(":x");
+    let creators = root
+        .iter()
+        .filter(|entry| entry.permissions & Acl::CREATE != 0 && !is_masked(entry))
+        .filter(|entry| !(has_account && entry.scheme == "world"));
+    let mut acl: Vec<_> = creators.map(|it| Acl::full(&it.scheme, &it.id)).collect();
+    if has_account {
+        acl.push(Acl::full("auth", ""));
+    } else if acl.is_empty() {
+        acl.push(Acl::full("world", "anyone"));
+    }
+    acl
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_are_open_to_those_who_may_create_locks() {
+        let (anyone, own) = (Acl::full("world", "anyone"), Acl::full("auth", ""));
+        let (host, masked) = (Acl::full("x509", "CN=app"), Acl::full("digest", "bob:x"));
+        let reader = Acl {
+            permissions: 1,
+            ..anyone.clone()
+        };
+        let open = [anyone];
+        assert_eq!(acl_below(&open, false), open);
+        assert_eq!(acl_below(&open, true), std::slice::from_ref(&own));
+        let closed = [reader, host.clone(), masked];
+        assert_eq!(acl_below(&closed, false), std::slice::from_ref(&host));
+        assert_eq!(acl_below(&closed, true), [host, own]);
+    }
+}

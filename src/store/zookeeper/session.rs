@@ -1,0 +1,361 @@
+//! One session and its connection: requests, heartbeats and watch events.
+//!
+//! A session is never resumed over a second connection, because a server with a lower
+//! `maxSessionTimeout` would shorten it. Nor is one with locks ever closed. When its connection ends,
+//! it expires by itself, after every deadline that it was confirmed for.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::oneshot;
+use tokio::time::MissedTickBehavior;
+
+use super::error::{Error, NO_NODE};
+use super::jute::{Reader, Writer};
+use super::messages::{Multi, Node, Stat, opcode};
+use super::renewal::{Proof, Renewals};
+use super::{locked, now};
+use crate::clock::Instant;
+use crate::net::dial::socket_fault;
+use crate::proto::{Fault, FaultKind};
+use crate::store::members::{Account, Endpoint};
+
+// The xids of messages that are not replies to numbered requests.
+const WATCH_EVENT_XID: i32 = -1;
+const PING_XID: i32 = -2;
+const AUTH_XID: i32 = -4;
+
+/// The size limit of a reply. The largest one is the list of all locks and registers.
+const MAX_REPLY_BYTES: usize = 64 << 20;
+
+/// No more heartbeats are sent to a server that has left this many unanswered.
+const MAX_UNANSWERED_HEARTBEATS: usize = 64;
+
+/// What a session reports without a request.
+pub(super) enum SessionEvent<'a> {
+    /// A watched node has changed. The number is one of `Watcher.Event.EventType`.
+    Watch(i32, &'a [u8]),
+    Disconnected(Fault),
+}
+
+type Listener = Box<dyn Fn(SessionEvent<'_>) + Send>;
+
+/// A session. Requests are answered in order, and many may be in flight.
+pub(super) struct Session {
+    pub(super) id: i64,
+    /// The timeout that the server granted.
+    pub(super) timeout: Duration,
+    requests: UnboundedSender<Request>,
+    shared: Arc<Mutex<Shared>>,
+}
+
+/// The state that the session's task updates.
+struct Shared {
+    renewals: Renewals,
+    /// The requests that await a reply, oldest first.
+    in_flight: VecDeque<InFlight>,
+    /// When each unanswered heartbeat was sent.
+    heartbeats: VecDeque<Instant>,
+    listener: Option<Listener>,
+    /// Why the connection has ended.
+    ended: Option<Error>,
+}
+
+struct Request {
+    opcode: i32,
+    body: Writer,
+    reply: oneshot::Sender<Result<Vec<u8>, Error>>,
+}
+
+struct InFlight {
+    xid: i32,
+    proof: Option<Proof>,
+    reply: oneshot::Sender<Result<Vec<u8>, Error>>,
+}
+
+impl Session {
+    /// Creates a session, which needs a quorum. The server may grant another timeout than `timeout`.
+    pub(super) async fn open(
+        endpoint: &Endpoint,
+        account: Option<&Account>,
+        timeout: Duration,
+    ) -> Result<Session, Fault> {
+        let mut stream = endpoint.dial(&[]).await?;
+        let millis = i32::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX);
+        let (protocol_version, last_zxid, new_session, read_only) = (0, 0, 0, false);
+        let request = Writer::new()
+            .int(protocol_version)
+            .long(last_zxid)
+            .int(millis);
+        let request = request.long(new_session).buffer([0; 16]).flag(read_only);
+        let requested = now();
+        let handshake = async {
+            write(&mut stream, &request.framed()).await?;
+            read_frame(&mut stream).await
+        };
+        let reply = handshake.await.map_err(explain_refusal)?;
+        let mut reply = Reader(&reply);
+        let (_protocol_version, millis, id) = (reply.int()?, reply.int()?, reply.long()?);
+        let Ok(millis @ 1..) = u64::try_from(millis) else {
+            return Err(Fault::new(FaultKind::NotServing, "it gave no session"));
+        };
+        if let Some(Account { username, password }) = account {
+            // The server handles this before any later request, so nothing waits for its reply.
+            let login = Writer::new().int(AUTH_XID).int(opcode::AUTH).int(0);
+            let login = login
+                .buffer("digest")
+                .buffer(format!("{username}:{password}"));
+            write(&mut stream, &login.framed()).await?;
+        }
+        let timeout = Duration::from_millis(millis);
+        let shared = Arc::new(Mutex::new(Shared {
+            renewals: Renewals::new(timeout, requested),
+            in_flight: VecDeque::new(),
+            heartbeats: VecDeque::new(),
+            listener: None,
+            ended: None,
+        }));
+        let (requests, queue) = mpsc::unbounded_channel();
+        tokio::spawn(run(stream, queue, Arc::clone(&shared)));
+        Ok(Session {
+            id,
+            timeout,
+            requests,
+            shared,
+        })
+    }
+
+    /// Passes events to `listener` from now on. It must not call the session.
+    pub(super) fn listen(&self, listener: impl Fn(SessionEvent<'_>) + Send + 'static) {
+        let mut shared = locked(&self.shared);
+        if let Some(why) = shared.ended.clone() {
+            listener(SessionEvent::Disconnected(why.fault("/")));
+        }
+        shared.listener = Some(Box::new(listener));
+    }
+
+    /// Queues a request at once, so that several can be pipelined before the first is awaited.
+    pub(super) fn call(
+        &self,
+        opcode: i32,
+        body: Writer,
+    ) -> impl Future<Output = Result<Vec<u8>, Error>> + use<> {
+        let (reply, replied) = oneshot::channel();
+        let _ = self.requests.send(Request {
+            opcode,
+            body,
+            reply,
+        });
+        let shared = Arc::clone(&self.shared);
+        async move {
+            replied.await.unwrap_or_else(|_| {
+                let ended = locked(&shared).ended.clone();
+                Err(ended.unwrap_or(Error::Fault(FaultKind::ConnectionLost.into())))
+            })
+        }
+    }
+
+    /// Makes later reads see everything that the leader has committed by now.
+    pub(super) fn sync(&self) -> impl Future<Output = Result<Vec<u8>, Error>> + use<> {
+        self.call(opcode::SYNC, Writer::new().buffer("/"))
+    }
+
+    /// Reads a node. Returns `None` if it does not exist.
+    pub(super) fn get(
+        &self,
+        path: &str,
+    ) -> impl Future<Output = Result<Option<Node>, Error>> + use<> {
+        let watch = false;
+        let reply = self.call(opcode::GET_DATA, Writer::new().buffer(path).flag(watch));
+        async {
+            match reply.await {
+                Err(Error::Code(NO_NODE)) => Ok(None),
+                reply => Ok(Some(Node::read(Reader(&reply?))?)),
+            }
+        }
+    }
+
+    /// The names of a node's children. A node that does not exist has none.
+    pub(super) fn children(
+        &self,
+        path: &str,
+    ) -> impl Future<Output = Result<Vec<Vec<u8>>, Error>> + use<> {
+        let watch = false;
+        let reply = self.call(opcode::GET_CHILDREN, Writer::new().buffer(path).flag(watch));
+        async {
+            let reply = match reply.await {
+                Err(Error::Code(NO_NODE)) => return Ok(Vec::new()),
+                reply => reply?,
+            };
+            let mut reply = Reader(&reply);
+            let names = (0..reply.int()?).map(|_| Ok(reply.buffer()?.to_vec()));
+            names.collect()
+        }
+    }
+
+    /// Commits all operations or none. If the first one sets data, returns that node's new `Stat`.
+    pub(super) fn commit(
+        &self,
+        multi: Multi,
+    ) -> impl Future<Output = Result<Option<Stat>, Error>> + use<> {
+        let reply = self.call(opcode::MULTI, multi.finish());
+        async { Multi::read_result(Reader(&reply.await?)) }
+    }
+
+    /// Whether [`Session::confirm`] can succeed for this deadline.
+    pub(super) fn can_last_until(&self, deadline: Instant) -> bool {
+        locked(&self.shared)
+            .renewals
+            .can_last_until(deadline, now())
+    }
+
+    /// Makes certain that the leader does not expire the session before `deadline`.
+    ///
+    /// A new leader restarts every session's timer. So the caller must also commit something after it
+    /// has chosen the deadline, which shows that no new leader had been elected by then.
+    pub(super) async fn confirm(&self, deadline: Instant) -> Result<(), Error> {
+        let is_confirmed = || locked(&self.shared).renewals.lasts_until(deadline);
+        for _ in 0..2 {
+            if !is_confirmed() {
+                self.sync().await?;
+            }
+        }
+        let detail = "the session's heartbeats are not confirmed yet";
+        match is_confirmed() {
+            true => Ok(()),
+            false => Err(Fault::new(FaultKind::Busy, detail).into()),
+        }
+    }
+
+    pub(super) fn is_standalone(&self) -> bool {
+        locked(&self.shared).renewals.is_standalone()
+    }
+}
+
+/// A server gives no reason when it turns a connection away, so this names the usual ones.
+fn explain_refusal(fault: Fault) -> Fault {
+    let detail = "the server closed it at once: this host has reached maxClientCnxns, or the \
+                  server has no quorum, or its port needs TLS (zookeepers://)";
+    match fault.kind() {
+        FaultKind::ConnectionLost => Fault::new(FaultKind::ConnectionLost, detail),
+        _ => fault,
+    }
+}
+
+/// Serves the connection until it fails or the [`Session`] is dropped.
+async fn run(
+    stream: impl AsyncRead + AsyncWrite,
+    mut queue: UnboundedReceiver<Request>,
+    shared: Arc<Mutex<Shared>>,
+) {
+    let (input, output) = tokio::io::split(stream);
+    let result = tokio::select! {
+        result = send(output, &mut queue, &shared) => result,
+        result = receive(BufReader::new(input), &shared) => result,
+    };
+    let mut shared = locked(&shared);
+    shared.ended = result.err();
+    shared.in_flight.clear();
+    if let (Some(why), Some(listener)) = (shared.ended.clone(), &shared.listener) {
+        listener(SessionEvent::Disconnected(why.fault("/")));
+    }
+}
+
+async fn send(
+    mut output: impl AsyncWrite + Unpin,
+    queue: &mut UnboundedReceiver<Request>,
+    shared: &Mutex<Shared>,
+) -> Result<(), Error> {
+    let interval = locked(shared).renewals.heartbeat_interval();
+    let mut heartbeats = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut xid, mut requests, mut bytes) = (0, Vec::new(), Vec::new());
+    loop {
+        tokio::select! {
+            count = queue.recv_many(&mut requests, 1024) => if count == 0 {
+                return Ok(());
+            },
+            _ = heartbeats.tick() => {
+                let unanswered = &mut locked(shared).heartbeats;
+                if unanswered.len() < MAX_UNANSWERED_HEARTBEATS {
+                    unanswered.push_back(now());
+                    bytes.extend(Writer::new().int(PING_XID).int(opcode::PING).framed());
+                }
+            }
+        }
+        for request in requests.drain(..) {
+            // Negative xids are reserved.
+            xid = xid % i32::MAX + 1;
+            let mut shared = locked(shared);
+            let through_leader = matches!(request.opcode, opcode::SYNC | opcode::MULTI);
+            let proof = through_leader.then(|| shared.renewals.on_request(now()));
+            let reply = request.reply;
+            shared.in_flight.push_back(InFlight { xid, proof, reply });
+            let header = Writer::new().int(xid).int(request.opcode);
+            bytes.extend(header.record(&request.body).framed());
+        }
+        write(&mut output, &bytes).await?;
+        bytes.clear();
+    }
+}
+
+async fn receive(mut input: impl AsyncRead + Unpin, shared: &Mutex<Shared>) -> Result<(), Error> {
+    loop {
+        let frame = read_frame(&mut input).await?;
+        locked(shared).on_frame(Reader(&frame))?;
+    }
+}
+
+impl Shared {
+    fn on_frame(&mut self, mut frame: Reader<'_>) -> Result<(), Error> {
+        let (xid, zxid, code) = (frame.int()?, frame.long()?, frame.int()?);
+        match xid {
+            PING_XID | AUTH_XID if code != 0 => return Err(Error::Code(code)),
+            AUTH_XID => {}
+            PING_XID => {
+                if let Some(sent) = self.heartbeats.pop_front() {
+                    self.renewals.on_heartbeat(sent, now());
+                }
+            }
+            WATCH_EVENT_XID => {
+                let (kind, _state, path) = (frame.int()?, frame.int()?, frame.buffer()?);
+                if let Some(listener) = &self.listener {
+                    listener(SessionEvent::Watch(kind, path));
+                }
+            }
+            _ => {
+                let Some(request) = self.in_flight.pop_front().filter(|it| it.xid == xid) else {
+                    let fault = Fault::new(FaultKind::Protocol, "a reply that is out of order");
+                    return Err(fault.into());
+                };
+                if let (Some(proof), 0) = (request.proof, code) {
+                    self.renewals.on_reply(proof, zxid);
+                }
+                let _ = request.reply.send(match code {
+                    0 => Ok(frame.0.to_vec()),
+                    code => Err(Error::Code(code)),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn write(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<(), Fault> {
+    output.write_all(bytes).await.map_err(socket_fault)?;
+    output.flush().await.map_err(socket_fault)
+}
+
+async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, Fault> {
+    let length = input.read_u32().await.map_err(socket_fault)? as usize;
+    if length > MAX_REPLY_BYTES {
+        let detail = "not a ZooKeeper server, or one that needs TLS (zookeepers://)";
+        return Err(Fault::new(FaultKind::Protocol, detail));
+    }
+    let mut frame = vec![0; length];
+    input.read_exact(&mut frame).await.map_err(socket_fault)?;
+    Ok(frame)
+}

@@ -1,0 +1,113 @@
+//! Shared ensembles: chroots, ACLs and TLS.
+
+use quorumlock::{Client, Config, FaultKind, Severity};
+use support::Zookeeper;
+use support::helpers::*;
+
+use super::PLENTY;
+use crate::contract::bed::{TTL, kind};
+
+fn client(server: &Zookeeper, account: &str, path: &str) -> Client {
+    let url = format!("zookeeper://{account}{}{path}", server.hosts()[0]);
+    open(patient([url], 10 * TTL))
+}
+
+/// The severity of `check`'s finding about an open root.
+async fn open_root_finding(client: &Client) -> Option<Severity> {
+    let report = client.check().await;
+    assert_eq!(report.votes, 1, "{report}");
+    let mut findings = report.findings.iter();
+    let finding = findings.find(|it| it.measured.contains("anyone"));
+    finding.map(|it| it.severity)
+}
+
+async fn assert_denied(client: &Client, words: &str) {
+    let error = client.lock("job").wait(PLENTY).acquire().await.unwrap_err();
+    assert_eq!(kind(&error), Some(FaultKind::Permission), "{error}");
+    assert!(error.to_string().contains(words), "{error}");
+    let report = client.check().await;
+    assert!(report.votes == 0 && !report.good, "{report}");
+}
+
+#[test]
+fn locks_live_below_a_chroot_or_in_a_prepared_root_while_the_top_is_closed() {
+    let server = Zookeeper::start(1);
+    let said = server.script(&[
+        "addauth digest team:pw",
+        "create /team x auth::cdrwa",
+        "create /prepared x world:anyone:r,auth::cdrwa",
+        "create /prepared/quorumlock x auth::cdrw",
+        "setAcl /prepared world:anyone:r",
+        "create /shared x world:anyone:r,auth::cdrwa",
+        "create /shared/quorumlock x world:anyone:cdrw",
+        "create /no-delete x auth::cdrwa",
+        "create /no-delete/quorumlock x auth::crw",
+        "setAcl / world:anyone:r",
+    ]);
+    let team = |path| client(&server, "team:pw@", path);
+    block_on(async {
+        // Each path has locks of its own.
+        let clients = ["/team", "/team/a/b", "/prepared", "/shared"].map(team);
+        let mut guards = Vec::new();
+        for client in &clients {
+            guards.push(take(client, "job").await);
+            assert_eq!(client.list("").await.locks.len(), 1, "{said}");
+        }
+        let again = team("/team/").lock("job").try_acquire().await;
+        assert!(again.is_err());
+
+        assert_denied(&team(""), "/quorumlock does not exist").await;
+        assert_denied(&client(&server, "team:wrong@", "/team"), "/team/quorumlock").await;
+        // The root admits this account, but the register is another one's.
+        assert_denied(
+            &client(&server, "other:pw@", "/shared"),
+            "/shared/quorumlock",
+        )
+        .await;
+        let report = team("/no-delete").check().await;
+        assert_eq!(report.votes, 0, "{report}");
+
+        assert_eq!(open_root_finding(&clients[0]).await, None);
+        assert_eq!(
+            open_root_finding(&clients[3]).await,
+            Some(Severity::Warning)
+        );
+        let anonymous = client(&server, "", "/shared/quorumlock");
+        assert_eq!(open_root_finding(&anonymous).await, Some(Severity::Note));
+    });
+}
+
+#[test]
+fn members_with_different_paths_are_refused() {
+    let config = Config::new(["zookeeper://a/one", "zookeeper://b/other"]);
+    let error = config.validate().unwrap_err().to_string();
+    assert!(error.contains("path"), "{error}");
+}
+
+#[test]
+#[cfg(feature = "tls")]
+fn tls_with_a_client_certificate() {
+    let certificates = crate::contract::bed::certificates();
+    let (_server, host) = Zookeeper::start_with_tls(&certificates);
+    let file = |name: &str| certificates.join(name).display().to_string();
+    let trusting = format!("zookeepers://{host}?ca_file={}", file("ca.pem"));
+    let (cert, key) = (file("client.pem"), file("client.key"));
+    let certified = format!("{trusting}&cert_file={cert}&key_file={key}");
+    let client = |url: String| open(patient([url], 20 * TTL));
+    block_on(async {
+        let good = client(certified);
+        let guard = good.lock("job").wait(PLENTY).acquire().await;
+        guard.expect("it is free").release().await.expect("in time");
+        let report = good.check().await;
+        assert_eq!(report.votes, 1, "{report}");
+        let error = client(trusting)
+            .lock("job")
+            .try_acquire()
+            .await
+            .unwrap_err();
+        assert_eq!(kind(&error), Some(FaultKind::Tls), "{error}");
+        let plain = client(format!("zookeeper://{host}"));
+        let error = plain.lock("job").try_acquire().await.unwrap_err();
+        assert!(error.to_string().contains("zookeepers://"), "{error}");
+    });
+}
