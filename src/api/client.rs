@@ -194,13 +194,17 @@ impl Client {
     /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum
     /// answered; the ticket stays valid then. Two clients can attach the same ticket; then both
     /// guards hold the same lease, and the release of either ends it. A client that holds the lease
-    /// already gets [`AttachError::Lost`].
+    /// already gets [`AttachError::Lost`]. [`AttachError::Other`] with [`AcquireError::Rejected`] if the
+    /// ticket was altered to a fencing token above any that was granted.
+    ///
+    /// [`AcquireError::Rejected`]: crate::AcquireError::Rejected
     ///
     /// # Cancel safety
     /// Dropping the future leaves the lease with the ticket's owner.
     ///
     /// # Round trips
-    /// One: an extension that restores nothing.
+    /// One on Redis: an extension that restores nothing, and a read of the fencing register. Other
+    /// stores do these in turn.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

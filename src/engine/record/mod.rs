@@ -19,6 +19,7 @@ mod membership;
 mod refusal;
 mod release;
 mod round;
+mod ticket_check;
 
 pub(super) use contention::Contention;
 pub(super) use join::JoinStep;

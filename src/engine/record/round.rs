@@ -7,6 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::{Queued, Refusal};
+use super::ticket_check::TicketCheck;
 use crate::clock::Instant;
 use crate::engine::command::AcquireKind;
 use crate::engine::id::LockId;
@@ -38,6 +39,8 @@ pub(crate) struct PendingRound {
     retries: u32,
     /// Finds the fencing token. `None` without fencing, and when a lease is attached.
     fence: Option<Fence>,
+    /// Verifies the fencing token of an attached lease, if it has one.
+    ticket: Option<TicketCheck>,
     /// The proposed fencing token, or the token of the lease that is attached.
     proposal: u64,
     /// The requests that raise fencing registers in a second round trip.
@@ -86,6 +89,7 @@ impl PendingRound {
             None if fencing => parts.proposals.next(spec.register, now),
             None => 0,
         };
+        let has_ticket_token = parts.config.fencing && kind.adopts().is_some() && proposal > 0;
         let reach = parts.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
         Some(Box::new(PendingRound {
             id,
@@ -96,6 +100,7 @@ impl PendingRound {
             contest: Contest::new(quorum, contender_id(owner, &spec)),
             retries: 0,
             fence: fencing.then(|| Fence::new(quorum, proposal, reach)),
+            ticket: has_ticket_token.then(TicketCheck::default),
             proposal,
             raises: SmallVec::new(),
             place: None,
@@ -120,8 +125,26 @@ impl PendingRound {
             } else {
                 self.tally.sent(node);
                 self.request(node, contended, parts, now);
+                self.read_register(node, parts);
             }
         }
+    }
+
+    /// Asks a node for its register, if a ticket's token is to be verified.
+    fn read_register(&mut self, node: usize, parts: &mut Parts) {
+        if self.ticket.is_none() {
+            return;
+        }
+        if self.raises.is_empty() {
+            self.raises.push(parts.outbox.new_id(LockId::of(self.id)));
+        }
+        let read = Op::Raise {
+            key: Arc::clone(&self.spec.key),
+            owner: self.owner,
+            to: 0,
+            past: false,
+        };
+        parts.outbox.send(node, self.raises[0], read);
     }
 
     /// Fails the round without asking, as if every node had refused.
@@ -264,6 +287,9 @@ impl PendingRound {
 
     /// Handles a node's reply to the raise of its fencing register.
     pub(crate) fn on_raise(&mut self, node: usize, reply: &Reply, parts: &mut Parts) {
+        if let Some(ticket) = &mut self.ticket {
+            return ticket.on_register(node, reply, self.proposal);
+        }
         if let Some(fence) = &mut self.fence {
             match reply {
                 Reply::Raised(number) => fence.raised(node, *number),
@@ -313,8 +339,7 @@ impl PendingRound {
         now: Instant,
     ) -> Decision {
         let Some(fence) = &mut self.fence else {
-            let token = self.proposal;
-            return Decision::Granted { deadline, token };
+            return self.accept_proposal(deadline, parts.quorum, now);
         };
         let silent = parts.quorum.all().minus(self.tally.answered());
         let awaited = silent.or(self.tally.granted().minus(voters));
@@ -339,6 +364,36 @@ impl PendingRound {
                 }
             }
         }
+    }
+
+    /// Decides a granted round that has no token to agree on. A ticket's token must pass its check.
+    fn accept_proposal(&mut self, deadline: Instant, quorum: Quorum, now: Instant) -> Decision {
+        let (fault, why) = match self
+            .ticket
+            .as_ref()
+            .map_or(Some(true), |it| it.verdict(quorum))
+        {
+            Some(true) => {
+                let token = self.proposal;
+                return Decision::Granted { deadline, token };
+            }
+            None if now < self.expires() => return Decision::Pending,
+            None => {
+                let detail = "no answer about the ticket's fencing token";
+                (
+                    Fault::new(FaultKind::Timeout, detail),
+                    Shortfall::Unavailable,
+                )
+            }
+            Some(false) => {
+                let detail = "the ticket's fencing token was never granted";
+                (Fault::new(FaultKind::Register, detail), Shortfall::Rejected)
+            }
+        };
+        for node in self.tally.granted().iter() {
+            self.reported[node] = Some(ReportedVote::Failed(fault.clone()));
+        }
+        Decision::Failed(why)
     }
 
     /// After a split vote, the contender with the most nodes keeps them and asks the others again, while its

@@ -45,6 +45,26 @@ pub fn a_lease_goes_to_another_client_with_its_ticket(bed: &Bed) {
     });
 }
 
+pub fn ticket_with_a_token_that_was_never_granted_is_refused(bed: &Bed) {
+    let (here, there) = (bed.steady_client(), bed.steady_client());
+    block_on(async {
+        let guard = take(&here, "seat").await;
+        let token = u64::from(guard.fencing_token());
+        let ticket = guard.detach().await.expect("it is held");
+        // An hour ahead: tokens count 2^-20 seconds.
+        let forged = format!(".{}.", token + (3_600 << 20));
+        let altered = ticket.reveal().replace(&format!(".{token}."), &forged);
+        let refused = there
+            .attach(&altered.parse().expect("a ticket"))
+            .await
+            .unwrap_err();
+        assert!(refused.to_string().contains("never granted"), "{refused}");
+        assert!(matches!(refused, AttachError::Other(_)), "{refused}");
+        let guard = there.attach(&ticket).await.expect("the lease stands");
+        assert_eq!(u64::from(guard.fencing_token()), token);
+    });
+}
+
 pub fn a_lock_that_is_taken_by_force_is_lost(bed: &Bed) {
     // It is the extension that notices, and not the end of the lease.
     let (here, there) = (bed.steady_client(), bed.client());

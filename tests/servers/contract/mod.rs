@@ -54,6 +54,7 @@ suite! {
     hold:
         a_guard_outlives_its_lease
         a_lease_goes_to_another_client_with_its_ticket
+        ticket_with_a_token_that_was_never_granted_is_refused
         a_lock_that_is_taken_by_force_is_lost
         a_closed_client_holds_nothing
         operators_see_who_has_which_lock
