@@ -362,7 +362,7 @@ impl fmt::Debug for Client {
 /// # }
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{unconfirmed} releases were not confirmed by a quorum; their keys expire with their TTL")]
+#[error("{unconfirmed} releases were not confirmed; their keys expire with their TTL")]
 pub struct CloseError {
     unconfirmed: usize,
 }

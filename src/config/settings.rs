@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use super::duration::show;
-use super::node::NodeAddress;
+use super::node::{Location, NodeAddress};
 use super::table::Values;
 use super::value::{Range, Value};
 use crate::error::{ConfigError, Origin};
 use crate::net::hook::Hooks;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
+use crate::store;
 
 /// The settings of a client. All that is left to check is a lock's own TTL.
 #[derive(Clone, Debug)]
@@ -54,7 +55,8 @@ impl Settings {
         let allowance = self.drift.allowance(ttl);
         let validity = ttl.saturating_sub(allowance);
         let node_timeout = self.node_timeout;
-        let node_timeout = node_timeout.unwrap_or_else(|| derived_node_timeout(ttl, validity));
+        let node_timeout =
+            node_timeout.unwrap_or_else(|| derived_node_timeout(ttl, validity, self.is_store()));
         let timing = Timing::new(ttl, self.drift, node_timeout, self.min_validity);
         let too_long = || {
             let (ttl, validity) = (show(ttl), show(validity));
@@ -150,6 +152,14 @@ impl Settings {
         self.nodes.iter().any(NodeAddress::is_store)
     }
 
+    /// The store's address, unless the nodes are Redis servers.
+    pub(crate) fn store(&self) -> Option<&store::Address> {
+        match &self.nodes.first()?.location {
+            Location::Store(address) => Some(address),
+            _ => None,
+        }
+    }
+
     /// The nodes for people to read, in the order of the configuration.
     pub(crate) fn node_names(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.name.clone()).collect()
@@ -158,8 +168,14 @@ impl Settings {
 
 /// A twentieth of the TTL within 50 ms to 500 ms, but a quarter of the validity where that would be
 /// half of it or more.
-fn derived_node_timeout(ttl: Duration, validity: Duration) -> Duration {
+fn derived_node_timeout(ttl: Duration, validity: Duration, is_store: bool) -> Duration {
     let usual = (ttl / 20).clamp(Duration::from_millis(50), Duration::from_millis(500));
+    // A database or consensus store needs more round trips than Redis, and no other node can answer
+    // in its place.
+    let usual = match is_store {
+        true => usual.max((ttl / 10).min(Duration::from_secs(1))),
+        false => usual,
+    };
     match usual < validity / 2 {
         true => usual,
         // Never zero, whatever is left.

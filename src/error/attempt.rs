@@ -95,27 +95,24 @@ impl Attempt {
     }
 }
 
-impl fmt::Display for Attempt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = Printable(&self.resource);
-        match self.headline {
-            Headline::Contended | Headline::Over if self.held_here => {
-                write!(f, "lock {name} is already held by this client")?;
+impl Attempt {
+    fn write_only_vote(&self, only: &NodeVote, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let said = match &only.vote {
+            Vote::Failed(fault) => fault.to_string(),
+            Vote::Held { .. } if !self.held_here => "held by another owner".to_owned(),
+            Vote::Shared { .. } if !self.held_here => "held by shared holders".to_owned(),
+            Vote::Reserved { .. } => {
+                "held by shared holders, and reserved for a waiting writer".to_owned()
             }
-            Headline::Contended => write!(f, "lock {name} is held or contended")?,
-            Headline::Unavailable => write!(f, "no quorum for lock {name}")?,
-            Headline::Rejected => write!(f, "the nodes reject lock {name}")?,
-            Headline::Over => write!(f, "the lease on {name} has ended")?,
-            Headline::TooSlow => write!(f, "lock {name} was granted too late to be of use")?,
-            Headline::NotJoined => {
-                write!(f, "lock {name} was lost before its set was complete")?;
-                return f
-                    .write_str(": it expired, or its nodes did not store the set's fencing token");
+            Vote::Granted if self.headline == Headline::Unavailable => {
+                "granted, but without a fencing token".to_owned()
             }
-        }
-        if self.votes.is_empty() {
-            return f.write_str(": it expired before the caller was woken");
-        }
+            _ => return Ok(()),
+        };
+        write!(f, ": {}: {said}", only.node)
+    }
+
+    fn write_votes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = self.votes.len();
         let needed = self.needed;
         let granted = self.granted();
@@ -141,6 +138,39 @@ impl fmt::Display for Attempt {
         f.write_str(if failed > 0 { ")" } else { "" })?;
         if self.headline == Headline::Unavailable && granted >= needed {
             f.write_str("; the nodes' clocks are too far apart for a fencing token")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Attempt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = Printable(&self.resource);
+        // One node may be a database, and has no quorum to speak of.
+        let only = self.votes.first().filter(|_| self.votes.len() == 1);
+        match self.headline {
+            Headline::Unavailable if only.is_some() => write!(f, "lock {name} is unavailable")?,
+            Headline::Rejected if only.is_some() => write!(f, "the server rejects lock {name}")?,
+            Headline::Contended | Headline::Over if self.held_here => {
+                write!(f, "lock {name} is already held by this client")?;
+            }
+            Headline::Contended => write!(f, "lock {name} is held or contended")?,
+            Headline::Unavailable => write!(f, "no quorum for lock {name}")?,
+            Headline::Rejected => write!(f, "the nodes reject lock {name}")?,
+            Headline::Over => write!(f, "the lease on {name} has ended")?,
+            Headline::TooSlow => write!(f, "lock {name} was granted too late to be of use")?,
+            Headline::NotJoined => {
+                write!(f, "lock {name} was lost before its set was complete")?;
+                return f
+                    .write_str(": it expired, or its nodes did not store the set's fencing token");
+            }
+        }
+        if self.votes.is_empty() {
+            return f.write_str(": it expired before the caller was woken");
+        }
+        match only {
+            Some(vote) => self.write_only_vote(vote, f)?,
+            None => self.write_votes(f)?,
         }
         let plural = if self.rounds == 1 { "" } else { "s" };
         write!(f, "; {} round{plural}", self.rounds)?;
@@ -298,6 +328,15 @@ mod tests {
             text,
             "lock \"nightly\" is held or contended: of 5 nodes (quorum 3) 2 granted, 2 held by \
              another owner, 1 failed (n3:6379: connection refused); 4 rounds in 2.0s"
+        );
+    }
+
+    #[test]
+    fn one_node_is_not_called_a_quorum() {
+        let refused = Vote::Failed(FaultKind::ConnectionRefused.into());
+        assert_eq!(
+            attempt(Headline::Unavailable, vec![refused]).to_string(),
+            "lock \"nightly\" is unavailable: n1:6379: connection refused; 4 rounds in 2.0s"
         );
     }
 

@@ -35,7 +35,7 @@ impl JobError {
 #[non_exhaustive]
 pub enum PublishError {
     /// No quorum has confirmed the value. It is written again for as long as the term lasts.
-    #[error("the value is not confirmed by a quorum of nodes yet")]
+    #[error("the value is not confirmed yet")]
     Unconfirmed,
     /// The term has ended.
     #[error("the leadership is lost: {0}")]

@@ -131,13 +131,13 @@ impl From<AcquireError> for AttachError {
 #[non_exhaustive]
 pub enum Loss {
     /// The lease expired: no quorum extended it in time.
-    #[error("the lease expired before a quorum of nodes extended it")]
+    #[error("the lease expired before it was extended")]
     Expired,
     /// The key was deleted on so many nodes that no quorum holds it.
-    #[error("the lock's key was deleted on too many nodes")]
+    #[error("the lock's key was deleted")]
     Deleted,
     /// Another owner holds the key on so many nodes that no quorum can be ours.
-    #[error("another owner holds the lock's key on too many nodes")]
+    #[error("another owner holds the lock's key")]
     Taken,
     /// The clocks of a quorum of nodes show that this machine was paused for longer than its own
     /// clock can tell: a suspended virtual machine. A quorum whose clocks were set forward at the
@@ -185,9 +185,7 @@ pub enum ReleaseError {
     Lost(Loss),
     /// The lock was held to the end, but no quorum of nodes confirmed its release. The client keeps
     /// trying in the background. Until it succeeds, or the TTL is over, others may find the lock held.
-    #[error(
-        "the release is not confirmed: {confirmed} of {nodes} nodes answered, {needed} are needed"
-    )]
+    #[error("the release is not confirmed: {}", answered(*confirmed, *needed, *nodes))]
     Unconfirmed {
         /// How many nodes answered.
         confirmed: usize,
@@ -198,12 +196,19 @@ pub enum ReleaseError {
     },
 }
 
+fn answered(confirmed: usize, needed: usize, nodes: usize) -> String {
+    match nodes {
+        1 => "the server did not answer".to_owned(),
+        _ => format!("{confirmed} of {nodes} nodes answered, {needed} are needed"),
+    }
+}
+
 /// Why [`Guard::extend`](crate::Guard::extend) failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExtendError {
     /// No quorum confirmed it. The lock is still held, until its present deadline.
-    #[error("the extension is not confirmed by a quorum; the lock is held until its old deadline")]
+    #[error("the extension is not confirmed; the lock is held until its old deadline")]
     Unconfirmed,
     /// The lock is not held any more.
     #[error("the lock is lost: {0}")]

@@ -1,5 +1,6 @@
 //! The addresses of the stores other than Redis, and the dispatch from an address to its store.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,25 @@ pub(crate) enum Address {
     Etcd(Members),
     #[cfg(feature = "zookeeper")]
     Zookeeper(zookeeper::Ensemble),
+}
+
+/// Which store an [`Address`] leads to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(dead_code, reason = "each is made only with its feature")]
+pub(crate) enum StoreKind {
+    Postgres,
+    Etcd,
+    Zookeeper,
+}
+
+impl fmt::Display for StoreKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            StoreKind::Postgres => "PostgreSQL",
+            StoreKind::Etcd => "etcd",
+            StoreKind::Zookeeper => "ZooKeeper",
+        })
+    }
 }
 
 /// A store's URL, taken apart.
@@ -76,6 +96,17 @@ impl Address {
             }
             #[allow(unreachable_patterns)]
             _ => false,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> StoreKind {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Address::Postgres(_) => StoreKind::Postgres,
+            #[cfg(feature = "etcd")]
+            Address::Etcd(_) => StoreKind::Etcd,
+            #[cfg(feature = "zookeeper")]
+            Address::Zookeeper(_) => StoreKind::Zookeeper,
         }
     }
 

@@ -33,7 +33,7 @@ mod worker;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
-pub(crate) use address::{Address, ParsedUrl};
+pub(crate) use address::{Address, ParsedUrl, StoreKind};
 pub(crate) use worker::Worker;
 
 /// One connection to a database or consensus store. It runs on a thread of its own, and may block.

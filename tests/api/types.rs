@@ -149,7 +149,7 @@ fn a_job_whose_lock_was_taken_by_force_does_not_end_well() {
     let error = block_on(job(&client)).unwrap_err();
     assert_eq!(
         format!("{error:#}"),
-        "the lock was lost before it was released: the lock's key was deleted on too many nodes"
+        "the lock was lost before it was released: the lock's key was deleted"
     );
     let error = block_on(job_in_run(&client)).unwrap_err();
     assert!(matches!(

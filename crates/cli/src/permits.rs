@@ -27,7 +27,7 @@ pub(crate) async fn read(
     try_join_all(numbers.into_iter().map(permit)).await
 }
 
-/// The held permits of the semaphore `name`, in the order of their numbers.
+/// The permits of the semaphore `name` that are held or cannot be read, in the order of their numbers.
 pub(crate) async fn find_held(client: &Client, name: &[u8]) -> Vec<Status> {
     let prefix = [name, b"/"].concat();
     let number = |resource: &[u8]| {
@@ -45,7 +45,7 @@ pub(crate) async fn find_held(client: &Client, name: &[u8]) -> Vec<Status> {
     numbers.sort_unstable();
     // The only error is a name too long to have permits.
     let mut permits = read(client, name, numbers).await.unwrap_or_default();
-    permits.retain(|permit| permit.state.is_held());
+    permits.retain(|permit| permit.state.is_held() || permit.state == LockState::Unknown);
     permits
 }
 

@@ -13,9 +13,10 @@ pub(crate) fn status(status: &Status) -> String {
     let mut text = format!("lock {}: {state}\n", name(&status.resource));
     if let LockState::Held { owner, nodes, left } = &status.state {
         let left = time_left(*left);
-        text.push_str(&format!(
-            "owner {owner}… on {nodes} of {all} nodes, {left}\n"
-        ));
+        text.push_str(&match all {
+            1 => format!("owner {owner}…, {left}\n"),
+            _ => format!("owner {owner}… on {nodes} of {all} nodes, {left}\n"),
+        });
     }
     match status.waiting {
         None | Some(0) => {}
@@ -42,6 +43,10 @@ pub(crate) fn status(status: &Status) -> String {
 /// `lock` is the status of the semaphore's own name, and `limit` its number of permits if that is known.
 pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -> String {
     let held = permits.iter().filter(|it| it.state.is_held()).count();
+    let unknown = permits
+        .iter()
+        .filter(|it| it.state == LockState::Unknown)
+        .count();
     let count = match limit {
         Some(limit) => format!("{held} of {limit} permits"),
         None if held == 1 => "1 permit".to_owned(),
@@ -51,7 +56,13 @@ pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -
     let rows = permits.iter().map(|it| [name(&it.resource), state(it)]);
     let rows = columns([head].into_iter().chain(rows));
     let (name, quorum) = (name(&lock.resource), quorum(lock));
-    format!("semaphore {name}: {count} held\n{quorum}\n\n{rows}")
+    // "0 held" would claim more than is known.
+    let summary = match (held, unknown) {
+        (_, 0) => format!("{count} held"),
+        (0, _) => format!("{unknown} permits unknown"),
+        _ => format!("{count} held, {unknown} unknown"),
+    };
+    format!("semaphore {name}: {summary}\n{quorum}\n\n{rows}")
 }
 
 fn last_run(run: &LastRun) -> String {
@@ -70,7 +81,10 @@ fn state(status: &Status) -> String {
 fn quorum(status: &Status) -> String {
     let (all, needed) = (status.nodes.len(), status.needed);
     let (list, settings) = (&status.fingerprint, &status.settings_fingerprint);
-    format!("quorum {needed} of {all}, node list {list}, settings {settings}")
+    match all {
+        1 => format!("node list {list}, settings {settings}"),
+        _ => format!("quorum {needed} of {all}, node list {list}, settings {settings}"),
+    }
 }
 
 pub(crate) fn list(listing: &Listing) -> String {

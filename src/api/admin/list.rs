@@ -128,7 +128,8 @@ impl Client {
         let keys = keys.into_iter().zip(restart_faults);
         let keys: Vec<Vec<_>> = keys.map(discount_restarted).collect();
         for (node, keys) in self.names().iter().zip(&keys) {
-            if let Some(KeyState::Failed(fault)) = keys.last() {
+            let failed = keys.iter().find(|key| matches!(key, KeyState::Failed(_)));
+            if let Some(KeyState::Failed(fault)) = failed {
                 faults.entry(node.to_string()).or_insert(fault.clone());
             }
         }

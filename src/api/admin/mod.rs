@@ -17,7 +17,7 @@ use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
 use crate::api::jobs::last_run;
 use crate::clock::Instant;
-use crate::config::{Location, check_resource};
+use crate::config::check_resource;
 use crate::error::{AcquireError, ConfigError};
 use crate::proto::record::done_key;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
@@ -189,12 +189,8 @@ impl Client {
     fn fingerprint(&self) -> String {
         // The members of a cluster have one name together.
         let names = self.names().iter().flat_map(|name| name.split(','));
-        let nodes = self.core().settings().nodes.iter();
-        let namespaces = nodes.filter_map(|node| match &node.location {
-            Location::Store(address) => address.namespace(),
-            _ => None,
-        });
-        let mut names: Vec<_> = names.map(str::to_owned).chain(namespaces).collect();
+        let namespace = self.core().settings().store().and_then(|it| it.namespace());
+        let mut names: Vec<_> = names.map(str::to_owned).chain(namespace).collect();
         names.sort_unstable();
         let script = redis::Script::new(&(names.join("\n") + "\n"));
         script.get_hash().chars().take(8).collect()

@@ -19,9 +19,9 @@ impl fmt::Display for LockState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LockState::Held { owner, nodes, left } => {
-                let (nodes, left) = (count(*nodes, "node"), left.map(short));
+                let (nodes, left) = (on_nodes(*nodes), left.map(short));
                 let left = left.map_or("does not expire".to_owned(), |left| left + " left");
-                write!(f, "held by {owner}… on {nodes}, {left}")
+                write!(f, "held by {owner}…{nodes}, {left}")
             }
             LockState::Shared {
                 holders,
@@ -73,6 +73,14 @@ impl fmt::Display for ForcedRelease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, nodes) = (Printable(&self.resource), count(self.nodes.len(), "node"));
         let held = if self.was_held { "held" } else { "not held" };
+        if self.nodes.len() == 1 {
+            let done = if self.deleted > 0 {
+                "deleted"
+            } else {
+                "nothing to delete"
+            };
+            return write!(f, "lock {name}: {done}, it was {held}");
+        }
         write!(
             f,
             "lock {name}: deleted on {} of {nodes}, it was {held}",
@@ -88,11 +96,15 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (nodes, quorum) = (count(self.nodes.len(), "node"), self.quorum);
         let (votes, spare) = (self.votes, self.may_fail);
-        writeln!(
-            f,
-            "{nodes}, quorum {quorum}; {votes} with a vote, {spare} may fail\n"
-        )?;
-        table(f, &self.nodes)?;
+        match self.store {
+            Some(store) if votes > 0 => writeln!(f, "{store} serves locks\n"),
+            Some(store) => writeln!(f, "{store} serves no locks\n"),
+            None => writeln!(
+                f,
+                "{nodes}, quorum {quorum}; {votes} with a vote, {spare} may fail\n"
+            ),
+        }?;
+        table(f, &self.nodes, self.store.is_some())?;
         writeln!(f)?;
         if self.findings.is_empty() {
             return writeln!(f, "nothing to report");
@@ -149,10 +161,9 @@ fn cells(node: &NodeReport) -> [String; 8] {
 }
 
 /// Prints a line for each node, in columns as wide as their widest cell.
-fn table(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport]) -> fmt::Result {
-    let head = [
-        "node", "server", "up", "vote", "data", "p50", "p99", "clock",
-    ];
+fn table(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport], is_store: bool) -> fmt::Result {
+    let vote = if is_store { "locks" } else { "vote" };
+    let head = ["node", "server", "up", vote, "data", "p50", "p99", "clock"];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(nodes.iter().map(cells));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
@@ -180,6 +191,14 @@ fn wrapped(f: &mut fmt::Formatter<'_>, indent: &str, text: &str) -> fmt::Result 
         line.push(' ');
     }
     writeln!(f, "{}", line.trim_end())
+}
+
+/// Nothing for one node, which may be a database.
+fn on_nodes(nodes: usize) -> String {
+    match nodes {
+        1 => String::new(),
+        _ => format!(" on {nodes} nodes"),
+    }
 }
 
 fn count(count: usize, what: &str) -> String {

@@ -118,6 +118,10 @@ pub(super) fn answer(
             AdminReply::Keys(vec![key_state(before)])
         }
         (AdminOp::ForceRelease(_), [error]) => AdminReply::Keys(vec![unread(fault(error))]),
+        // redis-rs would convert a null into an empty page.
+        (AdminOp::List { .. }, [Value::Array(parts)]) if parts.contains(&Value::Nil) => {
+            return Err(FaultKind::Protocol.into());
+        }
         (AdminOp::List { .. }, [found]) => {
             let found = parse::<(Vec<u8>, Vec<Vec<u8>>)>(found);
             let (next, names) = found.map_err(|fault| match fault.kind() {
@@ -168,6 +172,10 @@ fn key_state(replies: &[Value]) -> KeyState {
     let [value, left, label, rest @ ..] = replies else {
         return KeyState::Failed(FaultKind::Protocol.into());
     };
+    // redis-rs would convert a null into an empty string, which looks like a free lock.
+    if *value == Value::Nil {
+        return KeyState::Failed(FaultKind::Protocol.into());
+    }
     let both = parse::<Vec<u8>>(value).and_then(|value| Ok((value, parse::<i64>(left)?)));
     let (value, left) = match both {
         Ok(both) => both,

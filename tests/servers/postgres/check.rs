@@ -145,3 +145,19 @@ fn check_reports_replication_that_can_lose_or_stall_grants() {
         .await;
     });
 }
+
+#[test]
+fn listing_finds_a_lock_behind_a_full_page_of_other_rows() {
+    let server = server();
+    server.psql(
+        "INSERT INTO quorumlock_lease (id, name, owner, until, token)
+         SELECT sha256(name), name, '', 'infinity', 0 FROM generate_series(1, 10001) AS number,
+                convert_to('quorumlock:{' || number || '}:done', 'UTF8') AS name",
+    );
+    let client = client(&server, "postgres");
+    block_on(async {
+        let _guard = take(&client, "job").await;
+        let listing = client.list("").await;
+        assert!(listing.complete && listing.locks.len() == 1, "{listing}");
+    });
+}

@@ -167,6 +167,34 @@ fn every_sslmode_and_way_to_log_in_works_as_in_psql() {
     );
 }
 
+/// With default settings. The delay is the subject here, and a busy machine only costs further attempts.
+#[test]
+fn locks_work_at_250_ms_a_round_trip() {
+    let server = server("self-signed.pem", "self-signed.key");
+    let proxy = Proxy::in_front_of(server.port());
+    proxy.delay(125 * MS);
+    let url = format!(
+        "postgres://locker:secret@127.0.0.1:{}/postgres",
+        proxy.port()
+    );
+    let client = open(quorumlock::Config::new([url]));
+    block_on(async {
+        // The second request waits for the batch of the first, and so takes two round trips.
+        let later = async {
+            tokio::time::sleep(10 * MS).await;
+            client.lock("second").acquire().await
+        };
+        let first = client.lock("first").acquire().await.expect("a free lock");
+        let (released, second) = tokio::join!(first.release(), later);
+        released.expect("in time");
+        second
+            .expect("a free lock")
+            .release()
+            .await
+            .expect("in time");
+    });
+}
+
 #[test]
 fn self_signed_certificate_is_trusted_as_its_own_root() {
     try_all(

@@ -220,7 +220,7 @@ impl Supervisor<'_> {
         self.child.signal(Signal::SIGCONT);
         let why = match self.cause() {
             Loss::MaxHold => "max_hold allows no more",
-            _ => "no quorum extends it",
+            _ => "it cannot be extended",
         };
         let name = self.plan.name();
         let text = format!(

@@ -49,6 +49,8 @@ fn every_subcommand_works_on_postgresql() {
         "{out}"
     );
 
+    assert!(!out.contains("quorum 1"), "{out}");
+
     let (code, _, errors) = run(&["run", "--at-least", "20s", "hourly", "true"]);
     assert_eq!(code, Some(0), "{errors}");
     assert_eq!(run(&["run", "--wait", "0s", "hourly", "true"]).0, Some(75));
@@ -57,9 +59,57 @@ fn every_subcommand_works_on_postgresql() {
 
     let (_, out, _) = run(&["check"]);
     assert!(
-        out.contains("1 node, quorum 1; 1 with a vote") && out.contains("PostgreSQL"),
+        out.starts_with("PostgreSQL serves locks") && !out.contains("quorum 1"),
         "{out}"
     );
     let (code, out, _) = run(&["config"]);
     assert!(code == Some(0) && out.contains("/postgres\""), "{out}");
+}
+
+#[test]
+fn libpq_variables_and_the_password_file_complete_the_url() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (server, dir) = (Postgres::start(), tempfile::tempdir().expect("a directory"));
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(
+        "SET synchronous_commit = on; CREATE USER locker PASSWORD 'secret';
+         GRANT ALL ON quorumlock_lease TO locker",
+    );
+    let rules = "local all all md5\n";
+    std::fs::write(server.dir().join("data/pg_hba.conf"), rules).expect("a file");
+    server.restart();
+    let run = |password: &str| {
+        let mut command = command(dir.path(), &["run", "job", "true"]);
+        command
+            .env("QUORUMLOCK_NODES", "postgres://")
+            .env("HOME", dir.path());
+        command
+            .env("PGHOST", server.dir())
+            .env("PGDATABASE", "postgres");
+        command.env("PGUSER", "locker").env("PGPASSWORD", password);
+        let output = command
+            .stdin(Stdio::null())
+            .output()
+            .expect("the command runs");
+        (
+            output.status.code(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+    let (code, errors) = run("");
+    assert!(
+        code == Some(69) && errors.contains("PGPASSWORD"),
+        "{errors}"
+    );
+    assert_eq!(run("secret").0, Some(0));
+    let file = dir.path().join(".pgpass");
+    std::fs::write(&file, "*:5432:postgres:locker:secret\n").expect("a file");
+    std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).expect("its mode");
+    assert_eq!(run("").0, Some(0));
+    assert_eq!(
+        run("wrong").0,
+        Some(69),
+        "the variable goes before the file"
+    );
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::look::Look;
-use super::{ClockReading, Finding, NodeReport, Report, Severity};
+use super::{ClockReading, Finding, NodeReport, Report, Severity, stores};
 use crate::api::admin::table::short;
 use crate::config::{Settings, show};
 use crate::proto::{Fault, FaultKind};
@@ -51,6 +51,7 @@ pub(super) fn judge(settings: &Settings, looks: Vec<Look>) -> Report {
         clock_spread,
         nodes,
         findings,
+        store: settings.store().map(|it| it.kind()),
     }
 }
 
@@ -124,7 +125,18 @@ impl Case<'_> {
         let soon = self.nodes.iter().filter_map(|node| node.votes_in);
         let (waiting, longest) = (soon.clone().count(), soon.max().unwrap_or_default());
         let have = if votes == 1 { "has" } else { "have" };
-        if votes < needed {
+        if let Some(store) = self.settings.store().filter(|_| votes < needed) {
+            let measured = format!(
+                "no lock can be had: {} does not serve this client",
+                store.kind()
+            );
+            self.find(
+                Severity::Critical,
+                None,
+                measured,
+                "fix what is named below",
+            );
+        } else if votes < needed {
             let measured = format!(
                 "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
             );
@@ -208,9 +220,13 @@ impl Case<'_> {
     }
 
     fn remedy(&self, fault: &Fault) -> String {
+        if let Some(store) = self.settings.store() {
+            return stores::remedy(store.kind(), fault);
+        }
         let text = match fault.kind() {
             FaultKind::Timeout => {
-                "see whether the server runs, and whether a firewall drops packets"
+                "see whether the server runs, and whether a firewall drops packets. For a distant \
+                 server raise node_timeout: connecting may take twice that"
             }
             FaultKind::ConnectionRefused => "start the server, or correct its address in nodes",
             FaultKind::Unresolved => "correct the host name in nodes, or the name service",
@@ -219,10 +235,7 @@ impl Case<'_> {
                 "give its user default a password (ACL SETUSER): until then it refuses other machines"
             }
             FaultKind::Auth => "correct the user name or the password of this node",
-            FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER or GRANT",
-            FaultKind::NotServing if self.settings.is_store() => {
-                "see that it has a primary or a leader, and that nodes lead to it"
-            }
+            FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER",
             FaultKind::ReadOnly => return self.independence(),
             FaultKind::NotSetUp => "do as it says; locks work as soon as that is done",
             FaultKind::Loading => "wait until it has loaded its data",
@@ -348,7 +361,12 @@ impl Case<'_> {
     fn node_timeout(&mut self) {
         let timing = self.settings.timing(None);
         let timeout = timing.map_or(Duration::MAX, |timing| timing.node_timeout());
-        let trips = |node: &NodeReport| node.p99.map(|trip| trip.saturating_mul(2));
+        // The other stores serve one batch at a time, and some need several trips for a grant.
+        let (count, word) = match self.settings.is_store() {
+            true => (3, "three"),
+            false => (2, "two"),
+        };
+        let trips = |node: &NodeReport| node.p99.map(|trip| trip.saturating_mul(count));
         let in_time = |node: &&NodeReport| trips(node).is_some_and(|trips| trips <= timeout);
         let severity = self.severity(in_time);
         for node in self.nodes {
@@ -356,7 +374,7 @@ impl Case<'_> {
                 continue;
             };
             let measured = format!(
-                "two round trips take up to {}, and answers after node_timeout ({}) are lost",
+                "{word} round trips take up to {}, and answers after node_timeout ({}) are lost",
                 short(trips),
                 show(timeout)
             );

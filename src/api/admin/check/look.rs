@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Finding, NodeReport};
 use crate::api::client::Client;
 use crate::clock::Instant;
-use crate::proto::{AdminOp, AdminReply, Fault, NodeState, ServerInfo, key};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, ServerInfo, key};
 
 /// What was found out about one node.
 #[derive(Clone, Debug)]
@@ -50,6 +50,8 @@ impl Client {
             });
             look.findings = findings.collect();
             look.report.tells(*server);
+        } else {
+            return Err(FaultKind::Protocol.into());
         }
         let begin = self.now();
         while look.samples.len() < TRIPS && self.now().since(begin) < SPAN {

@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use crate::api::client::Client;
 use crate::proto::{Fault, NodeState};
+use crate::store::StoreKind;
 
 pub use crate::proto::Severity;
 
 mod judge;
 mod look;
+mod stores;
 
 /// What a check has found: each node, the set as a whole, and what an operator should know. Comes from
 /// [`Client::check`](crate::Client::check).
@@ -45,6 +47,9 @@ pub struct Report {
     pub nodes: Vec<NodeReport>,
     /// What an operator should know, the worst first.
     pub findings: Vec<Finding>,
+    /// `None` for Redis.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) store: Option<StoreKind>,
 }
 
 /// One node, as a check found it. What the node does not tell, or may not, is `None`.

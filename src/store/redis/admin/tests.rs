@@ -170,3 +170,15 @@ fn a_rehearsal_shows_what_a_lock_would_meet() {
     let kind = server.fault.map(|fault| fault.kind());
     assert_eq!(kind, Some(FaultKind::OutOfMemory));
 }
+
+#[test]
+fn null_replies_are_neither_a_free_lock_nor_an_empty_listing() {
+    let state = key_state(&[Value::Nil, Value::Int(5_000), Value::Nil]);
+    assert!(matches!(state, KeyState::Failed(_)), "{state:?}");
+    let page = Value::Array(vec![Value::BulkString(b"0".to_vec()), Value::Nil]);
+    let list = AdminOp::List {
+        start: Vec::new(),
+        from: None,
+    };
+    assert!(answer(&list, b"", &[page]).is_err());
+}

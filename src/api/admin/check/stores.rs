@@ -1,0 +1,74 @@
+//! What `check` advises for PostgreSQL, etcd and ZooKeeper, in each store's own terms.
+
+use crate::proto::{Fault, FaultKind};
+use crate::store::StoreKind::{self, Etcd, Postgres, Zookeeper};
+
+/// What to do about a fault.
+pub(super) fn remedy(store: StoreKind, fault: &Fault) -> String {
+    let text = match (fault.kind(), store) {
+        (FaultKind::Timeout, _) => {
+            "see whether the server runs, and whether a firewall drops packets. For a distant server \
+             raise node_timeout: connecting may take twice that"
+        }
+        (FaultKind::ConnectionRefused, _) => "start the server, or correct its address in nodes",
+        (FaultKind::Unresolved, _) => "correct the host name in nodes, or the name service",
+        (FaultKind::NotSetUp, _) => "do as it says; locks work as soon as that is done",
+        (FaultKind::NotALock, _) => "another program uses these keys: choose another prefix",
+        (FaultKind::Protocol, _) => return format!("see that the address is that of {store}"),
+
+        (FaultKind::Tls, Postgres) => "correct sslmode, sslrootcert or the client certificate",
+        (FaultKind::Auth, Postgres) => "correct the role or its password, or pg_hba.conf",
+        (FaultKind::Permission, Postgres) => {
+            "GRANT SELECT, INSERT, UPDATE ON quorumlock_lease to the role, or what else is named"
+        }
+        (FaultKind::NotServing | FaultKind::ReadOnly, Postgres) => {
+            "see that the URL leads to the primary, and that it takes writes"
+        }
+        (FaultKind::Loading, Postgres) => "wait until it has started or recovered",
+        (FaultKind::Busy, Postgres) => {
+            "find the transaction that locks quorumlock_lease in pg_locks"
+        }
+
+        (FaultKind::Tls, _) => "see that the port speaks TLS, and that ca_file has its authority",
+        (FaultKind::Auth, _) => "correct the user name or the password",
+        (FaultKind::Permission, Etcd) => {
+            "give the user's role readwrite on the prefix: etcdctl role grant-permission --prefix"
+        }
+        (FaultKind::Permission, Zookeeper) => "give the user all rights on the root znode (setAcl)",
+        (FaultKind::NotServing | FaultKind::ReadOnly | FaultKind::Loading, _) => {
+            "see that a majority of its members runs and has elected a leader"
+        }
+        (FaultKind::OutOfMemory | FaultKind::Misconfigured, Etcd) => {
+            "see `etcdctl alarm list`: compact and defragment, then disarm the alarm"
+        }
+        _ => "look at the server and at its log",
+    };
+    text.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_remedy_speaks_of_redis() {
+        use FaultKind::*;
+        let kinds = [
+            Auth,
+            Permission,
+            ReadOnly,
+            Loading,
+            Busy,
+            OutOfMemory,
+            Misconfigured,
+            Protocol,
+        ];
+        for store in [Postgres, Etcd, Zookeeper] {
+            for kind in kinds {
+                let text = remedy(store, &kind.into());
+                let words = ["Redis", "SETUSER", "maxmemory", "script", "REPLICAOF"];
+                assert!(!words.iter().any(|word| text.contains(word)), "{text}");
+            }
+        }
+    }
+}
