@@ -17,6 +17,7 @@ use quorumlock::{Client, Config};
 use support::bench::{Contender, Plan, interleave, is_measured, setting};
 
 mod etcd;
+mod postgres;
 mod zookeeper;
 
 /// Which locks the tasks take.
@@ -104,7 +105,11 @@ fn compare(store: &str, contenders: impl Fn(Names) -> Vec<Contender>) {
 }
 
 fn main() {
-    let stores: [(&str, fn()); 2] = [("etcd", etcd::run), ("zookeeper", zookeeper::run)];
+    let stores: [(&str, fn()); 3] = [
+        ("postgres", postgres::run),
+        ("etcd", etcd::run),
+        ("zookeeper", zookeeper::run),
+    ];
     let chosen = std::env::var("QUORUMLOCK_BENCH_STORE").ok();
     let is_chosen = |name: &str| chosen.as_deref().is_none_or(|chosen| chosen == name);
     let runs: Vec<_> = stores.iter().filter(|(name, _)| is_chosen(name)).collect();

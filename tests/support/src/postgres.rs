@@ -69,9 +69,10 @@ impl Postgres {
             child: Mutex::default(),
             port: tls.map(|_| ReservedPort::any().expect("a port")),
         };
-        // In the file and not on the command line, so that `ALTER SYSTEM` can change it.
+        // In the file and not on the command line, so that `ALTER SYSTEM` can change them.
         let settings = server.dir.path().join("data/postgresql.conf");
-        fs::write(settings, "synchronous_commit = off\n").expect("the server's settings");
+        fs::write(settings, "fsync = off\nsynchronous_commit = off\n")
+            .expect("the server's settings");
         for (file, name) in tls.into_iter().flatten().zip(["server.crt", "server.key"]) {
             server
                 .account
@@ -86,7 +87,6 @@ impl Postgres {
         postgres.args(["-D", "data", "-k"]).arg(self.dir.path());
         for setting in [
             "listen_addresses=",
-            "fsync=off",
             "full_page_writes=off",
             "max_connections=100",
             // Neither of these leaves anything outside the directory.
