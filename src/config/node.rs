@@ -20,8 +20,8 @@ use crate::store::ParsedUrl;
 /// here take them as they are. Give a password in one place only.
 ///
 /// With the feature `postgres`, `postgres://[user[:password]@]host[:port]/database` is a PostgreSQL
-/// server, which is the whole set by itself. Its parameters are those of `tokio-postgres`.
-/// `sslmode=require` asks for TLS (feature `tls`), and the certificate is checked.
+/// server, which is the whole set by itself. Parameters, `key=value` strings, `PG*` variables and
+/// `~/.pgpass` work as in psql, except that `sslmode=require` (feature `tls`) always checks the certificate.
 ///
 /// With the feature `etcd`, `etcd://[user[:password]@]host[:port]` is a member of an etcd cluster, and with
 /// TLS `etcds://`. All members together are one store; user and password are those of the first.

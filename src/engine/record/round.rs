@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{Queued, Refusal};
 use super::ticket_check::TicketCheck;
+use super::{Queued, Refusal};
 use crate::clock::Instant;
 use crate::engine::command::AcquireKind;
 use crate::engine::id::LockId;
