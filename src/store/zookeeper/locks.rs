@@ -253,6 +253,10 @@ impl Locks {
         if seen.held_by(owner).is_none() {
             return Ok(Reply::Raised(None));
         }
+        if to == 0 && !past {
+            // This only reads the register, for a ticket, and so needs no commit.
+            return Ok(Reply::Raised(Some(seen.token())));
+        }
         let token = to.max(seen.token() + if past { 128 } else { 0 });
         self.write(&self.pool.first, key, &seen, token, Change::Keep)
             .await?;
