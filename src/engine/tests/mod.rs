@@ -205,6 +205,8 @@ fn took(_: usize, op: &Op) -> Reply {
             deleted: true,
             listeners: 0,
         },
+        // A ticket reads the register, which has reached the token of every ticket in these tests.
+        Op::Raise { to: 0, .. } => Reply::Raised(Some(1024)),
         Op::Raise { to, .. } => Reply::Raised(Some(*to)),
         _ => Reply::Done,
     }

@@ -322,7 +322,7 @@ fn a_ticket_opens_a_shared_lock_for_nobody_else() {
     let (_, mut joined) = scene.enter_for("job", true, terms(), Wait::For(ms(0)), Some(secret));
     scene.turn();
     let round = scene.requests();
-    assert_eq!(kinds(&round), "EEE");
+    assert_eq!(kinds(&round), "ERERER");
     scene.answer(&round, took);
     won(&mut joined);
 }

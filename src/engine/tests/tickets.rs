@@ -11,7 +11,7 @@ fn a_caller_overtaken_by_a_ticket_hears_when_its_time_is_up() {
     scene.turn();
     scene.answer(&round, took);
     let requests = scene.requests();
-    assert_eq!(kinds(&requests), "LLLEEE");
+    assert_eq!(kinds(&requests), "LLLERERER");
     scene.answer(&requests, took);
     let _won = ticket.try_recv().unwrap().unwrap();
     scene.after(ms(100));
@@ -62,7 +62,7 @@ fn caller_behind_a_failed_ticket_does_not_yield() {
     let (_, _stale) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
     scene.turn();
     let take_over = scene.requests();
-    assert_eq!(kinds(&take_over), "EEE");
+    assert_eq!(kinds(&take_over), "ERERER");
     let mut single = scene.acquire(Wait::For(ms(0)));
     scene.answer(&take_over, |_, _| Reply::Absent);
     let round = scene.requests();
@@ -85,7 +85,7 @@ fn a_ticket_that_is_over_is_nobody_elses_refusal() {
         let refused = stale.try_recv().unwrap().err().unwrap();
         assert!(matches!(refused, AcquireError::Contended(_)), "{refused}");
         let take_over = scene.requests();
-        assert_eq!(kinds(&take_over), "EEE");
+        assert_eq!(kinds(&take_over), "ERERER");
         scene.answer(&take_over, |_, _| Reply::Absent);
         assert!(good.try_recv().unwrap().is_err());
         let round = scene.requests();
@@ -136,7 +136,7 @@ fn a_lease_that_nobody_came_for_may_be_taken_over_at_once() {
         scene.answer(&round, took);
         scene.turn();
         let round = scene.requests();
-        assert_eq!(kinds(&round), "EEE");
+        assert_eq!(kinds(&round), "ERERER");
         scene.answer(&round, took);
         let won = next.try_recv().unwrap().unwrap();
         assert!(won.claim.hold.valid_until().is_some(), "shared: {shared}");
@@ -175,11 +175,11 @@ fn ticket_is_not_refused_by_another_callers_round() {
     scene.answer(&by_script, held_by_another);
     let requests = scene.requests();
     let own = |(_, request): &(usize, Request)| match request.op {
-        Op::Extend { owner, .. } => owner == secret.owner,
+        Op::Extend { owner, .. } | Op::Raise { owner, .. } => owner == secret.owner,
         _ => false,
     };
     let own: Vec<_> = requests.into_iter().filter(own).collect();
-    assert_eq!(own.len(), 3);
+    assert_eq!(own.len(), 6);
     scene.answer(&own, took);
     let won = taken_over.try_recv().unwrap().unwrap();
     assert_eq!(won.claim.token, secret.token);
@@ -202,4 +202,28 @@ fn a_ticket_that_could_not_be_tried_is_nobody_elses_refusal() {
     scene.engine.handle_timeout(now);
     let error = outcome.try_recv().unwrap().err().unwrap();
     assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
+}
+
+#[test]
+fn ticket_token_needs_one_register_that_has_reached_it() {
+    let silent = || Reply::Failed(FaultKind::Timeout.into());
+    let at = |register| Reply::Raised(Some(register));
+    for (registers, is_accepted) in [
+        ([at(128), silent(), at(0)], true),
+        ([at(0), at(0), silent()], false),
+        ([at(0), silent(), silent()], false),
+    ] {
+        let mut scene = Scene::new();
+        let (_, mut outcome) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
+        scene.turn();
+        let round = scene.requests();
+        scene.answer(&round, |node, op| match op {
+            Op::Raise { .. } => registers[node].clone(),
+            _ => Reply::Renewed,
+        });
+        scene.after(ms(600));
+        let outcome = outcome.try_recv().unwrap();
+        assert_eq!(outcome.is_ok(), is_accepted, "{registers:?}");
+        assert!(!kinds(&scene.requests()).contains('L'), "the lease stays");
+    }
 }
