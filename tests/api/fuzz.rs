@@ -35,7 +35,7 @@ fn an_input_that_breaks_a_promise_is_found_and_kept() {
     let found = catch_unwind(|| {
         let mut mutator = Mutator::new(1, vec![b"redis://a:1".to_vec()]);
         for at in 0..100_000 {
-            once("planted", broken, &mutator.next(), &format!("{at}"));
+            once("planted", broken, &mutator.next_input(), &format!("{at}"));
         }
     });
     let text = found.expect_err("a doubled colon in 100,000 inputs");

@@ -48,6 +48,10 @@ impl Cluster {
         self.servers.len()
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.servers.is_empty()
+    }
+
     /// The plain client to all of them.
     pub fn probe(&self) -> ClusterProbe {
         ClusterProbe::new(self.ports())

@@ -102,6 +102,12 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 /// Chance for tests that race with real servers: a run cannot be replayed anyway.
 pub struct Dice(pub u64);
 
+impl Default for Dice {
+    fn default() -> Dice {
+        Dice::new()
+    }
+}
+
 impl Dice {
     pub fn new() -> Dice {
         Dice(getrandom::u64().expect("chance"))

@@ -36,7 +36,7 @@ pub fn run(kind: &str, target: fn(&[u8])) {
     let seed = number("QUORUMLOCK_FUZZ_SEED", 1);
     let mut mutator = Mutator::new(seed, corpus.into_iter().map(|(_, input)| input).collect());
     for at in 0..inputs {
-        once(kind, target, &mutator.next(), &format!("{seed}/{at}"));
+        once(kind, target, &mutator.next_input(), &format!("{seed}/{at}"));
     }
 }
 

@@ -89,7 +89,7 @@ impl Mutator {
     }
 
     /// The next input: one of the corpus, changed from one to eight times.
-    pub fn next(&mut self) -> Vec<u8> {
+    pub fn next_input(&mut self) -> Vec<u8> {
         let mut input = self.any();
         for _ in 0..=self.below(8) {
             self.change(&mut input);
