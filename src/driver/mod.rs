@@ -67,6 +67,8 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
             return;
         };
         IS_DRIVER.set(true);
+        // Otherwise the first round of the process would spend its time limit on this.
+        crate::proto::prepare_registers();
         runtime.block_on(async {
             let mut driver = Driver::new(setup, commands, barrier);
             // tokio's cooperative budget is not needed, since each turn is bounded.

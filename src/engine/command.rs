@@ -104,6 +104,8 @@ pub(crate) struct Acquire {
     pub(crate) id: WaiterId,
     pub(crate) spec: Spec,
     pub(crate) wait: Wait,
+    /// What is left of the caller's wait, if this is one of several requests that it makes within that wait.
+    pub(crate) enclosing_wait: Option<Duration>,
     pub(crate) kind: AcquireKind,
     pub(crate) handle: WeakHandle,
     pub(crate) reply: AcquireReply,

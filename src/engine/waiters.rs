@@ -1,9 +1,11 @@
 //! The pending `acquire` calls of a client, and the wait queue that orders them for each lock.
 
+use std::time::Duration;
+
 use super::broken;
 use super::command::{Acquire, AcquireKind, AcquireReply, WeakHandle};
 use super::id::{LockId, WaiterId};
-use super::spec::Spec;
+use super::spec::{EngineConfig, Spec};
 use crate::clock::Instant;
 use crate::hash::FastMap;
 use crate::proto::OwnerToken;
@@ -20,13 +22,25 @@ pub(crate) struct Waiter {
     pub(super) entered: Instant,
     /// When its wait ends. It is still given the result of a round that is in flight by then.
     pub(super) deadline: Instant,
+    /// When it is answered at the latest, even if no round has ended by then.
+    pub(super) answer_by: Instant,
     acquisition: Acquisition,
     pub(super) handle: WeakHandle,
     pub(super) reply: AcquireReply,
 }
 
 impl Waiter {
-    pub(super) fn new(acquire: Acquire, lock: LockId, now: Instant) -> Self {
+    pub(super) fn new(acquire: Acquire, lock: LockId, config: &EngineConfig, now: Instant) -> Self {
+        let round = acquire.spec.terms.timing.node_timeout();
+        let round = round.max(config.node_timeout);
+        let answer_within = match (acquire.enclosing_wait, acquire.wait) {
+            (Some(left), _) => left.saturating_add(round),
+            (None, Wait::For(wait)) if wait >= round => wait.saturating_add(round),
+            // A single try, or a wait shorter than one round, is also given the time that connecting may take.
+            (None, Wait::For(wait)) => config.patience.max(wait + round),
+            (None, Wait::InTurn) => config.patience.max(round),
+            (None, Wait::Forever) => Duration::MAX,
+        };
         Waiter {
             lock,
             previous: None,
@@ -39,6 +53,7 @@ impl Waiter {
                 Wait::Forever => Instant::FAR,
                 Wait::InTurn => now,
             },
+            answer_by: now.after(answer_within),
             acquisition: Acquisition::default(),
             handle: acquire.handle,
             reply: acquire.reply,

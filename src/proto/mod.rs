@@ -39,7 +39,7 @@ pub use finding::Severity;
 pub(crate) use finding::StoreFinding;
 pub use key_state::{KeyState, OwnerId};
 pub(crate) use owner::{Head, OwnerToken};
-pub(crate) use register::{register_key, slot_of, tag};
+pub(crate) use register::{prepare_registers, register_key, slot_of, tag};
 pub use status::{NodeState, NodeStatus};
 pub(crate) use work::{PendingRelease, Work};
 

@@ -17,8 +17,7 @@ pub(crate) fn register_key(prefix: &[u8], lock_key: &[u8]) -> Vec<u8> {
 /// The key of the register for the locks in this slot.
 #[inline]
 pub(crate) fn register_of(prefix: &[u8], slot: u16) -> SmallVec<[u8; 32]> {
-    static TAGS: OnceBox<Vec<u32>> = OnceBox::new();
-    let tag = TAGS.get_or_init(|| Box::new(tags()))[usize::from(slot)];
+    let tag = tags()[usize::from(slot)];
     let mut key = SmallVec::from_slice(prefix);
     key.push(b'{');
     key.extend(itoa::Buffer::new().format(tag).bytes());
@@ -42,29 +41,50 @@ pub(crate) fn tag(key: &[u8]) -> &[u8] {
     tag.unwrap_or(key)
 }
 
-/// The smallest number in each slot. It takes 109,758 tries to find them all: a few
-/// milliseconds, once in a process.
-fn tags() -> Vec<u32> {
-    let mut tags = vec![None; SLOTS];
-    let mut missing = SLOTS;
-    for number in 0u32.. {
-        let slot = usize::from(slot_of(itoa::Buffer::new().format(number).as_bytes()));
-        if tags[slot].is_none() {
-            tags[slot] = Some(number);
-            missing -= 1;
+/// The smallest number in each slot. The table is built on first use, which [`prepare_registers`] brings forward.
+fn tags() -> &'static [u32] {
+    static TAGS: OnceBox<Vec<u32>> = OnceBox::new();
+    TAGS.get_or_init(|| Box::new(find_tags()))
+}
+
+/// Builds the table of tags now, so that no round has to.
+pub(crate) fn prepare_registers() {
+    tags();
+}
+
+/// Every slot has a number below this.
+const TAG_LIMIT: usize = 109_758;
+
+/// The checksum of a number is one step from that of the number without its last digit. The loops are plain, so
+/// that this takes about a millisecond even in a debug build.
+fn find_tags() -> Vec<u32> {
+    let (mut checksums, mut tags) = (vec![0; TAG_LIMIT], vec![u32::MAX; SLOTS]);
+    let (checksums, slots) = (&mut checksums[..], &mut tags[..]);
+    let mut number = 0;
+    while number < TAG_LIMIT {
+        let prefix = if number < 10 {
+            0
+        } else {
+            checksums[number / 10]
+        };
+        checksums[number] = crc_step(prefix, b'0' + (number % 10) as u8);
+        let slot = checksums[number] as usize % SLOTS;
+        if slots[slot] == u32::MAX {
+            slots[slot] = number as u32;
         }
-        if missing == 0 {
-            break;
-        }
+        number += 1;
     }
-    tags.into_iter().flatten().collect()
+    tags
 }
 
 /// CRC-16/XMODEM, as in the cluster specification.
 fn crc16(bytes: &[u8]) -> u16 {
+    bytes.iter().fold(0, |crc, &byte| crc_step(crc, byte))
+}
+
+fn crc_step(crc: u16, byte: u8) -> u16 {
     static TABLE: [u16; 256] = table();
-    let step = |crc: u16, &byte: &u8| crc << 8 ^ TABLE[usize::from((crc >> 8) as u8 ^ byte)];
-    bytes.iter().fold(0, step)
+    crc << 8 ^ TABLE[((crc >> 8) as u8 ^ byte) as usize]
 }
 
 const fn table() -> [u16; 256] {
@@ -121,6 +141,15 @@ mod tests {
             assert_eq!(slot_of(&register), slot_of(&key));
             assert!(register.len() <= b"p:{123456}:t".len());
         }
+    }
+
+    #[test]
+    fn each_tag_is_the_smallest_number_in_its_slot() {
+        let mut smallest = vec![None; SLOTS];
+        for number in 0..TAG_LIMIT as u32 {
+            smallest[usize::from(slot_of(number.to_string().as_bytes()))].get_or_insert(number);
+        }
+        assert!(smallest.into_iter().eq(tags().iter().copied().map(Some)));
     }
 
     /// Other releases look for them there.

@@ -15,6 +15,13 @@ use super::nodes::{NodeSet, Quorum};
 /// Identifies a contender by the first four bytes of its owner token.
 pub(crate) type ContenderId = u32;
 
+/// How often the contender with the most nodes asks the others again.
+pub(super) const MAX_RETRIES: u32 = 4;
+
+/// How often a single try does. Its round's time limit usually comes first. This one bounds the cost on a fast
+/// network when the other keys are not going to be rolled back, and ends the try under a test's stopped clock.
+const MAX_TRY_RETRIES: u32 = 512;
+
 /// How the votes of a contended round are spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Contested {
@@ -27,6 +34,7 @@ pub(crate) enum Contested {
 
 /// The refusals of one round.
 #[derive(Clone, Debug)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) struct Contest {
     quorum: Quorum,
     me: ContenderId,
@@ -34,6 +42,7 @@ pub(crate) struct Contest {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(test, derive(Hash))]
 struct Refusal {
     contender: ContenderId,
     left: Option<Duration>,
@@ -95,6 +104,22 @@ impl Contest {
             .flatten()
             .filter_map(|it| it.left)
             .min()
+    }
+
+    /// Whether a round that has failed `retries` times keeps its grants and asks the other nodes again.
+    ///
+    /// The contender with the most nodes does so a few times (P12). That may end without a winner, which only
+    /// delays a caller that waits. A single try has no next round, so it also persists while it outranks every
+    /// contender that it sees (P34). Ranks never change, so the highest try only ever yields to a winner.
+    pub(crate) fn persists(&self, granted: NodeSet, retries: u32, is_try: bool) -> bool {
+        let Contested::Split { first, .. } = self.standing(granted) else {
+            return false;
+        };
+        let mut others = self.refusals.iter().enumerate();
+        let outranks_all = others.all(|(node, refusal)| {
+            granted.contains(node) || refusal.is_none_or(|it| it.contender < self.me)
+        });
+        first && retries < MAX_RETRIES || is_try && outranks_all && retries < MAX_TRY_RETRIES
     }
 
     /// The time until a quorum of nodes is free, given that `ours` of them are already.

@@ -62,6 +62,8 @@ pub(crate) struct Round {
     sent: NodeSet,
     granted: NodeSet,
     refused: NodeSet,
+    /// The nodes that have refused at some point, and were asked again.
+    asked_again: NodeSet,
     failed: NodeSet,
     rejected: NodeSet,
 }
@@ -77,6 +79,7 @@ impl Round {
             sent: NodeSet::EMPTY,
             granted: NodeSet::EMPTY,
             refused: NodeSet::EMPTY,
+            asked_again: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
             rejected: NodeSet::EMPTY,
         }
@@ -119,7 +122,14 @@ impl Round {
     /// `node` has refused, and is asked once more.
     pub(crate) fn ask_again(&mut self, node: usize) {
         self.refused.remove(node);
+        self.asked_again.insert(node);
         self.sent.insert(node);
+    }
+
+    /// The nodes that have refused, and have yet to answer a repeated request. If the round ends first, their
+    /// refusal stands: the request may have been sent just before the end.
+    pub(crate) fn retrying(&self) -> NodeSet {
+        self.asked_again.minus(self.answered())
     }
 
     /// The nodes that have refused.
@@ -189,10 +199,11 @@ impl Round {
     /// Why the grants do not suffice, with `silent` counted as failed.
     fn shortfall(&self, silent: NodeSet) -> Shortfall {
         let spare = self.quorum.spare();
-        let failed = self.failed.or(silent);
+        let failed = self.failed.or(silent.minus(self.retrying()));
+        let refused = self.refused.or(self.retrying());
         if self.rejected.len() > spare {
             Shortfall::Rejected
-        } else if self.rejected.len() + failed.len() > spare || self.refused.is_empty() {
+        } else if self.rejected.len() + failed.len() > spare || refused.is_empty() {
             Shortfall::Unavailable
         } else {
             Shortfall::Contended

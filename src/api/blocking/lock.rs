@@ -78,7 +78,7 @@ impl Lock {
     }
 
     /// How long [`Lock::acquire`] blocks, at most: [`Lock::wait`](crate::Lock::wait). Zero makes
-    /// one round, as [`Lock::try_acquire`] does.
+    /// a single try, as [`Lock::try_acquire`] does.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -18,6 +18,8 @@ use crate::engine::{AcquireKind, Claim, Spec, Terms};
 use crate::error::{AcquireError, ConfigError, Headline};
 use crate::quorum::Wait;
 
+mod split;
+
 /// Limits the retries for a lock that is lost before the set is complete, or whose nodes do not
 /// store the set's token.
 const MAX_TRIES: u32 = 3;
@@ -83,7 +85,12 @@ async fn gather(
         let Some((refused, error)) = try_missing(members, limit, set).await? else {
             return Ok(uncontended);
         };
-        if !error.is_retryable() || last {
+        let is_contended = matches!(error, AcquireError::Contended(_));
+        if last && is_contended {
+            let resolved = split::resolve(members, refused, error, limit, set).await;
+            return resolved.map(|()| false);
+        }
+        if !error.is_retryable() || !is_contended && limit.has_passed() {
             return Err(error);
         }
         uncontended = false;
@@ -92,10 +99,7 @@ async fn gather(
             return Err(error);
         };
         behind.for_each(|member| member.claim = None);
-        let wanted = vec![(member.part, member.gathering.clone())];
-        for call in send_all(wanted, limit.left(), set)? {
-            member.claim = Some(call.await?.claim);
-        }
+        member.acquire(limit, set).await?;
     }
 }
 
@@ -109,7 +113,7 @@ async fn try_missing(
     let missing: Vec<_> = missing.filter(|(_, member)| !member.is_held()).collect();
     let wanted = missing.iter();
     let wanted = wanted.map(|(_, member)| (member.part, member.gathering.clone()));
-    let calls = send_all(wanted.collect(), limit.once(), set)?;
+    let calls = send_all(wanted.collect(), limit.once(), Some(limit), set)?;
     let mut refused = None;
     for ((at, member), call) in missing.into_iter().zip(calls) {
         match call.await {
@@ -166,6 +170,15 @@ impl<'a> Member<'a> {
             held,
             claim: None,
         })
+    }
+
+    /// Acquires this lock by itself, within what is left of the wait.
+    async fn acquire(&mut self, limit: &Deadline, set: &AcquireKind) -> Result<(), AcquireError> {
+        let wanted = vec![(self.part, self.gathering.clone())];
+        for call in send_all(wanted, limit.left(), Some(limit), set)? {
+            self.claim = Some(call.await?.claim);
+        }
+        Ok(())
     }
 
     fn is_held(&self) -> bool {

@@ -19,12 +19,12 @@ use futures::FutureExt;
 use futures::future::{Either, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use thin_vec::ThinVec;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
-use super::call::{Call, Deadline, send_all};
+use super::call::{Call, Deadline, alarm, send_all};
 use super::part::Overrides;
 use crate::api::guard::Guard;
-use crate::engine::{AcquireKind, Acquired, Command, Demand, Handle};
+use crate::engine::{AcquireKind, Acquired, Demand, Handle};
 use crate::error::{AcquireError, ConfigError};
 use crate::quorum::Wait;
 
@@ -76,20 +76,28 @@ impl Request {
         &self,
         indices: &[usize],
         wait: Wait,
+        limit: Option<&Deadline>,
         kind: &AcquireKind,
     ) -> Result<Vec<Call>, AcquireError> {
         let wanted = indices.iter().map(|&index| {
             let part = &self.pool.parts[index];
             Ok((part, part.spec(&part.overrides_or(&self.overrides))?))
         });
-        send_all(wanted.collect::<Result<_, ConfigError>>()?, wait, kind)
+        send_all(
+            wanted.collect::<Result<_, ConfigError>>()?,
+            wait,
+            limit,
+            kind,
+        )
     }
 
     /// Tries each of these locks once, and keeps the first grant. The others are given back.
-    async fn try_any(&self, indices: &[usize], wait: Wait) -> Outcome {
+    async fn try_any(&self, indices: &[usize], wait: Wait, limit: &Deadline) -> Outcome {
         let kind = AcquireKind::Any(Arc::new(Demand::new(1)));
         let mut refusal = Refusal::default();
-        let calls = indices.iter().zip(self.send(indices, wait, &kind)?);
+        let calls = indices
+            .iter()
+            .zip(self.send(indices, wait, Some(limit), &kind)?);
         let calls = calls.map(|(&index, call)| call.map(move |result| (index, result)));
         let mut answers: FuturesUnordered<_> = calls.collect();
         while let Some((index, result)) = answers.next().await {
@@ -148,9 +156,7 @@ impl Search {
         let Some(at) = limit.deadline() else {
             return waiting.await;
         };
-        let (reply, alarm) = oneshot::channel();
-        engine.send(Command::Alarm { at, reply });
-        let waiting = match select(waiting, alarm).await {
+        let waiting = match select(waiting, alarm(engine, at)).await {
             Either::Left((outcome, _)) => return outcome,
             Either::Right((_, waiting)) => waiting,
         };
@@ -165,7 +171,8 @@ impl Search {
         let earlier_sweeps = self.sweeps.load(Ordering::SeqCst);
         let (is_try, first) = (limit.has_passed(), self.request.pool.best_guess());
         let mut refusal = Refusal::default();
-        match self.request.try_any(&[first], limit.once()).await {
+        match self.request.try_any(&[first], limit.once(), limit).await {
+            Err(error) if self.is_outage(&error) => return Err(error),
             Err(error) => refusal.add(error)?,
             granted => return granted,
         }
@@ -220,12 +227,18 @@ impl Search {
                 true => Wait::For(Duration::ZERO),
                 false => Wait::InTurn,
             };
-            match self.request.try_any(&batch, wait).await {
+            match self.request.try_any(&batch, wait, limit).await {
                 Ok(grant) => return Ok(Some(grant)),
+                Err(error) if self.is_outage(&error) => return Err(error),
                 Err(error) => refusal.add(error)?,
             }
             count *= 2;
         }
+    }
+
+    /// Whether the other locks would fail in the same way, each batch after a timeout of its own.
+    fn is_outage(&self, error: &AcquireError) -> bool {
+        matches!(error, AcquireError::Unavailable(_)) && self.request.pool.has_one_client()
     }
 
     fn has_waiters(&self) -> bool {

@@ -128,6 +128,7 @@ impl Part {
             id,
             spec,
             wait,
+            enclosing_wait: None,
             kind,
             handle: handle.downgrade(),
             reply,
@@ -147,12 +148,15 @@ impl Part {
 pub(super) fn send_all(
     wanted: Vec<(&Part, Spec)>,
     wait: Wait,
+    limit: Option<&Deadline>,
     kind: &AcquireKind,
 ) -> Result<Vec<Call>, AcquireError> {
     let mut calls = Vec::with_capacity(wanted.len());
     let mut engines: Vec<(Handle, Vec<Acquire>)> = Vec::new();
     for (part, spec) in wanted {
-        let (acquire, call) = part.call(spec, wait, kind.clone())?;
+        let round = spec.terms.timing.node_timeout();
+        let (mut acquire, call) = part.call(spec, wait, kind.clone())?;
+        acquire.enclosing_wait = limit.and_then(|limit| limit.left_unless_try(round));
         match engines.iter_mut().find(|(it, _)| it.is(&call.handle)) {
             Some((_, all)) => all.push(acquire),
             None => engines.push((call.handle.clone(), vec![acquire])),
@@ -192,12 +196,23 @@ impl Deadline {
         (self.until < Instant::FAR).then_some(self.until)
     }
 
+    pub(super) fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
     pub(super) fn elapsed(&self) -> Duration {
         self.clock.now().since(self.started)
     }
 
     pub(super) fn has_passed(&self) -> bool {
         self.clock.now() >= self.until
+    }
+
+    /// What is left of the wait, unless it is unlimited, or counts as a single try because it is shorter than
+    /// one `round`.
+    fn left_unless_try(&self, round: Duration) -> Option<Duration> {
+        let until = self.deadline().filter(|it| it.since(self.started) >= round);
+        until.map(|until| until.since(self.clock.now()))
     }
 
     /// The wait for a single attempt at one lock.
@@ -215,6 +230,13 @@ impl Deadline {
             false => Wait::Forever,
         }
     }
+}
+
+/// Resolves at `at`, or when the engine ends.
+pub(super) fn alarm(engine: &Handle, at: Instant) -> oneshot::Receiver<()> {
+    let (reply, alarm) = oneshot::channel();
+    engine.send(Command::Alarm { at, reply });
+    alarm
 }
 
 /// The error for a lock that was granted, but lost before it reached the caller.

@@ -113,7 +113,10 @@ impl Lock {
     }
 
     /// How long [`Lock::acquire`] waits: instead of the setting `wait`. Independent of the TTL.
-    /// Zero makes one round, as [`Lock::try_acquire`] does.
+    /// Zero makes a single try, as [`Lock::try_acquire`] does.
+    ///
+    /// A round that is in flight at the end of the wait is completed, so the call may take one `node_timeout`
+    /// longer. A wait shorter than `node_timeout` has the limits of a single try while the client connects.
     #[doc(alias("timeout"))]
     pub fn wait(mut self, limit: Duration) -> Self {
         self.overrides.wait = Some(Wait::For(limit));
@@ -300,8 +303,9 @@ impl Lock {
 
     /// Tries once, whatever the setting `wait`, and returns the guard if the lock was free.
     ///
-    /// If several clients try at the same moment, it can happen that none of them gets the lock: each may have
-    /// it on a few nodes. Where one of them must get it, use [`Lock::acquire`] with a short [`Lock::wait`].
+    /// If several clients try a free lock or set at the same moment, one of them gets it: they resolve a split
+    /// vote within the time limit below. A node or a contender that hangs for that long can still make all of
+    /// them fail.
     ///
     /// # Errors
     /// As for [`Lock::acquire`], within `node_timeout`; while the client still connects, within 2 s or twice
@@ -313,7 +317,8 @@ impl Lock {
     /// # Round trips
     /// As for [`Lock::acquire`]; under `fencing = false` two when another client holds the lock, to
     /// learn for how long. Of several locks of which any will do, each try asks for twice as many
-    /// as the one before: for a thousand permits that all are taken that makes twenty.
+    /// as the one before: for a thousand permits that all are taken that makes twenty. A set of which some
+    /// locks are free and one is held takes three.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -29,13 +29,12 @@ impl LockContext<'_> {
         let (id, wait, shared) = (acquire.id, acquire.wait, acquire.spec.shared);
         // All waiters share the record's copy of the key.
         acquire.spec.key = Arc::clone(&self.record.key);
-        let waiter = Box::new(Waiter::new(acquire, self.id, now));
+        let waiter = Box::new(Waiter::new(acquire, self.id, &self.parts.config, now));
         let (deadline, has_ticket) = (waiter.deadline, waiter.has_ticket());
-        // Whatever happens to the lock, the caller gets an answer in time. A single try has no time of its own,
-        // so it is given as long as connecting may take.
+        // Whatever happens to the lock, the caller gets an answer in time.
         let answer_by = match now < deadline {
             true => deadline,
-            false => now.after(self.parts.config.patience),
+            false => waiter.answer_by,
         };
         self.parts.timers.set(answer_by, Due::Waiter(id));
         if has_ticket {
@@ -137,7 +136,11 @@ impl LockContext<'_> {
         if first.spec.shared && !self.record.is_reader {
             return self.start_reader(now);
         }
-        let request = (first.spec.clone(), first.kind.clone());
+        let request = (
+            first.spec.clone(),
+            first.kind.clone(),
+            !first.is_patient(now),
+        );
         let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
             self.parts.scheduler.skipped();
             let vote = |_| Vote::Failed(FaultKind::Randomness.into());

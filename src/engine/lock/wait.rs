@@ -274,8 +274,7 @@ impl LockContext<'_> {
             return broken("only a pending waiter has a deadline");
         };
         let config = &self.parts.config;
-        let one_round_later = waiter.deadline.after(config.node_timeout);
-        let limit = one_round_later.max(waiter.entered.after(config.patience));
+        let limit = waiter.answer_by;
         let was_released = self
             .record
             .contention
@@ -284,7 +283,14 @@ impl LockContext<'_> {
         let is_stale =
             self.record.refusal.is_none() || was_released && self.record.queue.first() == Some(id);
         match self.record.state {
-            State::Acquiring(_) => self.record.overdue.push(id),
+            State::Acquiring(ref round) if round.expires() <= limit.max(now) => {
+                self.record.overdue.push(id);
+            }
+            // The round began late, and may outlast the caller's limit.
+            State::Acquiring(_) if now < limit => {
+                self.record.overdue.push(id);
+                self.parts.timers.set(limit, Due::Waiter(id));
+            }
             // If the wait is over as well, the process was paused.
             State::Waiting { until, .. } if is_stale || until <= now => {
                 self.record.overdue.push(id);

@@ -22,9 +22,6 @@ use crate::quorum::{
     Agreement, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall, Verdict, Vote,
 };
 
-/// How often one round asks the nodes that refused again, after a split vote.
-const MAX_RETRIES: u32 = 4;
-
 pub(crate) struct PendingRound {
     id: RequestId,
     owner: OwnerToken,
@@ -37,6 +34,8 @@ pub(crate) struct PendingRound {
     /// Which rivals the refusals name.
     contest: Contest,
     retries: u32,
+    /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote (P34).
+    is_try: bool,
     /// Finds the fencing token. `None` without fencing, and when a lease is attached.
     fence: Option<Fence>,
     /// Verifies the fencing token of an attached lease, if it has one.
@@ -67,7 +66,7 @@ impl PendingRound {
     /// Prepares a round for a caller. Returns `None` if there is no randomness for an owner token.
     pub(crate) fn new(
         lock: LockId,
-        (spec, kind): (Spec, AcquireKind),
+        (spec, kind, is_try): (Spec, AcquireKind, bool),
         parts: &mut Parts,
         now: Instant,
     ) -> Option<Box<Self>> {
@@ -99,6 +98,7 @@ impl PendingRound {
             reported: SmallVec::from_elem(None, quorum.nodes()),
             contest: Contest::new(quorum, contender_id(owner, &spec)),
             retries: 0,
+            is_try,
             fence: fencing.then(|| Fence::new(quorum, proposal, reach)),
             ticket: has_ticket_token.then(TicketCheck::default),
             proposal,
@@ -396,11 +396,11 @@ impl PendingRound {
         Decision::Failed(why)
     }
 
-    /// After a split vote, the contender with the most nodes keeps them and asks the others again, while its
-    /// rivals roll back (P12). Returns whether this round does so.
+    /// After a split vote, one contender keeps its nodes and asks the others again, while its rivals roll back.
+    /// Returns whether this round does so.
     fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
-        let leads = matches!(self.contest(), Contested::Split { first: true, .. });
-        if !leads || self.retries >= MAX_RETRIES || self.attaches {
+        let granted = self.tally.granted();
+        if self.attaches || !self.contest.persists(granted, self.retries, self.is_try) {
             return false;
         }
         let mut asked = false;
@@ -433,6 +433,7 @@ impl PendingRound {
                 timeout("no answer to the raise of its fencing register")
             }
             Some(vote) => vote.clone(),
+            None if self.tally.retrying().contains(node) => ReportedVote::Held { left: None },
             None if now >= self.expires() => {
                 let limit = self.spec.terms.timing.node_timeout().as_millis();
                 timeout(&format!("no answer within {limit} ms"))

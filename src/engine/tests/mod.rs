@@ -160,6 +160,7 @@ impl Scene {
         let (reply, outcome) = oneshot::channel();
         let id = self.handle.new_waiter();
         let acquire = Acquire {
+            enclosing_wait: None,
             id,
             spec: Spec::new("", name.as_bytes(), shared, Arc::new(terms)),
             wait,

@@ -3,3 +3,4 @@
 
 mod protocol;
 pub(crate) mod search;
+mod single_try;

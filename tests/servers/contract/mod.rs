@@ -61,6 +61,7 @@ suite! {
         a_lock_can_be_left_for_a_while;
     sets:
         a_set_that_had_to_wait_has_one_token_above_all_before
+        simultaneous_tries_for_a_lock_or_a_set_have_one_winner
         as_many_hold_as_there_are_permits;
     jobs:
         a_job_runs_once_and_a_failed_run_is_taken_over

@@ -56,3 +56,22 @@ pub fn as_many_hold_as_there_are_permits(bed: &Bed) {
         turns.await;
     });
 }
+
+pub fn simultaneous_tries_for_a_lock_or_a_set_have_one_winner(bed: &Bed) {
+    // A busy machine must not use up the time limit within which a split is resolved.
+    let client = |_| bed.client_with(|it| it.max_ttl(10 * TTL).ttl(10 * TTL).node_timeout(3 * TTL));
+    let clients: Vec<_> = (0..4).map(client).collect();
+    block_on(async {
+        for client in &clients {
+            drop(take(client, "warm").await);
+        }
+        for race in 0..support::pick(10, 1_000) {
+            let names = (0..1 + 2 * (race % 2)).map(|part| format!("{race}/{part}"));
+            let tries = clients
+                .iter()
+                .map(async |client| client.lock_all(names.clone()).try_acquire().await);
+            let results = join_all(tries).await;
+            assert_eq!(results.iter().flatten().count(), 1, "{results:#?}");
+        }
+    });
+}

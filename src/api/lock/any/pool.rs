@@ -47,6 +47,11 @@ impl Pool {
         parts.try_for_each(|part| part.terms(&part.overrides_or(overrides)).map(drop))
     }
 
+    pub(super) fn has_one_client(&self) -> bool {
+        let mut parts = self.distinct.iter().map(|&index| &self.parts[index]);
+        parts.all(|part| Arc::ptr_eq(&part.core, &self.parts[0].core))
+    }
+
     pub(super) fn has_same_locks(&self, other: &Pool) -> bool {
         let same = |(a, b): (&Part, &Part)| a.resource == b.resource && a.has_same_terms(b);
         std::ptr::eq(self, other)

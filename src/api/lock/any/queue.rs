@@ -100,7 +100,7 @@ impl Queue {
     fn send_missing(&self, state: &mut State) {
         let (indices, sent_before) = (std::mem::take(&mut state.unsent), state.next_position);
         let kind = AcquireKind::Any(Arc::clone(&self.demand));
-        match self.request.send(&indices, Wait::Forever, &kind) {
+        match self.request.send(&indices, Wait::Forever, None, &kind) {
             Ok(calls) => {
                 let standing = |(index, call)| Standing {
                     index,

@@ -1,0 +1,188 @@
+//! Simultaneous single tries for a free lock have exactly one winner, in every order of messages (P34).
+//!
+//! [`Round`] and [`Contest`] decide, as they do in the engine. No node fails and no time passes.
+
+use std::time::Duration;
+
+use super::search::{self, Found, full, search};
+use crate::clock::Instant;
+use crate::quorum::contest::MAX_RETRIES;
+use crate::quorum::{Contest, Drift, Quorum, Round, Timing, Verdict, Vote};
+
+const NOW: Instant = Instant::from_nanos(0);
+
+struct Scenario {
+    clients: u8,
+    nodes: usize,
+    /// Without it, the tries only follow the rule for waiting callers.
+    by_rank: bool,
+}
+
+/// What is in flight between a client and a node.
+#[derive(Clone, Copy, Hash, PartialEq)]
+enum Link {
+    Idle,
+    Request,
+    Granted,
+    Refused(u8),
+    /// A rollback, which may follow a request that has yet to run.
+    Rollback {
+        behind_request: bool,
+    },
+}
+
+#[derive(Clone, Hash)]
+enum Try {
+    Open {
+        round: Round,
+        contest: Contest,
+        retries: u32,
+    },
+    Won,
+    Lost,
+}
+
+#[derive(Clone, Hash)]
+struct World {
+    /// The client whose key each node has. A client's number is its rank.
+    keys: Vec<Option<u8>>,
+    tries: Vec<Try>,
+    links: Vec<Vec<Link>>,
+}
+
+/// The next message between a client and a node arrives.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    client: u8,
+    node: usize,
+}
+
+impl World {
+    fn on_reply(&mut self, Step { client, node }: Step, holder: Option<u8>, scenario: &Scenario) {
+        let (state, links) = (
+            &mut self.tries[usize::from(client)],
+            &mut self.links[usize::from(client)],
+        );
+        let Try::Open {
+            round,
+            contest,
+            retries,
+        } = state
+        else {
+            return;
+        };
+        round.vote(node, holder.map_or(Vote::Granted, |_| Vote::Refused));
+        if let Some(holder) = holder {
+            contest.refused(node, holder.into(), None);
+        }
+        match round.verdict(NOW, Quorum::of(scenario.nodes).all()) {
+            Verdict::Open => {}
+            Verdict::Granted { .. } => *state = Try::Won,
+            Verdict::Failed(_) if contest.persists(round.granted(), *retries, scenario.by_rank) => {
+                // The count stops where it no longer matters, which keeps the search finite.
+                *retries = MAX_RETRIES.min(*retries + 1);
+                for node in round.refused().iter() {
+                    round.ask_again(node);
+                    links[node] = Link::Request;
+                }
+            }
+            Verdict::Failed(_) => {
+                for node in round.rollback_nodes().iter() {
+                    let behind_request = links[node] == Link::Request;
+                    links[node] = Link::Rollback { behind_request };
+                }
+                *state = Try::Lost;
+            }
+        }
+    }
+}
+
+impl search::World for World {
+    type Scenario = Scenario;
+    type Step = Step;
+
+    fn first(scenario: &Scenario) -> Self {
+        let (quorum, second) = (Quorum::of(scenario.nodes), Duration::from_secs(1));
+        let drift = Drift::new(0.0, Duration::ZERO).unwrap();
+        let timing = Timing::new(10 * second, drift, second, Duration::ZERO).unwrap();
+        let mut round = Round::begin(NOW, quorum, timing);
+        quorum.all().iter().for_each(|node| round.sent(node));
+        let open = |client: u8| Try::Open {
+            round: round.clone(),
+            contest: Contest::new(quorum, client.into()),
+            // One retry for the contender with the most nodes shows all that more of them would.
+            retries: MAX_RETRIES - 1,
+        };
+        World {
+            keys: vec![None; scenario.nodes],
+            tries: (0..scenario.clients).map(open).collect(),
+            links: vec![vec![Link::Request; scenario.nodes]; scenario.clients.into()],
+        }
+    }
+
+    fn steps(&self, scenario: &Scenario) -> Vec<Step> {
+        let of = |client| (0..scenario.nodes).map(move |node| Step { client, node });
+        let is_busy = |it: &Step| self.links[usize::from(it.client)][it.node] != Link::Idle;
+        // After a win, the quorum's keys stay, and nothing more can go wrong.
+        match self.tries.iter().any(|it| matches!(it, Try::Won)) {
+            true => Vec::new(),
+            false => (0..scenario.clients).flat_map(of).filter(is_busy).collect(),
+        }
+    }
+
+    fn after(&self, step: Step, scenario: &Scenario) -> Result<Self, String> {
+        let mut world = self.clone();
+        let key = &mut world.keys[step.node];
+        let link = &mut world.links[usize::from(step.client)][step.node];
+        match std::mem::replace(link, Link::Idle) {
+            Link::Idle => unreachable!("no step is offered for an idle link"),
+            Link::Request => {
+                *link = key.map_or(Link::Granted, Link::Refused);
+                key.get_or_insert(step.client);
+            }
+            Link::Rollback {
+                behind_request: true,
+            } => {
+                key.get_or_insert(step.client);
+                *link = Link::Rollback {
+                    behind_request: false,
+                };
+            }
+            Link::Rollback { .. } => *key = key.filter(|&owner| owner != step.client),
+            Link::Granted => world.on_reply(step, None, scenario),
+            Link::Refused(holder) => world.on_reply(step, Some(holder), scenario),
+        }
+        match world.tries.iter().all(|it| matches!(it, Try::Lost)) {
+            true => Err("every try has failed".into()),
+            false => Ok(world),
+        }
+    }
+}
+
+fn explore(clients: u8, nodes: usize, by_rank: bool) -> Found<Step> {
+    let scenario = Scenario {
+        clients,
+        nodes,
+        by_rank,
+    };
+    search::<World>(&scenario, 30_000_000)
+}
+
+#[test]
+fn simultaneous_tries_never_all_fail() {
+    let sizes: &[_] = match full() {
+        true => &[(2, 2), (2, 4), (3, 2), (3, 3)],
+        false => &[(2, 2), (2, 4), (3, 2)],
+    };
+    for &(clients, nodes) in sizes {
+        let found = explore(clients, nodes, true);
+        println!("{clients} clients, {nodes} nodes: {} worlds", found.states);
+        assert!(found.fault.is_none(), "{:?}", found.fault);
+        assert!(found.complete);
+    }
+}
+
+#[test]
+fn without_ranks_simultaneous_tries_can_all_fail() {
+    assert!(explore(2, 2, false).fault.is_some());
+}

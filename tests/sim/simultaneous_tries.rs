@@ -1,0 +1,109 @@
+//! Of several clients that try a free lock at the same moment, exactly one gets it (P34).
+
+use std::time::Duration;
+
+use quorumlock::testing::world::World;
+use quorumlock::{AcquireError, Client, Lock};
+use support::pick;
+
+use crate::common::{finish, ms, process, run, served, world};
+
+/// Its node timeout is 500 ms.
+const TTL: Duration = ms(10_000);
+const NODE_TIMEOUT: Duration = ms(500);
+
+/// Lets eight clients race again and again, each at a random distance from every node. `lock` is given the
+/// number of the client.
+fn races(nodes: usize, down: usize, lock: fn(&Client, usize) -> Lock) {
+    let world = World::new(nodes as u64, nodes, false);
+    let clients = [(); 8].map(|()| process(&world, TTL));
+    (0..down).for_each(|node| world.server(node).kill());
+    run(&world, ms(100));
+    for race in 0..pick(21, 10_000) {
+        // Every other race has constant latencies, which keep the contenders in lockstep.
+        let jitter = ms(2) * (race % 2);
+        for (process, _) in &clients {
+            for node in 0..nodes {
+                let least = world.span(ms(1), ms(4));
+                world.link(*process, node).latency(least, least + jitter);
+            }
+        }
+        let began = world.elapsed();
+        let contenders = clients.iter().enumerate().take(2 + race as usize % 7);
+        let tries = contenders.map(|(number, (process, client))| {
+            let lock = lock(client, number);
+            world.spawn(*process, async move { lock.try_acquire().await })
+        });
+        let tries: Vec<_> = tries.collect();
+        let results: Vec<_> = tries.iter().map(|it| finish(&world, it, TTL)).collect();
+        let winners = results.iter().flatten().count();
+        assert_eq!(winners, 1, "race {race}: {results:#?}");
+        assert!(world.elapsed() - began < NODE_TIMEOUT, "race {race}");
+        drop(results);
+        run(&world, ms(50));
+    }
+}
+
+#[test]
+fn simultaneous_tries_for_a_lock_have_one_winner() {
+    for (nodes, down) in [(2, 0), (3, 0), (5, 0), (5, 2)] {
+        races(nodes, down, |client, _| client.lock("job"));
+    }
+}
+
+/// One node stands for a store that decides by itself, where each lock of the set may have another winner.
+#[test]
+fn simultaneous_tries_for_a_set_have_one_winner() {
+    for nodes in [1, 5] {
+        races(nodes, 0, |client, _| client.lock_all(["a", "b", "c"]));
+    }
+}
+
+#[test]
+fn simultaneous_tries_for_overlapping_sets_have_one_winner() {
+    races(3, 0, |client, number| {
+        client.lock_all([["a", "b"], ["b", "c"], ["a", "c"]][number % 3])
+    });
+}
+
+#[test]
+fn simultaneous_tries_for_the_only_permit_have_one_winner() {
+    races(5, 0, |client, _| client.semaphore("job", 1));
+}
+
+#[test]
+fn a_try_for_a_set_with_a_held_lock_fails_within_three_round_trips_and_keeps_nothing() {
+    let world = world(3);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let lock = holder.1.lock("b");
+    let held = world.spawn(holder.0, async move { lock.acquire().await });
+    let _held = finish(&world, &held, TTL).unwrap();
+    let set = me.1.lock_all(["a", "b", "c"]);
+    let attempt = world.spawn(me.0, async move { set.try_acquire().await });
+    // A quorum has answered after 4.6 ms.
+    let error = finish(&world, &attempt, ms(15)).unwrap_err();
+    assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+    run(&world, ms(10));
+    assert_eq!(["a", "c"].map(|it| world.cluster().copies(it)), [0, 0]);
+}
+
+/// The holder's keys look like those of a contender that is about to roll back.
+#[test]
+fn a_try_against_a_holder_with_keys_on_a_minority_ends_within_its_time_limit() {
+    let world = world(3);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let lock = holder.1.lock("job");
+    let held = world.spawn(holder.0, async move { lock.acquire().await });
+    let _held = finish(&world, &held, TTL).unwrap();
+    run(&world, ms(10));
+    world.server(0).delete("job");
+    world.server(1).kill();
+    let before = served(&world);
+    for _ in 0..4 {
+        let lock = me.1.lock("job");
+        let attempt = world.spawn(me.0, async move { lock.try_acquire().await });
+        let error = finish(&world, &attempt, NODE_TIMEOUT + ms(1)).unwrap_err();
+        assert!(matches!(error, AcquireError::Contended(_)), "{error}");
+    }
+    assert!(served(&world) - before < 1_000);
+}

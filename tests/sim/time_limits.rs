@@ -1,0 +1,75 @@
+//! `wait` and `try_acquire` keep their documented limits while servers hang.
+
+use std::time::Duration;
+
+use quorumlock::{AcquireError, Client, Lock};
+
+use crate::common::{finish, ms, process, run, settings, world};
+
+const TTL: Duration = ms(10_000);
+const NODE_TIMEOUT: Duration = ms(500);
+
+/// What a single try is given while the client connects.
+const CONNECT_LIMIT: Duration = ms(2_000);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Hang {
+    BeforeConnecting,
+    AfterConnecting,
+    /// The connections are made at this moment of the call, and the first request already meets a hung server.
+    AfterSlowConnect(Duration),
+}
+
+/// Asserts that each kind of lock fails within `limit`.
+fn assert_limit(hang: Hang, wait: Duration, limit: Duration) {
+    let locks: [fn(&Client) -> Lock; 4] = [
+        |client| client.lock("job"),
+        |client| client.lock("job").shared(),
+        |client| client.lock_all(["a", "b"]),
+        |client| client.semaphore("job", 100),
+    ];
+    for lock in locks {
+        let world = world(3);
+        let (process, client) = match hang {
+            Hang::AfterConnecting => process(&world, TTL),
+            _ => world.client(settings(&world, TTL)).unwrap(),
+        };
+        let each_server = |act: fn(_)| (0..3).map(|node| world.server(node)).for_each(act);
+        each_server(|server| server.hang());
+        let lock = lock(&client).wait(wait);
+        let what = format!("{lock:?}, {hang:?}, wait {wait:?}");
+        let clock = world.clone();
+        let call = world.spawn(process, async move {
+            let began = clock.elapsed();
+            (lock.acquire().await, clock.elapsed() - began)
+        });
+        if let Hang::AfterSlowConnect(at) = hang {
+            run(&world, at);
+            each_server(|server| server.resume());
+            run(&world, ms(1));
+            each_server(|server| server.hang());
+        }
+        let (result, took) = finish(&world, &call, TTL);
+        assert!(
+            matches!(result, Err(AcquireError::Unavailable(_))),
+            "{what}: {result:?}"
+        );
+        assert!(wait <= took && took <= limit, "{what}: {took:?}");
+    }
+}
+
+#[test]
+fn a_wait_ends_within_one_node_timeout_of_its_limit_while_servers_hang() {
+    let late = Hang::AfterSlowConnect(ms(1_400));
+    for hang in [Hang::BeforeConnecting, Hang::AfterConnecting, late] {
+        assert_limit(hang, ms(1_000), ms(1_000) + NODE_TIMEOUT);
+    }
+}
+
+#[test]
+fn a_try_ends_within_its_limit_while_servers_hang() {
+    assert_limit(Hang::AfterConnecting, Duration::ZERO, NODE_TIMEOUT);
+    for hang in [Hang::BeforeConnecting, Hang::AfterSlowConnect(ms(1_900))] {
+        assert_limit(hang, Duration::ZERO, CONNECT_LIMIT);
+    }
+}
