@@ -193,6 +193,15 @@ impl Search {
             // Other callers may since have given back what they were granted in excess.
             found = self.sweep(limit, is_try, None, &mut refusal).await?;
         }
+        if found.is_none() && !refusal.is_retryable() {
+            // Every lock that was tried is rejected, but the sweep skips those that this client holds, and one
+            // of them is worth waiting for.
+            let all: Vec<usize> = (0..self.request.pool.parts.len()).collect();
+            match self.request.try_any(&all, limit.once(), limit).await {
+                Ok(grant) => return Ok(grant),
+                Err(error) => refusal.add(error)?,
+            }
+        }
         found.ok_or_else(|| {
             let error = refusal.into_error();
             // A caller with time left skips the locks that other clients wait for, and a try must not.
