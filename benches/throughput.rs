@@ -1,6 +1,7 @@
 //! How many acquire+release pairs a process gets done with 1, 64 and 1,000 tasks at once, and what
 //! each costs it in CPU time, beside redis-rs alone, and beside the limit: the same commands from one
-//! thread, written by hand. Every task uses a key of its own each time.
+//! thread, written by hand. Every task uses a key of its own each time. A second part sets a cluster of three
+//! shards beside three independent nodes.
 //!
 //! ```text
 //! cargo bench --bench throughput
@@ -10,8 +11,10 @@
 use std::time::Duration;
 
 use support::bench::{
-    Plan, Servers, bare_pair, client, interleave, is_measured, pair, plain, raw_pair, setting,
+    Contender, Plan, Servers, bare_pair, client, interleave, is_measured, pair, plain, raw_pair,
+    setting,
 };
+use support::{Server, ShardedCluster};
 
 const NODES: usize = 5;
 const TTL: Duration = Duration::from_secs(10);
@@ -28,16 +31,28 @@ fn main() {
             pair("quorumlock", client(&urls)),
             bare_pair("bare, fenced", &urls, true),
         ];
-        for tasks in [1, 64, 1_000] {
-            let plan = Plan {
-                tasks,
-                rounds: setting("QUORUMLOCK_BENCH_ROUNDS", 31, 1),
-                slice: Duration::from_millis(if is_measured() { 300 } else { 20 }),
-            };
-            // On a worker of the runtime, as a service would be.
-            let contenders = contenders.clone();
-            let rounds = tokio::spawn(async move { interleave(plan, &contenders).await });
-            println!("{}", rounds.await.expect("the rounds"));
-        }
+        compare(&contenders).await;
     });
+    drop(servers);
+
+    let independent = Servers::start(3);
+    let cluster = ShardedCluster::start(&Server::builder(), false, TTL);
+    runtime.block_on(compare(&[
+        pair("three nodes", client(&independent.urls())),
+        pair("three shards", client(&[cluster.url()])),
+    ]));
+}
+
+async fn compare(contenders: &[Contender]) {
+    for tasks in [1, 64, 1_000] {
+        let plan = Plan {
+            tasks,
+            rounds: setting("QUORUMLOCK_BENCH_ROUNDS", 31, 1),
+            slice: Duration::from_millis(if is_measured() { 300 } else { 20 }),
+        };
+        // On a worker of the runtime, as a service would be.
+        let contenders = contenders.to_vec();
+        let rounds = tokio::spawn(async move { interleave(plan, &contenders).await });
+        println!("{}", rounds.await.expect("the rounds"));
+    }
 }

@@ -40,6 +40,9 @@ impl Source {
     pub(crate) fn servers(settings: &Settings) -> Self {
         let names = settings.node_names().into_iter().map(Arc::from);
         let targets = settings.nodes.iter().map(|node| {
+            if let Some(discovery) = node.discovery(&settings.hooks) {
+                return Peer::Discovered(Arc::new(discovery));
+            }
             let target = node.target(&settings.hooks);
             match node.location.clone() {
                 Location::Redis(endpoint) => Peer::Redis(target, endpoint),
@@ -218,15 +221,25 @@ impl Core {
             false => Duration::ZERO,
         };
         let node = |peer: &Peer| {
-            let database = match peer {
-                Peer::Redis(target, _) => target.database,
-                Peer::Store(..) | Peer::Memory(_) => 0,
+            let keyspace = |database| Keyspace::new(Arc::clone(&prefix), database);
+            let (keyspace, witnesses) = match peer {
+                Peer::Redis(target, _) => (keyspace(target.database), None),
+                Peer::Discovered(discovery) => {
+                    let keyspace = keyspace(discovery.primary_login.database);
+                    let witnesses = connection::WitnessSettings {
+                        names: discovery.witness_names(),
+                        handover: settings.handover(),
+                    };
+                    (
+                        keyspace.located_by(discovery.locator.clone()),
+                        Some(witnesses),
+                    )
+                }
+                Peer::Store(..) | Peer::Memory(_) => (keyspace(0), None),
             };
             let settings = connection::Settings {
-                keyspace: Keyspace {
-                    prefix: Arc::clone(&prefix),
-                    database,
-                },
+                keyspace,
+                witnesses,
                 node_timeout,
                 release_grace,
                 seed: getrandom::u64().unwrap_or(0),
@@ -239,7 +252,7 @@ impl Core {
                 names: Arc::clone(&source.names),
                 queue_prefix: settings.has_queue().then(|| Arc::clone(&prefix)),
                 guard: settings.restart_guard,
-                restart_delay: settings.restart_delay,
+                restart_delay: settings.vote_delay(),
                 drift: settings.drift,
                 fencing: settings.fencing,
                 max_ttl: settings.max_ttl,

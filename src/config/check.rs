@@ -28,7 +28,7 @@ impl Config {
         let given = &self.values;
         let drift = given.check()?;
         let single_store = nodes.iter().any(NodeAddress::is_store);
-        let (restart_guard, restart_delay) = given.restart(nodes.len(), single_store, drift)?;
+        let (restart_guard, restart_delay) = given.restart(&nodes, single_store, drift)?;
         let max_ttl = given.max_ttl;
         let settings = Settings {
             nodes,
@@ -113,7 +113,12 @@ impl Config {
             }
             addresses.push(address);
         }
-        Ok(addresses)
+        let nodes: Vec<_> = addresses
+            .into_iter()
+            .flat_map(NodeAddress::into_nodes)
+            .collect();
+        check_node_count(nodes.len(), &self.nodes_origin)?;
+        Ok(nodes)
     }
 }
 
@@ -168,14 +173,17 @@ impl Values {
     /// How the restart guard works, and how long a node waits for its vote (P10).
     fn restart(
         &self,
-        nodes: usize,
+        nodes: &[NodeAddress],
         single_store: bool,
         drift: Drift,
     ) -> Result<(RestartGuard, Duration), ConfigError> {
         let guard = match self.restart_guard {
             // A database or consensus store is durable, and has no peers to outvote it.
             _ if single_store => RestartGuard::Off,
-            RestartGuard::Auto if nodes == 1 => RestartGuard::Off,
+            // A single server that restarts has lost its locks. A promoted replica can wait for them.
+            RestartGuard::Auto if matches!(nodes, [only] if only.topology.is_none()) => {
+                RestartGuard::Off
+            }
             guard => guard,
         };
         // A node may have forgotten a lease of `max_ttl`, and tells its uptime in whole seconds.

@@ -64,10 +64,23 @@ fn node_to_toml(node: &Node, index: usize) -> String {
         Some(Password::Given(_)) => Some(placeholder),
         None => had_password.then_some(placeholder),
     };
+    let in_url = ["sentinel_pass=", "sentinel_password="].map(|name| node.url.contains(name));
+    let placeholder = (
+        "sentinel_password_env",
+        format!("LOCK_NODE_{index}_SENTINEL_PASSWORD"),
+    );
+    let sentinel_password = match node.sentinel.passwords.first() {
+        Some(Password::Env(variable)) => Some(("sentinel_password_env", variable.clone())),
+        Some(Password::File(file)) => Some(("sentinel_password_file", path(file))),
+        Some(Password::Given(_)) => Some(placeholder),
+        None => in_url.contains(&true).then_some(placeholder),
+    };
     let files = &node.files;
     let fields = [
         node.username.clone().map(|name| ("username", name)),
         password,
+        (node.sentinel.usernames.first()).map(|name| ("sentinel_username", name.clone())),
+        sentinel_password,
         files.ca.as_deref().map(|it| ("ca_file", path(it))),
         files
             .certificate

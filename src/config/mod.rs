@@ -32,6 +32,7 @@ mod prefix;
 mod settings;
 mod table;
 mod text;
+mod topology;
 mod url;
 mod value;
 

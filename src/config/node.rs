@@ -6,6 +6,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::topology::{SentinelLogin, Topology};
 use super::url;
 use crate::error::{ConfigError, Origin};
 use crate::net::dial::{Endpoint, Target, TlsFiles};
@@ -18,6 +19,10 @@ use crate::store::ParsedUrl;
 /// with `rediss://` or `valkeys://` for TLS (feature `tls`); or
 /// `unix:///path[?db=3&user=..&pass=..]`. User and password are percent-encoded there; the methods
 /// here take them as they are. Give a password in one place only.
+///
+/// `redis+sentinel://[user:password@]sentinel1[:26379],sentinel2,…/service[/database]` is the primary that
+/// these sentinels name. `redis+cluster://[user:password@]member1[:6379],member2,…[?slots=1,2,3]` is three slots
+/// of a cluster, each of which is a node. Both also begin with `rediss`, `valkey` or `valkeys`.
 ///
 /// With the feature `postgres`, `postgres://[user[:password]@]host[:port]/database` is a PostgreSQL
 /// server, which is the whole set by itself. Parameters, `key=value` strings, `PG*` variables and
@@ -55,6 +60,7 @@ pub struct Node {
     /// One at the most, or it is an error.
     pub(super) passwords: Vec<Password>,
     pub(super) files: TlsFiles,
+    pub(super) sentinel: SentinelLogin,
     pub(super) origin: Origin,
 }
 
@@ -75,6 +81,7 @@ impl Node {
             username: None,
             passwords: Vec::new(),
             files: TlsFiles::default(),
+            sentinel: SentinelLogin::default(),
             origin: Origin::Code,
         }
     }
@@ -105,6 +112,46 @@ impl Node {
     #[must_use]
     pub fn password_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.passwords.push(Password::File(file.into()));
+        self
+    }
+
+    /// The user name for the sentinels of a `redis+sentinel://` URL.
+    #[must_use]
+    pub fn sentinel_username(mut self, name: impl Into<String>) -> Self {
+        self.sentinel.usernames.push(name.into());
+        self
+    }
+
+    /// The password for the sentinels of a `redis+sentinel://` URL. They never get the node's own.
+    ///
+    /// ```
+    /// use quorumlock::{Config, Node};
+    ///
+    /// let service = Node::url("redis+sentinel://s1,s2,s3/main")
+    ///     .password("for the primary")
+    ///     .sentinel_password("for the sentinels");
+    /// Config::default().node(service).validate()?;
+    /// # Ok::<(), quorumlock::ConfigError>(())
+    /// ```
+    #[must_use]
+    pub fn sentinel_password(mut self, password: impl Into<String>) -> Self {
+        self.sentinel
+            .passwords
+            .push(Password::Given(password.into()));
+        self
+    }
+
+    /// The environment variable with the sentinels' password. It is read for every new connection.
+    #[must_use]
+    pub fn sentinel_password_env(mut self, variable: impl Into<String>) -> Self {
+        self.sentinel.passwords.push(Password::Env(variable.into()));
+        self
+    }
+
+    /// The file with the sentinels' password. It is read for every new connection.
+    #[must_use]
+    pub fn sentinel_password_file(mut self, file: impl Into<PathBuf>) -> Self {
+        self.sentinel.passwords.push(Password::File(file.into()));
         self
     }
 
@@ -141,7 +188,8 @@ impl Node {
 
     /// The variables that hold a password.
     pub(super) fn password_variables(&self) -> impl Iterator<Item = &str> {
-        self.passwords.iter().filter_map(|password| match password {
+        let passwords = self.passwords.iter().chain(&self.sentinel.passwords);
+        passwords.filter_map(|password| match password {
             Password::Env(name) => Some(&**name),
             _ => None,
         })
@@ -153,6 +201,7 @@ impl Node {
     /// What is wrong, without any part of a password.
     pub(super) fn address(&self) -> Result<NodeAddress, ConfigError> {
         let mut address = url::parse(&self.url)?;
+        address.add_sentinel_login(&self.sentinel)?;
         let user_twice = self.username.is_some() && address.username.is_some();
         let passwords = self.passwords.len() + usize::from(address.password.is_some());
         address.username = address.username.or_else(|| self.username.clone());
@@ -236,6 +285,8 @@ pub(crate) struct NodeAddress {
     pub(super) database: i64,
     pub(super) username: Option<String>,
     pub(super) password: Option<Password>,
+    /// How the server is found, if not at `location`. That then gives only the TLS settings.
+    pub(crate) topology: Option<Topology>,
 }
 
 impl NodeAddress {
@@ -259,6 +310,7 @@ impl NodeAddress {
             database: 0,
             username: parsed.username,
             password: parsed.password.map(Password::Given),
+            topology: None,
         }
     }
 
@@ -294,7 +346,11 @@ impl NodeAddress {
             }
             Location::Store(_) => (address.name.clone(), 0),
         };
-        place(self) == place(other)
+        match (&self.topology, &other.topology) {
+            (None, None) => place(self) == place(other),
+            (Some(ours), Some(theirs)) => ours.is_same_node(theirs),
+            _ => false,
+        }
     }
 }
 
@@ -306,7 +362,7 @@ impl fmt::Debug for NodeAddress {
 
 impl Password {
     /// Reads the password anew, since it may have changed. Errors contain no part of it.
-    fn read(&self) -> Result<String, String> {
+    pub(super) fn read(&self) -> Result<String, String> {
         match self {
             Password::Given(password) => Ok(password.clone()),
             Password::Env(name) => {

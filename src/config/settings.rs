@@ -8,6 +8,7 @@ use super::table::Values;
 use super::value::{Range, Value};
 use crate::error::{ConfigError, Origin};
 use crate::net::hook::Hooks;
+use crate::proto::topology::CONFIRMED_FOR;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
 use crate::store;
 
@@ -158,6 +159,21 @@ impl Settings {
             Location::Store(address) => Some(address),
             _ => None,
         }
+    }
+
+    /// For how long nothing counts on a new primary, because another client may still count the old one (P29).
+    pub(crate) fn handover(&self) -> Duration {
+        let has_witnesses = self.nodes.iter().any(|node| node.topology.is_some());
+        match has_witnesses && self.restart_guard != RestartGuard::Off {
+            true => CONFIRMED_FOR + self.drift.allowance(CONFIRMED_FOR),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// For how long a node that may have lost data has no vote. A previous primary may grant leases until
+    /// the handover ends, so `restart_delay` begins only then.
+    pub(crate) fn vote_delay(&self) -> Duration {
+        self.restart_delay.saturating_add(self.handover())
     }
 
     /// The nodes for people to read, in the order of the configuration.

@@ -25,7 +25,7 @@ const SCHEMES: [&str; 7] = [
 
 const FORM: &str = "write redis://host:6379, rediss://host:6379 or unix:///path";
 
-const ENCODING: &str = "in user names and passwords write @ as %40, / as %2F, ? as %3F, # as %23, % as %25 \
+pub(super) const ENCODING: &str = "in user names and passwords write @ as %40, / as %2F, ? as %3F, # as %23, % as %25 \
                         and a space as %20, or give them apart from the URL";
 
 /// Parameters of other Redis clients that cannot affect a lock, so that their URLs work unchanged.
@@ -44,6 +44,9 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
     check_len(text)?;
     if let Some(error) = leftovers(text) {
         return Err(error);
+    }
+    if let Some(address) = super::topology::parse(text) {
+        return address;
     }
     if let Some(located) = store::Address::read(text) {
         return located.map(NodeAddress::of_store);
@@ -103,7 +106,7 @@ fn explain(text: &str, error: ConfigError) -> ConfigError {
     }
 }
 
-fn parse_redis(text: &str) -> Result<NodeAddress, ConfigError> {
+pub(super) fn parse_redis(text: &str) -> Result<NodeAddress, ConfigError> {
     let decode = |text: &str| match percent_decode_str(text).decode_utf8() {
         Ok(text) => Ok(text.into_owned()),
         Err(_) => Err(ConfigError::new(
@@ -172,6 +175,7 @@ fn parse_redis(text: &str) -> Result<NodeAddress, ConfigError> {
         database,
         username,
         password: password.map(Password::Given),
+        topology: None,
     })
 }
 

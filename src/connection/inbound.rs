@@ -124,7 +124,7 @@ impl Connection {
         &mut self,
         id: RequestId,
         op: Op,
-        reply: Reply,
+        mut reply: Reply,
         sent: Instant,
         now: Instant,
     ) -> Result<(), Fault> {
@@ -134,6 +134,7 @@ impl Connection {
             self.send(id, op, now);
             return Ok(());
         }
+        self.add_witness_states(&mut reply);
         self.deliver(Some(id), reply, op.depends_on_data())
     }
 

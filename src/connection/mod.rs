@@ -20,32 +20,39 @@
 //!    [`next_timeout`](Connection::next_timeout), and after everything that has arrived was read.
 //!
 //! This file has the reconnects, `outbound` the way of a request, and `inbound` the way of its reply.
+//! `failover` follows a node whose server changes.
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use self::address_check::AddressCheck;
 use self::batched::BatchedChannel;
 use self::channel::Channel;
 use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
 use self::subscriptions::Subscriptions;
+use self::witnesses::Witnesses;
 use crate::clock::Instant;
 use crate::proto::{
     Credentials, Event, Fault, FaultKind, NodeIdentity, Reply, Request, RequestId, Work,
 };
 use crate::store::redis::{Keyspace, RedisChannel};
 
+mod address_check;
 mod batched;
 mod channel;
+mod failover;
 mod inbound;
 mod liveness;
 mod outbound;
 mod pending_releases;
 mod subscriptions;
+mod witnesses;
 
 /// What the connection needs from its transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +74,16 @@ pub(crate) struct Settings {
     pub(crate) release_grace: Duration,
     /// The seed for the jitter of reconnects.
     pub(crate) seed: u64,
+    /// `None` for a node at a fixed address.
+    pub(crate) witnesses: Option<WitnessSettings>,
+}
+
+/// The settings of a node that is found through witnesses.
+#[derive(Clone, Debug)]
+pub(crate) struct WitnessSettings {
+    pub(crate) names: Vec<Arc<str>>,
+    /// For how long no extension counts on a new primary (P29).
+    pub(crate) handover: Duration,
 }
 
 /// One node: its present connection, and what must be sent over the next one.
@@ -84,6 +101,8 @@ pub(crate) struct Connection {
     failures: u32,
     jitter: StdRng,
     liveness: Liveness,
+    witnesses: Option<Witnesses>,
+    address_check: AddressCheck,
     /// Replaced whenever the transport ends.
     channel: Channel,
     pending_releases: PendingReleases,
@@ -99,6 +118,8 @@ pub(crate) struct Connection {
 enum State {
     /// The next attempt begins at `until`.
     Backoff { until: Instant },
+    /// No majority of the witnesses names a server yet. The attempt fails at `until`.
+    Locating { until: Instant },
     /// The transport or the handshake is under way, and is given up at `until`.
     Opening { until: Instant },
     /// Requests are served.
@@ -124,6 +145,9 @@ impl Connection {
             failures: 0,
             jitter: StdRng::seed_from_u64(settings.seed),
             liveness: Liveness::new(settings.node_timeout),
+            witnesses: (settings.witnesses.as_ref())
+                .map(|it| Witnesses::new(&it.names, it.handover)),
+            address_check: AddressCheck::default(),
             channel: Channel::Redis(RedisChannel::new(settings.keyspace.clone())),
             pending_releases: PendingReleases::default(),
             releases_resent: None,
@@ -147,7 +171,11 @@ impl Connection {
 
     /// The next event for the engine.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        loop {
+            if let Some(event) = self.address_check.filter(self.events.pop_front()?) {
+                return Some(event);
+            }
+        }
     }
 
     /// The time for one attempt, from the name lookup to the end of the handshake.
@@ -158,14 +186,20 @@ impl Connection {
 
     fn open(&mut self, now: Instant) {
         let until = now.after(self.connect_timeout());
-        self.state = State::Opening { until };
-        self.must_connect = true;
+        self.must_connect = self.witnesses.as_mut().is_none_or(|it| it.choose(now));
+        self.state = match self.must_connect {
+            true => State::Opening { until },
+            false => State::Locating { until },
+        };
     }
 
     /// The transport to a Redis server is open, TLS included, and nothing has been sent on it.
     pub(crate) fn connected(&mut self, credentials: Credentials, now: Instant) {
-        if let (State::Opening { .. }, Channel::Redis(redis)) = (self.state, &mut self.channel) {
-            redis.begin(credentials, now);
+        let primary = self.primary().cloned();
+        if !self.transport_is_stale()
+            && let (State::Opening { .. }, Channel::Redis(redis)) = (self.state, &mut self.channel)
+        {
+            redis.begin(credentials, primary, now);
         }
     }
 
@@ -180,6 +214,11 @@ impl Connection {
 
     /// The store has identified itself. If that ends the handshake, whatever has waited for it is sent.
     fn on_identity(&mut self, identity: NodeIdentity, now: Instant) {
+        match &mut self.witnesses {
+            Some(witnesses) => witnesses.on_identity(&identity.marker, now),
+            None if identity.replicated => self.address_check.enable(identity.run_id.clone()),
+            None => {}
+        }
         self.events.push_back(Event::Ready(identity));
         if let State::Opening { .. } = self.state {
             if self.channel.can_notify() {
@@ -238,7 +277,9 @@ impl Connection {
                 }
                 Err(why) => self.on_failed_attempt(why, now),
             },
-            (State::Opening { .. }, Channel::Batched(_)) => self.on_failed_attempt(why, now),
+            (State::Opening { .. }, Channel::Batched(_)) | (State::Locating { .. }, _) => {
+                self.on_failed_attempt(why, now)
+            }
             (State::Backoff { .. }, _) => {}
         }
         let pause = MIN_BACKOFF.saturating_mul(1 << self.failures.min(8));
@@ -255,6 +296,9 @@ impl Connection {
         let next = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
         let mut closed = mem::replace(&mut self.channel, next);
         self.liveness.on_disconnected();
+        self.address_check.fail_held(why);
+        self.release_probed_replies();
+        self.address_check = AddressCheck::default();
         self.releases_resent = None;
         self.subscriptions.stop();
         for work in closed.close(why, &mut self.events) {
@@ -297,10 +341,17 @@ impl Connection {
     /// When [`Connection::handle_timeout`] must be called.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Backoff { until } | State::Opening { until } => Some(until),
+            State::Backoff { until } | State::Locating { until } | State::Opening { until } => {
+                Some(until)
+            }
             State::Ready { .. } => {
                 let silence = self.liveness.next_timeout(self.channel.oldest_sent());
-                silence.into_iter().chain(self.backlog_due()).min()
+                let timers = [
+                    silence,
+                    self.backlog_due(),
+                    self.address_check.next_timeout(),
+                ];
+                timers.into_iter().flatten().min()
             }
         }
     }
@@ -310,8 +361,17 @@ impl Connection {
     pub(crate) fn handle_timeout(&mut self, now: Instant, peers_heard: Instant) {
         match self.state {
             State::Backoff { until } if until <= now => self.open(now),
-            State::Opening { until } if until <= now => self.abort(self.connect_timed_out(), now),
+            State::Locating { until } | State::Opening { until } if until <= now => {
+                self.abort(self.connect_timed_out(now), now);
+            }
             State::Ready { .. } => {
+                if self
+                    .address_check
+                    .next_timeout()
+                    .is_some_and(|due| due <= now)
+                {
+                    self.release_probed_replies();
+                }
                 let oldest_sent = self.channel.oldest_sent();
                 match self.liveness.judge(oldest_sent, peers_heard, now) {
                     Verdict::Dead => self.abort(self.liveness.timed_out(), now),
@@ -324,7 +384,10 @@ impl Connection {
         }
     }
 
-    fn connect_timed_out(&self) -> Fault {
+    fn connect_timed_out(&self, now: Instant) -> Fault {
+        if let (State::Locating { .. }, Some(witnesses)) = (self.state, &self.witnesses) {
+            return witnesses.no_majority(now);
+        }
         let what = match &self.channel {
             Channel::Redis(redis) if redis.has_begun() => "connected, but no answer",
             _ => "no connection",

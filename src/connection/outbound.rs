@@ -45,7 +45,7 @@ impl Connection {
                 self.reply(id, Reply::Done);
                 self.send_subscriptions(now);
             }
-            op => match self.refusal() {
+            op => match self.refusal(&op, now) {
                 None => self.send(id, op, now),
                 Some(_) if op.key().is_none() && self.can_queue_admin() => {
                     self.admin_queue.push(Request { id, op });
@@ -60,14 +60,16 @@ impl Connection {
         !self.is_ready() && !self.down && self.admin_queue.len() < MAX_ADMIN_QUEUE
     }
 
-    /// Why nothing but releases can be sent now.
-    fn refusal(&self) -> Option<Fault> {
+    /// Why `op` cannot be sent now.
+    fn refusal(&self, op: &Op, now: Instant) -> Option<Fault> {
         if !self.is_ready() {
             Some(self.last_fault.clone())
         } else if self.is_silent() {
             Some(self.liveness.timed_out())
         } else if self.channel.unsent() > MAX_UNSENT {
             Some(FaultKind::Overloaded.into())
+        } else if let (Op::Extend { .. }, Some(witnesses)) = (op, &self.witnesses) {
+            witnesses.admit_extension(now).err()
         } else {
             None
         }
@@ -80,6 +82,9 @@ impl Connection {
             for release in self.pending_releases.take(key) {
                 self.channel.send_release(release, now);
             }
+        }
+        if let Op::Extend { ttl_millis, .. } = op {
+            (self.address_check).on_extension(ttl_millis, self.settings.node_timeout, now);
         }
         if let Some(reply) = self.channel.send_request(id, op, now) {
             self.reply(id, reply);

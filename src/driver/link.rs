@@ -9,17 +9,21 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::clock::Instant;
+use super::side_connection::probe;
+use crate::clock::{Clock, Instant};
 use crate::connection::{Connection, Transport};
 use crate::net::dial::{DialAttempts, Dialling, Endpoint, Target, dial, socket_fault};
+use crate::net::discovery::Discovery;
 use crate::net::socket::Socket;
-use crate::proto::{Credentials, Fault, FaultKind};
+use crate::proto::{Credentials, Fault, FaultKind, HostPort};
 use crate::store::{Address, StoreEvent, Worker};
 
 /// Where a node is.
 #[derive(Clone)]
 pub(crate) enum Peer {
     Redis(Target, Endpoint),
+    /// A Sentinel service or a cluster slot, whose server is the one that its witnesses name.
+    Discovered(Arc<Discovery>),
     /// A store other than Redis, which connects on a thread of its own.
     /// With the default TTL.
     Store(Target, Address, Duration),
@@ -37,7 +41,14 @@ pub(super) struct Link {
     /// closed.
     write_fault: Option<Fault>,
     attempts: Arc<DialAttempts>,
+    /// Finds out which process a fresh connection to the node's address reaches (P31).
+    probe: Option<Probe>,
+    probe_attempts: Arc<DialAttempts>,
+    /// Whether a connection has ended since [`Link::take_lost_primary`] was last called.
+    ended: bool,
 }
+
+type Probe = Pin<Box<dyn Future<Output = Option<String>>>>;
 
 enum State {
     Closed,
@@ -49,7 +60,7 @@ enum State {
 }
 
 /// The most attempts that may run at once, since one that blocks indefinitely keeps its thread.
-const MAX_ATTEMPTS: usize = 4;
+pub(super) const MAX_ATTEMPTS: usize = 4;
 
 /// The most reads in a row. Then the other nodes and the engine have their turn.
 const MAX_READS: usize = 16;
@@ -62,6 +73,9 @@ impl Link {
             unflushed: false,
             write_fault: None,
             attempts: Arc::default(),
+            probe: None,
+            probe_attempts: Arc::default(),
+            ended: false,
         }
     }
 
@@ -72,14 +86,30 @@ impl Link {
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
+        if let Some(probe) = &mut self.probe
+            && let Poll::Ready(run_id) = probe.as_mut().poll(context)
+        {
+            self.probe = None;
+            node.on_probe(run_id.as_deref(), now);
+        }
         match self.advance(node, now, context) {
             Ok(more) => more,
             Err(fault) => {
-                self.state = State::Closed;
+                self.close();
                 node.disconnected(fault, now);
                 false
             }
         }
+    }
+
+    fn close(&mut self) {
+        self.ended |= !matches!(self.state, State::Closed);
+        (self.state, self.probe) = (State::Closed, None);
+    }
+
+    /// Whether a node with witnesses has lost its connection, which may mean a failover.
+    pub(super) fn take_lost_primary(&mut self) -> bool {
+        std::mem::take(&mut self.ended) && matches!(self.peer, Peer::Discovered(_))
     }
 
     fn advance(
@@ -119,7 +149,13 @@ impl Link {
                     let detail = "the server closed the connection";
                     return Err(Fault::new(FaultKind::ConnectionLost, detail));
                 }
-                Poll::Ready(Ok(count)) => node.received(count, now),
+                Poll::Ready(Ok(count)) => {
+                    if let Peer::Discovered(_) = self.peer {
+                        // This thread may have been paused since `now`, and these bytes be later than that.
+                        node.confirm_primary(Clock::Boot.now());
+                    }
+                    node.received(count, now);
+                }
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Poll::Ready(Err(error)) => return Err(socket_fault(error)),
                 Poll::Pending => return self.write_fault.take().map_or(Ok(false), Err),
@@ -137,15 +173,22 @@ impl Link {
     ) -> bool {
         let mut changed = false;
         while let Some(request) = node.poll_transport() {
-            self.state = State::Closed;
+            self.close();
             if let Transport::Connect { within } = request {
                 (self.unflushed, self.write_fault) = (false, None);
-                match self.connect(within, now) {
+                match self.connect(node.primary(), within, now) {
                     Ok(state) => self.state = state,
                     Err(fault) => node.disconnected(fault, now),
                 }
                 changed = true;
             }
+        }
+        if node.poll_probe()
+            && let (None, Peer::Redis(target, endpoint)) = (&self.probe, &self.peer)
+        {
+            let server = (target.clone(), endpoint.clone());
+            self.probe = Some(Box::pin(probe(server, Arc::clone(&self.probe_attempts))));
+            changed = true;
         }
         let socket = match &mut self.state {
             State::Open(socket) => socket,
@@ -166,7 +209,19 @@ impl Link {
         changed
     }
 
-    fn connect(&self, within: Duration, now: Instant) -> Result<State, Fault> {
+    fn connect(
+        &self,
+        primary: Option<&HostPort>,
+        within: Duration,
+        now: Instant,
+    ) -> Result<State, Fault> {
+        let dial = |(target, endpoint)| {
+            let (reactor, attempts) = (Handle::current(), Arc::clone(&self.attempts));
+            let dialling = dial(target, endpoint, within, reactor, attempts);
+            // This times out just before the connection does, because only the attempt knows which stage it
+            // reached.
+            State::Dialling(dialling, now.after(within - within / 64))
+        };
         match &self.peer {
             Peer::Memory(server) => Ok(State::Opening(server(), Credentials::default())),
             _ if Arc::strong_count(&self.attempts) > MAX_ATTEMPTS => {
@@ -178,12 +233,10 @@ impl Link {
                 *ttl,
                 Arc::clone(&self.attempts),
             ))),
-            Peer::Redis(target, endpoint) => {
-                let (reactor, attempts) = (Handle::current(), Arc::clone(&self.attempts));
-                let dialling = dial(target.clone(), endpoint.clone(), within, reactor, attempts);
-                // This times out just before the connection does, because only the attempt knows which stage it
-                // reached.
-                Ok(State::Dialling(dialling, now.after(within - within / 64)))
+            Peer::Redis(target, endpoint) => Ok(dial((target.clone(), endpoint.clone()))),
+            Peer::Discovered(discovery) => {
+                let primary = primary.ok_or(FaultKind::NotServing)?;
+                Ok(dial(discovery.primary(primary)))
             }
         }
     }
@@ -278,7 +331,7 @@ mod tests {
             hooks: Default::default(),
         };
         let link = Link::new(Peer::Redis(target, endpoint));
-        let connect = || link.connect(Duration::from_secs(2), Instant::from_nanos(0));
+        let connect = || link.connect(None, Duration::from_secs(2), Instant::from_nanos(0));
         // An attempt that is dropped would end, so keep them all.
         let attempts: Vec<_> = (0..MAX_ATTEMPTS).map(|_| connect().ok()).collect();
         assert!(attempts.iter().all(Option::is_some));

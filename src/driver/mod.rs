@@ -28,6 +28,7 @@ use self::link::Link;
 use self::logs::Logs;
 use self::spin::SpinPolicy;
 use self::timer::Timer;
+use self::witnesses::Witnesses;
 use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
 use crate::engine::{Command, EngineConfig, Handle, Random};
@@ -37,8 +38,10 @@ mod link;
 mod logs;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod side_connection;
 mod spin;
 mod timer;
+mod witnesses;
 
 #[cfg(feature = "test-util")]
 pub(crate) use crate::net::socket::Socket;
@@ -131,6 +134,8 @@ struct Driver {
     /// It is dropped once the handles are gone and all releases are sent, which ends [`ReleaseBarrier`]'s wait.
     barrier: Option<blocking::Sender<()>>,
     links: Vec<Link>,
+    /// `None` if every node has a fixed address.
+    witnesses: Option<Witnesses>,
     timer: Timer,
     /// When the next timeout is due.
     due: Option<Instant>,
@@ -162,6 +167,16 @@ impl Driver {
         #[cfg(feature = "metrics")]
         let reporter = metrics::Reporter::start(rules.names.clone());
         let logs = Logs::new(rules.names.clone());
+        let discovered = nodes
+            .iter()
+            .enumerate()
+            .filter_map(|(index, node)| match node {
+                (Peer::Discovered(discovery), settings) => {
+                    Some((index, &**discovery, &settings.keyspace))
+                }
+                _ => None,
+            });
+        let witnesses = Witnesses::start(&discovered.collect::<Vec<_>>(), &clock);
         let (peers, nodes): (Vec<_>, _) = nodes.into_iter().unzip();
         #[cfg_attr(not(feature = "metrics"), allow(unused_mut))]
         let mut hub = Hub::new(rules, nodes, clock.clone(), random);
@@ -176,6 +191,7 @@ impl Driver {
             ended: false,
             barrier: Some(barrier),
             links: peers.into_iter().map(Link::new).collect(),
+            witnesses,
             timer: Timer::new(clock.clone()),
             clock,
             due: None,
@@ -194,6 +210,13 @@ impl Driver {
         let Some(now) = self.begin_turn() else {
             return yield_turn(context);
         };
+        while let Some((index, reply)) = self
+            .witnesses
+            .as_mut()
+            .and_then(|it| it.poll_reply(context))
+        {
+            self.hub.node(index).on_witness_reply(reply, now);
+        }
         let mut more = false;
         for (index, link) in self.links.iter_mut().enumerate() {
             more |= link.receive(self.hub.node(index), now, context);
@@ -205,6 +228,9 @@ impl Driver {
             #[cfg(feature = "metrics")]
             self.hub.count_sent(index);
             more |= link.send(self.hub.node(index), now, context);
+            if let Some(witnesses) = self.witnesses.as_ref().filter(|_| link.take_lost_primary()) {
+                witnesses.ask_now();
+            }
         }
         if !self.has_handles && self.hub.releases_sent() {
             self.barrier = None;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::record::{Record, RecordWrite};
-use super::{Fault, KeyState, OwnerToken, StoreFinding};
+use super::{Fault, KeyState, OwnerToken, StoreFinding, WitnessState};
 
 /// What an operator asks of a node.
 #[derive(Clone, Debug)]
@@ -93,6 +93,9 @@ pub(crate) struct ServerInfo {
     pub(crate) max_memory: Option<u64>,
     pub(crate) eviction_policy: Option<String>,
     pub(crate) cluster: Option<bool>,
+    pub(crate) replicas: Option<usize>,
+    pub(crate) primary: Option<String>,
+    pub(crate) witnesses: Vec<WitnessState>,
     pub(crate) missing_permissions: Vec<String>,
     /// Why it would grant no lock.
     pub(crate) fault: Option<Fault>,

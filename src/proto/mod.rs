@@ -31,6 +31,7 @@ pub(crate) mod record;
 pub(crate) mod register;
 pub(crate) mod side_keys;
 mod status;
+pub(crate) mod topology;
 mod work;
 
 pub(crate) use admin::{AdminOp, AdminReply, ServerInfo, printable};
@@ -41,6 +42,7 @@ pub use key_state::{KeyState, OwnerId};
 pub(crate) use owner::{Head, OwnerToken};
 pub(crate) use register::{prepare_registers, register_key, slot_of, tag};
 pub use status::{NodeState, NodeStatus};
+pub(crate) use topology::{HostPort, Locator, WitnessReply, WitnessState};
 pub(crate) use work::{PendingRelease, Work};
 
 /// Identifies a request in its reply. The requests of one round share one id across the nodes.
@@ -300,6 +302,8 @@ pub(crate) struct NodeIdentity {
     pub(crate) marker: Arc<str>,
     /// The markers that the node's founding record lists (P27).
     pub(crate) founders: Vec<Arc<str>>,
+    /// Whether the server has replicas or was one, so that another server may take its place (P31).
+    pub(crate) replicated: bool,
 }
 
 /// The replies to a batch.

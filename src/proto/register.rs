@@ -11,18 +11,28 @@ const SLOTS: usize = 16_384;
 
 /// The key of the register for the lock with this key.
 pub(crate) fn register_key(prefix: &[u8], lock_key: &[u8]) -> Vec<u8> {
-    register_of(prefix, slot_of(lock_key)).into_vec()
+    // On a cluster the prefix has a hash tag of its own, and the register still follows from the lock's name.
+    let untagged = lock_key
+        .strip_prefix(prefix)
+        .filter(|_| prefix.contains(&b'{'));
+    register_of(prefix, slot_of(untagged.unwrap_or(lock_key))).into_vec()
 }
 
 /// The key of the register for the locks in this slot.
 #[inline]
 pub(crate) fn register_of(prefix: &[u8], slot: u16) -> SmallVec<[u8; 32]> {
-    let tag = tags()[usize::from(slot)];
+    let tag = tag_of_slot(slot);
     let mut key = SmallVec::from_slice(prefix);
     key.push(b'{');
     key.extend(itoa::Buffer::new().format(tag).bytes());
     key.extend(*b"}:t");
     key
+}
+
+/// The smallest number that is a hash tag of `slot`.
+#[inline]
+pub(crate) fn tag_of_slot(slot: u16) -> u32 {
+    tags()[usize::from(slot)]
 }
 
 /// The cluster slot of a key.
@@ -107,11 +117,20 @@ const fn table() -> [u16; 256] {
     table
 }
 
-/// The key of the founding record (P27). It lies in the slot of the marker, because one script reads both.
+/// The key of the founding record (P27).
 pub(crate) fn founders_key(prefix: &[u8]) -> Vec<u8> {
+    beside_marker(prefix, b"founders")
+}
+
+/// The key that says which promotion made the server a primary (P29).
+pub(crate) fn epoch_key(prefix: &[u8]) -> Vec<u8> {
+    beside_marker(prefix, b"epoch")
+}
+
+/// A key in the slot of the marker, so that one script may use both.
+fn beside_marker(prefix: &[u8], name: &[u8]) -> Vec<u8> {
     let register = register_key(prefix, &[prefix, b"since"].concat());
-    let tagged = register.strip_suffix(b"t").unwrap_or(&register);
-    [tagged, b"founders"].concat()
+    [register.strip_suffix(b"t").unwrap_or(&register), name].concat()
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub(crate) mod round;
 pub(crate) mod rtt;
 pub(crate) mod schedule;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod timing;
 
 pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, check_interval, next_check};

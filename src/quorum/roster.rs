@@ -136,11 +136,9 @@ pub(crate) struct Roster {
 
 impl Roster {
     pub(crate) fn new(quorum: Quorum, mode: RestartGuard, delay: Duration) -> Self {
-        let alone = quorum.nodes() == 1 && mode == RestartGuard::Auto;
         Roster {
             quorum,
-            // A single server that loses its data has lost its locks: to wait buys nothing.
-            mode: if alone { RestartGuard::Off } else { mode },
+            mode,
             delay,
             entries: vec![None; quorum.nodes()],
             counted: NodeSet::EMPTY,

@@ -31,17 +31,15 @@ pub fn replies(data: &[u8]) {
 
 /// No `HELLO`, an introduction, and the time.
 const INTRODUCTION: &[u8] = b"-ERR\r\n\
-    *7\r\n$1\r\na\r\n$7\r\n1 a 0 0\r\n:0\r\n:0\r\n:1000\r\n:1\r\n$0\r\n\r\n\
+    *8\r\n$1\r\na\r\n$7\r\n1 a 0 0\r\n:0\r\n:0\r\n:1000\r\n:1\r\n$0\r\n\r\n:0\r\n\
     *2\r\n$1\r\n1\r\n$1\r\n0\r\n";
 
 /// What a node with one request of each kind makes of `bytes`, which come in pieces of this size.
 fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
     let now = Instant::from_nanos(0);
     let settings = Settings {
-        keyspace: Keyspace {
-            prefix: Arc::from(&b"p:"[..]),
-            database: 0,
-        },
+        keyspace: Keyspace::new(Arc::from(&b"p:"[..]), 0),
+        witnesses: None,
         node_timeout: Duration::from_secs(1),
         release_grace: Duration::ZERO,
         seed: 1,

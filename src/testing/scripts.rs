@@ -325,6 +325,8 @@ fn introduce(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
         now,
         Reply::Int(i64::from(gt)),
         Reply::Bulk(record.map(text).unwrap_or_default()),
+        // A server in memory has no replicas and no witnesses, so it keeps no epoch.
+        Reply::Int(0),
     ];
     Ok(Reply::Array(parts))
 }

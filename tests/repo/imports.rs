@@ -29,6 +29,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "net",
             "engine",
             "store",
+            "store/redis",
             "connection",
             "hub",
         ],

@@ -14,6 +14,7 @@ use crate::store::redis::Script;
 mod any;
 mod batches;
 mod failing;
+mod failover_model;
 mod login;
 #[cfg(unix)]
 mod real;
@@ -35,10 +36,8 @@ impl Bench {
     fn new(database: i64) -> Self {
         let now = Instant::from_nanos(1_000_000_000_000);
         let settings = Settings {
-            keyspace: Keyspace {
-                prefix: PREFIX.into(),
-                database,
-            },
+            keyspace: Keyspace::new(PREFIX.into(), database),
+            witnesses: None,
             node_timeout: TIMEOUT,
             release_grace: Duration::ZERO,
             seed: 7,
@@ -168,7 +167,7 @@ fn bulk(text: &str) -> String {
 /// What `introduce.lua` returns, at 2,000 s of the node's clock.
 fn introduction(marker: &str) -> String {
     let (id, marker) = (bulk("abc"), bulk(marker));
-    format!("*7\r\n{id}{marker}:1000\r\n:1000\r\n:2000000\r\n:1\r\n$0\r\n\r\n")
+    format!("*8\r\n{id}{marker}:1000\r\n:1000\r\n:2000000\r\n:1\r\n$0\r\n\r\n:0\r\n")
 }
 
 fn key(name: &str) -> Arc<[u8]> {

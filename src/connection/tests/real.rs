@@ -51,10 +51,8 @@ impl Live {
             .find_map(start)
             .expect("a server program");
         let settings = Settings {
-            keyspace: Keyspace {
-                prefix: PREFIX.into(),
-                database,
-            },
+            keyspace: Keyspace::new(PREFIX.into(), database),
+            witnesses: None,
             node_timeout: Duration::from_secs(5),
             release_grace: Duration::ZERO,
             seed: 7,

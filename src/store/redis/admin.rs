@@ -252,6 +252,7 @@ impl ServerInfo {
             max_memory: info.get("maxmemory"),
             eviction_policy: text("maxmemory_policy"),
             cluster: flag("cluster_enabled"),
+            replicas: info.get("connected_slaves"),
             ..ServerInfo::default()
         }
     }

@@ -14,24 +14,16 @@ use std::time::Duration;
 
 use redis::{PushKind, Value};
 
-use super::errors::{code, fault};
+use super::errors::{Redirect, code, fault, redirect};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
-use super::{Script, identity, queue, requests};
+use super::{Keyspace, Script, identity, queue, requests};
 use crate::clock::Instant;
 use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
-    Credentials, Event, Fault, FaultKind, NodeIdentity, Notification, Op, PendingRelease, Reply,
-    RequestId, Work,
+    Credentials, Event, Fault, FaultKind, HostPort, NodeIdentity, Notification, Op, PendingRelease,
+    Reply, RequestId, Work,
 };
-
-/// Where on a server the keys of a node are.
-#[derive(Clone, Debug)]
-pub(crate) struct Keyspace {
-    /// The prefix of all keys, escaped as in a lock's key.
-    pub(crate) prefix: Arc<[u8]>,
-    pub(crate) database: i64,
-}
 
 /// What the connection has to act on.
 pub(crate) enum Output {
@@ -57,6 +49,8 @@ pub(crate) enum Output {
 /// The state that begins and ends with one connection to a Redis server.
 pub(crate) struct RedisChannel {
     keyspace: Keyspace,
+    /// The server's address, if witnesses have named it.
+    primary: Option<HostPort>,
     pipeline: Pipeline,
     login: Login,
     /// Whether plain commands can carry a proposed fencing token.
@@ -88,8 +82,9 @@ impl RedisChannel {
     /// A channel whose transport is not open yet.
     pub(crate) fn new(keyspace: Keyspace) -> Self {
         RedisChannel {
+            pipeline: Pipeline::new(keyspace.is_slot()),
             keyspace,
-            pipeline: Pipeline::default(),
+            primary: None,
             login: Login::default(),
             zadd_gt: false,
             marker: None,
@@ -114,7 +109,13 @@ impl RedisChannel {
     }
 
     /// Begins the handshake on a transport that has just been opened.
-    pub(crate) fn begin(&mut self, credentials: Credentials, now: Instant) {
+    pub(crate) fn begin(
+        &mut self,
+        credentials: Credentials,
+        primary: Option<HostPort>,
+        now: Instant,
+    ) {
+        self.primary = primary;
         if self.login.begin(credentials, &mut self.pipeline, now) {
             self.select(now);
         }
@@ -132,8 +133,8 @@ impl RedisChannel {
     }
 
     fn select(&mut self, now: Instant) {
-        if self.keyspace.database != 0 {
-            let database = self.keyspace.database.to_string();
+        if self.keyspace.database() != 0 {
+            let database = self.keyspace.database().to_string();
             self.pipeline.write(&[b"SELECT", database.as_bytes()]);
             self.pipeline.expect(1, Purpose::Login(Step::Select), now);
         }
@@ -142,7 +143,11 @@ impl RedisChannel {
 
     /// Asks who the server is. Its time is read too, so that the first proposed tokens are accepted (P9).
     fn identify(&mut self, now: Instant) {
-        identity::write(&self.keyspace.prefix, &mut self.pipeline);
+        identity::write(
+            self.keyspace.prefix(),
+            self.primary.as_ref(),
+            &mut self.pipeline,
+        );
         self.pipeline.expect(1, Purpose::Identity, now);
         self.ask_time(now);
     }
@@ -163,8 +168,14 @@ impl RedisChannel {
         if op.depends_on_data() {
             self.marker_due = Some(now);
         }
-        let prefix = &self.keyspace.prefix;
-        let replies = requests::write(&op, prefix, self.zadd_gt, &mut self.pipeline);
+        let prefix = self.keyspace.prefix();
+        let stored = self.keyspace.stored_op(&op);
+        let replies = requests::write(
+            stored.as_ref().unwrap_or(&op),
+            prefix,
+            self.zadd_gt,
+            &mut self.pipeline,
+        );
         if replies == 0 {
             return Some(requests::read(&op, prefix, &[]));
         }
@@ -177,7 +188,9 @@ impl RedisChannel {
         let script = requests::release_script(&release.owner);
         let cached = |(ran, at)| ran == script && now.since(at) < SCRIPT_CACHED;
         let by_digest = !self.no_digests && self.release_ran.is_some_and(cached);
-        requests::write_release(&release, by_digest, &mut self.pipeline);
+        let stored = self.keyspace.stored(&release.key);
+        let key = stored.as_deref().unwrap_or(&release.key);
+        requests::write_release(key, &release.owner, by_digest, &mut self.pipeline);
         let purpose = match by_digest {
             true => Purpose::ReleaseByDigest(release),
             false => Purpose::Work(Work::Release(release)),
@@ -186,8 +199,9 @@ impl RedisChannel {
     }
 
     pub(crate) fn send_subscription(&mut self, key: Arc<[u8]>, wanted: bool, now: Instant) {
-        let command: &[u8] = if wanted { b"SUBSCRIBE" } else { b"UNSUBSCRIBE" };
-        self.pipeline.write(&[command, &key]);
+        let stored = self.keyspace.stored(&key);
+        self.pipeline
+            .subscribe(stored.as_deref().unwrap_or(&key), wanted);
         let purpose = Purpose::Work(Work::Subscription { key, wanted });
         self.pipeline.expect(1, purpose, now);
     }
@@ -195,7 +209,7 @@ impl RedisChannel {
     /// The bytes to send. This appends the marker check, so all requests of a turn should be in by now.
     pub(crate) fn outgoing(&mut self) -> &[u8] {
         if let Some(now) = self.marker_due.take() {
-            let key = identity::marker_key(&self.keyspace.prefix);
+            let key = identity::marker_key(self.keyspace.prefix());
             self.pipeline.write(&[b"GETRANGE", &key, b"0", b"200"]);
             self.pipeline.expect(1, Purpose::Marker, now);
         }
@@ -236,7 +250,7 @@ impl RedisChannel {
     ) -> Result<Option<Output>, Fault> {
         while let Some(incoming) = self.pipeline.next()? {
             let output = match incoming {
-                Incoming::Push(kind, data) => self.on_push(&kind, data),
+                Incoming::Push(kind, data) => self.on_push(&kind, data)?,
                 Incoming::Replies(purpose, sent, replies) => {
                     self.stalled = Duration::ZERO;
                     let output = self.on_replies(purpose, sent, &replies, events, now)?;
@@ -259,6 +273,9 @@ impl RedisChannel {
         events: &mut VecDeque<Event>,
         now: Instant,
     ) -> Result<Option<Output>, Fault> {
+        if let Some(redirect) = self.keyspace.locator().and_then(|it| redirect(replies, it)) {
+            return self.on_redirect(redirect, purpose, sent, events);
+        }
         let first = replies.first().unwrap_or(&Value::Nil);
         match purpose {
             Purpose::Work(Work::Request(id, Op::Queue { key, op }))
@@ -268,7 +285,8 @@ impl RedisChannel {
                 return Ok(self.resend_with_text(id, key, op, sent, now));
             }
             Purpose::Work(Work::Request(id, op)) => {
-                let reply = requests::read(&op, &self.keyspace.prefix, replies);
+                let mut reply = requests::read(&op, self.keyspace.prefix(), replies);
+                self.keyspace.restore_names(&mut reply);
                 return Ok(Some(Output::Reply {
                     id,
                     op,
@@ -297,7 +315,7 @@ impl RedisChannel {
                 }
             }
             Purpose::Identity => {
-                let identified = identity::read(first)?;
+                let identified = identity::read(first, self.keyspace.locator())?;
                 self.marker = Some(identified.marker);
                 self.zadd_gt = identified.zadd_gt;
                 return Ok(Some(Output::Identified(identified.identity)));
@@ -337,26 +355,78 @@ impl RedisChannel {
         })
     }
 
-    fn on_push(&mut self, kind: &PushKind, data: Vec<Value>) -> Option<Output> {
-        let mut data = data.into_iter();
-        let (Value::BulkString(key), payload) = (data.next()?, data.next()?) else {
-            return None;
+    /// Handles a redirect without following it (P30). A release stays pending in either case.
+    fn on_redirect(
+        &mut self,
+        redirect: Redirect,
+        purpose: Purpose,
+        sent: Instant,
+        events: &mut VecDeque<Event>,
+    ) -> Result<Option<Output>, Fault> {
+        let why = match redirect {
+            Redirect::Migrating(why) => why,
+            Redirect::Moved(why) => {
+                self.pipeline.put_back(purpose, sent);
+                return Err(why);
+            }
         };
-        if matches!(kind, PushKind::Subscribe | PushKind::Unsubscribe)
+        Ok(match purpose {
+            Purpose::Work(Work::Request(id, op)) => {
+                let reply = match op {
+                    Op::Admin(_) => Reply::Admin(Box::new(Err(why))),
+                    _ => Reply::Failed(why),
+                };
+                Some(Output::Reply {
+                    id,
+                    op,
+                    reply,
+                    sent,
+                })
+            }
+            Purpose::Work(Work::Release(release)) | Purpose::ReleaseByDigest(release) => {
+                Some(Output::Released(release, Reply::Failed(why)))
+            }
+            Purpose::Marker => {
+                self.release_held_back(Some(&why), events);
+                None
+            }
+            Purpose::Work(Work::Subscription { .. }) | Purpose::Time => None,
+            Purpose::Login(_) | Purpose::Identity => return Err(why),
+        })
+    }
+
+    /// Handles a push.
+    ///
+    /// # Errors
+    /// The server has ended a sharded subscription by itself, as it does when it loses the slot.
+    fn on_push(&mut self, kind: &PushKind, data: Vec<Value>) -> Result<Option<Output>, Fault> {
+        use PushKind::{Message, SMessage, SSubscribe, SUnsubscribe, Subscribe, Unsubscribe};
+        let mut data = data.into_iter();
+        let (Some(Value::BulkString(key)), Some(payload)) = (data.next(), data.next()) else {
+            return Ok(None);
+        };
+        let key = self.keyspace.logical(key);
+        if *kind == SUnsubscribe && !self.pipeline.awaits_unsubscribe(&key) {
+            let detail = "the slot has moved to another server";
+            return Err(Fault::new(FaultKind::NotServing, detail));
+        }
+        if matches!(kind, Subscribe | Unsubscribe | SSubscribe | SUnsubscribe)
             && self.pipeline.confirm_subscription()
         {
             self.stalled = Duration::ZERO;
         }
-        match (kind, payload) {
-            (PushKind::Subscribe, _) => Some(Output::Subscribed(key)),
-            (PushKind::Message, Value::BulkString(text)) => {
+        Ok(match (kind, payload) {
+            (Subscribe | SSubscribe, _) => Some(Output::Subscribed(key)),
+            (Message | SMessage, Value::BulkString(text)) => {
                 Some(match QueueMessage::parse(&text) {
-                    Some((message, lock)) => Output::Queue(lock.to_vec(), message),
+                    Some((message, lock)) => {
+                        Output::Queue(self.keyspace.logical(lock.to_vec()), message)
+                    }
                     None => Output::Notification(key, Notification::parse(&text)),
                 })
             }
             _ => None,
-        }
+        })
     }
 
     /// Compares the marker that was read behind the replies which are held back.

@@ -3,7 +3,8 @@
 
 use redis::{ServerError, Value};
 
-use crate::proto::{Fault, FaultKind};
+use crate::proto::topology::MIGRATING;
+use crate::proto::{Fault, FaultKind, Locator};
 
 const CODES: [(&str, FaultKind); 18] = [
     ("NOAUTH", FaultKind::Auth),
@@ -45,6 +46,36 @@ pub(super) fn fault(reply: &Value) -> Fault {
         Value::ServerError(error) => server_fault(error),
         _ => Fault::new(FaultKind::Protocol, "an answer of another shape"),
     }
+}
+
+/// What a reply means for a node that is found through witnesses (P30).
+pub(super) enum Redirect {
+    /// The server is no longer the primary, so the connection is useless.
+    Moved(Fault),
+    /// The slot is being migrated. `ASK` is never followed, so this request is not served now.
+    Migrating(Fault),
+}
+
+/// The redirect among the replies to one request, if there is one.
+pub(super) fn redirect(replies: &[Value], locator: &Locator) -> Option<Redirect> {
+    let not_serving = |detail: String| Fault::new(FaultKind::NotServing, detail);
+    replies.iter().find_map(|reply| {
+        let Value::ServerError(error) = reply else {
+            return None;
+        };
+        match (server_fault(error).detail()?, locator) {
+            (code @ ("MOVED" | "READONLY"), _) => {
+                let detail =
+                    format!("the server that the witnesses name is not the primary: {code}");
+                Some(Redirect::Moved(not_serving(detail)))
+            }
+            ("ASK" | "TRYAGAIN", Locator::Slot(slot)) => {
+                let detail = format!("slot {slot} {MIGRATING}");
+                Some(Redirect::Migrating(not_serving(detail)))
+            }
+            _ => None,
+        }
+    })
 }
 
 /// The code of an error reply, or the empty string for any other reply.

@@ -8,8 +8,8 @@ use redis::Value;
 use super::Script;
 use super::errors::fault;
 use super::pipeline::Pipeline;
-use crate::proto::register::founders_key;
-use crate::proto::{Fault, NodeIdentity};
+use crate::proto::register::{epoch_key, founders_key};
+use crate::proto::{Fault, HostPort, Locator, NodeIdentity};
 
 /// The reply of `introduce.lua`.
 pub(super) struct Identified {
@@ -25,20 +25,28 @@ pub(super) fn marker_key(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"since"].concat()
 }
 
-/// Writes the call of `introduce.lua`, which has one reply.
-pub(super) fn write(prefix: &[u8], to: &mut Pipeline) {
-    let (marker, founders) = (marker_key(prefix), founders_key(prefix));
-    to.call(Script::Introduce, &[Some(&marker), Some(&founders)], &[]);
+/// Writes the call of `introduce.lua`, which has one reply. `primary` is the server that the witnesses have
+/// named, if the node has any.
+pub(super) fn write(prefix: &[u8], primary: Option<&HostPort>, to: &mut Pipeline) {
+    let keys = [marker_key(prefix), founders_key(prefix), epoch_key(prefix)];
+    let keys = keys.each_ref().map(|key| Some(&key[..]));
+    let primary = primary.map(ToString::to_string).unwrap_or_default();
+    to.call(Script::Introduce, &keys, &[primary.as_bytes()]);
 }
 
 /// Reads the reply to [`write`].
 ///
 /// # Errors
 /// The server cannot serve locks.
-pub(super) fn read(reply: &Value) -> Result<Identified, Fault> {
-    type Parts = (String, Vec<u8>, u64, u64, u64, bool, Vec<u8>);
+pub(super) fn read(reply: &Value, locator: Option<&Locator>) -> Result<Identified, Fault> {
+    type Parts = (String, Vec<u8>, u64, u64, u64, bool, Vec<u8>, bool);
     let parts = redis::from_redis_value_ref::<Parts>(reply).map_err(|_| fault(reply))?;
-    let (run_id, marker, since, founded, time, zadd_gt, founders) = parts;
+    let (run_id, marker, since, founded, time, zadd_gt, founders, replicated) = parts;
+    // Two slots on one primary are two nodes, and both keep their votes (P30).
+    let run_id = match locator {
+        Some(Locator::Slot(slot)) if !run_id.is_empty() => format!("{run_id}/{slot}"),
+        _ => run_id,
+    };
     let founders = String::from_utf8_lossy(&founders);
     let founders = founders.split(',').filter(|marker| !marker.is_empty());
     let identity = NodeIdentity {
@@ -48,6 +56,7 @@ pub(super) fn read(reply: &Value) -> Result<Identified, Fault> {
         founded: Duration::from_millis(time.saturating_sub(founded)),
         marker: String::from_utf8_lossy(&marker).into(),
         founders: founders.map(Arc::from).collect(),
+        replicated,
     };
     Ok(Identified {
         identity,

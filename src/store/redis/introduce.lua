@@ -2,7 +2,10 @@
 --
 -- KEYS[1]  the marker, <prefix>since: '1 <run_id> <since> <founded>'
 -- KEYS[2]  the founding record (P27): markers, separated by commas
--- Returns  { run_id, marker, since, founded, now, gt, record }: times are this node's TIME in milliseconds;
+-- KEYS[3]  the epoch (P29): the replication id of the promotion that made this server a primary
+-- ARGV[1]  this server's address as witnesses name it; '' for a node at a fixed address
+-- Returns  { run_id, marker, since, founded, now, gt, record, replicated }:
+--          times are this node's TIME in milliseconds;
 --          run_id is '' where INFO is forbidden; gt is 1 where ZADD knows GT (Redis 6.2), else 0
 --
 -- The marker is written anew where it came from another server process, with the data of a backup
@@ -19,6 +22,21 @@ since, founded = tonumber(since), tonumber(founded)
 if not since or since > now or run_id ~= '' and run_id ~= writer then
   since = now
 end
+-- A primary that is demoted and promoted again keeps its run_id, but has another server's data. The
+-- replication id also changes when a first replica connects, so it counts only after a promotion,
+-- which leaves a second id. Without INFO only the address tells servers apart.
+local replication = pcall('INFO', 'replication')
+replication = type(replication) == 'string' and replication or ''
+local promoted = string.find(replication, 'master_replid2:0*[1-9a-f]')
+local replicated = promoted or string.find(replication, 'connected_slaves:[1-9]')
+local epoch, old_epoch
+if replicated or ARGV[1] ~= '' then
+  epoch = run_id == '' and ARGV[1] or promoted and string.match(replication, 'master_replid:(%w+)') or '-'
+  old_epoch = call('GETRANGE', KEYS[3], '0', '300')
+  if old_epoch ~= '' and old_epoch ~= epoch then
+    since = now
+  end
+end
 if not founded or founded > now then
   founded = now
 end
@@ -30,6 +48,10 @@ local written = pcall('SET', key, marker)
 if written.err and not (marker == old and string.find(written.err, 'OOM')) then
   return written
 end
+if epoch ~= old_epoch then
+  pcall('SET', KEYS[3], epoch)
+end
 local gt = string.find(pcall('ZADD', key, 'GT', 'CH', 1, 't').err, 'WRONGTYPE') and 1 or 0
 local record = pcall('GETRANGE', KEYS[2], '0', '9999')
-return { run_id, marker, since, founded, now, gt, type(record) == 'string' and record or '' }
+record = type(record) == 'string' and record or ''
+return { run_id, marker, since, founded, now, gt, record, replicated and 1 or 0 }

@@ -5,6 +5,7 @@
 //! | `channel` | one connection's conversation with a server, and the marker check (P10) |
 //! | `login`, `identity` | the handshake: protocol version, credentials, and who the server is |
 //! | `requests`, `admin`, `script` | the stored format (P13). A script is what a server does atomically |
+//! | `keyspace`, `witness` | the names of keys on a cluster, and the questions that find a primary |
 //! | `errors` | the meaning of error replies |
 //! | `pipeline`, `words`, `replies` | RESP bytes, and which reply belongs to which command |
 
@@ -12,13 +13,17 @@ mod admin;
 mod channel;
 mod errors;
 mod identity;
+mod keyspace;
 mod login;
 mod pipeline;
 mod queue;
 mod replies;
 mod requests;
 mod script;
+pub(crate) mod witness;
 mod words;
 
-pub(crate) use channel::{Keyspace, Output, RedisChannel};
+pub(crate) use channel::{Output, RedisChannel};
+pub(crate) use keyspace::Keyspace;
+pub(crate) use replies::Replies;
 pub(crate) use script::Script;

@@ -55,6 +55,8 @@ pub(super) struct Pipeline {
     /// The scripts whose text [`Pipeline::call_cached`] has sent.
     cached: [bool; Script::ALL.len()],
     digests_denied: bool,
+    /// Whether notifications use the sharded pub/sub of a cluster.
+    sharded: bool,
 }
 
 /// The size limit of a reply about a lock. Its longest part is the name of a channel.
@@ -70,6 +72,50 @@ const KEPT_CAPACITY: usize = 64 << 10;
 const READ_AT_ONCE: usize = 8;
 
 impl Pipeline {
+    pub(super) fn new(sharded: bool) -> Self {
+        Pipeline {
+            sharded,
+            ..Pipeline::default()
+        }
+    }
+
+    /// The text of a script for this server.
+    pub(super) fn text(&self, script: Script) -> &'static [u8] {
+        match self.sharded {
+            true => script.sharded().0.as_bytes(),
+            false => script.text().as_bytes(),
+        }
+    }
+
+    /// The digest of [`Pipeline::text`].
+    pub(super) fn digest(&self, script: Script) -> &'static [u8] {
+        match self.sharded {
+            true => script.sharded().1.as_bytes(),
+            false => script.digest().as_bytes(),
+        }
+    }
+
+    /// Writes a notification. [`Pipeline::expect`] must follow.
+    pub(super) fn publish(&mut self, channel: &[u8], message: &[u8]) {
+        let command: &[u8] = if self.sharded {
+            b"SPUBLISH"
+        } else {
+            b"PUBLISH"
+        };
+        self.write(&[command, channel, message]);
+    }
+
+    /// Writes the start or the end of a subscription. [`Pipeline::expect`] must follow.
+    pub(super) fn subscribe(&mut self, channel: &[u8], wanted: bool) {
+        let command: &[u8] = match (self.sharded, wanted) {
+            (false, true) => b"SUBSCRIBE",
+            (false, false) => b"UNSUBSCRIBE",
+            (true, true) => b"SSUBSCRIBE",
+            (true, false) => b"SUNSUBSCRIBE",
+        };
+        self.write(&[command, channel]);
+    }
+
     /// Begins a command of `words` words. They must follow, and then [`Pipeline::expect`].
     #[inline(always)]
     pub(super) fn command(&mut self, words: usize) -> Words<'_> {
@@ -97,8 +143,8 @@ impl Pipeline {
         let keys = keys.iter().copied().flatten();
         let count = keys.clone().count();
         let (command, script): (&[u8], _) = match by_digest {
-            true => (b"EVALSHA", script.digest().as_bytes()),
-            false => (b"EVAL", script.text().as_bytes()),
+            true => (b"EVALSHA", self.digest(script)),
+            false => (b"EVAL", self.text(script)),
         };
         self.command(3 + count + arguments.len())
             .word(command)
@@ -211,6 +257,23 @@ impl Pipeline {
         let oldest = self.in_flight.front().map(|oldest| &oldest.purpose);
         matches!(oldest, Some(Purpose::Work(Work::Subscription { .. })))
             && self.in_flight.pop_front().is_some()
+    }
+
+    /// Whether the oldest command is the end of the subscription to `key`.
+    pub(super) fn awaits_unsubscribe(&self, key: &[u8]) -> bool {
+        matches!(
+            self.in_flight.front().map(|oldest| &oldest.purpose),
+            Some(Purpose::Work(Work::Subscription { key: ours, wanted: false })) if **ours == *key
+        )
+    }
+
+    /// Puts commands back as unanswered, because their reply ends the connection.
+    pub(super) fn put_back(&mut self, purpose: Purpose, sent: Instant) {
+        self.in_flight.push_front(InFlight {
+            purpose,
+            sent,
+            replies: 1,
+        });
     }
 
     /// The releases in flight.

@@ -10,7 +10,7 @@ use crate::proto::{Fault, FaultKind};
 
 /// The bytes received from a server, and how far they have been parsed.
 #[derive(Debug, Default)]
-pub(super) struct Replies {
+pub(crate) struct Replies {
     bytes: Vec<u8>,
     /// Where the next reply begins.
     start: usize,
@@ -33,7 +33,7 @@ const DEPTH: u32 = 4;
 
 impl Replies {
     /// The buffer for the next bytes. It is never empty.
-    pub(super) fn room(&mut self) -> &mut [u8] {
+    pub(crate) fn room(&mut self) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
             self.seen -= self.start;
@@ -49,7 +49,7 @@ impl Replies {
     }
 
     /// `count` bytes were put into [`Replies::room`].
-    pub(super) fn received(&mut self, count: usize) {
+    pub(crate) fn received(&mut self, count: usize) {
         self.end = self.bytes.len().min(self.end + count);
     }
 
@@ -58,7 +58,7 @@ impl Replies {
     /// # Errors
     /// The bytes are not RESP, or the reply is longer than `limit`. The connection is then unusable.
     #[inline]
-    pub(super) fn next(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
+    pub(crate) fn next(&mut self, limit: usize) -> Result<Option<Value>, Fault> {
         let end = self.end.min(self.start + limit);
         let mut rest = &self.bytes[self.start..end];
         if self.seen == self.start

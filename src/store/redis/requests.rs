@@ -10,7 +10,7 @@ use super::words::digits;
 use super::{Script, admin, queue};
 use crate::proto::register::{founders_key, register_of};
 use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};
-use crate::proto::{Fault, FaultKind, Op, OwnerToken, PendingRelease, Reply, register_key};
+use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply, register_key};
 
 /// Writes the commands of an operation, and returns how many replies they have. `zadd_gt` says whether plain
 /// commands can carry a proposed fencing token.
@@ -24,7 +24,7 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
             proposal,
             wanted,
         } => {
-            debug_assert_eq!(*slot, crate::proto::slot_of(key));
+            debug_assert_eq!(register_of(prefix, *slot)[..], register_key(prefix, key));
             let register = proposal.map(|_| register_of(prefix, *slot));
             let (register, hex) = (register.as_deref(), owner.hex());
             let (ttl, token) = (*ttl_millis, proposal.unwrap_or(0));
@@ -105,7 +105,7 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
                 &[&owner.hex()[..]],
             );
             if *tell {
-                to.write(&[b"PUBLISH", key, b"1 freed"]);
+                to.publish(key, b"1 freed");
                 return 2;
             }
         }
@@ -128,8 +128,7 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
 }
 
 /// Writes a release, with the digest of its script or with the text.
-pub(super) fn write_release(release: &PendingRelease, by_digest: bool, to: &mut Pipeline) {
-    let (key, owner) = (&*release.key, &release.owner);
+pub(super) fn write_release(key: &[u8], owner: &OwnerToken, by_digest: bool, to: &mut Pipeline) {
     let readers = readers_key_of(key, owner);
     let queue = owner.wakes_queue().then(|| queue_key(key));
     let keys = [Some(key), readers.as_deref(), queue.as_deref()];

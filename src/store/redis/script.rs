@@ -68,6 +68,21 @@ impl Script {
         DIGESTS.get_or_init(digests)[self as usize].get_hash()
     }
 
+    /// The text and digest for a cluster. They use sharded pub/sub, since a plain `PUBLISH` would go to every
+    /// member. A server without it fails those calls, which the scripts ignore, and waiters poll there.
+    pub(super) fn sharded(self) -> (&'static str, &'static str) {
+        static SHARDED: OnceBox<Vec<(String, redis::Script)>> = OnceBox::new();
+        let convert = |script: Script| {
+            let text = script.text().replace("'PUBLISH'", "'SPUBLISH'");
+            let text = text.replace("'NUMSUB'", "'SHARDNUMSUB'");
+            let script = redis::Script::new(&text);
+            (text, script)
+        };
+        let all = SHARDED.get_or_init(|| Box::new(Script::ALL.map(convert).into()));
+        let (text, script) = &all[self as usize];
+        (text, script.get_hash())
+    }
+
     /// The script with this text, or with this digest.
     #[cfg(feature = "test-util")]
     pub(crate) fn find(word: &[u8]) -> Option<Script> {

@@ -14,6 +14,8 @@ pub const TTL: Duration = Duration::from_secs(1);
 /// A store under test.
 pub enum Bed {
     Redis(Cluster),
+    Sentinel(Box<SentinelService>),
+    Sharded(ShardedCluster),
     #[cfg(feature = "test-util")]
     Memory(quorumlock::testing::Cluster),
     #[cfg(feature = "postgres")]
@@ -100,14 +102,29 @@ pub async fn soon(mut works: impl AsyncFnMut() -> bool) {
     }
 }
 
+fn durable(server: ServerBuilder) -> ServerBuilder {
+    server.aof(true).args(["--appendfsync", "always"])
+}
+
 impl Bed {
     /// Servers that keep every write, so that they can be killed.
     pub fn redis(nodes: usize) -> Bed {
-        let durable = |_, server: ServerBuilder| {
-            let fsync = ["--appendfsync", "always"];
-            server.aof(true).args(fsync)
-        };
-        Bed::Redis(Cluster::with(nodes, durable))
+        Bed::Redis(Cluster::with(nodes, |_, server| durable(server)))
+    }
+
+    /// A Sentinel service that never fails over. `soak::failover` has the failovers.
+    pub fn sentinel() -> Bed {
+        let service = SentinelService::start(&durable(Server::builder()), 600 * TTL);
+        Bed::Sentinel(Box::new(service))
+    }
+
+    /// A cluster of three shards.
+    pub fn sharded() -> Bed {
+        Bed::Sharded(ShardedCluster::start(
+            &durable(Server::builder()),
+            false,
+            600 * TTL,
+        ))
     }
 
     #[cfg(feature = "test-util")]
@@ -167,7 +184,9 @@ impl Bed {
 
     pub fn client_with(&self, change: impl FnOnce(Config) -> Config) -> Client {
         match self {
-            Bed::Redis(_) => open(change(patient(self.urls(), TTL))),
+            Bed::Redis(_) | Bed::Sentinel(_) | Bed::Sharded(_) => {
+                open(change(patient(self.urls(), TTL)))
+            }
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => {
                 let urls = (1..=nodes.nodes().len()).map(|node| format!("redis://memory-{node}"));
@@ -188,6 +207,8 @@ impl Bed {
     pub fn urls(&self) -> Vec<String> {
         match self {
             Bed::Redis(nodes) => nodes.urls(),
+            Bed::Sentinel(service) => vec![service.url()],
+            Bed::Sharded(cluster) => vec![cluster.url()],
             #[cfg(feature = "test-util")]
             Bed::Memory(_) => Vec::new(),
             #[cfg(feature = "postgres")]
@@ -225,6 +246,8 @@ impl Bed {
     pub fn pause(&self) {
         match self {
             Bed::Redis(nodes) => nodes.iter().for_each(Server::pause),
+            Bed::Sentinel(service) => service.servers.iter().for_each(Server::pause),
+            Bed::Sharded(cluster) => cluster.servers.iter().for_each(Server::pause),
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes.nodes().iter().for_each(|node| node.hang()),
             #[cfg(feature = "postgres")]
@@ -239,6 +262,8 @@ impl Bed {
     pub fn resume(&self) {
         match self {
             Bed::Redis(nodes) => nodes.iter().for_each(Server::resume),
+            Bed::Sentinel(service) => service.servers.iter().for_each(Server::resume),
+            Bed::Sharded(cluster) => cluster.servers.iter().for_each(Server::resume),
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes.nodes().iter().for_each(|node| node.resume()),
             #[cfg(feature = "postgres")]
@@ -254,6 +279,8 @@ impl Bed {
     pub fn kill(&self) {
         match self {
             Bed::Redis(nodes) => nodes.iter().for_each(Server::kill),
+            Bed::Sentinel(service) => service.servers.iter().for_each(Server::kill),
+            Bed::Sharded(cluster) => cluster.servers.iter().for_each(Server::kill),
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes.nodes().iter().for_each(|node| node.kill()),
             #[cfg(feature = "postgres")]
@@ -269,6 +296,8 @@ impl Bed {
     pub fn restart(&self) {
         match self {
             Bed::Redis(nodes) => nodes.iter().for_each(Server::restart_with_data),
+            Bed::Sentinel(service) => service.servers.iter().for_each(Server::restart_with_data),
+            Bed::Sharded(cluster) => cluster.servers.iter().for_each(Server::restart_with_data),
             #[cfg(feature = "test-util")]
             Bed::Memory(nodes) => nodes
                 .nodes()

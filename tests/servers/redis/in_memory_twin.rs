@@ -151,7 +151,15 @@ impl Pair {
             ]),
             20 => self.check(&[b"EVAL", release, b"1", key, owner]),
             21..23 => self.check(&[b"EVAL", raise, b"2", key, register, owner, number, flag]),
-            23 => self.check(&[b"EVAL", introduce, b"2", MARKER, b"quorumlock:{0}:founders"]),
+            23 => self.check(&[
+                b"EVAL",
+                introduce,
+                b"3",
+                MARKER,
+                b"quorumlock:{0}:founders",
+                b"quorumlock:{0}:epoch",
+                b"",
+            ]),
             24 => {
                 let since = self.pick(&["0", "1790000000000", "99999999999999", "x"]);
                 let writer = self.pick(&["", &self.run_id.clone()]).to_owned();

@@ -13,4 +13,5 @@ pub mod matrix;
 mod nodes;
 mod queue_twin;
 mod release;
+mod topology;
 mod wait;

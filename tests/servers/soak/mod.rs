@@ -11,6 +11,7 @@
 //! alone means five minutes. `scripts/soak HOURS --real` gives it half of its time.
 
 mod fabricated;
+mod failover;
 mod history;
 mod linear;
 mod runs;

@@ -40,6 +40,7 @@ pub struct ServerBuilder {
     args: Vec<OsString>,
     envs: Vec<(OsString, OsString)>,
     port: Option<u16>,
+    sentinel: Option<String>,
 }
 
 impl ServerBuilder {
@@ -58,6 +59,12 @@ impl ServerBuilder {
     /// A variable in the server's environment.
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
         self.envs.push((name.into(), value.into()));
+        self
+    }
+
+    /// Runs it as a sentinel with these lines of configuration.
+    pub fn sentinel(mut self, config: String) -> Self {
+        self.sentinel = Some(config);
         self
     }
 
@@ -254,6 +261,14 @@ impl Server {
 
     fn command(&self) -> Command {
         let mut command = Command::new(server_program());
+        if let Some(config) = &self.options.sentinel {
+            // A sentinel keeps its state in this file, so a restart must not replace it.
+            let file = self.dir.path().join("sentinel.conf");
+            if !file.exists() {
+                fs::write(&file, config).expect("the sentinel's configuration");
+            }
+            command.arg(file).arg("--sentinel");
+        }
         let aof = if self.options.aof { "yes" } else { "no" };
         let port = self.port().to_string();
         command.args(["--port", &port, "--bind", "127.0.0.1", "--daemonize", "no"]);

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::look::Look;
-use super::{ClockReading, Finding, NodeReport, Report, Severity, stores};
+use super::{ClockReading, Finding, NodeReport, Report, Severity, stores, topology};
 use crate::api::admin::table::short;
 use crate::config::{Settings, show};
 use crate::proto::{Fault, FaultKind};
@@ -40,6 +40,7 @@ pub(super) fn judge(settings: &Settings, looks: Vec<Look>) -> Report {
     case.clocks_apart();
     case.node_timeout();
     let mut findings = [case.findings, of_stores].concat();
+    findings.extend(topology::findings(settings, &nodes));
     findings.sort_by_key(|finding| Reverse(finding.severity));
     let votes = nodes.iter().filter(|node| node.votes).count();
     Report {
@@ -155,7 +156,8 @@ impl Case<'_> {
 
     fn size(&mut self) {
         let nodes = self.quorum.nodes();
-        if self.settings.is_store() {
+        let has_witnesses = |node| topology::locator(self.settings, node).is_some();
+        if self.settings.is_store() || nodes == 1 && self.nodes.iter().any(has_witnesses) {
             return;
         }
         if nodes == 1 {
@@ -181,6 +183,7 @@ impl Case<'_> {
             self.find(Severity::Note, Some(node), measured, remedy);
         } else if let Some(left) = node.votes_in {
             let why = match node.uptime.is_some_and(|uptime| uptime >= delay) {
+                _ if node.primary.is_some() => "it is a new primary, and may have missed locks",
                 true => {
                     "its data is younger than the server: it was emptied, or copied from another \
                      server, or the clock was set"
@@ -201,7 +204,8 @@ impl Case<'_> {
                 true => Severity::Critical,
                 false => Severity::Warning,
             };
-            let remedy = self.remedy(fault);
+            let special = topology::locator(self.settings, node).and(topology::remedy(fault));
+            let remedy = special.map_or_else(|| self.remedy(fault), str::to_owned);
             self.find(severity, Some(node), fault.to_string(), remedy);
         }
         if let Some(master) = &node.follows {
@@ -278,9 +282,9 @@ impl Case<'_> {
             }
             _ => {}
         }
-        if node.cluster == Some(true) {
+        if node.cluster == Some(true) && node.primary.is_none() {
             let measured = "part of a Redis Cluster: it serves only the locks whose slot it owns";
-            let remedy = "list independent servers, with cluster-enabled no";
+            let remedy = "write redis+cluster:// for a cluster of several shards";
             self.find(Severity::Warning, Some(node), measured, remedy);
         }
     }

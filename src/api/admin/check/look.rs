@@ -41,7 +41,7 @@ impl Client {
     async fn examine(&self, node: usize, look: &mut Look) -> Result<(), Fault> {
         let key = key::lock_key(&self.core().settings().prefix, b"");
         let admin_op = AdminOp::Inspect([&key[..], b":check"].concat());
-        if let AdminReply::Server(server) = self.ask(node, admin_op).await? {
+        if let AdminReply::Server(server) = self.ask(node, admin_op.clone()).await? {
             let findings = server.findings.iter().map(|found| Finding {
                 severity: found.severity,
                 node: Some(look.report.name.clone()),
@@ -52,6 +52,15 @@ impl Client {
             look.report.tells(*server);
         } else {
             return Err(FaultKind::Protocol.into());
+        }
+        // The connection needed only a majority of the witnesses. The others get some time to answer.
+        let asked = self.now();
+        while look.report.witnesses.iter().any(|it| it.primary.is_none())
+            && self.now().since(asked) < SPAN
+        {
+            if let AdminReply::Server(server) = self.ask(node, admin_op.clone()).await? {
+                look.report.witnesses = server.witnesses;
+            }
         }
         let begin = self.now();
         while look.samples.len() < TRIPS && self.now().since(begin) < SPAN {
@@ -107,6 +116,9 @@ impl NodeReport {
             max_memory: self.max_memory,
             eviction_policy: self.eviction_policy,
             cluster: self.cluster,
+            replicas: self.replicas,
+            primary: self.primary,
+            witnesses: self.witnesses,
             missing_permissions: self.missing_permissions,
             fault: self.fault,
             tried: _,

@@ -17,6 +17,7 @@ pub use crate::proto::Severity;
 mod judge;
 mod look;
 mod stores;
+mod topology;
 
 /// What a check has found: each node, the set as a whole, and what an operator should know. Comes from
 /// [`Client::check`](crate::Client::check).
@@ -98,6 +99,14 @@ pub struct NodeReport {
     pub eviction_policy: Option<String>,
     /// Whether it is part of a Redis Cluster.
     pub cluster: Option<bool>,
+    /// How many replicas are connected to it.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub replicas: Option<usize>,
+    /// For a Sentinel service or a cluster slot, the server that a majority of the witnesses names.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub primary: Option<String>,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) witnesses: Vec<crate::proto::WitnessState>,
     /// The ACL rules that are missing for a lock, such as `+zadd`.
     pub missing_permissions: Vec<String>,
     /// How many round trips were measured.

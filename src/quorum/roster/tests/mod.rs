@@ -272,8 +272,12 @@ fn one_silent_node_does_not_delay_a_new_set_of_five() {
 }
 
 #[test]
-fn a_single_node_is_not_guarded_unless_told_so() {
-    for (mode, votes) in [(RestartGuard::Auto, 1), (RestartGuard::Strict, 0)] {
+fn a_single_node_waits_after_a_change_unless_the_guard_is_off() {
+    for (mode, votes) in [
+        (RestartGuard::Off, 1),
+        (RestartGuard::Auto, 0),
+        (RestartGuard::Strict, 0),
+    ] {
         let mut roster = Roster::new(Quorum::of(1), mode, DELAY);
         roster.read(0, reading("a", 3600), at(0));
         roster.read(0, reading("b", 0), at(1));

@@ -1,0 +1,182 @@
+//! Findings about servers that can be replaced: replicas, witnesses, and the slots of a cluster.
+
+use super::{Finding, NodeReport, Severity};
+use crate::api::admin::table::short;
+use crate::config::Settings;
+use crate::proto::topology::MIGRATING;
+use crate::proto::{Fault, FaultKind, Locator};
+use crate::quorum::{Quorum, RestartGuard};
+
+/// What a node's witnesses are asked about. `None` for a node at a fixed address.
+pub(super) fn locator<'a>(settings: &'a Settings, node: &NodeReport) -> Option<&'a Locator> {
+    let address = settings.nodes.iter().find(|it| it.name == node.name)?;
+    Some(address.topology.as_ref()?.locator())
+}
+
+/// The remedy for a fault of a node with witnesses, where it differs from that for a plain node.
+pub(super) fn remedy(fault: &Fault) -> Option<&'static str> {
+    let migrating = fault.detail().is_some_and(|it| it.ends_with(MIGRATING));
+    match fault.kind() {
+        FaultKind::NotServing if migrating => {
+            Some("wait for the migration, or finish it with redis-cli --cluster fix")
+        }
+        FaultKind::NotServing => Some(
+            "see that a majority of the addresses in the URL runs, and that they know a primary",
+        ),
+        _ => None,
+    }
+}
+
+pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut find = |severity, node: Option<&NodeReport>, measured: String, remedy: &str| {
+        let finding = Finding {
+            severity,
+            node: node.map(|node| node.name.clone()),
+            measured,
+            remedy: remedy.to_owned(),
+        };
+        // The slots of a cluster have the same witnesses.
+        if !findings.contains(&finding) {
+            findings.push(finding);
+        }
+    };
+    for (index, node) in nodes.iter().enumerate() {
+        let Some(locator) = locator(settings, node) else {
+            if let Some(count @ 1..) = node.replicas {
+                let (measured, remedy) = behind_one_address(settings, count);
+                find(Severity::Note, Some(node), measured, remedy);
+            }
+            continue;
+        };
+        for (severity, measured, remedy) in witnesses(node) {
+            find(severity, None, measured, remedy);
+        }
+        if node.replicas == Some(0) {
+            let measured = "its primary has no replica, so nothing can take over".to_owned();
+            find(Severity::Note, Some(node), measured, "add a replica");
+        }
+        let shares = |other: &&NodeReport| node.primary.is_some() && other.primary == node.primary;
+        if let (Locator::Slot(_), Some(other)) = (locator, nodes[..index].iter().find(shares)) {
+            let primary = node.primary.as_deref().unwrap_or_default();
+            let measured = format!(
+                "it and {} share the primary {primary}, whose failover takes both votes for {}",
+                other.name,
+                short(settings.vote_delay())
+            );
+            let remedy = "move one of the slots to another shard; a cluster of one or two shards \
+                          cannot do better";
+            find(Severity::Warning, Some(node), measured, remedy);
+        }
+    }
+    if nodes.iter().any(|node| locator(settings, node).is_some()) {
+        let (severity, measured, remedy) = failover_cost(settings, nodes);
+        find(severity, None, measured, remedy);
+    }
+    findings
+}
+
+/// A plain URL leads to a primary with replicas (P31).
+fn behind_one_address(settings: &Settings, replicas: usize) -> (String, &'static str) {
+    let plural = if replicas == 1 { "" } else { "s" };
+    let cost = match settings.restart_guard {
+        RestartGuard::Off => {
+            "new locks are granted at once, also one that the replica had missed".to_owned()
+        }
+        _ => format!("it has no vote for {}", short(settings.vote_delay())),
+    };
+    let measured = format!(
+        "it has {replicas} replica{plural}: after a failover {cost}, and holders follow the address \
+         within one extension"
+    );
+    let remedy = match settings.restart_guard {
+        RestartGuard::Off => {
+            "write redis+sentinel:// if there are sentinels, or set restart_guard to strict"
+        }
+        _ => "write redis+sentinel:// if there are sentinels",
+    };
+    (measured, remedy)
+}
+
+/// What is wrong with the witnesses of a node that a majority of them confirms.
+fn witnesses(node: &NodeReport) -> Vec<(Severity, String, &'static str)> {
+    let mut found = Vec::new();
+    match node.witnesses.len() {
+        1 => found.push((
+            Severity::Note,
+            format!(
+                "{} is the only witness: locks need it, and are safe only if it never names a replaced primary",
+                node.witnesses[0].name
+            ),
+            "list three sentinels or members, unless this is the endpoint of a managed service",
+        )),
+        2 => found.push((
+            Severity::Warning,
+            "the URL lists two witnesses, and locks need both of them".to_owned(),
+            "list three",
+        )),
+        _ => {}
+    }
+    for witness in &node.witnesses {
+        let said = match &witness.primary {
+            Some(Ok(primary)) if Some(primary.to_string()) == node.primary => continue,
+            Some(Ok(primary)) => format!(
+                "names {primary} as the primary of {}, against the majority",
+                node.name
+            ),
+            Some(Err(fault)) => format!("names no primary: {fault}"),
+            None => "has not answered".to_owned(),
+        };
+        let remedy = "repair it or replace it in the URL: locks need a majority of the witnesses";
+        found.push((
+            Severity::Warning,
+            format!("the witness {} {said}", witness.name),
+            remedy,
+        ));
+    }
+    found
+}
+
+/// What the failover of the primary with the most votes would cost.
+fn failover_cost(settings: &Settings, nodes: &[NodeReport]) -> (Severity, String, &'static str) {
+    if settings.restart_guard == RestartGuard::Off {
+        let measured = "a failover stops no new locks, because restart_guard is off: the new primary may \
+                        grant a lock that is held";
+        return (
+            Severity::Warning,
+            measured.to_owned(),
+            "set restart_guard to auto",
+        );
+    }
+    let votes_with = |node: &NodeReport| {
+        let shares = |other: &&NodeReport| node.primary.is_some() && other.primary == node.primary;
+        nodes.iter().filter(shares).count().max(1)
+    };
+    let most = nodes.iter().map(votes_with).max().unwrap_or(1);
+    let pause = short(settings.vote_delay());
+    if most <= Quorum::of(nodes.len()).spare() {
+        let measured = format!(
+            "a failover of one primary costs no held lock and stops no new ones; its node then has no vote for {pause}"
+        );
+        return (
+            Severity::Note,
+            measured,
+            "leave that much time between planned failovers",
+        );
+    }
+    let handover = settings.handover();
+    // A lease has two thirds of its TTL left when an extension falls due.
+    let terms = settings.terms(None, true).ok();
+    let left = terms.map(|(timing, every)| timing.ttl().saturating_sub(every.unwrap_or_default()));
+    let outage = left.unwrap_or_default().saturating_sub(handover);
+    let held = match outage.is_zero() {
+        true => "ends held locks, since ttl is too short for the handover".to_owned(),
+        false => format!(
+            "held locks survive if the primary is unavailable for less than about {}",
+            short(outage)
+        ),
+    };
+    let measured = format!("a failover stops new locks for {pause}, and {held}");
+    let remedy = "a lower max_ttl shortens the stop, and a higher ttl protects held locks";
+    (Severity::Note, measured, remedy)
+}

@@ -1,0 +1,385 @@
+//! The URLs of Sentinel services and clusters.
+//!
+//! ```text
+//! redis+sentinel://user:pw@s1:26379,s2,s3/service/3?sentinel_user=…&sentinel_pass=…     one node
+//! redis+cluster://user:pw@a:6379,b,c?slots=2730,8192,13653                              one node for each slot
+//! ```
+//!
+//! Whatever these have in common with a `redis://` URL is read by the parser of those.
+
+use std::sync::Arc;
+
+use percent_encoding::percent_decode_str;
+
+use super::node::{Location, NodeAddress, Password};
+use super::url;
+use crate::error::ConfigError;
+use crate::net::dial::{Endpoint, Target};
+use crate::net::discovery::Discovery;
+use crate::net::hook::Hooks;
+use crate::proto::{HostPort, Locator};
+
+const SENTINEL_PORT: u16 = 26_379;
+const SLOTS: u16 = 16_384;
+
+/// The middles of three equal ranges. They lie on different primaries of any cluster whose three or more
+/// shards have contiguous ranges of equal size.
+const DEFAULT_SLOTS: [u16; 3] = [2730, 8192, 13_653];
+
+/// Each witness costs a connection and two questions a second.
+const MAX_WITNESSES: usize = 15;
+
+const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379,host3:26379/service";
+const CLUSTER_FORM: &str = "write redis+cluster://host1:6379,host2:6379,host3:6379";
+
+/// The part of a node's address that says how its primary is found.
+#[derive(Clone)]
+pub(crate) struct Topology {
+    /// One for each node of the URL, and exactly one after [`NodeAddress::into_nodes`].
+    locators: Vec<Locator>,
+    witnesses: Vec<HostPort>,
+    sentinel: SentinelLogin,
+}
+
+/// The credentials for the sentinels, which have accounts of their own.
+#[derive(Clone, Default)]
+pub(super) struct SentinelLogin {
+    pub(super) usernames: Vec<String>,
+    pub(super) passwords: Vec<Password>,
+}
+
+/// Reads a Sentinel or cluster URL. `None` if `text` has another scheme.
+///
+/// # Errors
+/// The part that is wrong, never with a password.
+pub(super) fn parse(text: &str) -> Option<Result<NodeAddress, ConfigError>> {
+    let (scheme, rest) = text.split_once("://")?;
+    let scheme = scheme.to_ascii_lowercase();
+    let (base, kind) = scheme.split_once('+')?;
+    let known = matches!(base, "redis" | "rediss" | "valkey" | "valkeys");
+    (known && matches!(kind, "sentinel" | "cluster")).then(|| read(base, kind == "sentinel", rest))
+}
+
+fn read(scheme: &str, is_sentinel: bool, rest: &str) -> Result<NodeAddress, ConfigError> {
+    let form = if is_sentinel {
+        SENTINEL_FORM
+    } else {
+        CLUSTER_FORM
+    };
+    let wrong = |problem: &str| ConfigError::new(problem, form);
+    let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+    // An `@` behind the hosts is the end of a password that was cut at a `/` or `?`.
+    let mut names = query
+        .split('&')
+        .map(|pair| pair.split('=').next().unwrap_or(pair));
+    if path.contains('@') || names.any(|name| name.contains('@')) {
+        let problem = "the user name or password contains a character that must be encoded";
+        return Err(ConfigError::new(problem, url::ENCODING));
+    }
+    if rest.contains(|c: char| c.is_whitespace() || c.is_control() || c == '#') {
+        return Err(wrong("the URL contains white space or a #"));
+    }
+    let (user, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    let witnesses = witnesses(hosts, is_sentinel).map_err(wrong)?;
+
+    let (mut sentinel, mut slots, mut others) = (SentinelLogin::default(), None, Vec::new());
+    for pair in query.split_terminator('&') {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        match (&*name.to_ascii_lowercase(), is_sentinel) {
+            ("sentinel_user" | "sentinel_username", true) => {
+                sentinel.usernames.push(decode(value)?)
+            }
+            ("sentinel_pass" | "sentinel_password", true) => {
+                sentinel.passwords.push(Password::Given(decode(value)?));
+            }
+            ("slots", false) if slots.is_none() => slots = Some(read_slots(&decode(value)?)?),
+            _ => others.push(pair),
+        }
+    }
+    let path = path.trim_matches('/');
+    let (locators, database) = if is_sentinel {
+        let (service, database) = path.split_once('/').unwrap_or((path, ""));
+        let service = decode(service)?;
+        if service.is_empty() || service.contains(|c: char| c.is_whitespace() || c.is_control()) {
+            return Err(wrong(
+                "the URL does not name the service that the sentinels monitor",
+            ));
+        }
+        (vec![Locator::Service(service.into())], database)
+    } else {
+        let slots = slots.unwrap_or(DEFAULT_SLOTS.into());
+        (slots.into_iter().map(Locator::Slot).collect(), path)
+    };
+
+    // Clients that list the witnesses in another order give the node the same name.
+    let first = witnesses
+        .iter()
+        .map(ToString::to_string)
+        .min()
+        .unwrap_or_default();
+    // An error must not quote an unknown parameter that may be the rest of a sentinel's password.
+    let others = others.join("&");
+    let mut address = url::parse_redis(&format!("{scheme}://{user}{first}/{database}?{others}"))
+        .map_err(
+            |error| match sentinel.passwords.is_empty() || others.is_empty() {
+                true => error,
+                false => ConfigError::new(
+                    "a part of the URL cannot be read",
+                    "write & in a password as %26",
+                ),
+            },
+        )?;
+    if !is_sentinel && address.database != 0 {
+        return Err(wrong("a cluster has only database 0"));
+    }
+    if let [Locator::Service(service)] = &locators[..] {
+        address.name = format!("{service}@{}", address.name);
+    }
+    address.topology = Some(Topology {
+        locators,
+        witnesses,
+        sentinel,
+    });
+    Ok(address)
+}
+
+fn decode(text: &str) -> Result<String, ConfigError> {
+    let problem = "a part of the URL is not UTF-8 text once it is decoded";
+    let decoded = percent_decode_str(text).decode_utf8();
+    Ok(decoded
+        .map_err(|_| ConfigError::new(problem, url::ENCODING))?
+        .into_owned())
+}
+
+fn witnesses(hosts: &str, is_sentinel: bool) -> Result<Vec<HostPort>, &'static str> {
+    let mut witnesses = Vec::new();
+    for entry in hosts.split(',') {
+        let location = url::parse_redis(&format!("redis://{entry}")).map(|it| it.location);
+        let Ok(Location::Redis(Endpoint::Tcp { host, port })) = location else {
+            return Err("an entry in the list of hosts is not host or host:port");
+        };
+        let has_port = entry
+            .rsplit(']')
+            .next()
+            .is_some_and(|end| end.contains(':'));
+        let witness = HostPort {
+            host: host.to_ascii_lowercase().into(),
+            port: if is_sentinel && !has_port {
+                SENTINEL_PORT
+            } else {
+                port
+            },
+        };
+        if witnesses.contains(&witness) {
+            return Err("a host is listed twice, and would count twice towards a majority");
+        } else if witnesses.len() == MAX_WITNESSES {
+            return Err("the URL lists more than 15 hosts; three or five are enough");
+        }
+        witnesses.push(witness);
+    }
+    Ok(witnesses)
+}
+
+fn read_slots(text: &str) -> Result<Vec<u16>, ConfigError> {
+    let mut slots = Vec::new();
+    for slot in text.split(',') {
+        match slot
+            .parse()
+            .ok()
+            .filter(|slot| *slot < SLOTS && !slots.contains(slot))
+        {
+            Some(slot) => slots.push(slot),
+            None => {
+                let problem = "slots is not a list of different numbers from 0 to 16383";
+                return Err(ConfigError::new(problem, "write ?slots=2730,8192,13653"));
+            }
+        }
+    }
+    Ok(slots)
+}
+
+impl Topology {
+    /// What this node's witnesses are asked about.
+    pub(crate) fn locator(&self) -> &Locator {
+        &self.locators[0]
+    }
+
+    /// Whether both are plainly one service or one slot: they have a witness in common.
+    pub(super) fn is_same_node(&self, other: &Topology) -> bool {
+        self.locators == other.locators
+            && self.witnesses.iter().any(|it| other.witnesses.contains(it))
+    }
+
+    /// The name of this node, where `name` is that of its URL.
+    fn node_name(&self, name: &str) -> String {
+        match self.locator() {
+            Locator::Slot(slot) => format!("slot-{slot}@{name}"),
+            Locator::Service(_) => name.to_owned(),
+        }
+    }
+}
+
+impl NodeAddress {
+    /// Adds the sentinels' credentials that were given beside the URL.
+    ///
+    /// # Errors
+    /// They are given twice, are incomplete, or the node has no sentinels.
+    pub(super) fn add_sentinel_login(&mut self, given: &SentinelLogin) -> Result<(), ConfigError> {
+        let topology = self.topology.as_mut();
+        let Some(topology) = topology.filter(|it| matches!(it.locator(), Locator::Service(_)))
+        else {
+            return match given.usernames.is_empty() && given.passwords.is_empty() {
+                true => Ok(()),
+                false => Err(ConfigError::new(
+                    "has credentials for sentinels, but no sentinels",
+                    SENTINEL_FORM,
+                )),
+            };
+        };
+        let login = &mut topology.sentinel;
+        login.usernames.extend_from_slice(&given.usernames);
+        login.passwords.extend_from_slice(&given.passwords);
+        match (login.usernames.len(), login.passwords.len()) {
+            (0, 0) | (0 | 1, 1) => Ok(()),
+            (1, 0) => Err(ConfigError::new(
+                "has a user name for the sentinels without a password",
+                "add sentinel_password, sentinel_password_env or sentinel_password_file",
+            )),
+            _ => Err(ConfigError::new(
+                "has two user names or passwords for the sentinels",
+                "give each once, in the URL or beside it",
+            )),
+        }
+    }
+
+    /// The nodes that this address stands for: one for each slot of a cluster, and otherwise itself.
+    pub(super) fn into_nodes(self) -> Vec<NodeAddress> {
+        let Some(topology) = &self.topology else {
+            return vec![self];
+        };
+        let node = |locator: &Locator| {
+            let topology = Topology {
+                locators: vec![locator.clone()],
+                ..topology.clone()
+            };
+            NodeAddress {
+                name: topology.node_name(&self.name),
+                topology: Some(topology),
+                ..self.clone()
+            }
+        };
+        topology.locators.iter().map(node).collect()
+    }
+
+    /// How the node's primary is found, if the node has no fixed address.
+    pub(crate) fn discovery(&self, hooks: &Hooks) -> Option<Discovery> {
+        let (Some(topology), Location::Redis(endpoint)) = (&self.topology, &self.location) else {
+            return None;
+        };
+        let primary_login = self.target(hooks);
+        let mut witness_login = Target {
+            database: 0,
+            ..primary_login.clone()
+        };
+        if let Locator::Service(_) = topology.locator() {
+            // The password of the data servers is never sent to a sentinel.
+            let password = topology.sentinel.passwords.first().cloned();
+            witness_login.username = topology.sentinel.usernames.first().cloned();
+            witness_login.password =
+                Arc::new(move || password.as_ref().map(Password::read).transpose());
+            witness_login.hooks.credentials = None;
+        }
+        Some(Discovery {
+            locator: topology.locator().clone(),
+            witnesses: topology.witnesses.clone(),
+            primary_login,
+            witness_login,
+            endpoint: endpoint.clone(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Config, Node, RestartGuard};
+
+    fn names(url: &str) -> Vec<String> {
+        Config::new([url]).check().unwrap().node_names()
+    }
+
+    #[test]
+    fn a_service_is_one_guarded_node_whatever_the_order_of_its_sentinels() {
+        assert_eq!(names("redis+sentinel://b,a,[::1]:1/main"), ["main@[::1]:1"]);
+        assert_eq!(
+            names("VALKEY+SENTINEL://u:p@b,a/main/3"),
+            ["main@a:26379/3"]
+        );
+        let settings = Config::new(["redis+sentinel://a/main"]).check().unwrap();
+        assert_eq!(settings.restart_guard, RestartGuard::Auto);
+    }
+
+    #[test]
+    fn a_cluster_is_one_node_for_each_slot() {
+        let default = ["slot-2730@a:6379", "slot-8192@a:6379", "slot-13653@a:6379"];
+        assert_eq!(names("redis+cluster://a,b,c"), default);
+        assert_eq!(names("redis+cluster://a:7000/?slots=0"), ["slot-0@a:7000"]);
+    }
+
+    #[test]
+    fn wrong_urls_are_refused_with_the_cause_and_without_the_password() {
+        for (url, cause) in [
+            ("redis+sentinel://:s3cret@a,b", "does not name the service"),
+            ("redis+sentinel://:s3cret@a,,b/m", "list of hosts"),
+            ("redis+sentinel://a,A:26379/m", "listed twice"),
+            ("redis+sentinel://:s3/cret@a/m", "must be encoded"),
+            ("redis+sentinel://:s3?cret@a/m", "must be encoded"),
+            (
+                "redis+sentinel://a/m?sentinel_pass=s3&cret",
+                "cannot be read",
+            ),
+            ("redis+sentinel://a/m?sentinel_user=u", "without a password"),
+            ("redis+sentinel://a/m?slots=1", "unknown parameter"),
+            ("redis+sentinel://a/m/x", "not a number"),
+            ("redis+cluster://a/1", "only database 0"),
+            ("redis+cluster://a?slots=1,1", "different numbers"),
+            ("redis+cluster://a?slots=16384", "different numbers"),
+            (
+                "redis+cluster://a?sentinel_pass=s3cret",
+                "unknown parameter",
+            ),
+        ] {
+            let error = Config::new([url]).validate().unwrap_err().to_string();
+            assert!(
+                error.contains(cause) && !error.contains("cret"),
+                "{url}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    fn one_service_listed_twice_and_stray_sentinel_credentials_are_refused() {
+        let twice = Config::new(["redis+sentinel://a,b/m", "redis+sentinel://b,c/m"]);
+        assert!(
+            twice
+                .validate()
+                .unwrap_err()
+                .to_string()
+                .contains("same server")
+        );
+        let services = [
+            "redis+sentinel://a/m",
+            "redis+sentinel://a/n",
+            "redis://a:26379",
+        ];
+        Config::new(services).validate().unwrap();
+        let stray = Config::default().node(Node::url("redis://a").sentinel_password("x"));
+        assert!(
+            stray
+                .validate()
+                .unwrap_err()
+                .to_string()
+                .contains("no sentinels")
+        );
+    }
+}

@@ -1,0 +1,108 @@
+//! Checks that a node's address still leads to the process at the other end of its connection (P31).
+//!
+//! After a failover, a proxy or a DNS name sends new connections to the new primary and may leave old ones
+//! where they are. A holder would then extend its lease on a server that nobody else asks. So where the server
+//! has replicas, an extension is accompanied by a probe over a fresh connection, and its reply waits for that.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Instant;
+use crate::proto::{Event, Fault, FaultKind, Reply};
+
+/// The probes of one connection.
+#[derive(Default)]
+pub(super) struct AddressCheck {
+    /// The process behind the connection. `None` where nothing is checked.
+    run_id: Option<Arc<str>>,
+    /// When the last probe was asked for.
+    last_probe: Option<Instant>,
+    /// Whether the transport has yet to start that probe.
+    requested: bool,
+    /// Until when successful extensions wait for the probe.
+    hold_until: Option<Instant>,
+    held: Vec<Event>,
+}
+
+/// One probe covers the extensions of this fraction of their TTL, so that many leases share it.
+const PROBES_PER_TTL: u64 = 10;
+
+impl AddressCheck {
+    /// Starts checking that the address leads to the process `run_id`.
+    pub(super) fn enable(&mut self, run_id: Option<Arc<str>>) {
+        self.run_id = run_id;
+    }
+
+    /// An extension is being sent. Its reply waits for up to `patience` if this starts a probe.
+    pub(super) fn on_extension(&mut self, ttl_millis: u64, patience: Duration, now: Instant) {
+        let covered = Duration::from_millis(ttl_millis / PROBES_PER_TTL);
+        let due = self
+            .last_probe
+            .is_none_or(|last| now.since(last) >= covered);
+        if self.run_id.is_some() && due {
+            (self.last_probe, self.requested) = (Some(now), true);
+            self.hold_until.get_or_insert(now.after(patience));
+        }
+    }
+
+    /// Whether the transport should start a probe.
+    pub(super) fn take_request(&mut self) -> bool {
+        mem::take(&mut self.requested)
+    }
+
+    /// Returns the event, unless it is a successful extension that has to wait for the probe.
+    pub(super) fn filter(&mut self, event: Event) -> Option<Event> {
+        match &event {
+            _ if self.hold_until.is_none() => {}
+            Event::Reply {
+                reply: Reply::Renewed | Reply::Restored,
+                ..
+            } => {
+                self.held.push(event);
+                return None;
+            }
+            // What was held is from before the loss, and must not be believed after it.
+            Event::Wiped => self.fail_held(&FaultKind::Restarting.into()),
+            _ => {}
+        }
+        Some(event)
+    }
+
+    /// Judges a probe that reached the process `run_id`, or none.
+    ///
+    /// A probe that fails proves nothing, and a server at its limit of connections must not cost the locks
+    /// that are held.
+    ///
+    /// # Errors
+    /// The address leads to another process now.
+    pub(super) fn judge(&self, run_id: Option<&str>) -> Result<(), Fault> {
+        match (self.run_id.as_deref(), run_id) {
+            (Some(ours), Some(theirs)) if ours != theirs => {
+                let detail = "the address now leads to another server";
+                Err(Fault::new(FaultKind::NotServing, detail))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// When the replies stop waiting for a slow probe.
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.hold_until
+    }
+
+    /// Turns the replies that are held into failures.
+    pub(super) fn fail_held(&mut self, why: &Fault) {
+        for event in &mut self.held {
+            if let Event::Reply { reply, .. } = event {
+                *reply = Reply::Failed(why.clone());
+            }
+        }
+    }
+
+    /// Ends the wait, and returns the replies that were held.
+    pub(super) fn release_held(&mut self) -> Vec<Event> {
+        self.hold_until = None;
+        mem::take(&mut self.held)
+    }
+}

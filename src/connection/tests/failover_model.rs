@@ -1,0 +1,453 @@
+//! An exhaustive search over failovers and slot migrations of one node (P28 to P30).
+//!
+//! Two servers, three witnesses that learn of a change one after another, and two clients that may ask any
+//! of them at any time or go on with what they heard. A replaced primary keeps accepting writes, and a replica
+//! may have missed the lock. The clients decide with the [`Witnesses`], [`Roster`] and [`Presence`] that ship.
+//! The node is the only one, so no other vote hides a mistake. A tick is one second.
+
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use crate::clock::Instant;
+use crate::connection::witnesses::Witnesses;
+use crate::proto::topology::CONFIRMED_FOR;
+use crate::proto::{HostPort, WitnessReply};
+use crate::quorum::tests::search::{self, Found, full, search};
+use crate::quorum::{Presence, Quorum, Reading, RestartGuard, Roster};
+
+/// The shipped rules, and variants that look right.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    Right,
+    /// The word of any one witness is enough.
+    OneWitness,
+    /// Extensions count on a new primary at once.
+    NoHandover,
+    /// `restart_delay` begins when the new primary is met, and not after the handover.
+    DelayWithoutHandover,
+    /// A server with the same `run_id` has the same data.
+    RunIdAlone,
+    /// A request that gets `ASK` is sent to the target of the migration.
+    FollowAsk,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    Failover,
+    FailoverAndBack,
+    Migration,
+}
+
+struct Scenario {
+    rule: Rule,
+    change: Change,
+    horizon: u8,
+}
+
+const TTL: u8 = 3;
+
+/// How long the deployment has been in use at the start.
+const AGE: u64 = 1000;
+
+/// The sets of witnesses that a client may hear at once. They learn in order, so these are all that differ.
+const HEARD: [&[usize]; 3] = [&[0, 1], &[1, 2], &[2]];
+
+fn at(tick: u8) -> Instant {
+    Instant::from_nanos(0).after(Duration::from_secs(AGE + u64::from(tick)))
+}
+
+/// What `introduce.lua` keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Marker {
+    writer: usize,
+    epoch: u8,
+    since: u64,
+}
+
+#[derive(Clone, Copy, Default, Hash)]
+struct Server {
+    /// The owner, and the tick at which the key expires.
+    key: Option<(usize, u8)>,
+    marker: Option<Marker>,
+    writable: bool,
+    /// How often it was promoted.
+    epoch: u8,
+}
+
+#[derive(Clone)]
+struct Client {
+    witnesses: Witnesses,
+    roster: Roster,
+    /// The server of its connection.
+    connected: Option<usize>,
+    /// The tick at which its lease ends, and where its key is known to be.
+    lease: Option<(u8, Presence)>,
+    /// What `witnesses` knows, in a form that can be hashed.
+    heard: [Option<(usize, u8)>; 3],
+    met: Option<(Marker, u8)>,
+}
+
+impl Hash for Client {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.connected, &self.lease, self.heard, self.met).hash(state);
+    }
+}
+
+#[derive(Clone, Hash)]
+struct World {
+    now: u8,
+    servers: [Server; 2],
+    clients: [Client; 2],
+    /// The server that each witness names.
+    named: [usize; 3],
+    primary: usize,
+    failovers: u8,
+    migrating: bool,
+    /// Whether a migration has moved a key.
+    moved: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Tick,
+    /// A client hears a set of [`HEARD`], and connects to the server that has a majority.
+    Hear(usize, usize),
+    Acquire(usize),
+    Extend(usize),
+    /// The other server is promoted, with or without the lock's key.
+    Promote {
+        in_sync: bool,
+    },
+    /// The old primary becomes a replica.
+    Demote,
+    /// The next witness learns who the primary is.
+    Learn,
+    BeginMigration,
+    MoveLock,
+    MoveMarker,
+    FinishMigration,
+    /// An operator calls off a migration that has moved nothing.
+    CancelMigration,
+}
+
+impl Client {
+    fn new(rule: Rule) -> Self {
+        let names = vec!["witness".into(); if rule == Rule::OneWitness { 1 } else { 3 }];
+        let handover = |wrong| {
+            if rule == wrong {
+                Duration::ZERO
+            } else {
+                CONFIRMED_FOR
+            }
+        };
+        let delay = Duration::from_secs(TTL.into()) + handover(Rule::DelayWithoutHandover);
+        Client {
+            witnesses: Witnesses::new(&names, handover(Rule::NoHandover)),
+            roster: Roster::new(Quorum::of(1), RestartGuard::Auto, delay),
+            connected: None,
+            lease: None,
+            heard: [None; 3],
+            met: None,
+        }
+    }
+}
+
+impl World {
+    fn hear(&mut self, client: usize, witnesses: &[usize], rule: Rule) {
+        let (now, client) = (self.now, &mut self.clients[client]);
+        for &witness in witnesses {
+            let server = self.named[witness];
+            let witness = if rule == Rule::OneWitness { 0 } else { witness };
+            let (host, port) = ("server".into(), server as u16);
+            client.heard[witness] = Some((server, now));
+            client.witnesses.on_reply(WitnessReply {
+                witness,
+                asked: at(now),
+                primary: Ok(HostPort { host, port }),
+            });
+        }
+        if client.connected.is_some() && client.witnesses.confirm(at(now)).is_ok() {
+            return;
+        }
+        client.witnesses.choose(at(now));
+        let chosen = client.witnesses.chosen().map(|it| usize::from(it.port));
+        let serves = |server: &usize| self.servers[*server].writable && !self.migrating;
+        client.connected = chosen.filter(serves);
+        let Some(index) = client.connected else {
+            return;
+        };
+        let (server, time) = (&mut self.servers[index], AGE + u64::from(now));
+        let epoch = if rule == Rule::RunIdAlone {
+            0
+        } else {
+            server.epoch
+        };
+        let kept = server
+            .marker
+            .filter(|it| (it.writer, it.epoch) == (index, epoch));
+        let marker = *server.marker.insert(kept.unwrap_or(Marker {
+            writer: index,
+            epoch,
+            since: time,
+        }));
+        let reading = Reading {
+            run_id: Some(index.to_string().into()),
+            since: Duration::from_secs(marker.since),
+            data_age: Duration::from_secs(time - marker.since),
+            founded: Duration::from_secs(time),
+            marker: format!("{marker:?}").into(),
+            founders: Vec::new(),
+        };
+        client.witnesses.on_identity(&reading.marker, at(now));
+        client.roster.read(0, reading, at(now));
+        if client.met.is_none_or(|(known, _)| known != marker) {
+            // The first meeting is told apart from a change, which also starts the handover.
+            client.met = Some((marker, client.met.map_or(u8::MAX, |_| now)));
+        }
+    }
+
+    /// The server that carries out a client's request, if its reply would count.
+    fn serving(&self, client: usize, rule: Rule) -> Option<usize> {
+        let client = &self.clients[client];
+        client.witnesses.confirm(at(self.now)).ok()?;
+        let index = client.connected?;
+        let server = &self.servers[index];
+        // The marker is read behind every request.
+        if !server.writable || server.marker != client.met.map(|met| met.0) {
+            return None;
+        }
+        match self.migrating && server.key.is_none() {
+            true => (rule == Rule::FollowAsk).then_some(1 - index),
+            false => Some(index),
+        }
+    }
+
+    /// Sets or extends the key, and takes or extends the lease if the reply counts.
+    fn request(&mut self, owner: usize, rule: Rule) {
+        let Some(server) = self.serving(owner, rule) else {
+            return;
+        };
+        let (now, end) = (at(self.now), self.now + TTL);
+        let (client, key) = (&mut self.clients[owner], &mut self.servers[server].key);
+        let counted = client.roster.counted(now);
+        match &mut client.lease {
+            // A grant without a vote is rolled back.
+            None if key.is_none() && !counted.is_empty() => {
+                *key = Some((owner, end));
+                let presence = Presence::granted(Quorum::of(1), counted, counted, at(end));
+                client.lease = Some((end, presence));
+            }
+            Some((deadline, presence))
+                if key.is_none_or(|key| key.0 == owner)
+                    && client.witnesses.admit_extension(now).is_ok() =>
+            {
+                *key = Some((owner, end));
+                if presence.stands(0, at(end), !counted.is_empty(), now) {
+                    *deadline = end;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn tick(&mut self) {
+        self.now += 1;
+        let now = self.now;
+        for server in &mut self.servers {
+            server.key.take_if(|key| key.1 <= now);
+        }
+        for client in &mut self.clients {
+            client.lease.take_if(|lease| lease.0 <= now);
+            for heard in &mut client.heard {
+                heard.take_if(|heard| at(heard.1).after(CONFIRMED_FOR) <= at(now));
+            }
+            if client.witnesses.confirm(at(now)).is_err() {
+                client.connected = None;
+            }
+        }
+    }
+}
+
+impl search::World for World {
+    type Scenario = Scenario;
+    type Step = Step;
+
+    fn first(scenario: &Scenario) -> Self {
+        let primary = Server {
+            marker: Some(Marker {
+                writer: 0,
+                epoch: 0,
+                since: 0,
+            }),
+            writable: true,
+            ..Server::default()
+        };
+        let mut world = World {
+            now: 0,
+            servers: [primary, Server::default()],
+            clients: [Client::new(scenario.rule), Client::new(scenario.rule)],
+            named: [0; 3],
+            primary: 0,
+            failovers: 0,
+            migrating: false,
+            moved: false,
+        };
+        // The second client may first meet the node at any time.
+        world.hear(0, HEARD[0], scenario.rule);
+        world
+    }
+
+    fn steps(&self, scenario: &Scenario) -> Vec<Step> {
+        let mut steps = Vec::new();
+        let mut step = |possible: bool, step| steps.extend(possible.then_some(step));
+        step(self.now < scenario.horizon, Step::Tick);
+        for (index, client) in self.clients.iter().enumerate() {
+            // A single witness never makes a majority, so it only matters to the rule that thinks so.
+            let sets = if scenario.rule == Rule::OneWitness {
+                3
+            } else {
+                2
+            };
+            (0..sets).for_each(|set| step(true, Step::Hear(index, set)));
+            step(client.lease.is_none(), Step::Acquire(index));
+            // One client that extends is enough to meet the other one's grant.
+            step(index == 0 && client.lease.is_some(), Step::Extend(index));
+        }
+        let learned = |count: usize| {
+            self.named[..count]
+                .iter()
+                .all(|named| *named == self.primary)
+        };
+        step(!learned(3), Step::Learn);
+        let other = &self.servers[1 - self.primary];
+        if scenario.change == Change::Migration {
+            let source = &self.servers[0];
+            step(self.primary == 0 && !self.migrating, Step::BeginMigration);
+            step(self.migrating && source.key.is_some(), Step::MoveLock);
+            step(self.migrating && source.marker.is_some(), Step::MoveMarker);
+            step(
+                self.migrating && source.key.is_none() && source.marker.is_none(),
+                Step::FinishMigration,
+            );
+            step(self.migrating && !self.moved, Step::CancelMigration);
+        } else {
+            let back = scenario.change == Change::FailoverAndBack;
+            let promotable = !other.writable && learned(3) && self.failovers < 1 + u8::from(back);
+            step(promotable, Step::Promote { in_sync: true });
+            step(promotable, Step::Promote { in_sync: false });
+            step(
+                back && other.writable && self.failovers == 1 && learned(2),
+                Step::Demote,
+            );
+        }
+        steps
+    }
+
+    fn after(&self, step: Step, scenario: &Scenario) -> Result<Self, String> {
+        let mut world = self.clone();
+        let (primary, other) = (self.servers[self.primary], 1 - self.primary);
+        match step {
+            Step::Tick => world.tick(),
+            Step::Hear(client, set) => world.hear(client, HEARD[set], scenario.rule),
+            Step::Acquire(client) | Step::Extend(client) => world.request(client, scenario.rule),
+            Step::Promote { in_sync } => {
+                world.servers[other] = Server {
+                    key: primary.key.filter(|_| in_sync),
+                    epoch: self.servers[other].epoch + 1,
+                    ..primary
+                };
+                (world.primary, world.failovers) = (other, self.failovers + 1);
+            }
+            // Sentinel closes the connections of a server that it demotes.
+            Step::Demote => {
+                (world.servers[other].writable, world.servers[other].key) = (false, None);
+                for client in &mut world.clients {
+                    client.connected.take_if(|server| *server == other);
+                }
+            }
+            Step::Learn => {
+                let next = world.named.iter_mut().find(|named| **named != self.primary);
+                *next.expect("one that has not learned") = self.primary;
+            }
+            Step::BeginMigration => world.migrating = true,
+            Step::CancelMigration => world.migrating = false,
+            Step::MoveLock => {
+                (world.servers[1].key, world.moved) = (world.servers[0].key.take(), true)
+            }
+            Step::MoveMarker => {
+                (world.servers[1].marker, world.moved) = (world.servers[0].marker.take(), true);
+            }
+            Step::FinishMigration => {
+                (world.servers[0].writable, world.servers[1].writable) = (false, true);
+                (world.primary, world.migrating) = (1, false);
+            }
+        }
+        match world.clients.iter().all(|client| client.lease.is_some()) {
+            true => Err("two holders".into()),
+            false => Ok(world),
+        }
+    }
+}
+
+fn run(rule: Rule, change: Change, horizon: u8) -> Found<Step> {
+    let found = search::<World>(
+        &Scenario {
+            rule,
+            change,
+            horizon,
+        },
+        20_000_000,
+    );
+    println!("{rule:?}, {change:?}: {found}");
+    found
+}
+
+#[track_caller]
+fn assert_two_holders(rule: Rule, change: Change) {
+    // Each counterexample is within these ticks.
+    let horizon = if change == Change::Failover { 3 } else { 0 };
+    let found = run(rule, change, horizon);
+    assert!(found.fault.is_some(), "{found}");
+}
+
+#[test]
+fn no_failover_and_no_migration_lets_two_hold() {
+    // The full horizon outlasts the handover and `restart_delay`, so the new primary gets its vote.
+    let horizon = |quick| if full() { 7 } else { quick };
+    for (change, quick) in [
+        (Change::Failover, 3),
+        (Change::FailoverAndBack, 0),
+        (Change::Migration, 1),
+    ] {
+        let found = run(Rule::Right, change, horizon(quick));
+        assert!(
+            found.complete && found.fault.is_none(),
+            "{change:?}: {found}"
+        );
+    }
+}
+
+#[test]
+fn believing_one_witness_lets_two_hold() {
+    assert_two_holders(Rule::OneWitness, Change::Failover);
+}
+
+#[test]
+fn extensions_during_the_handover_let_two_hold() {
+    assert_two_holders(Rule::NoHandover, Change::Failover);
+}
+
+#[test]
+fn a_restart_delay_that_overlaps_the_handover_lets_two_hold() {
+    assert_two_holders(Rule::DelayWithoutHandover, Change::Failover);
+}
+
+#[test]
+fn identifying_a_server_by_its_run_id_alone_lets_two_hold() {
+    assert_two_holders(Rule::RunIdAlone, Change::FailoverAndBack);
+}
+
+#[test]
+fn following_ask_lets_two_hold() {
+    assert_two_holders(Rule::FollowAsk, Change::Migration);
+}

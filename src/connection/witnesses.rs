@@ -1,0 +1,184 @@
+//! Which server is the primary of a Sentinel service or a cluster slot, and when its replies count
+//! (P28, P29).
+//!
+//! An old primary may go on accepting writes long after a failover, so a server is not believed when it
+//! says that it is the primary. Its replies count only while a majority of the witnesses has named it within
+//! [`CONFIRMED_FOR`]. Any two majorities share a witness, so that long after a majority has named a new
+//! primary, no client counts the old one any more.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::clock::Instant;
+use crate::proto::topology::CONFIRMED_FOR;
+use crate::proto::{Fault, FaultKind, HostPort, WitnessReply, WitnessState};
+
+/// The latest word of each witness of one node, and the server that the connection uses because of it.
+#[derive(Clone, Debug)]
+pub(super) struct Witnesses {
+    witnesses: Vec<Witness>,
+    /// The server of the present connection or attempt.
+    chosen: Option<HostPort>,
+    /// [`CONFIRMED_FOR`] plus the drift of clocks over that time.
+    handover: Duration,
+    /// The marker of the last primary.
+    marker: Option<Arc<str>>,
+    /// Until then another client may still count the previous primary.
+    handover_until: Instant,
+}
+
+#[derive(Clone, Debug)]
+struct Witness {
+    name: Arc<str>,
+    /// The server that it named last, and when it was asked.
+    named: Option<(HostPort, Instant)>,
+    /// Why its last reply named nobody. What it said before still counts for its time.
+    fault: Option<Fault>,
+}
+
+impl Witnesses {
+    pub(super) fn new(names: &[Arc<str>], handover: Duration) -> Self {
+        let witness = |name: &Arc<str>| Witness {
+            name: Arc::clone(name),
+            named: None,
+            fault: None,
+        };
+        Witnesses {
+            witnesses: names.iter().map(witness).collect(),
+            chosen: None,
+            handover,
+            marker: None,
+            handover_until: Instant::from_nanos(0),
+        }
+    }
+
+    pub(super) fn on_reply(&mut self, reply: WitnessReply) {
+        let witness = &mut self.witnesses[reply.witness];
+        match reply.primary {
+            Ok(primary) => (witness.named, witness.fault) = (Some((primary, reply.asked)), None),
+            Err(fault) => witness.fault = Some(fault),
+        }
+    }
+
+    /// A majority of the configured witnesses, never of those that answer.
+    fn majority(&self) -> usize {
+        self.witnesses.len() / 2 + 1
+    }
+
+    /// The servers that were named recently enough, once for each witness.
+    fn recent(&self, now: Instant) -> impl Iterator<Item = &HostPort> + Clone {
+        let named = self.witnesses.iter().filter_map(|it| it.named.as_ref());
+        let recent = named.filter(move |(_, asked)| now < asked.after(CONFIRMED_FOR));
+        recent.map(|(server, _)| server)
+    }
+
+    fn votes_for(&self, server: &HostPort, now: Instant) -> usize {
+        self.recent(now).filter(|named| *named == server).count()
+    }
+
+    /// The server whose replies count at `now`.
+    pub(super) fn primary(&self, now: Instant) -> Option<&HostPort> {
+        (self.recent(now)).find(|server| self.votes_for(server, now) >= self.majority())
+    }
+
+    /// Chooses the server for the next connection. Returns whether there is one.
+    pub(super) fn choose(&mut self, now: Instant) -> bool {
+        self.chosen = self.primary(now).cloned();
+        self.chosen.is_some()
+    }
+
+    pub(super) fn chosen(&self) -> Option<&HostPort> {
+        self.chosen.as_ref()
+    }
+
+    /// Whether a majority names another server than the chosen one.
+    pub(super) fn has_moved(&self, now: Instant) -> bool {
+        (self.primary(now)).is_some_and(|primary| Some(primary) != self.chosen())
+    }
+
+    /// Checks that a reply which arrives from the chosen server at `now` counts.
+    ///
+    /// # Errors
+    /// Why it does not.
+    pub(super) fn confirm(&self, now: Instant) -> Result<(), Fault> {
+        match self.primary(now) {
+            Some(primary) if Some(primary) == self.chosen() => Ok(()),
+            Some(primary) => {
+                let detail = format!("the primary is now {primary}");
+                Err(Fault::new(FaultKind::NotServing, detail))
+            }
+            None => Err(self.no_majority(now)),
+        }
+    }
+
+    /// Whether so many witnesses have failed that waiting for the others is of no use.
+    pub(super) fn lack_majority(&self) -> bool {
+        self.outnumbered_by(|_| true)
+    }
+
+    fn outnumbered_by(&self, counts: impl Fn(&Fault) -> bool) -> bool {
+        let faults = self.witnesses.iter().filter_map(|it| it.fault.as_ref());
+        faults.filter(|fault| counts(fault)).count() + self.majority() > self.witnesses.len()
+    }
+
+    /// Why no server is confirmed. The fault is permanent only if a majority is permanently out of reach.
+    pub(super) fn no_majority(&self, now: Instant) -> Fault {
+        let permanent = self.outnumbered_by(Fault::is_permanent);
+        let failed = self
+            .witnesses
+            .iter()
+            .filter_map(|it| Some((&it.name, it.fault.as_ref()?)));
+        let telling = failed.min_by_key(|(_, fault)| fault.is_permanent() != permanent);
+        let votes = self.recent(now).map(|server| self.votes_for(server, now));
+        let (votes, all) = (votes.max().unwrap_or(0), self.witnesses.len());
+        let needed = self.majority();
+        let tally = format!("{votes} of {all} witnesses name one primary, {needed} needed");
+        match telling {
+            Some((name, fault)) if permanent => {
+                let detail = fault.detail().unwrap_or_default();
+                Fault::new(fault.kind(), format!("witness {name}: {detail}"))
+            }
+            Some((name, fault)) => {
+                Fault::new(FaultKind::NotServing, format!("{tally}; {name}: {fault}"))
+            }
+            None => Fault::new(FaultKind::NotServing, tally),
+        }
+    }
+
+    /// The chosen server has identified itself with `marker`. A new marker starts the handover.
+    ///
+    /// The first marker starts none, because a client that never knew the previous primary has no lease there
+    /// whose extension could count (P7).
+    pub(super) fn on_identity(&mut self, marker: &Arc<str>, now: Instant) {
+        let previous = self.marker.replace(Arc::clone(marker));
+        if previous.is_some_and(|previous| previous != *marker) {
+            self.handover_until = now.after(self.handover);
+        }
+    }
+
+    /// Checks that an extension which is sent at `now` may count (P29). During the handover the previous
+    /// primary may still let our key expire there and grant the lock to a client that believes in it.
+    ///
+    /// # Errors
+    /// The handover is not over.
+    pub(super) fn admit_extension(&self, now: Instant) -> Result<(), Fault> {
+        if now >= self.handover_until {
+            return Ok(());
+        }
+        let left = self.handover_until.since(now);
+        let detail = format!("a new primary, on which extensions count in {left:.1?}");
+        Err(Fault::new(FaultKind::Restarting, detail))
+    }
+
+    /// What each witness said last.
+    pub(super) fn states(&self) -> Vec<WitnessState> {
+        let state = |witness: &Witness| WitnessState {
+            name: Arc::clone(&witness.name),
+            primary: match &witness.fault {
+                Some(fault) => Some(Err(fault.clone())),
+                None => witness.named.clone().map(|(primary, _)| Ok(primary)),
+            },
+        };
+        self.witnesses.iter().map(state).collect()
+    }
+}

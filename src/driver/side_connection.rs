@@ -1,0 +1,113 @@
+//! A connection to Redis that carries no lock and sends one command at a time.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::Value;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::link::MAX_ATTEMPTS;
+use crate::net::dial::{DialAttempts, Endpoint, Target, dial, socket_fault};
+use crate::net::socket::Socket;
+use crate::proto::{Fault, FaultKind};
+use crate::store::redis::{Replies, witness};
+
+/// The time for the transport and for each command. It is generous because a late reply is harmless: a
+/// witness's word counts from the moment when it was asked.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The size limit of a reply. The largest is the slot map of a fragmented cluster.
+const MAX_REPLY: usize = 16 << 20;
+
+pub(super) struct SideConnection {
+    socket: Box<dyn Socket>,
+    replies: Replies,
+}
+
+impl SideConnection {
+    /// Connects and logs in. `attempts` is shared by all attempts to reach this server.
+    ///
+    /// # Errors
+    /// Why there is no connection.
+    pub(super) async fn open(
+        server: (Target, Endpoint),
+        attempts: &Arc<DialAttempts>,
+    ) -> Result<Self, Fault> {
+        if Arc::strong_count(attempts) > MAX_ATTEMPTS {
+            let detail = format!("{MAX_ATTEMPTS} attempts to connect have not returned");
+            return Err(Fault::new(FaultKind::Timeout, detail));
+        }
+        let mut dialling = dial(
+            server.0,
+            server.1,
+            TIMEOUT,
+            Handle::current(),
+            Arc::clone(attempts),
+        );
+        let (socket, credentials) = match timeout(TIMEOUT, &mut dialling.result).await {
+            Ok(Ok(made)) => made?,
+            Ok(Err(_)) => return Err(Fault::new(FaultKind::Unreachable, "its thread has ended")),
+            Err(_) => return Err(dialling.timeout_fault()),
+        };
+        let replies = Replies::default();
+        let mut connection = SideConnection { socket, replies };
+        if let Some(auth) = witness::auth(&credentials) {
+            witness::read_auth(&connection.call(&auth).await?)?;
+        }
+        Ok(connection)
+    }
+
+    /// Sends a command and returns its reply.
+    ///
+    /// # Errors
+    /// The connection is unusable.
+    pub(super) async fn call(&mut self, command: &[u8]) -> Result<Value, Fault> {
+        let late = |_| {
+            let detail = format!("no answer for {} ms", TIMEOUT.as_millis());
+            Fault::new(FaultKind::Timeout, detail)
+        };
+        timeout(TIMEOUT, self.exchange(command))
+            .await
+            .map_err(late)?
+    }
+
+    async fn exchange(&mut self, mut command: &[u8]) -> Result<Value, Fault> {
+        let SideConnection { socket, replies } = self;
+        let closed = || {
+            Fault::new(
+                FaultKind::ConnectionLost,
+                "the server closed the connection",
+            )
+        };
+        while !command.is_empty() {
+            let written = poll_fn(|context| socket.poll_write(context, command)).await;
+            match written.map_err(socket_fault)? {
+                0 => return Err(closed()),
+                count => command = &command[count..],
+            }
+        }
+        let flushed = poll_fn(|context| socket.poll_flush(context)).await;
+        flushed.map_err(socket_fault)?;
+        loop {
+            if let Some(reply) = replies.next(MAX_REPLY)? {
+                return Ok(reply);
+            }
+            let read = poll_fn(|context| socket.poll_read(context, replies.room())).await;
+            match read.map_err(socket_fault)? {
+                0 => return Err(closed()),
+                count => replies.received(count),
+            }
+        }
+    }
+}
+
+/// The `run_id` of the process that a fresh connection to `server` reaches (P31).
+pub(super) async fn probe(
+    server: (Target, Endpoint),
+    attempts: Arc<DialAttempts>,
+) -> Option<String> {
+    let mut connection = SideConnection::open(server, &attempts).await.ok()?;
+    witness::read_run_id(&connection.call(&witness::ask_run_id()).await.ok()?)
+}

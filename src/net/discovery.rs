@@ -1,0 +1,62 @@
+//! How a node without a fixed address is found.
+
+use std::sync::Arc;
+
+use super::dial::{Endpoint, Target};
+use crate::proto::{HostPort, Locator};
+
+/// A Sentinel service or a cluster slot: whom to ask for its primary, and how to connect to each server.
+#[derive(Clone)]
+pub(crate) struct Discovery {
+    pub(crate) locator: Locator,
+    pub(crate) witnesses: Vec<HostPort>,
+    /// The login on a primary.
+    pub(crate) primary_login: Target,
+    pub(crate) witness_login: Target,
+    /// The TLS settings of all servers. Its host and port are replaced.
+    pub(crate) endpoint: Endpoint,
+}
+
+impl Discovery {
+    /// How to connect to the primary at `address`.
+    pub(crate) fn primary(&self, address: &HostPort) -> (Target, Endpoint) {
+        self.server(&self.primary_login, address)
+    }
+
+    /// How to connect to the witness at `address`.
+    pub(crate) fn witness(&self, address: &HostPort) -> (Target, Endpoint) {
+        self.server(&self.witness_login, address)
+    }
+
+    fn server(&self, login: &Target, address: &HostPort) -> (Target, Endpoint) {
+        let mut endpoint = self.endpoint.clone();
+        if let Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. } = &mut endpoint {
+            (*host, *port) = (address.host.to_string(), address.port);
+        }
+        let name = address.to_string();
+        (
+            Target {
+                name,
+                ..login.clone()
+            },
+            endpoint,
+        )
+    }
+
+    /// Whether both are slots with the same witnesses.
+    pub(crate) fn is_same_cluster(&self, other: &Discovery) -> bool {
+        let slots = matches!(
+            (&self.locator, &other.locator),
+            (Locator::Slot(_), Locator::Slot(_))
+        );
+        slots && self.witnesses == other.witnesses
+    }
+
+    /// The witnesses' addresses, for messages.
+    pub(crate) fn witness_names(&self) -> Vec<Arc<str>> {
+        self.witnesses
+            .iter()
+            .map(|it| it.to_string().into())
+            .collect()
+    }
+}

@@ -1,0 +1,159 @@
+//! Where on a server the keys of a node are.
+//!
+//! On a cluster, all keys and channels of a node share one hash tag, so that its marker, locks and registers
+//! always move together (P30). The engine never sees that tag: it is inserted behind the prefix on the way
+//! out, and removed on the way in.
+//!
+//! ```text
+//!   quorumlock:{job}   ◄──►   quorumlock:{1287}:{job}
+//! ```
+
+use std::sync::Arc;
+
+use crate::proto::record::RecordWrite;
+use crate::proto::register::tag_of_slot;
+use crate::proto::{AdminOp, AdminReply, Locator, Op, Reply};
+
+/// The names of one node's keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Keyspace {
+    /// The prefix as the engine uses it, escaped as in a lock's key.
+    prefix: Arc<[u8]>,
+    /// The prefix as the server stores it.
+    stored_prefix: Arc<[u8]>,
+    database: i64,
+    locator: Option<Locator>,
+}
+
+impl Keyspace {
+    /// The keys of a node at a fixed address.
+    pub(crate) fn new(prefix: Arc<[u8]>, database: i64) -> Self {
+        Keyspace {
+            stored_prefix: Arc::clone(&prefix),
+            prefix,
+            database,
+            locator: None,
+        }
+    }
+
+    /// The same for a node that is found through witnesses.
+    pub(crate) fn located_by(mut self, locator: Locator) -> Self {
+        if let Locator::Slot(slot) = locator {
+            let tag = format!("{{{}}}:", tag_of_slot(slot));
+            self.stored_prefix = [&self.prefix, tag.as_bytes()].concat().into();
+        }
+        self.locator = Some(locator);
+        self
+    }
+
+    pub(crate) fn locator(&self) -> Option<&Locator> {
+        self.locator.as_ref()
+    }
+
+    pub(super) fn is_slot(&self) -> bool {
+        matches!(self.locator, Some(Locator::Slot(_)))
+    }
+
+    /// The prefix as the server stores it.
+    pub(super) fn prefix(&self) -> &[u8] {
+        &self.stored_prefix
+    }
+
+    pub(super) fn database(&self) -> i64 {
+        self.database
+    }
+
+    /// The server's name for a key or channel of the engine, if it is another one.
+    pub(super) fn stored(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.is_slot().then(|| {
+            debug_assert!(key.starts_with(&self.prefix), "a key without the prefix");
+            let rest = key.strip_prefix(&*self.prefix).unwrap_or(key);
+            [&self.stored_prefix, rest].concat()
+        })
+    }
+
+    /// The engine's name for a key or channel of the server.
+    pub(super) fn logical(&self, key: Vec<u8>) -> Vec<u8> {
+        match key.strip_prefix(&*self.stored_prefix) {
+            Some(rest) if self.is_slot() => [&self.prefix, rest].concat(),
+            _ => key,
+        }
+    }
+
+    /// The operation with the server's names for its keys, if those are other ones.
+    pub(super) fn stored_op(&self, op: &Op) -> Option<Op> {
+        let stored = |key: &[u8]| self.stored(key).unwrap_or_else(|| key.to_vec());
+        let mut op = self.is_slot().then(|| op.clone())?;
+        match &mut op {
+            Op::Admin(AdminOp::Read(keys)) => keys.iter_mut().for_each(|key| *key = stored(key)),
+            Op::Admin(
+                AdminOp::List { start: key, .. }
+                | AdminOp::ForceRelease(key)
+                | AdminOp::Inspect(key)
+                | AdminOp::ReadAndNotify(key)
+                | AdminOp::ReadRecord(key)
+                | AdminOp::CountWaiters(key),
+            ) => *key = stored(key),
+            Op::Admin(AdminOp::Label { locks, .. }) => {
+                let relocated = locks
+                    .iter()
+                    .map(|(key, owner)| (stored(key).into(), *owner));
+                *locks = relocated.collect();
+            }
+            Op::Admin(AdminOp::WriteRecord(write)) => {
+                *write = Arc::new(RecordWrite {
+                    lock: stored(&write.lock).into(),
+                    key: stored(&write.key),
+                    record: write.record.clone(),
+                    ..**write
+                });
+            }
+            Op::Admin(AdminOp::Time) | Op::RecordFounders { .. } => {}
+            Op::Grant { key, .. }
+            | Op::Raise { key, .. }
+            | Op::Extend { key, .. }
+            | Op::Release { key, .. }
+            | Op::SetWriterIntent { key, .. }
+            | Op::ClearWriterIntent { key, .. }
+            | Op::Queue { key, .. }
+            | Op::Subscribe { key }
+            | Op::Unsubscribe { key } => *key = stored(key).into(),
+        }
+        Some(op)
+    }
+
+    /// Gives the keys in a reply the engine's names.
+    pub(super) fn restore_names(&self, reply: &mut Reply) {
+        if let Reply::Admin(admin) = reply
+            && let Ok(AdminReply::Names { names, .. }) = &mut **admin
+        {
+            for name in names {
+                *name = self.logical(std::mem::take(name));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::key::lock_key;
+    use crate::proto::{register_key, slot_of};
+
+    #[test]
+    fn every_key_of_a_slot_node_lies_in_its_slot_and_keeps_a_register_of_its_own() {
+        for (prefix, slot) in [("q:", 0), ("", 8192), ("q:", 16_383)] {
+            let keyspace = Keyspace::new(prefix.as_bytes().into(), 0);
+            let keyspace = keyspace.located_by(Locator::Slot(slot));
+            let registers = ["job", "a}b{c"].map(|name| {
+                let key = lock_key(prefix, name.as_bytes());
+                let stored = keyspace.stored(&key).unwrap();
+                let register = register_key(keyspace.prefix(), &stored);
+                assert_eq!((slot_of(&stored), slot_of(&register)), (slot, slot));
+                assert_eq!(keyspace.logical(stored), key);
+                register
+            });
+            assert_ne!(registers[0], registers[1]);
+        }
+    }
+}

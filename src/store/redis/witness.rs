@@ -1,0 +1,208 @@
+//! The commands of side connections, which never carry a lock: asking a witness for the primary (P28), and
+//! asking an address which process is behind it (P31). They use RESP2, one command at a time.
+
+use redis::{InfoDict, Value, from_redis_value_ref};
+
+use super::Keyspace;
+use super::errors::{code, fault};
+use super::identity::marker_key;
+use super::words::Words;
+use crate::proto::{Credentials, Fault, FaultKind, HostPort, printable};
+
+fn command(words: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Words::begin(&mut bytes, words.len()).all(words.iter().copied());
+    bytes
+}
+
+/// `AUTH`, if there is a password. The user `default` is left out, which older servers require.
+pub(crate) fn auth(who: &Credentials) -> Option<Vec<u8>> {
+    let password = who.password.as_ref()?.as_bytes();
+    Some(
+        match who.username.as_deref().filter(|user| *user != "default") {
+            Some(user) => command(&[b"AUTH", user.as_bytes(), password]),
+            None => command(&[b"AUTH", password]),
+        },
+    )
+}
+
+/// Reads the reply to [`auth`].
+///
+/// # Errors
+/// The credentials are wrong. A server that wants none is not an error: the next reply shows if it serves us.
+pub(crate) fn read_auth(reply: &Value) -> Result<(), Fault> {
+    match code(reply) {
+        "WRONGPASS" => Err(fault(reply)),
+        _ => Ok(()),
+    }
+}
+
+/// Asks a sentinel for the primary of `service`.
+pub(crate) fn ask_sentinel(service: &str) -> Vec<u8> {
+    command(&[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", service.as_bytes()])
+}
+
+/// Reads the reply to [`ask_sentinel`].
+///
+/// # Errors
+/// Why it names no primary.
+pub(crate) fn read_sentinel(reply: &Value, service: &str) -> Result<HostPort, Fault> {
+    if let Ok((host, port)) = from_redis_value_ref::<(String, u16)>(reply) {
+        return address(&host, port, None);
+    }
+    let why = fault(reply);
+    let (kind, detail) = match (reply, why.kind()) {
+        (Value::Nil, _) => (
+            FaultKind::NotSetUp,
+            format!("it monitors no service named {service}"),
+        ),
+        (_, FaultKind::Auth) => (FaultKind::Auth, "sentinels need sentinel_password".into()),
+        (_, FaultKind::Permission) => (
+            FaultKind::Permission,
+            "needed: +sentinel|get-master-addr-by-name".into(),
+        ),
+        _ if why.detail() == Some("unknown command") => (
+            FaultKind::NotSetUp,
+            "it is not a sentinel; list the sentinels, or write redis://".into(),
+        ),
+        _ => return Err(why),
+    };
+    Err(Fault::new(kind, detail))
+}
+
+/// Asks a cluster member who owns a node's slot, by reading its marker. That is far cheaper than the slot map.
+pub(crate) fn ask_member(keyspace: &Keyspace) -> Vec<u8> {
+    command(&[b"GETRANGE", &marker_key(keyspace.prefix()), b"0", b"0"])
+}
+
+/// Reads the reply of `member` to [`ask_member`]. `None` means that it owns the slot itself.
+///
+/// # Errors
+/// Why it names no primary.
+pub(crate) fn read_member(reply: &Value, member: &str) -> Result<Option<HostPort>, Fault> {
+    match (reply, code(reply)) {
+        // The source of a migration still owns the slot.
+        (Value::BulkString(_), _) | (_, "ASK" | "TRYAGAIN") => Ok(None),
+        (Value::ServerError(error), "MOVED") => {
+            let target = error.details().and_then(|text| text.split(' ').nth(1));
+            let (host, port) = target
+                .and_then(|it| it.rsplit_once(':'))
+                .unwrap_or_default();
+            address(host, port.parse().unwrap_or(0), Some(member)).map(Some)
+        }
+        _ => Err(not_a_member(reply)),
+    }
+}
+
+/// Asks for the slot map, from which a member's own address is taken as the others spell it.
+pub(crate) fn ask_slots() -> Vec<u8> {
+    command(&[b"CLUSTER", b"SLOTS"])
+}
+
+/// The primary of `slot` in the reply of `member` to [`ask_slots`].
+///
+/// # Errors
+/// Why it names none.
+pub(crate) fn read_slots(reply: &Value, slot: u16, member: &str) -> Result<HostPort, Fault> {
+    let Value::Array(ranges) = reply else {
+        return Err(not_a_member(reply));
+    };
+    let owner = ranges.iter().find_map(|range| match range.as_sequence()? {
+        [
+            Value::Int(first),
+            Value::Int(last),
+            Value::Array(primary),
+            ..,
+        ] if (*first..=*last).contains(&slot.into()) => {
+            let host = from_redis_value_ref::<Option<String>>(primary.first()?).ok()?;
+            Some((host, from_redis_value_ref::<u16>(primary.get(1)?).ok()?))
+        }
+        _ => None,
+    });
+    let unassigned = || Fault::new(FaultKind::NotServing, format!("slot {slot} has no primary"));
+    let (host, port) = owner.ok_or_else(unassigned)?;
+    address(&host.unwrap_or_default(), port, Some(member))
+}
+
+fn not_a_member(reply: &Value) -> Fault {
+    let why = fault(reply);
+    let says = |words| matches!(reply, Value::ServerError(it) if it.details().is_some_and(|text| text.contains(words)));
+    if says("cluster support disabled") || says("unknown command") {
+        let detail = "it is not a member of a cluster; write redis:// or redis+sentinel://";
+        Fault::new(FaultKind::NotSetUp, detail)
+    } else if why.kind() == FaultKind::Permission {
+        Fault::new(why.kind(), "needed: +cluster|slots +getrange ~PREFIX*")
+    } else {
+        why
+    }
+}
+
+/// An address that a witness has named. A cluster member leaves the host empty to mean its own.
+fn address(host: &str, port: u16, own_host: Option<&str>) -> Result<HostPort, Fault> {
+    let host = own_host.filter(|_| host.is_empty()).unwrap_or(host);
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
+    if port == 0 || !(1..=253).contains(&host.len()) || !host.chars().all(allowed) {
+        let detail = format!(
+            "it names the primary \"{}\", which is no address",
+            printable(host)
+        );
+        return Err(Fault::new(FaultKind::Protocol, detail));
+    }
+    let host = host.to_ascii_lowercase().into();
+    Ok(HostPort { host, port })
+}
+
+/// Asks a server which process it is.
+pub(crate) fn ask_run_id() -> Vec<u8> {
+    command(&[b"INFO", b"server"])
+}
+
+/// Reads the reply to [`ask_run_id`].
+pub(crate) fn read_run_id(reply: &Value) -> Option<String> {
+    InfoDict::new(&from_redis_value_ref::<String>(reply).ok()?).get("run_id")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reply(text: &str) -> Value {
+        redis::parse_redis_value(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_redirect_names_the_primary_in_every_spelling() {
+        let named = |target: &str| {
+            let moved = reply(&format!("-MOVED 7 {target}\r\n"));
+            read_member(&moved, "asked").map(|primary| primary.unwrap().to_string())
+        };
+        assert_eq!(named("10.0.0.1:7000").unwrap(), "10.0.0.1:7000");
+        assert_eq!(named("::1:7000").unwrap(), "[::1]:7000");
+        assert_eq!(named(":7000").unwrap(), "asked:7000");
+        assert_eq!(
+            named("Redis-1.example:7000").unwrap(),
+            "redis-1.example:7000"
+        );
+        for broken in ["?:7000", "host", "host:0", "host:70000", ""] {
+            assert_eq!(named(broken).unwrap_err().kind(), FaultKind::Protocol);
+        }
+    }
+
+    #[test]
+    fn the_source_of_a_migration_names_itself_and_never_the_target() {
+        for text in ["-ASK 7 10.0.0.2:7000\r\n", "$1\r\n1\r\n", "$0\r\n\r\n"] {
+            assert_eq!(read_member(&reply(text), "asked"), Ok(None));
+        }
+    }
+
+    #[test]
+    fn a_slot_map_without_an_endpoint_means_the_host_that_was_asked() {
+        let map = reply("*1\r\n*3\r\n:0\r\n:99\r\n*3\r\n$-1\r\n:7000\r\n$2\r\nid\r\n");
+        assert_eq!(
+            read_slots(&map, 99, "asked").unwrap().to_string(),
+            "asked:7000"
+        );
+        let unassigned = read_slots(&map, 100, "asked").unwrap_err();
+        assert_eq!(unassigned.kind(), FaultKind::NotServing);
+    }
+}

@@ -1,0 +1,311 @@
+//! Locks on a Sentinel service, on a cluster, and behind one address whose primary changes (P28 to P31).
+//! `soak::failover` checks histories under the same faults.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use quorumlock::{AcquireError, Client, Config, FaultKind, Node, NodeState, Report};
+use support::helpers::*;
+use support::{SentinelService, Server, ShardedCluster, primary_and_replica, replicate};
+
+/// So long that no failover happens unless a test asks for it.
+const NEVER: Duration = Duration::from_secs(600);
+const WAIT: Duration = Duration::from_secs(30);
+
+fn service() -> SentinelService {
+    SentinelService::start(&Server::builder(), NEVER)
+}
+
+/// A client with the default `ttl`, and a `restart_delay` that outlasts every test.
+fn default_client(url: &str) -> Client {
+    open(Config::new([url]).wait(WAIT))
+}
+
+fn finding(report: &Report, words: &str) -> bool {
+    report.findings.iter().any(|it| it.measured.contains(words))
+}
+
+async fn rejection(config: Config) -> String {
+    let error = open(config.wait(WAIT))
+        .lock("job")
+        .acquire()
+        .await
+        .unwrap_err();
+    assert!(matches!(error, AcquireError::Rejected(_)), "{error}");
+    error.to_string()
+}
+
+/// What the contract suite, which runs here only in the full tier, does not cover or covers slowly.
+async fn every_kind_of_lock_works(url: &str) {
+    // A waiter that is not notified looks again after a third of the TTL, which is longer than it waits.
+    let config = || {
+        Config::new([url])
+            .max_ttl(120_000 * MS)
+            .ttl(120_000 * MS)
+            .wait(WAIT)
+    };
+    let (one, other) = (open(config()), open(config()));
+    let held = one.lock("a}b{c").acquire().await.expect("a new set");
+    let status = other.status("a}b{c").await.expect("a status");
+    assert!(matches!(status.state, quorumlock::LockState::Held { .. }));
+    let first_token = held.fencing_token();
+    let release = async {
+        tokio::time::sleep(300 * MS).await;
+        held.release().await.expect("a release");
+    };
+    let waiting = other.lock("a}b{c");
+    let (next, ()) = tokio::join!(waiting.acquire(), release);
+    let next = next.expect("the release is announced");
+    assert!(next.fencing_token() > first_token);
+    next.extend().await.expect("an extension");
+
+    let mut readers = Vec::new();
+    for client in [&one, &other] {
+        readers.push(
+            client
+                .lock("read")
+                .shared()
+                .acquire()
+                .await
+                .expect("a reader"),
+        );
+    }
+    let writer = one.lock("read").try_acquire().await;
+    assert!(
+        matches!(writer, Err(AcquireError::Contended(_))),
+        "{writer:?}"
+    );
+
+    let listed = one.list("").await;
+    assert_eq!(listed.locks.len(), 2, "{listed:?}");
+    let report = one.check().await;
+    assert!(finding(&report, "a failover"), "{report}");
+}
+
+#[tokio::test]
+async fn sentinel_serves_every_kind_of_lock_and_names_wrong_settings_at_once() {
+    let service = service();
+    every_kind_of_lock_works(&service.url()).await;
+
+    let unknown = rejection(Config::new([service.url().replace("/main", "/other")])).await;
+    assert!(unknown.contains("no service named other"), "{unknown}");
+    let data_server = format!(
+        "redis+sentinel://127.0.0.1:{}/main",
+        service.servers[0].port()
+    );
+    let wrong = rejection(Config::new([data_server])).await;
+    assert!(wrong.contains("not a sentinel"), "{wrong}");
+    let wrong = rejection(Config::new([service.servers[0]
+        .url()
+        .replace("redis:", "redis+cluster:")]))
+    .await;
+    assert!(wrong.contains("not a member of a cluster"), "{wrong}");
+}
+
+#[tokio::test]
+async fn sentinels_and_data_servers_have_separate_credentials() {
+    let service = service();
+    for server in &service.servers {
+        server
+            .probe()
+            .command(&["ACL", "SETUSER", "locker", "on", ">data", "~*", "+@all"]);
+    }
+    for sentinel in &service.sentinels {
+        let rule = "+sentinel|get-master-addr-by-name";
+        sentinel
+            .probe()
+            .command(&["ACL", "SETUSER", "asker", "on", ">watch", rule]);
+        sentinel
+            .probe()
+            .command(&["ACL", "SETUSER", "default", ">unknown"]);
+    }
+    let node = || Node::url(service.url()).username("locker").password("data");
+    let refused = rejection(Config::default().node(node())).await;
+    assert!(refused.contains("sentinel_password"), "{refused}");
+    let node = node().sentinel_username("asker").sentinel_password("watch");
+    let client = open(Config::default().node(node).wait(WAIT));
+    assert!(
+        client
+            .lock("job")
+            .acquire()
+            .await
+            .expect("a lock")
+            .is_held()
+    );
+}
+
+#[tokio::test]
+async fn three_sentinel_services_form_a_quorum() {
+    let services = [(); 3].map(|()| service());
+    let client = open(Config::new(services.iter().map(SentinelService::url)).wait(WAIT));
+    let held = client.lock("job").acquire().await.expect("a new set");
+    services[0].servers[0].kill();
+    held.extend().await.expect("two of three services");
+    assert!(
+        client
+            .lock("other")
+            .acquire()
+            .await
+            .expect("a lock")
+            .is_held()
+    );
+}
+
+#[tokio::test]
+async fn a_planned_sentinel_failover_costs_no_held_lock_and_stops_new_ones() {
+    let service = service();
+    let (holder, other) = (
+        default_client(&service.url()),
+        default_client(&service.url()),
+    );
+    let held = holder.lock("job").acquire().await.expect("a new set");
+    service.fail_over();
+
+    // The holder has moved when the new primary has more time left than it had at the promotion.
+    let mut new_primary = service.servers[1].probe();
+    let expiry =
+        |probe: &mut support::Probe| Instant::now() + probe.pttl(key("job")).max(0) as u32 * MS;
+    let before = expiry(&mut new_primary);
+    let moved = support::eventually_async(WAIT, || expiry(&mut new_primary) > before + SLACK).await;
+    assert!(moved && held.is_held(), "{:?}", held.loss());
+
+    let refused = other
+        .lock("free")
+        .wait(500 * MS)
+        .acquire()
+        .await
+        .unwrap_err();
+    let fault = refused.attempt().and_then(|it| it.votes()[0].vote.fault());
+    assert_eq!(fault, Some(FaultKind::Restarting), "{refused}");
+    held.release().await.expect("a release on the new primary");
+}
+
+/// No client sees the other server as the primary, so only the replication id shows what happened.
+#[tokio::test]
+async fn a_primary_that_was_demoted_and_promoted_again_has_no_vote() {
+    let service = service();
+    let first = default_client(&service.url());
+    drop(first.lock("warm").acquire().await.expect("a new set"));
+    first.close().await.expect("nothing is held");
+    let [primary, replica] = &service.servers;
+    assert_eq!(primary.probe().command(&["SET", "sync", "1"]).error(), None);
+    assert!(support::eventually(WAIT, || replica
+        .probe()
+        .get("sync")
+        .is_some()));
+    replica.probe().command(&["REPLICAOF", "NO", "ONE"]);
+    replicate(primary, replica.port());
+    primary.probe().command(&["REPLICAOF", "NO", "ONE"]);
+
+    let later = default_client(&service.url());
+    let report = later.check().await;
+    assert!(
+        matches!(report.nodes[0].state, NodeState::Restarting { .. }),
+        "{report}"
+    );
+}
+
+#[tokio::test]
+async fn a_cluster_serves_every_kind_of_lock_and_check_sees_its_slots_move() {
+    let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
+    every_kind_of_lock_works(&cluster.url()).await;
+    for (server, slot) in cluster.servers.iter().zip(ShardedCluster::SLOTS) {
+        let mut probe = server.probe();
+        let in_slot = probe.command(&["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()]);
+        assert!(in_slot.int() > Some(0) && in_slot == probe.command(&["DBSIZE"]));
+        assert_eq!(
+            probe.commandstats("publish"),
+            0,
+            "a message to every member"
+        );
+    }
+
+    let client = default_client(&cluster.url());
+    let held = client.lock("job").acquire().await.expect("a lock");
+    let slot = ShardedCluster::SLOTS[0];
+    cluster.begin_migration(slot, 1);
+    let report = client.check().await;
+    assert!(finding(&report, "slot 2730 is being migrated"), "{report}");
+    cluster.finish_migration(slot, 1, Duration::ZERO);
+    let deadline = Instant::now() + WAIT;
+    while !finding(&client.check().await, "share the primary") {
+        assert!(Instant::now() < deadline, "{}", client.check().await);
+    }
+    held.extend().await.expect("the other two slots");
+    assert!(
+        client
+            .lock("other")
+            .acquire()
+            .await
+            .expect("a lock")
+            .is_held()
+    );
+}
+
+#[tokio::test]
+async fn the_death_of_a_cluster_primary_costs_no_held_lock_and_no_wait_of_its_own() {
+    let cluster = ShardedCluster::start(&Server::builder(), true, 1500 * MS);
+    let (holder, other) = (
+        default_client(&cluster.url()),
+        default_client(&cluster.url()),
+    );
+    let held = holder.lock("job").acquire().await.expect("a new set");
+    let slot = ShardedCluster::SLOTS[0];
+    cluster.servers[0].kill();
+    drop(
+        other
+            .lock("before the failover")
+            .acquire()
+            .await
+            .expect("two slots"),
+    );
+    cluster.await_new_owner(slot, 0);
+
+    // The wait is less than half of `restart_delay`.
+    drop(other.lock("after it").acquire().await.expect("two slots"));
+    held.extend().await.expect("an extension");
+    let refused = other.lock("job").try_acquire().await;
+    assert!(
+        matches!(refused, Err(AcquireError::Contended(_))),
+        "{refused:?}"
+    );
+}
+
+/// As behind a proxy or a DNS name: new connections reach the new primary, and old ones stay.
+#[tokio::test]
+async fn a_holder_follows_its_address_to_the_new_primary_within_one_extension() {
+    let [old, new] = primary_and_replica();
+    let leads_to = Arc::new(AtomicU16::new(old.port()));
+    let port = Arc::clone(&leads_to);
+    let config = Config::new(["redis://primary.invalid"])
+        .ttl(60_000 * MS)
+        .node_timeout(5_000 * MS);
+    let holder = open(config.wait(WAIT).connect_with(async move |_, _| {
+        tokio::net::TcpStream::connect(("127.0.0.1", port.load(SeqCst))).await
+    }));
+    let held = holder.lock("job").acquire().await.expect("a lock");
+    assert!(finding(&holder.check().await, "has 1 replica"));
+    assert!(support::eventually(WAIT, || new
+        .probe()
+        .get(key("job"))
+        .is_some()));
+    new.probe().command(&["REPLICAOF", "NO", "ONE"]);
+    leads_to.store(new.port(), SeqCst);
+
+    assert!(
+        held.extend().await.is_err(),
+        "the old primary has confirmed it"
+    );
+    let deadline = Instant::now() + WAIT;
+    while held.extend().await.is_err() {
+        assert!(
+            held.is_held() && Instant::now() < deadline,
+            "{:?}",
+            held.loss()
+        );
+        tokio::time::sleep(10 * MS).await;
+    }
+    held.release().await.expect("a release");
+    assert_eq!(new.probe().get(key("job")), None);
+}

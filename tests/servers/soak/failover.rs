@@ -1,0 +1,243 @@
+//! The soak's holds and its checker, while Sentinel and a cluster replace primaries and move slots.
+//!
+//! The full tier has 50 faults of each kind. The standard tier has one partition and one moved slot.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use quorumlock::Config;
+use support::helpers::*;
+use support::{SentinelService, Server, ShardedCluster, boot_nanos, eventually, full, pick};
+
+use super::history::{History, Notes};
+use super::linear::{Promise, check};
+use super::runs::Book;
+use super::worker::{MAX_TTL, NAME, TTL, hold, token};
+
+/// After so long without an answer, sentinels and cluster members replace a primary.
+const DOWN_AFTER: Duration = Duration::from_millis(1000);
+
+/// Clients that take one lock again and again, each on a thread of its own.
+struct Load {
+    book: Book,
+    stop: Arc<AtomicBool>,
+    grants: Arc<AtomicUsize>,
+    clients: Vec<JoinHandle<()>>,
+}
+
+fn config(url: String) -> Config {
+    patient([url], TTL).max_ttl(MAX_TTL).wait(TTL)
+}
+
+impl Load {
+    fn start(configs: impl IntoIterator<Item = Config>) -> Load {
+        let (book, stop) = (Book::new(), Arc::new(AtomicBool::new(false)));
+        let grants = Arc::new(AtomicUsize::new(0));
+        let client = |config| {
+            let (path, stop, grants): (PathBuf, _, _) = (book.path(), stop.clone(), grants.clone());
+            std::thread::spawn(move || block_on(contend(config, &path, &stop, &grants)))
+        };
+        let clients = configs.into_iter().map(client).collect();
+        let load = Load {
+            book,
+            stop,
+            grants,
+            clients,
+        };
+        load.await_grants();
+        load
+    }
+
+    fn of(url: &str) -> Load {
+        Load::start([(); 3].map(|()| config(url.to_owned())))
+    }
+
+    #[track_caller]
+    fn await_grants(&self) {
+        let enough = self.grants.load(SeqCst) + 20;
+        let granted = eventually(EVENTS_LIMIT, || self.grants.load(SeqCst) >= enough);
+        assert!(granted, "locks are no longer granted");
+    }
+
+    /// Lets the clients run until every node has its vote back, and then for some more grants.
+    fn outlast_the_failover(&self) {
+        // Two seconds for the witnesses, two for the handover, and three of `restart_delay`.
+        std::thread::sleep(7_000 * MS);
+        self.await_grants();
+    }
+
+    fn check(mut self) {
+        self.stop.store(true, SeqCst);
+        for client in self.clients.drain(..) {
+            client.join().expect("no panic");
+        }
+        let history = History::read(&self.book.path()).expect("a history");
+        eprintln!(
+            "{} grants, which ended {:?}",
+            self.grants.load(SeqCst),
+            history.ends
+        );
+        if let Err(violation) = check(&history.ops, Promise::Lock) {
+            panic!("{violation}");
+        }
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.stop.store(true, SeqCst);
+    }
+}
+
+async fn contend(config: Config, path: &Path, stop: &AtomicBool, grants: &AtomicUsize) {
+    let (lock, notes) = (open(config).lock(NAME), Notes::open(path).expect("a file"));
+    let mut dice = Dice::new();
+    while !stop.load(SeqCst) {
+        let asked = boot_nanos();
+        match lock.acquire().await {
+            Ok(guard) => {
+                notes.grant(token(&guard), asked, boot_nanos());
+                grants.fetch_add(1, SeqCst);
+                hold(guard, &notes, &mut dice).await;
+            }
+            Err(_) => tokio::time::sleep(10 * MS).await,
+        }
+    }
+}
+
+/// Runs `fault` 50 times under load, in the full tier only.
+fn fifty_times(url: &str, mut fault: impl FnMut(usize, &Load)) {
+    let load = Load::of(url);
+    for round in 0..50 {
+        fault(round, &load);
+    }
+    load.check();
+}
+
+fn skipped() -> bool {
+    if !full() {
+        eprintln!("runs only with QUORUMLOCK_FULL=1");
+    }
+    !full()
+}
+
+#[test]
+fn sentinel_with_the_old_primary_cut_off_together_with_a_client_and_a_sentinel() {
+    for _ in 0..pick(1, 50) {
+        let service = SentinelService::start(&Server::builder(), DOWN_AFTER);
+        let (announced, primary) = (service.announced_port(0), service.servers[0].port());
+        let sentinel = service.sentinels[0].port();
+        // This client reaches the others through proxies of its own, which go silent with the partition.
+        let others = [
+            &service.sentinels[1],
+            &service.sentinels[2],
+            &service.servers[1],
+        ];
+        let proxies = support::Proxy::in_front_of_all(others.map(Server::port));
+        let mut routes = vec![(announced, primary), (sentinel, sentinel)];
+        routes.extend(
+            others
+                .iter()
+                .zip(&proxies)
+                .map(|(server, proxy)| (server.port(), proxy.port())),
+        );
+        let cut_off = config(service.url()).connect_with(async move |_, port| {
+            let route = routes.iter().find(|route| route.0 == port);
+            let (_, port) = route.ok_or(io::ErrorKind::NotFound)?;
+            tokio::net::TcpStream::connect(("127.0.0.1", *port)).await
+        });
+        let load = Load::start([cut_off, config(service.url()), config(service.url())]);
+        service.partition();
+        proxies.iter().for_each(support::Proxy::blackhole);
+        service.await_primary(1);
+        let granted_there = || service.servers[1].probe().get(key(NAME)).is_some();
+        assert!(
+            eventually(EVENTS_LIMIT, || !granted_there())
+                && eventually(EVENTS_LIMIT, granted_there)
+        );
+        load.await_grants();
+        assert_eq!(service.named_by(0), 0, "the first sentinel was not cut off");
+        load.check();
+    }
+}
+
+#[test]
+fn sentinel_with_planned_failovers() {
+    if skipped() {
+        return;
+    }
+    let service = SentinelService::start(&Server::builder(), 5 * DOWN_AFTER);
+    fifty_times(&service.url(), |_, load| {
+        service.fail_over();
+        load.outlast_the_failover();
+    });
+}
+
+#[test]
+fn sentinel_with_crashed_primaries() {
+    if skipped() {
+        return;
+    }
+    for _ in 0..50 {
+        let service = SentinelService::start(&Server::builder(), DOWN_AFTER);
+        let load = Load::of(&service.url());
+        service.crash_primary();
+        load.await_grants();
+        load.check();
+    }
+}
+
+/// Each failover follows the last one as soon as the cluster allows, well within `restart_delay`.
+#[test]
+fn cluster_with_a_planned_failover_and_back() {
+    if skipped() {
+        return;
+    }
+    let cluster = ShardedCluster::start(&Server::builder(), true, 5 * DOWN_AFTER);
+    fifty_times(&cluster.url(), |round, load| {
+        let slot = ShardedCluster::SLOTS[round % 3];
+        cluster.fail_over(slot);
+        cluster.fail_over(slot);
+        load.await_grants();
+    });
+}
+
+#[test]
+fn cluster_with_crashed_primaries() {
+    if skipped() {
+        return;
+    }
+    let cluster = ShardedCluster::start(&Server::builder().aof(true), true, DOWN_AFTER);
+    fifty_times(&cluster.url(), |round, load| {
+        let slot = ShardedCluster::SLOTS[round % 3];
+        cluster.await_healthy();
+        let old = cluster.owner(slot).expect("a primary");
+        cluster.servers[old].kill();
+        cluster.await_new_owner(slot, old);
+        cluster.servers[old].restart_with_data();
+        load.await_grants();
+    });
+}
+
+/// With one slot as the only node, no other vote can hide a mistake.
+#[test]
+fn cluster_with_a_slot_moved_key_by_key() {
+    let cluster = ShardedCluster::start(&Server::builder(), false, 60 * DOWN_AFTER);
+    let slot = ShardedCluster::SLOTS[0];
+    let urls = [format!("{}?slots={slot}", cluster.url()), cluster.url()];
+    let mut target = 0;
+    for (prefix, url) in ["one:", "three:"].into_iter().zip(urls).take(pick(1, 2)) {
+        let load = Load::start([(); 3].map(|()| config(url.clone()).prefix(prefix)));
+        for _ in 0..pick(1, 25) {
+            target = (target + 1) % 3;
+            cluster.begin_migration(slot, target);
+            cluster.finish_migration(slot, target, 50 * MS);
+            load.await_grants();
+        }
+        load.check();
+    }
+}

@@ -1,0 +1,380 @@
+//! Real Redis deployments whose primaries change: a Sentinel service, and a cluster.
+
+use std::time::Duration;
+
+use crate::ports::ReservedPort;
+use crate::{Probe, Proxy, Reply, Server, ServerBuilder, eventually};
+
+/// How long a deployment may take to reach a state, on the busiest of machines.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// The name under which the sentinels monitor the primary.
+const SERVICE: &str = "main";
+
+#[track_caller]
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let reached = eventually(LIMIT, || {
+        let holds = condition();
+        if !holds {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        holds
+    });
+    assert!(reached, "timed out waiting until {what}");
+}
+
+#[track_caller]
+fn run(probe: &mut Probe, command: &str) -> Reply {
+    let reply = probe.command(&command.split(' ').collect::<Vec<_>>());
+    assert_eq!(reply.error(), None, "{command}");
+    reply
+}
+
+fn replication(server: &Server, field: &str) -> String {
+    let mut info = server.probe().info("replication");
+    info.remove(field).unwrap_or_default()
+}
+
+fn is_primary(server: &Server) -> bool {
+    server.pid().is_some() && replication(server, "role") == "master"
+}
+
+fn is_synced_replica(server: &Server) -> bool {
+    replication(server, "master_link_status") == "up"
+}
+
+/// A server that begins to replicate without delay.
+fn data_server(base: &ServerBuilder) -> ServerBuilder {
+    base.clone().args(["--repl-diskless-sync-delay", "0"])
+}
+
+/// Starts a primary and one replica that is in sync with it.
+pub fn primary_and_replica() -> [Server; 2] {
+    let servers = [(); 2].map(|()| data_server(&Server::builder()).start());
+    replicate(&servers[1], servers[0].port());
+    servers
+}
+
+/// Makes `replica` copy the server on `port`, and returns when it has done so.
+pub fn replicate(replica: &Server, port: u16) {
+    run(&mut replica.probe(), &format!("REPLICAOF 127.0.0.1 {port}"));
+    wait_until("the replica is in sync", || is_synced_replica(replica));
+}
+
+/// A primary, a replica and three sentinels.
+///
+/// The first server and the first sentinel are known to the others by the port of a proxy, so that they can
+/// be cut off.
+pub struct SentinelService {
+    pub servers: [Server; 2],
+    pub sentinels: Vec<Server>,
+    before_first_server: Proxy,
+    before_first_sentinel: Proxy,
+}
+
+impl SentinelService {
+    /// Sentinels that fail over when the primary has not answered for `down_after`.
+    pub fn start(base: &ServerBuilder, down_after: Duration) -> Self {
+        let servers = [(); 2].map(|()| data_server(base).start());
+        let before_first_server = Proxy::in_front_of(servers[0].port());
+        let announced = before_first_server.port();
+        run(
+            &mut servers[0].probe(),
+            &format!("CONFIG SET replica-announce-port {announced}"),
+        );
+        replicate(&servers[1], announced);
+
+        let ports = [(); 3].map(|()| ReservedPort::any().expect("a port for a sentinel"));
+        let before_first_sentinel = Proxy::in_front_of(ports[0].number());
+        let known_as = [
+            before_first_sentinel.port(),
+            ports[1].number(),
+            ports[2].number(),
+        ];
+        let id = |index: usize| index.to_string().repeat(40);
+        let sentinel = |index: usize| {
+            for server in &servers {
+                run(
+                    &mut server.probe(),
+                    &format!("ACL SETUSER s{index} on >pw ~* &* +@all"),
+                );
+            }
+            let mut config = format!(
+                "sentinel myid {}\nsentinel announce-port {}\n\
+                 sentinel monitor {SERVICE} 127.0.0.1 {announced} 2\n\
+                 sentinel auth-user {SERVICE} s{index}\nsentinel auth-pass {SERVICE} pw\n\
+                 sentinel down-after-milliseconds {SERVICE} {}\nsentinel failover-timeout {SERVICE} 3000\n",
+                id(index),
+                known_as[index],
+                down_after.as_millis(),
+            );
+            // They would find each other within two seconds anyway.
+            for other in (0..3).filter(|other| *other != index) {
+                let (port, id) = (known_as[other], id(other));
+                config += &format!("sentinel known-sentinel {SERVICE} 127.0.0.1 {port} {id}\n");
+            }
+            Server::builder()
+                .sentinel(config)
+                .port(ports[index].number())
+                .start()
+        };
+        let sentinels = (0..3).map(sentinel).collect();
+        SentinelService {
+            servers,
+            sentinels,
+            before_first_server,
+            before_first_sentinel,
+        }
+    }
+
+    pub fn url(&self) -> String {
+        format!("redis+sentinel://{}/{SERVICE}", hosts(&self.sentinels))
+    }
+
+    /// The port under which the sentinels know a server.
+    pub fn announced_port(&self, server: usize) -> u16 {
+        [self.before_first_server.port(), self.servers[1].port()][server]
+    }
+
+    /// The server that this sentinel names as the primary.
+    pub fn named_by(&self, sentinel: usize) -> usize {
+        let question = format!("SENTINEL GET-MASTER-ADDR-BY-NAME {SERVICE}");
+        let address = run(&mut self.sentinels[sentinel].probe(), &question);
+        let port = address.items().and_then(|parts| parts[1].text());
+        usize::from(port != Some(self.announced_port(0).to_string()))
+    }
+
+    /// Waits until the last two sentinels, a majority, name `server`.
+    pub fn await_primary(&self, server: usize) {
+        wait_until("the sentinels name the new primary", || {
+            (1..3).all(|sentinel| self.named_by(sentinel) == server)
+        });
+    }
+
+    /// Waits until every sentinel could promote the replica, and returns the primary.
+    pub fn await_healthy(&self) -> usize {
+        let knows_replica = |sentinel: &Server| {
+            let replicas = run(
+                &mut sentinel.probe(),
+                &format!("SENTINEL REPLICAS {SERVICE}"),
+            );
+            replicas.items().unwrap_or_default().iter().any(|replica| {
+                let fields = replica.items().unwrap_or_default().iter();
+                let fields: Vec<_> = fields.filter_map(Reply::text).collect();
+                let has = |name, value| fields.chunks(2).any(|pair| pair == [name, value]);
+                has("flags", "slave") && has("master-link-status", "ok")
+            })
+        };
+        wait_until("the service is healthy", || {
+            let primary = self.named_by(0);
+            (1..3).all(|sentinel| self.named_by(sentinel) == primary)
+                && is_synced_replica(&self.servers[1 - primary])
+                && self.sentinels.iter().all(knows_replica)
+        });
+        self.named_by(0)
+    }
+
+    /// `SENTINEL FAILOVER`. It returns while the old primary still accepts writes.
+    pub fn fail_over(&self) {
+        let old = self.await_healthy();
+        wait_until("a failover begins", || {
+            let reply = self.sentinels[1]
+                .probe()
+                .command(&["SENTINEL", "FAILOVER", SERVICE]);
+            reply.error().is_none()
+        });
+        self.await_primary(1 - old);
+    }
+
+    /// Kills the primary, and returns when the sentinels have replaced it.
+    pub fn crash_primary(&self) {
+        let old = self.await_healthy();
+        self.servers[old].kill();
+        self.await_primary(1 - old);
+    }
+
+    /// Cuts the first server and the first sentinel off from the others. Both keep their own ports, and that
+    /// sentinel goes on naming that server.
+    pub fn partition(&self) {
+        assert_eq!(
+            self.await_healthy(),
+            0,
+            "only the first server can be cut off"
+        );
+        // It can still reach the other sentinels, and must not win their votes for a failover.
+        run(
+            &mut self.sentinels[0].probe(),
+            &format!("SENTINEL SET {SERVICE} quorum 9"),
+        );
+        // Without its account it would fall back to the default user, so the account stays and may do nothing.
+        run(&mut self.servers[1].probe(), "ACL SETUSER s0 -@all");
+        run(&mut self.servers[1].probe(), "CLIENT KILL USER s0");
+        for proxy in [&self.before_first_server, &self.before_first_sentinel] {
+            proxy.refuse();
+            proxy.reset();
+        }
+    }
+}
+
+fn hosts(servers: &[Server]) -> String {
+    let host = |server: &Server| format!("127.0.0.1:{}", server.port());
+    servers.iter().map(host).collect::<Vec<_>>().join(",")
+}
+
+/// A cluster of three shards with equal ranges. The first three servers begin as their primaries.
+pub struct ShardedCluster {
+    pub servers: Vec<Server>,
+    _bus_ports: Vec<ReservedPort>,
+}
+
+impl ShardedCluster {
+    /// The slots that a client uses by default.
+    pub const SLOTS: [u16; 3] = [2730, 8192, 13_653];
+
+    /// With `replicas`, server `i + 3` is the replica of server `i`.
+    pub fn start(base: &ServerBuilder, replicas: bool, node_timeout: Duration) -> Self {
+        let count = if replicas { 6 } else { 3 };
+        let bus_port = |_| ReservedPort::any().expect("a port for the cluster bus");
+        let bus_ports: Vec<_> = (0..count).map(bus_port).collect();
+        let start = |bus: &ReservedPort| {
+            let options = format!(
+                "--cluster-enabled yes --cluster-port {} --cluster-node-timeout {} \
+                 --cluster-replica-validity-factor 0 --cluster-allow-replica-migration no",
+                bus.number(),
+                node_timeout.as_millis()
+            );
+            data_server(base).args(options.split(' ')).start()
+        };
+        let servers: Vec<_> = bus_ports.iter().map(start).collect();
+        for (index, range) in ["0 5460", "5461 10922", "10923 16383"].iter().enumerate() {
+            let mut probe = servers[index].probe();
+            run(
+                &mut probe,
+                &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1),
+            );
+            run(&mut probe, &format!("CLUSTER ADDSLOTSRANGE {range}"));
+        }
+        for (index, server) in servers.iter().enumerate() {
+            for (other, bus) in servers.iter().zip(&bus_ports).take(index) {
+                let meet = format!("CLUSTER MEET 127.0.0.1 {} {}", other.port(), bus.number());
+                run(&mut server.probe(), &meet);
+            }
+        }
+        for (replica, primary) in servers[3..].iter().zip(&servers) {
+            wait_until("a replica knows its primary", || {
+                let reply = replica
+                    .probe()
+                    .command(&["CLUSTER", "REPLICATE", &id(primary)]);
+                reply.error().is_none()
+            });
+        }
+        let cluster = ShardedCluster {
+            servers,
+            _bus_ports: bus_ports,
+        };
+        cluster.await_healthy();
+        cluster
+    }
+
+    /// The URL with the first three servers as witnesses.
+    pub fn url(&self) -> String {
+        format!("redis+cluster://{}", hosts(&self.servers[..3]))
+    }
+
+    /// Whether every running server says that the cluster is up.
+    pub fn is_up(&self) -> bool {
+        self.running().all(|server| {
+            let info = run(&mut server.probe(), "CLUSTER INFO").text();
+            info.is_some_and(|info| info.contains("cluster_state:ok"))
+        })
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Server> {
+        self.servers.iter().filter(|server| server.pid().is_some())
+    }
+
+    /// Waits until the cluster is up, and all servers know every replica, which is in sync.
+    pub fn await_healthy(&self) {
+        let knows_all = |server: &Server| {
+            let nodes = run(&mut server.probe(), "CLUSTER NODES")
+                .text()
+                .unwrap_or_default();
+            nodes.matches("slave").count() == self.servers.len() - 3 && !nodes.contains("fail")
+        };
+        wait_until("the cluster is healthy", || {
+            let ready =
+                |server| knows_all(server) && (is_primary(server) || is_synced_replica(server));
+            self.is_up() && self.servers.iter().all(ready)
+        });
+    }
+
+    /// The running primary that claims `slot`, if there is one.
+    pub fn owner(&self, slot: u16) -> Option<usize> {
+        let covers = |range: &str| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))
+        };
+        self.servers.iter().position(|server| {
+            is_primary(server) && {
+                let nodes = run(&mut server.probe(), "CLUSTER NODES")
+                    .text()
+                    .unwrap_or_default();
+                let own = nodes.lines().find(|line| line.contains("myself"));
+                own.is_some_and(|line| line.split(' ').skip(8).any(covers))
+            }
+        })
+    }
+
+    /// Waits until another server than `old` owns `slot` and the cluster is up.
+    pub fn await_new_owner(&self, slot: u16, old: usize) {
+        wait_until("the slot has a new primary", || {
+            self.owner(slot).is_some_and(|owner| owner != old) && self.is_up()
+        });
+    }
+
+    /// `CLUSTER FAILOVER` on the replica of the shard with `slot`.
+    pub fn fail_over(&self, slot: u16) {
+        self.await_healthy();
+        let old = self.owner(slot).expect("a primary");
+        run(&mut self.servers[(old + 3) % 6].probe(), "CLUSTER FAILOVER");
+        self.await_new_owner(slot, old);
+    }
+
+    /// Marks `slot` as migrating to the primary `target`, and moves nothing yet.
+    pub fn begin_migration(&self, slot: u16, target: usize) {
+        let source = &self.servers[self.owner(slot).expect("a primary")];
+        let target = &self.servers[target];
+        run(
+            &mut target.probe(),
+            &format!("CLUSTER SETSLOT {slot} IMPORTING {}", id(source)),
+        );
+        run(
+            &mut source.probe(),
+            &format!("CLUSTER SETSLOT {slot} MIGRATING {}", id(target)),
+        );
+    }
+
+    /// Moves the keys of `slot` one by one, with a pause after each, and then gives `target` the slot.
+    pub fn finish_migration(&self, slot: u16, target: usize, pause: Duration) {
+        let mut source = self.servers[self.owner(slot).expect("a primary")].probe();
+        let target = &self.servers[target];
+        let port = target.port().to_string();
+        loop {
+            let keys = run(&mut source, &format!("CLUSTER GETKEYSINSLOT {slot} 1"));
+            let Some(key) = keys.items().and_then(|keys| keys.first()?.text()) else {
+                break;
+            };
+            let moved = source.command(&["MIGRATE", "127.0.0.1", &port, &key, "0", "5000"]);
+            assert_eq!(moved.error(), None);
+            std::thread::sleep(pause);
+        }
+        let assign = format!("CLUSTER SETSLOT {slot} NODE {}", id(target));
+        run(&mut target.probe(), &assign);
+        run(&mut source, &assign);
+    }
+}
+
+fn id(server: &Server) -> String {
+    let id = run(&mut server.probe(), "CLUSTER MYID").text();
+    id.expect("the id of a member")
+}
