@@ -99,6 +99,9 @@ impl Hub {
         self.exchange(now);
         self.engine.handle_timeout(now);
         self.exchange(now);
+        if self.engine.holds_a_lock() {
+            self.nodes.iter_mut().for_each(Connection::on_lock_held);
+        }
         !self.engine.is_over()
     }
 

@@ -18,6 +18,9 @@ pub(super) struct Liveness {
     resumed: Instant,
     /// Whether the server was last reported as silent.
     silent: bool,
+    /// Whether nothing has arrived since a request ended an idle time. A proxy may then have dropped the
+    /// connection without notice. TCP keepalive does not show that, since the proxy answers it.
+    after_idle: bool,
 }
 
 /// What the passing of time has changed.
@@ -33,6 +36,9 @@ pub(super) enum Verdict {
 /// long reply takes time on a slow network.
 const STALL_FACTOR: u32 = 10;
 
+/// A connection that was unused for this long may have been dropped.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
 impl Liveness {
     pub(super) fn new(node_timeout: Duration) -> Self {
         Liveness {
@@ -41,6 +47,7 @@ impl Liveness {
             rtt: Duration::ZERO,
             resumed: Instant::from_nanos(0),
             silent: false,
+            after_idle: false,
         }
     }
 
@@ -49,7 +56,20 @@ impl Liveness {
     }
 
     pub(super) fn on_disconnected(&mut self) {
-        self.silent = false;
+        (self.silent, self.after_idle) = (false, false);
+    }
+
+    /// A request is sent while no other is in flight.
+    pub(super) fn on_request_while_idle(&mut self, now: Instant) {
+        self.after_idle = now.since(self.heard) >= IDLE_AFTER;
+    }
+
+    /// Marks the fault that ends a connection if the idle time before may be its only cause.
+    pub(super) fn explain(&self, why: Fault) -> Fault {
+        match self.after_idle && why.is_silence() {
+            true => why.after_idle(),
+            false => why,
+        }
     }
 
     /// The server has sent something, which this process has noticed `late` or in time. Returns whether the
@@ -58,7 +78,7 @@ impl Liveness {
         if late {
             self.resumed = now;
         }
-        self.heard = now;
+        (self.heard, self.after_idle) = (now, false);
         mem::take(&mut self.silent)
     }
 
@@ -90,7 +110,7 @@ impl Liveness {
         let silence = now.since(sent.max(self.heard));
         if silence < self.timeout() {
             Verdict::Unchanged
-        } else if peers_heard > sent || silence >= self.longest_silence() {
+        } else if self.after_idle || peers_heard > sent || silence >= self.longest_silence() {
             Verdict::Dead
         } else if mem::replace(&mut self.silent, true) {
             Verdict::Unchanged
@@ -120,7 +140,12 @@ impl Liveness {
 
     /// The silence after which a server counts as unresponsive.
     fn timeout(&self) -> Duration {
-        self.node_timeout.max(self.rtt.saturating_mul(2))
+        // This ends before the round does, so that the caller learns that a new connection is worth a try.
+        let limit = match self.after_idle {
+            true => self.node_timeout - self.node_timeout / 16,
+            false => self.node_timeout,
+        };
+        limit.max(self.rtt.saturating_mul(2))
     }
 
     /// The silence that ends a connection while the other nodes are silent too. It is longer because the

@@ -27,10 +27,8 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-
 use self::address_check::AddressCheck;
+use self::backoff::Backoff;
 use self::batched::BatchedChannel;
 use self::channel::Channel;
 use self::liveness::{Liveness, Verdict};
@@ -44,6 +42,7 @@ use crate::proto::{
 use crate::store::redis::{Keyspace, RedisChannel};
 
 mod address_check;
+mod backoff;
 mod batched;
 mod channel;
 mod failover;
@@ -97,9 +96,7 @@ pub(crate) struct Connection {
     last_fault: Fault,
     /// Whether the last attempt to connect has failed.
     down: bool,
-    /// How many connections in a row have failed or ended early.
-    failures: u32,
-    jitter: StdRng,
+    backoff: Backoff,
     liveness: Liveness,
     witnesses: Option<Witnesses>,
     address_check: AddressCheck,
@@ -129,10 +126,6 @@ enum State {
 /// A connection that has lasted this long is replaced without a pause.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The first pause between two attempts. It doubles with each failure.
-const MIN_BACKOFF: Duration = Duration::from_millis(25);
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
-
 impl Connection {
     /// A node that is to be connected to at once.
     pub(crate) fn new(settings: Settings, now: Instant) -> Self {
@@ -142,8 +135,7 @@ impl Connection {
             must_connect: false,
             last_fault: Fault::new(FaultKind::Timeout, "no connection yet"),
             down: false,
-            failures: 0,
-            jitter: StdRng::seed_from_u64(settings.seed),
+            backoff: Backoff::new(settings.seed, now),
             liveness: Liveness::new(settings.node_timeout),
             witnesses: (settings.witnesses.as_ref())
                 .map(|it| Witnesses::new(&it.names, it.handover)),
@@ -185,6 +177,7 @@ impl Connection {
     }
 
     fn open(&mut self, now: Instant) {
+        self.backoff.on_attempt(now);
         let until = now.after(self.connect_timeout());
         self.must_connect = self.witnesses.as_mut().is_none_or(|it| it.choose(now));
         self.state = match self.must_connect {
@@ -226,6 +219,7 @@ impl Connection {
             }
             self.state = State::Ready { since: now };
             self.down = false;
+            self.backoff.on_ready(now);
             self.pending_releases.start();
             self.send_backlog(now);
             for Request { id, op } in mem::take(&mut self.admin_queue) {
@@ -258,13 +252,14 @@ impl Connection {
 
     /// Goes on to the next connection, at once or after a pause.
     fn reconnect(&mut self, why: Fault, now: Instant) {
+        let why = self.liveness.explain(why);
         let closed = self.close_channel(&why, now);
         match (self.state, closed) {
             (State::Ready { since }, _) => {
                 self.last_fault = why.clone();
                 self.events.push_back(Event::Disconnected(why));
                 if now.since(since) >= STABLE_AFTER {
-                    self.failures = 0;
+                    self.backoff.reset();
                     return self.open(now);
                 }
             }
@@ -282,13 +277,29 @@ impl Connection {
             }
             (State::Backoff { .. }, _) => {}
         }
-        let pause = MIN_BACKOFF.saturating_mul(1 << self.failures.min(8));
-        let pause = (pause.min(MAX_BACKOFF)).mul_f64(self.jitter.random_range(0.5..=1.0));
-        self.failures = self.failures.saturating_add(1);
         self.must_connect = false;
-        self.state = State::Backoff {
-            until: now.after(pause),
-        };
+        let why = &self.last_fault;
+        let login_refused = self.down && why.kind() == FaultKind::Auth && why.is_permanent();
+        let until = self.backoff.pause(login_refused, now);
+        self.state = State::Backoff { until };
+    }
+
+    /// The client holds a lock, so a pause after a refused login is no longer than any other.
+    pub(crate) fn on_lock_held(&mut self) {
+        if let State::Backoff { until } = &mut self.state {
+            *until = self.backoff.take_urgent_end().unwrap_or(*until);
+        }
+    }
+
+    /// When an attempt that has had no answer is started over, within its time limit.
+    fn restart_due(&self) -> Option<Instant> {
+        self.backoff.restart_due(self.liveness.heard())
+    }
+
+    fn restart_attempt(&mut self, now: Instant) {
+        self.backoff.on_attempt(now);
+        self.channel = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
+        (self.must_close, self.must_connect) = (true, true);
     }
 
     /// Replaces the channel and returns the old one. Requests in flight fail, and releases stay pending.
@@ -305,7 +316,8 @@ impl Connection {
             let id = match work {
                 Work::Request(id, _) => Some(id),
                 Work::Release(mut release) => {
-                    let id = release.id.take();
+                    // If only the old connection was at fault, the next one brings the reply in a moment.
+                    let id = release.id.take_if(|_| !why.is_after_idle());
                     self.pending_releases.push(release, now);
                     id
                 }
@@ -341,8 +353,9 @@ impl Connection {
     /// When [`Connection::handle_timeout`] must be called.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Backoff { until } | State::Locating { until } | State::Opening { until } => {
-                Some(until)
+            State::Backoff { until } | State::Locating { until } => Some(until),
+            State::Opening { until } => {
+                Some(self.restart_due().map_or(until, |due| due.min(until)))
             }
             State::Ready { .. } => {
                 let silence = self.liveness.next_timeout(self.channel.oldest_sent());
@@ -363,6 +376,9 @@ impl Connection {
             State::Backoff { until } if until <= now => self.open(now),
             State::Locating { until } | State::Opening { until } if until <= now => {
                 self.abort(self.connect_timed_out(now), now);
+            }
+            State::Opening { .. } if self.restart_due().is_some_and(|due| due <= now) => {
+                self.restart_attempt(now);
             }
             State::Ready { .. } => {
                 if self

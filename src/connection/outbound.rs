@@ -22,6 +22,11 @@ impl Connection {
     /// requests fail, and releases are reported as failed but stay pending.
     pub(crate) fn request(&mut self, request: Request, now: Instant) {
         let Request { id, op } = request;
+        // An extension is repeated until its deadline anyway, but a caller waits for each of these.
+        let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_));
+        if is_awaited && self.is_ready() && self.is_idle() {
+            self.liveness.on_request_while_idle(now);
+        }
         match op {
             Op::Release { key, owner, until } => {
                 let release = PendingRelease {

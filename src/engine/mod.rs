@@ -247,6 +247,10 @@ impl Engine {
         !self.parts.scheduler.has_releases()
     }
 
+    pub(crate) fn holds_a_lock(&self) -> bool {
+        self.parts.leases > 0
+    }
+
     /// Whether the client is closed and all of its releases have been answered.
     pub(crate) fn is_over(&self) -> bool {
         self.parts.shutdown.is_complete()

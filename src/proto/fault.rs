@@ -148,6 +148,8 @@ pub struct Fault {
     detail: Option<Arc<str>>,
     /// It may pass, whatever its kind says.
     passes: bool,
+    /// Whether it hit the first request after an idle time, so that a new connection may well work.
+    after_idle: bool,
 }
 
 impl Fault {
@@ -159,6 +161,7 @@ impl Fault {
             kind,
             detail: (!short.is_empty()).then(|| short.into()),
             passes: false,
+            after_idle: false,
         }
     }
 
@@ -171,6 +174,16 @@ impl Fault {
     /// Whether the next try will fare no better.
     pub(crate) fn is_permanent(&self) -> bool {
         self.kind.is_permanent() && !self.passes
+    }
+
+    /// Marks it as the fate of the first request after an idle time.
+    pub(crate) fn after_idle(self) -> Self {
+        let after_idle = true;
+        Fault { after_idle, ..self }
+    }
+
+    pub(crate) fn is_after_idle(&self) -> bool {
+        self.after_idle
     }
 
     /// What class of failure it is.

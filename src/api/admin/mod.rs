@@ -158,6 +158,18 @@ impl Client {
     /// # Errors
     /// The node did not answer, or answered with an error.
     async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
+        // A forced release that was carried out would free the next holder's lock the second time.
+        let is_repeatable = !matches!(admin_op, AdminOp::ForceRelease(_));
+        match self.ask_once(node, admin_op.clone()).await {
+            // A proxy may have dropped the idle connection.
+            Err(fault) if fault.is_after_idle() && is_repeatable => {
+                self.ask_once(node, admin_op).await
+            }
+            reply => reply,
+        }
+    }
+
+    async fn ask_once(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
         let unusable =
             |error: AcquireError| Fault::new(FaultKind::ConnectionLost, error.to_string());
         let nodes = Broadcaster::start(self.core()).map_err(unusable)?;

@@ -17,7 +17,7 @@ use crate::clock::{Clock, Instant};
 use crate::engine::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, Spec, WaiterId,
 };
-use crate::error::{AcquireError, Attempt, Headline, Loss, RunError};
+use crate::error::{AcquireError, Attempt, Headline, Loss, RunError, Vote};
 use crate::quorum::Wait;
 
 impl Lock {
@@ -39,22 +39,30 @@ impl Lock {
             validity = Empty,
         );
         let mut on_cancel = CancelRecorder(Some(&span));
-        let outcome = match &self.target {
-            Target::One(part) => 'one: {
-                let call = match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
-                    Ok(call) => call,
-                    Err(error) => break 'one Err(error),
-                };
-                call.await.map(|acquired| part.guard(acquired, &span))
+        let mut may_repeat = wait == Wait::For(Duration::ZERO);
+        let outcome = loop {
+            let outcome = match &self.target {
+                Target::One(part) => 'one: {
+                    let call = match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
+                        Ok(call) => call,
+                        Err(error) => break 'one Err(error),
+                    };
+                    call.await.map(|acquired| part.guard(acquired, &span))
+                }
+                // Boxed, so that the future of a plain lock stays small.
+                Target::All(parts) => {
+                    Box::pin(all::acquire(parts, &self.overrides, wait).instrument(span.clone()))
+                        .await
+                }
+                Target::Any(pool) => {
+                    Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone()))
+                        .await
+                }
+                Target::Invalid(error) => Err(error.clone().into()),
+            };
+            if !std::mem::take(&mut may_repeat) || !met_dropped_connection(&outcome) {
+                break outcome;
             }
-            // Boxed, so that the future of a plain lock stays small.
-            Target::All(parts) => {
-                Box::pin(all::acquire(parts, &self.overrides, wait).instrument(span.clone())).await
-            }
-            Target::Any(pool) => {
-                Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone())).await
-            }
-            Target::Invalid(error) => Err(error.clone().into()),
         };
         let outcome = match (outcome, &self.options) {
             (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
@@ -74,6 +82,16 @@ impl Lock {
         }
         outcome
     }
+}
+
+/// Whether a try failed on connections that a proxy may have dropped while they were idle. That says nothing about
+/// the nodes, so it does not count as the caller's one try.
+fn met_dropped_connection(outcome: &Result<Guard, AcquireError>) -> bool {
+    let Err(AcquireError::Unavailable(attempt)) = outcome else {
+        return false;
+    };
+    let mut votes = attempt.votes().iter();
+    votes.any(|node| matches!(&node.vote, Vote::Failed(fault) if fault.is_after_idle()))
 }
 
 /// A lock may be lost on its way to the caller.

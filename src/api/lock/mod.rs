@@ -309,7 +309,8 @@ impl Lock {
     ///
     /// # Errors
     /// As for [`Lock::acquire`], within `node_timeout`; while the client still connects, within 2 s or twice
-    /// `node_timeout`, whichever is longer.
+    /// `node_timeout`, whichever is longer. If the connections were idle and do not answer, the try is repeated once
+    /// over new ones, since a proxy may have dropped them.
     ///
     /// # Cancel safety
     /// As for [`Lock::acquire`].

@@ -67,7 +67,7 @@ fn what_was_granted_counts_only_if_the_marker_was_seen() {
 #[test]
 fn what_was_in_flight_fails_and_releases_are_owed() {
     let mut bench = Bench::ready();
-    bench.wait(Duration::from_secs(1));
+    bench.keep_busy(Duration::from_secs(1));
     let until = bench.now.after(10 * TIMEOUT);
     bench.ask(1, grant());
     bench.ask(2, release(until));
@@ -304,7 +304,7 @@ fn grant_is_not_resent_behind_its_own_unsent_release() {
 #[test]
 fn a_connection_ends_where_the_data_has_moved() {
     let mut bench = Bench::ready();
-    bench.wait(2 * TIMEOUT);
+    bench.keep_busy(2 * TIMEOUT);
     bench.ask(1, grant());
     bench.commands();
     bench.says(&format!("{TIME}-MOVED 1 a:1\r\n-MOVED 2 a:1\r\n"));
@@ -334,7 +334,7 @@ fn a_silent_node_gets_releases_only() {
 #[test]
 fn a_silent_connection_is_given_up_and_sooner_where_others_answer() {
     let mut bench = Bench::ready();
-    bench.wait(2 * TIMEOUT);
+    bench.keep_busy(2 * TIMEOUT);
     bench.ask(1, grant());
     bench.wait(TIMEOUT);
     bench.wait(TIMEOUT - MS);

@@ -16,6 +16,7 @@ mod batches;
 mod failing;
 mod failover_model;
 mod login;
+mod proxies;
 #[cfg(unix)]
 mod real;
 mod serving;
@@ -120,6 +121,12 @@ impl Bench {
     fn wait(&mut self, span: Duration) {
         self.now = self.now.after(span);
         self.node.handle_timeout(self.now, self.peers);
+    }
+
+    /// Lets time pass on a connection that is in use until the end of it.
+    fn keep_busy(&mut self, span: Duration) {
+        self.wait(span);
+        self.node.liveness.on_input(false, self.now);
     }
 
     fn hang_up(&mut self) {

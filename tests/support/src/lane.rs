@@ -206,6 +206,11 @@ impl Link {
         self.sprung = None;
     }
 
+    /// Swallows everything from now on.
+    pub(super) fn forget(&mut self) {
+        self.deaf = true;
+    }
+
     /// Ends both sides at once; the client's with RST.
     pub(super) fn reset(&self) {
         reset(&self.client);

@@ -19,6 +19,7 @@ pub(super) enum Order {
     Heal,
     Delay(Duration),
     Blackhole,
+    Forget,
     HoldRequests,
     HoldReplies,
     CloseListener,
@@ -169,6 +170,7 @@ impl Engine {
                     self.faults.blackhole = true;
                     self.links.iter_mut().for_each(Link::swallow_queued);
                 }
+                Order::Forget => self.links.iter_mut().for_each(Link::forget),
                 Order::HoldRequests => self.faults.hold_requests = true,
                 Order::HoldReplies => self.faults.hold_replies = true,
                 Order::CloseListener => {

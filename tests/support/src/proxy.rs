@@ -105,6 +105,11 @@ impl Proxy {
         self.order(Order::Blackhole);
     }
 
+    /// Leaves the open connections open and mute, as a load balancer does with idle ones. New ones are served.
+    pub fn forget_connections(&self) {
+        self.order(Order::Forget);
+    }
+
     /// Refuses new connections and resets those that are open, as if the server had stopped.
     pub fn refuse(&self) {
         self.turn_away();

@@ -1,0 +1,92 @@
+//! When the next attempt to connect begins, and when one that shows no sign of life is started over.
+
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::clock::Instant;
+
+/// The first pause between two attempts. It doubles with each failure.
+const MIN_PAUSE: Duration = Duration::from_millis(25);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+
+/// The same after a refused login. Providers ban addresses that fail to log in too often.
+const MIN_LOGIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
+
+/// An attempt is started over after this time, or after this many times the duration of the last handshake.
+const MIN_RESTART: Duration = Duration::from_millis(400);
+const RESTART_FACTOR: u32 = 8;
+
+/// The pacing of one node's connection attempts.
+pub(super) struct Backoff {
+    jitter: StdRng,
+    /// How many connections in a row have failed or ended early.
+    failures: u32,
+    /// How many logins were refused since the last one that was accepted.
+    refusals: u32,
+    /// The end of the present pause for a client that holds a lock, if that is sooner.
+    urgent_until: Option<Instant>,
+    /// When the present attempt began, or was last started over.
+    started: Instant,
+    /// How long the last successful attempt took.
+    handshake: Option<Duration>,
+}
+
+impl Backoff {
+    pub(super) fn new(seed: u64, now: Instant) -> Self {
+        Backoff {
+            jitter: StdRng::seed_from_u64(seed),
+            failures: 0,
+            refusals: 0,
+            urgent_until: None,
+            started: now,
+            handshake: None,
+        }
+    }
+
+    pub(super) fn on_attempt(&mut self, now: Instant) {
+        (self.started, self.urgent_until) = (now, None);
+    }
+
+    pub(super) fn on_ready(&mut self, now: Instant) {
+        (self.handshake, self.refusals) = (Some(now.since(self.started)), 0);
+    }
+
+    /// A connection that had lasted for a while has ended.
+    pub(super) fn reset(&mut self) {
+        self.failures = 0;
+    }
+
+    /// Counts a failure, and returns the end of the pause that follows it.
+    pub(super) fn pause(&mut self, login_refused: bool, now: Instant) -> Instant {
+        let share = self.jitter.random_range(0.5..=1.0);
+        let after = |min: Duration, max: Duration, count: &mut u32| {
+            let pause = min.saturating_mul(1 << (*count).min(8)).min(max);
+            *count = count.saturating_add(1);
+            now.after(pause.mul_f64(share))
+        };
+        let until = after(MIN_PAUSE, MAX_PAUSE, &mut self.failures);
+        if !login_refused {
+            return until;
+        }
+        self.urgent_until = Some(until);
+        after(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE, &mut self.refusals)
+    }
+
+    /// The earlier end of a pause after a refused login, for a client whose lock may depend on this node.
+    pub(super) fn take_urgent_end(&mut self) -> Option<Instant> {
+        self.urgent_until.take()
+    }
+
+    /// When the present attempt should be started over, if the server has sent nothing since `heard`.
+    ///
+    /// An attempt that began during an outage may never complete, because a proxy accepted it and lost it, while a
+    /// new one would succeed at once. Every second attempt gets its full time, in case connecting has become slow.
+    pub(super) fn restart_due(&self, heard: Instant) -> Option<Instant> {
+        let patience = self.handshake?.saturating_mul(RESTART_FACTOR);
+        let applies = heard <= self.started && self.failures.is_multiple_of(2);
+        applies.then(|| self.started.after(patience.max(MIN_RESTART)))
+    }
+}
