@@ -5,6 +5,7 @@
 #   docker compose down -v           ends them, and removes their data
 #
 # With "docker compose up worker" three workers compete for one job on them.
+# "docker compose up sentinel" and "docker compose up sharded" start the other kinds of set-up.
 x-node: &node
   image: valkey/valkey:8.1.10-alpine
   # A lock must outlive a crash of its node, hence the append-only file. Every eviction policy but
@@ -15,6 +16,22 @@ x-node: &node
   restart: unless-stopped
   healthcheck:
     test: ["CMD", "valkey-cli", "-e", "ping"]
+    interval: 2s
+    timeout: 2s
+    retries: 5
+
+# Sentinels and cluster members tell clients each other's addresses, which must be the same inside and outside. So the
+# six servers of such a set-up share one container, and its ports are published under their own numbers.
+x-six-servers: &six-servers
+  image: valkey/valkey:8.1.10-alpine
+  init: true
+  volumes: ["./scripts/start-member:/start-member:ro"]
+  command:
+    - sh
+    - -ec
+    - for n in 1 2 3 4 5 6; do sh /start-member $$KIND $$n $$BASE /tmp/$$n valkey-server 0.0.0.0; done; exec sleep 2147483647
+  healthcheck:
+    test: ["CMD-SHELL", "valkey-cli -e -p $$((BASE + 5)) ping"]
     interval: 2s
     timeout: 2s
     retries: 5
@@ -40,6 +57,20 @@ services:
     <<: *node
     ports: ["127.0.0.1:${NODE5_PORT:-7105}:6379"]
     volumes: ["node5:/data"]
+
+  # redis+sentinel://127.0.0.1:7204,127.0.0.1:7205,127.0.0.1:7206/locks
+  sentinel:
+    <<: *six-servers
+    profiles: [sentinel]
+    environment: { KIND: sentinel, BASE: "7201" }
+    ports: ["127.0.0.1:7201-7206:7201-7206"]
+
+  # redis+cluster://127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303
+  sharded:
+    <<: *six-servers
+    profiles: [sharded]
+    environment: { KIND: sharded, BASE: "7301" }
+    ports: ["127.0.0.1:7301-7306:7301-7306"]
 
   # One of the three has the job. Break things, and watch who goes on with it:
   #

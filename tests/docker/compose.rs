@@ -192,3 +192,43 @@ async fn nodes_that_all_come_back_empty_give_a_held_lock_away() {
     let second = nodes.newcomer().lock("job").try_acquire().await.unwrap();
     assert!(first.is_held() && second.is_held());
 }
+
+/// Six servers of `scripts/cluster`, which end with this value.
+struct SixServers(u16, &'static str);
+
+impl SixServers {
+    fn run(&self, command: &str) -> Result<String, String> {
+        cluster(self.0, "processes", &format!("{} {command}", self.1))
+    }
+}
+
+impl Drop for SixServers {
+    fn drop(&mut self) {
+        let _ = self.run("down");
+    }
+}
+
+#[tokio::test]
+async fn the_script_starts_a_sentinel_set_up_and_a_cluster_that_grant_locks() {
+    // A cluster also listens 10,000 ports higher.
+    let port = 11_000 + (std::process::id() % 300) as u16 * 12;
+    for servers in [
+        SixServers(port, "--sentinel"),
+        SixServers(port + 6, "--sharded"),
+    ] {
+        servers.run("up").unwrap();
+        let client = Client::open([servers.run("urls").unwrap()]).unwrap();
+        client
+            .lock("job")
+            .acquire()
+            .await
+            .unwrap()
+            .release()
+            .await
+            .unwrap();
+        servers.run("kill 6").unwrap();
+        servers.run("status").unwrap_err();
+        servers.run("restart 6").unwrap();
+        servers.run("status").unwrap();
+    }
+}
