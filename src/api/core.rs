@@ -15,8 +15,9 @@ use crate::connection;
 use crate::driver::{self, Peer, Setup};
 use crate::engine::{Command, EngineConfig, Handle, Random, Terms};
 use crate::error::{AcquireError, ConfigError};
+use crate::net::dial::Endpoint;
 use crate::proto::{OwnerToken, key};
-use crate::store::redis::Keyspace;
+use crate::store::redis::{Keyspace, Listed};
 
 /// Starts the engine of a client: on a thread, or in a simulation that runs it itself.
 pub(crate) type Start = dyn Fn(Setup) -> io::Result<Handle> + Send + Sync;
@@ -220,8 +221,12 @@ impl Core {
             true => MAX_STORE_OUTAGE,
             false => Duration::ZERO,
         };
+        let listed = listed(&source.peers);
         let node = |peer: &Peer| {
-            let keyspace = |database| Keyspace::new(Arc::clone(&prefix), database);
+            let keyspace = |database| {
+                let keyspace = Keyspace::new(Arc::clone(&prefix), database);
+                (keyspace.with_plain_keys(settings.plain_keys)).listed_among(listed.clone())
+            };
             let (keyspace, witnesses) = match peer {
                 Peer::Redis(target, _) => (keyspace(target.database), None),
                 Peer::Discovered(discovery) => {
@@ -297,6 +302,24 @@ pub(crate) fn terms(
         max_hold: max_hold.or(settings.max_hold),
         cohort: settings.cohort,
     }))
+}
+
+/// The nodes at fixed TCP addresses, for the advice to write them as one Sentinel or cluster URL.
+fn listed(peers: &[Peer]) -> Listed {
+    let (mut hosts, mut tls) = (Vec::new(), false);
+    for peer in peers {
+        if let Peer::Redis(
+            _,
+            endpoint @ (Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. }),
+        ) = peer
+        {
+            let (host, port) = (host.as_str().into(), *port);
+            hosts.push(crate::proto::HostPort { host, port }.to_string());
+            tls |= matches!(endpoint, Endpoint::Tls { .. });
+        }
+    }
+    let hosts = hosts.join(",").into();
+    Listed { hosts, tls }
 }
 
 #[cfg(test)]

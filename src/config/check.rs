@@ -29,6 +29,7 @@ impl Config {
         let drift = given.check()?;
         let single_store = nodes.iter().any(NodeAddress::is_store);
         let (restart_guard, restart_delay) = given.restart(&nodes, single_store, drift)?;
+        given.check_plain_keys(&nodes)?;
         let max_ttl = given.max_ttl;
         let settings = Settings {
             nodes,
@@ -61,6 +62,7 @@ impl Config {
             restart_delay,
             fencing: given.fencing,
             queue: given.queue,
+            plain_keys: given.plain_keys,
             given: given.clone(),
         };
         settings.terms(None, settings.auto_extend)?;
@@ -168,6 +170,25 @@ impl Values {
                 )
             }
         }
+    }
+
+    /// Checks that the nodes can store plain keys (P39).
+    fn check_plain_keys(&self, nodes: &[NodeAddress]) -> Result<(), ConfigError> {
+        let (problem, remedy) = if !self.plain_keys {
+            return Ok(());
+        } else if nodes.iter().any(NodeAddress::is_store) {
+            ("applies to Redis and Valkey only", "remove it")
+        } else if nodes.iter().any(NodeAddress::is_slot) {
+            let problem =
+                "cannot be used with a cluster, where a lock is a key in each of several slots";
+            (
+                problem,
+                "use independent servers or Sentinel, or take both locks during the migration",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.attribute("plain_keys", ConfigError::new(problem, remedy)))
     }
 
     /// How the restart guard works, and how long a node waits for its vote (P10).

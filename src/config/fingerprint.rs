@@ -15,11 +15,12 @@ pub(super) const SHARED: &[&str] = &[
     "restart_guard",
     "restart_delay",
     "fencing",
+    "plain_keys",
 ];
 
 impl Config {
     /// Eight hexadecimal digits that stand for every setting that clients must agree on: the store,
-    /// its nodes in any order, `prefix`, `max_ttl`, `drift.*`, `restart_*` and `fencing`. Clients with
+    /// its nodes in any order, `prefix`, `max_ttl`, `drift.*`, `restart_*`, `fencing` and `plain_keys`. Clients with
     /// different fingerprints may not exclude each other. Passwords and TLS do not count. Does no I/O.
     ///
     /// # Errors

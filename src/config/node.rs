@@ -331,6 +331,12 @@ impl NodeAddress {
         matches!(self.location, Location::Store(_))
     }
 
+    /// Whether it is one slot of a cluster.
+    pub(super) fn is_slot(&self) -> bool {
+        (self.topology.as_ref())
+            .is_some_and(|it| matches!(it.locator(), crate::proto::Locator::Slot(_)))
+    }
+
     /// Whether both are plainly one server, whatever the database. Names are not resolved.
     pub(super) fn is_server_of(&self, other: &NodeAddress) -> bool {
         let place = |address: &NodeAddress| match &address.location {

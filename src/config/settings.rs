@@ -35,6 +35,7 @@ pub(crate) struct Settings {
     pub(crate) restart_delay: Duration,
     pub(crate) fencing: bool,
     pub(crate) queue: bool,
+    pub(crate) plain_keys: bool,
     /// As they were given, for messages.
     pub(super) given: Values,
 }

@@ -198,4 +198,11 @@ settings! {
     /// Without the queue every release wakes all waiting clients, and a random one wins. Clients with and
     /// without it can share a lock.
     "queue" queue(bool): bool = true, OrZero, ["fairness", "fifo"];
+
+    /// Whether a lock's key on Redis is its bare name, as with redsync, node-redlock, redis-py and rslock. Such
+    /// a lock excludes theirs and waits for them. Default: no.
+    ///
+    /// It does not exclude a client without this setting, so all clients of one lock must agree on it. Waiters
+    /// poll. It cannot be used with `redis+cluster://` or with other stores.
+    "plain_keys" plain_keys(bool): bool = false, OrZero, ["plain"];
 }

@@ -224,6 +224,9 @@ impl Redis {
                 let pair = |(name, value): &(&str, &str)| [Reply::bulk(name), Reply::bulk(value)];
                 Ok(Reply::Map(known.flat_map(pair).collect()))
             }
+            ("SUBSCRIBE", []) => Err("ERR wrong number of arguments for 'subscribe' command"
+                .to_owned()
+                .into()),
             _ => Err(unknown(words).into()),
         }
     }

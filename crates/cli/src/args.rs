@@ -126,6 +126,10 @@ pub(crate) struct Run {
     /// Without it the lock is exclusive
     #[arg(long, short)]
     pub(crate) shared: bool,
+    /// Use the bare name as the Redis key, and so share the lock with redsync, node-redlock, redis-py
+    /// and rslock. It does not exclude a run without this option
+    #[arg(long)]
+    pub(crate) plain: bool,
     /// How long the command has between TERM and KILL when the lock is being lost [default: half of
     /// the time that is left, up to 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]

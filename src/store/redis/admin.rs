@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
-use super::Script;
 use super::errors::fault;
 use super::pipeline::Pipeline;
-use super::requests::read_time;
+use super::restricted::{optional_commands, read_clock};
 use super::words::digits;
 use crate::proto::queue::all_clients_channel;
+use super::{Script, plain};
 use crate::proto::record::Record;
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
@@ -54,7 +54,11 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             1
         }
         AdminOp::List { start, from } => {
-            let (from, pattern) = (from.as_deref().unwrap_or(b"0"), pattern(start));
+            let pattern = match to.has_plain_keys() {
+                true => pattern(&plain::start_of(start), b"*"),
+                false => pattern(start, b"*}"),
+            };
+            let from = from.as_deref().unwrap_or(b"0");
             // With this count, one call keeps a server busy for less than a millisecond.
             to.write(&[b"SCAN", from, b"MATCH", &pattern, b"COUNT", b"500"]);
             1
@@ -83,12 +87,15 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             to.write(&[b"INFO"]);
             to.write(&[b"CONFIG", b"GET", b"save"]);
             to.write(&[b"CONFIG", b"GET", b"appendfsync"]);
+            // Nobody listens on this channel.
+            to.publish(key, b"");
+            to.write(&[b"SUBSCRIBE"]);
             for (name, rest) in DRY_RUN {
                 let mut words = vec![name.as_bytes(), key];
                 words.extend(rest.iter().map(|word| word.as_bytes()));
                 to.write(&words);
             }
-            3 + DRY_RUN.len()
+            5 + DRY_RUN.len()
         }
         AdminOp::CountWaiters(key) => {
             to.write(&[b"ZCARD", &queue_key(key)]);
@@ -132,9 +139,10 @@ pub(super) fn answer(
             AdminReply::Names { names, next }
         }
         (AdminOp::Label { .. }, _) => AdminReply::Done(replies.iter().all(|it| parse(it) == Ok(1))),
-        (AdminOp::Inspect(_), [info, save, fsync, dry_run @ ..]) => {
+        (AdminOp::Inspect(_), [info, save, fsync, publish, subscribe, dry_run @ ..]) => {
             let mut server = ServerInfo::read(info, save, fsync);
             server.tried = true;
+            (server.findings).extend(optional_commands(save, publish, subscribe));
             for ((name, _), reply) in DRY_RUN.iter().zip(dry_run) {
                 server.on_dry_run(name, reply, prefix);
             }
@@ -145,7 +153,7 @@ pub(super) fn answer(
         }
         (AdminOp::WriteRecord(_), [is_ours]) => AdminReply::Done(parse::<i64>(is_ours)? == 1),
         (AdminOp::CountWaiters(_), [count]) => AdminReply::Count(parse(count)?),
-        (AdminOp::Time, [time]) => AdminReply::Time(read_time(time)),
+        (AdminOp::Time, _) => AdminReply::Time(read_clock(replies)),
         _ => return Err(FaultKind::Protocol.into()),
     })
 }
@@ -161,8 +169,9 @@ fn parse<T: FromRedisValue>(value: &Value) -> Result<T, Fault> {
 /// Writes the commands whose replies [`key_state`] reads. A key may hold a value of any size, but 41 bytes
 /// show whether it is a lock.
 fn read_key(key: &[u8], to: &mut Pipeline) {
-    to.write(&[b"GETRANGE", key, b"0", b"40"]);
-    to.write(&[b"PTTL", key]);
+    let name = to.name_of(key);
+    to.write(&[b"GETRANGE", &name, b"0", b"40"]);
+    to.write(&[b"PTTL", &name]);
     to.write(&[b"GETRANGE", &label_key(key), b"0", b"300"]);
     to.write(&[b"ZCARD", &readers_key(key)]);
 }
@@ -202,8 +211,8 @@ fn unread(fault: Fault) -> KeyState {
     }
 }
 
-/// The pattern of SCAN for keys that begin like this and end in `}`.
-fn pattern(start: &[u8]) -> Vec<u8> {
+/// The pattern of SCAN for keys that begin with `start` and go on like the pattern `rest`.
+fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(start.len() + 2);
     for &byte in start {
         if b"*?[]\\".contains(&byte) {
@@ -211,7 +220,7 @@ fn pattern(start: &[u8]) -> Vec<u8> {
         }
         pattern.push(byte);
     }
-    pattern.extend_from_slice(b"*}");
+    pattern.extend_from_slice(rest);
     pattern
 }
 

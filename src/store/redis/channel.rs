@@ -17,12 +17,13 @@ use redis::{PushKind, Value};
 use super::errors::{Redirect, code, fault, redirect};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
-use super::{Keyspace, Script, identity, queue, requests};
+use super::restricted::{self, Restrictions};
+use super::{Keyspace, Script, identity, plain, queue, requests, wrong_url};
 use crate::clock::Instant;
 use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
-    Credentials, Event, Fault, FaultKind, HostPort, NodeIdentity, Notification, Op, PendingRelease,
-    Reply, RequestId, Work,
+    AdminOp, AdminReply, Credentials, Event, Fault, FaultKind, HostPort, NodeIdentity,
+    Notification, Op, PendingRelease, Reply, RequestId, Work,
 };
 
 /// What the connection has to act on.
@@ -69,6 +70,11 @@ pub(crate) struct RedisChannel {
     release_ran: Option<(Script, Instant)>,
     /// Whether the server did not know the digest, or does not allow `EVALSHA`.
     no_digests: bool,
+    restrictions: Restrictions,
+    /// Whether the identity is asked for again, with the scripts for restricted servers.
+    reintroducing: bool,
+    /// Whether the server is a sentinel, which serves no locks.
+    is_sentinel: bool,
 }
 
 /// The server's time is read with the first request after this interval.
@@ -82,7 +88,7 @@ impl RedisChannel {
     /// A channel whose transport is not open yet.
     pub(crate) fn new(keyspace: Keyspace) -> Self {
         RedisChannel {
-            pipeline: Pipeline::new(keyspace.is_slot()),
+            pipeline: Pipeline::new(keyspace.is_slot(), keyspace.is_plain()),
             keyspace,
             primary: None,
             login: Login::default(),
@@ -94,6 +100,9 @@ impl RedisChannel {
             stalled: Duration::ZERO,
             release_ran: None,
             no_digests: false,
+            restrictions: Restrictions::default(),
+            reintroducing: false,
+            is_sentinel: false,
         }
     }
 
@@ -127,9 +136,9 @@ impl RedisChannel {
     }
 
     /// Whether the server can push notifications. Over RESP2 a connection that has subscribed can do
-    /// nothing else, so there waiters poll.
+    /// nothing else, so there waiters poll. They do with plain keys too, since other libraries announce nothing.
     pub(crate) fn can_notify(&self) -> bool {
-        self.login.is_resp3()
+        self.login.is_resp3() && !self.keyspace.is_plain()
     }
 
     fn select(&mut self, now: Instant) {
@@ -156,8 +165,12 @@ impl RedisChannel {
     /// that before it believes a reply (P5).
     fn ask_time(&mut self, now: Instant) {
         self.time_asked = Some(now);
-        self.pipeline.write(&[b"TIME"]);
-        self.pipeline.expect(1, Purpose::Time, now);
+        let replies = self.write_time();
+        self.pipeline.expect(replies, Purpose::Time, now);
+    }
+
+    fn write_time(&mut self) -> usize {
+        (self.restrictions).write_time(self.keyspace.prefix(), &mut self.pipeline)
     }
 
     /// Writes a request. Returns its reply at once if it needs no command.
@@ -167,6 +180,12 @@ impl RedisChannel {
         }
         if op.depends_on_data() {
             self.marker_due = Some(now);
+        }
+        if let Op::Admin(AdminOp::Time) = op {
+            let replies = self.write_time();
+            self.pipeline
+                .expect(replies, Purpose::Work(Work::Request(id, op)), now);
+            return None;
         }
         let prefix = self.keyspace.prefix();
         let stored = self.keyspace.stored_op(&op);
@@ -278,6 +297,14 @@ impl RedisChannel {
         }
         let first = replies.first().unwrap_or(&Value::Nil);
         match purpose {
+            Purpose::Login(Step::Services) => return Err(self.keyspace.listed().sentinel(first)),
+            // These are the sentinel's refusals of the rest of the handshake.
+            _ if self.is_sentinel => {}
+            Purpose::Login(Step::Hello) if wrong_url::is_sentinel(first) => {
+                self.is_sentinel = true;
+                self.pipeline.write(&[b"SENTINEL", b"MASTERS"]);
+                self.pipeline.expect(1, Purpose::Login(Step::Services), now);
+            }
             Purpose::Work(Work::Request(id, Op::Queue { key, op }))
                 if queue::rejects_digest(first) =>
             {
@@ -285,8 +312,7 @@ impl RedisChannel {
                 return Ok(self.resend_with_text(id, key, op, sent, now));
             }
             Purpose::Work(Work::Request(id, op)) => {
-                let mut reply = requests::read(&op, self.keyspace.prefix(), replies);
-                self.keyspace.restore_names(&mut reply);
+                let reply = self.read_reply(&op, replies);
                 return Ok(Some(Output::Reply {
                     id,
                     op,
@@ -314,14 +340,27 @@ impl RedisChannel {
                     self.select(now);
                 }
             }
+            Purpose::Identity if restricted::is_script_error(first) && self.pipeline.restrict() => {
+                self.reintroducing = true;
+                self.identify(now);
+            }
             Purpose::Identity => {
-                let identified = identity::read(first, self.keyspace.locator())?;
+                self.reintroducing = false;
+                let identified = identity::read(first, self.keyspace.locator());
+                let identified = identified.map_err(|why| self.keyspace.listed().explain(why))?;
+                self.restrictions.no_run_id = identified.identity.run_id.is_none();
                 self.marker = Some(identified.marker);
                 self.zadd_gt = identified.zadd_gt;
                 return Ok(Some(Output::Identified(identified.identity)));
             }
+            Purpose::Time if restricted::is_refused(first) && !self.restrictions.no_time => {
+                self.restrictions.no_time = true;
+                self.ask_time(now);
+            }
+            // The engine expects no time before the identity, behind which it is read again.
+            Purpose::Time if self.reintroducing => {}
             Purpose::Time => {
-                let time = requests::read_time(first);
+                let time = restricted::read_clock(replies);
                 events.extend(time.map(|time| Event::Time { sent, time }));
             }
             Purpose::Marker => self.check_marker(first, events, now)?,
@@ -353,6 +392,33 @@ impl RedisChannel {
             reply,
             sent,
         })
+    }
+
+    fn read_reply(&mut self, op: &Op, replies: &[Value]) -> Reply {
+        let prefix = self.keyspace.prefix();
+        let mut reply = match self.keyspace.is_plain() {
+            true => requests::read(op, prefix, &plain::adopt_foreign_owners(op, replies)),
+            false => requests::read(op, prefix, replies),
+        };
+        self.keyspace.restore_names(&mut reply);
+        match &mut reply {
+            Reply::Failed(why) => {
+                // The next try then works around the command that was refused, or names it.
+                if replies.iter().any(restricted::is_script_error) {
+                    self.pipeline.restrict();
+                }
+                *why = self.keyspace.listed().explain(why.clone());
+            }
+            Reply::Admin(admin) => {
+                if let Ok(AdminReply::Server(server)) = &mut **admin {
+                    self.restrictions.report(self.login.is_resp3(), server);
+                    server.fault =
+                        (server.fault.take()).map(|why| self.keyspace.listed().explain(why));
+                }
+            }
+            _ => {}
+        }
+        reply
     }
 
     /// Handles a redirect without following it (P30). A release stays pending in either case.
@@ -440,7 +506,7 @@ impl RedisChannel {
         now: Instant,
     ) -> Result<(), Fault> {
         let Value::BulkString(marker) = reply else {
-            let why = fault(reply);
+            let why = self.keyspace.listed().explain(fault(reply));
             self.release_held_back(Some(&why), events);
             return match why.kind() {
                 FaultKind::WrongSlot => Err(why),

@@ -94,8 +94,23 @@ fn code_of(error: &ServerError) -> &str {
     if wrapped { "WRONGTYPE" } else { error.code() }
 }
 
+/// The command that the error calls unknown, if no lock can do without it.
+fn disabled_command(text: &str) -> Option<&'static str> {
+    const INDISPENSABLE: &str = "EVAL SET GETRANGE DEL PTTL PEXPIRE ZADD ZSCORE ZREM ZRANGE ZREMRANGEBYSCORE \
+                                 SELECT TIME";
+    let (_, rest) =
+        (text.split_once("unknown command ")).or(text.split_once("unsupported command "))?;
+    let mut words = rest.split(|letter: char| !letter.is_ascii_alphabetic());
+    let name = words.find(|word| !word.is_empty())?;
+    (INDISPENSABLE.split(' ')).find(|command| command.eq_ignore_ascii_case(name))
+}
+
 fn server_fault(error: &ServerError) -> Fault {
     let text = error.details().unwrap_or_default();
+    if let Some(command) = disabled_command(text) {
+        let detail = format!("locks need {command}, which this server does not offer");
+        return Fault::new(FaultKind::NotSetUp, detail);
+    }
     let coded = |word: &str| CODES.into_iter().find(|(code, _)| *code == word);
     let (words, kind) = coded(code_of(error))
         // What the server says of a script itself it wraps, too: `ERR Error running script …: -READONLY …`.

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use super::Listed;
 use crate::proto::record::RecordWrite;
 use crate::proto::register::tag_of_slot;
 use crate::proto::{AdminOp, AdminReply, Locator, Op, Reply};
@@ -23,6 +24,9 @@ pub(crate) struct Keyspace {
     stored_prefix: Arc<[u8]>,
     database: i64,
     locator: Option<Locator>,
+    /// Whether a lock's own key is its bare name (P39).
+    plain: bool,
+    listed: Listed,
 }
 
 impl Keyspace {
@@ -33,6 +37,8 @@ impl Keyspace {
             prefix,
             database,
             locator: None,
+            plain: false,
+            listed: Listed::default(),
         }
     }
 
@@ -44,6 +50,23 @@ impl Keyspace {
         }
         self.locator = Some(locator);
         self
+    }
+
+    pub(crate) fn with_plain_keys(self, plain: bool) -> Self {
+        Keyspace { plain, ..self }
+    }
+
+    /// Names the client's nodes, for the advice to list them in another way.
+    pub(crate) fn listed_among(self, listed: Listed) -> Self {
+        Keyspace { listed, ..self }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        self.plain
+    }
+
+    pub(super) fn listed(&self) -> &Listed {
+        &self.listed
     }
 
     pub(crate) fn locator(&self) -> Option<&Locator> {
@@ -124,6 +147,9 @@ impl Keyspace {
 
     /// Gives the keys in a reply the engine's names.
     pub(super) fn restore_names(&self, reply: &mut Reply) {
+        if self.plain {
+            return super::plain::restore_names(&self.prefix, reply);
+        }
         if let Reply::Admin(admin) = reply
             && let Ok(AdminReply::Names { names, .. }) = &mut **admin
         {

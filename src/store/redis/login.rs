@@ -24,6 +24,8 @@ pub(super) enum Step {
     /// `AUTH` without a user name, as before Redis 6.0.
     LegacyAuth,
     Select,
+    /// `SENTINEL MASTERS`, on a node that has turned out to be a sentinel.
+    Services,
 }
 
 /// The state of one connection's handshake.

@@ -6,6 +6,8 @@
 //! | `login`, `identity` | the handshake: protocol version, credentials, and who the server is |
 //! | `requests`, `admin`, `script` | the stored format (P13). A script is what a server does atomically |
 //! | `keyspace`, `witness` | the names of keys on a cluster, and the questions that find a primary |
+//! | `plain` | lock keys that other Redlock libraries share (P39) |
+//! | `restricted`, `wrong_url` | servers that lack commands (P38), or are not what their URL says |
 //! | `errors` | the meaning of error replies |
 //! | `pipeline`, `words`, `replies` | RESP bytes, and which reply belongs to which command |
 
@@ -17,13 +19,17 @@ mod keyspace;
 mod login;
 mod pipeline;
 mod queue;
+mod plain;
 mod replies;
 mod requests;
+mod restricted;
 mod script;
 pub(crate) mod witness;
 mod words;
+mod wrong_url;
 
 pub(crate) use channel::{Output, RedisChannel};
 pub(crate) use keyspace::Keyspace;
 pub(crate) use replies::Replies;
 pub(crate) use script::Script;
+pub(crate) use wrong_url::Listed;

@@ -1,14 +1,15 @@
 //! The bytes of one connection in both directions, and which reply belongs to which command.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::mem;
 
 use redis::{PushKind, Value};
 
-use super::Script;
 use super::login::Step;
 use super::replies::Replies;
 use super::words::Words;
+use super::{Script, plain};
 use crate::clock::Instant;
 use crate::proto::{Fault, FaultKind, Op, PendingRelease, Work};
 
@@ -57,6 +58,10 @@ pub(super) struct Pipeline {
     digests_denied: bool,
     /// Whether notifications use the sharded pub/sub of a cluster.
     sharded: bool,
+    /// Whether scripts are sent behind `restricted.lua`.
+    restricted: bool,
+    /// Whether locks have plain keys.
+    plain: bool,
 }
 
 /// The size limit of a reply about a lock. Its longest part is the name of a channel.
@@ -72,27 +77,43 @@ const KEPT_CAPACITY: usize = 64 << 10;
 const READ_AT_ONCE: usize = 8;
 
 impl Pipeline {
-    pub(super) fn new(sharded: bool) -> Self {
+    pub(super) fn new(sharded: bool, plain: bool) -> Self {
         Pipeline {
             sharded,
+            plain,
             ..Pipeline::default()
         }
     }
 
+    /// Sends scripts in their form for restricted servers from now on. Returns whether that is a change.
+    pub(super) fn restrict(&mut self) -> bool {
+        !std::mem::replace(&mut self.restricted, true)
+    }
+
     /// The text of a script for this server.
     pub(super) fn text(&self, script: Script) -> &'static [u8] {
-        match self.sharded {
-            true => script.sharded().0.as_bytes(),
+        match self.sharded || self.restricted {
+            true => script.adapted(self.sharded, self.restricted).0.as_bytes(),
             false => script.text().as_bytes(),
         }
     }
 
     /// The digest of [`Pipeline::text`].
     pub(super) fn digest(&self, script: Script) -> &'static [u8] {
-        match self.sharded {
-            true => script.sharded().1.as_bytes(),
+        match self.sharded || self.restricted {
+            true => script.adapted(self.sharded, self.restricted).1.as_bytes(),
             false => script.digest().as_bytes(),
         }
+    }
+
+    pub(super) fn has_plain_keys(&self) -> bool {
+        self.plain
+    }
+
+    /// The name under which the server stores `key`. It differs only for a lock's own key with plain keys.
+    pub(super) fn name_of<'a>(&self, key: &'a [u8]) -> Cow<'a, [u8]> {
+        let bare = self.plain.then(|| plain::name_of(key)).flatten();
+        bare.map_or(Cow::Borrowed(key), Cow::Owned)
     }
 
     /// Writes a notification. [`Pipeline::expect`] must follow.
@@ -140,7 +161,13 @@ impl Pipeline {
         keys: &[Option<&[u8]>],
         arguments: &[&[u8]],
     ) {
-        let keys = keys.iter().copied().flatten();
+        // A script's first key is the lock's own, if it has one.
+        let mut keys = keys.iter().copied().flatten();
+        let first = keys.next().map(|key| self.name_of(key));
+        let keys = first
+            .as_deref()
+            .into_iter()
+            .chain(keys.map(|key| -> &[u8] { key }));
         let count = keys.clone().count();
         let (command, script): (&[u8], _) = match by_digest {
             true => (b"EVALSHA", self.digest(script)),

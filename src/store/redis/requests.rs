@@ -36,7 +36,10 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
                     &[&digits(ttl), b"join", &digits(token)],
                     to,
                 );
-            } else if *wanted || proposal.is_some_and(|it| it == 0 || !zadd_gt) {
+            } else if *wanted
+                || to.has_plain_keys()
+                || proposal.is_some_and(|it| it == 0 || !zadd_gt)
+            {
                 let [ttl, tell, token] = [ttl, (*wanted).into(), token].map(digits);
                 to.call(
                     Script::Grant,

@@ -68,17 +68,26 @@ impl Script {
         DIGESTS.get_or_init(digests)[self as usize].get_hash()
     }
 
-    /// The text and digest for a cluster. They use sharded pub/sub, since a plain `PUBLISH` would go to every
-    /// member. A server without it fails those calls, which the scripts ignore, and waiters poll there.
-    pub(super) fn sharded(self) -> (&'static str, &'static str) {
-        static SHARDED: OnceBox<Vec<(String, redis::Script)>> = OnceBox::new();
+    /// The text and digest for a cluster, for a restricted server, or for both.
+    ///
+    /// A cluster gets sharded pub/sub, since a plain `PUBLISH` would go to every member. A server without it fails
+    /// those calls, which the scripts ignore, and waiters poll there.
+    pub(super) fn adapted(self, sharded: bool, restricted: bool) -> (&'static str, &'static str) {
+        static FORMS: [OnceBox<Vec<(String, redis::Script)>>; 4] = [const { OnceBox::new() }; 4];
         let convert = |script: Script| {
-            let text = script.text().replace("'PUBLISH'", "'SPUBLISH'");
-            let text = text.replace("'NUMSUB'", "'SHARDNUMSUB'");
+            let mut text = script.text().to_owned();
+            if sharded {
+                text = text.replace("'PUBLISH'", "'SPUBLISH'");
+                text = text.replace("'NUMSUB'", "'SHARDNUMSUB'");
+            }
+            if restricted {
+                text = format!("{}\n{text}", bare(include_str!("restricted.lua")));
+            }
             let script = redis::Script::new(&text);
             (text, script)
         };
-        let all = SHARDED.get_or_init(|| Box::new(Script::ALL.map(convert).into()));
+        let form = &FORMS[usize::from(sharded) + 2 * usize::from(restricted)];
+        let all = form.get_or_init(|| Box::new(Script::ALL.map(convert).into()));
         let (text, script) = &all[self as usize];
         (text, script.get_hash())
     }

@@ -9,5 +9,5 @@ mod forked;
 mod growth;
 mod killed;
 mod no_runtime;
-mod services;
+pub mod services;
 mod stopped;

@@ -15,7 +15,7 @@ use support::{Cluster, eventually, full, send_signal, spawn_tied};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The services' programs, built once. Nothing where they are not asked for.
-fn program(name: &str) -> Option<PathBuf> {
+pub fn program(name: &str) -> Option<PathBuf> {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     if !full() {
         eprintln!("left out: the services are built under QUORUMLOCK_FULL=1");

@@ -12,6 +12,8 @@ mod loss;
 pub mod matrix;
 mod nodes;
 mod queue_twin;
+mod plain_keys;
 mod release;
+mod restricted;
 mod topology;
 mod wait;

@@ -41,6 +41,10 @@ impl<'a> Plan<'a> {
         let flags = [("ttl", args.ttl.as_deref()), ("wait", wait_flag.as_deref())];
         // The child cannot extend the lock itself, so extension is always automatic.
         let config = find(common, &flags, out.warner())?.config.auto_extend(true);
+        let config = match args.plain {
+            true => config.with_flag("--plain", "plain_keys", "true")?,
+            false => config,
+        };
         let client = Client::with_config(config.clone())?;
         let lock = lock(&client, args);
         let notice = lock.notice()?;

@@ -250,7 +250,7 @@ impl Case<'_> {
                 "see the server's log: it cannot write to its disk, or misses replicas"
             }
             FaultKind::NotALock => "another program uses these keys: choose another prefix",
-            FaultKind::WrongSlot => "list independent servers, not the nodes of a Redis Cluster",
+            FaultKind::WrongSlot => "list a cluster as one redis+cluster:// URL",
             FaultKind::Protocol => "see that the address is that of a Redis or Valkey server",
             FaultKind::Duplicate => "list each server once: two addresses of one have one vote",
             _ => "look at the server and at its log",

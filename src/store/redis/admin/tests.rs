@@ -102,8 +102,8 @@ fn names_come_until_the_cursor_is_back_at_the_start() {
 
 #[test]
 fn the_pattern_means_every_byte_as_it_stands() {
-    assert_eq!(pattern(b"q:{a"), b"q:{a*}");
-    assert_eq!(pattern(b"*[?]\\^-"), b"\\*\\[\\?\\]\\\\^-*}");
+    assert_eq!(pattern(b"q:{a", b"*}"), b"q:{a*}");
+    assert_eq!(pattern(b"*[?]\\^-", b"*}"), b"\\*\\[\\?\\]\\\\^-*}");
 }
 
 fn read(info: &str, save: &str) -> ServerInfo {

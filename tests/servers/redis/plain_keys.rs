@@ -1,0 +1,188 @@
+//! Plain keys: one lock, shared with other Redlock libraries (P39).
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use quorumlock::{AcquireError, Client, Config, FaultKind, LockState};
+use support::helpers::{MS, open, patient};
+use support::{Cluster, full, spawn_tied};
+
+const LONG: Duration = Duration::from_secs(60);
+
+fn plain(nodes: &Cluster) -> Client {
+    open(patient(nodes.urls(), LONG).plain_keys(true))
+}
+
+#[tokio::test]
+async fn only_the_lock_has_the_bare_name_and_every_kind_of_lock_works() {
+    let nodes = Cluster::start(1);
+    let (client, mut probe) = (plain(&nodes), nodes[0].probe());
+    let mut foreign_keys = || {
+        let keys = probe.keys("*").into_iter();
+        Vec::from_iter(keys.filter(|key| !key.starts_with(b"quorumlock:")))
+    };
+    let lock = client.lock("a{b}%");
+    let mut guard = lock.acquire().await.unwrap();
+    let token = guard.fencing_token();
+    assert_eq!(client.label(&guard).await.unwrap().write("words").await, 1);
+    guard.extend().await.unwrap();
+    assert_eq!(foreign_keys(), [b"a{b}%"]);
+    let listed = client.list("a{").await.locks;
+    assert_eq!(
+        (&listed[0].resource[..], listed[0].label.as_deref()),
+        (&b"a{b}%"[..], Some("words"))
+    );
+    assert_eq!(client.list("").await.locks.len(), 1);
+
+    guard.downgrade().await.unwrap();
+    let reader = plain(&nodes)
+        .lock("a{b}%")
+        .shared()
+        .try_acquire()
+        .await
+        .unwrap();
+    assert_eq!(foreign_keys(), [b"a{b}%"]);
+    reader.release().await.unwrap();
+    guard.release().await.unwrap();
+    assert!(foreign_keys().is_empty());
+
+    let guard = lock.acquire().await.unwrap();
+    assert!(guard.fencing_token() > token);
+    assert!(client.force_release("a{b}%").await.unwrap().was_held);
+    assert!(foreign_keys().is_empty());
+}
+
+#[tokio::test]
+async fn a_foreign_string_with_an_expiry_is_a_holder_and_is_waited_for() {
+    let nodes = Cluster::start(3);
+    for value in [&b"c2VjcmV0"[..], b"\xff\x00binary", &[b'x'; 200]] {
+        for fencing in [true, false] {
+            let client = open(
+                patient(nodes.urls(), LONG)
+                    .plain_keys(true)
+                    .fencing(fencing),
+            );
+            nodes
+                .iter()
+                .for_each(|node| node.probe().set_raw("job", value, Some(LONG)));
+            let refused = client.lock("job").try_acquire().await;
+            assert!(
+                matches!(refused, Err(AcquireError::Contended(_))),
+                "{refused:?}"
+            );
+            let state = client.status("job").await.unwrap().state;
+            assert!(
+                matches!(state, LockState::Held { nodes: 3, .. }),
+                "{state:?}"
+            );
+            assert!(!client.force_release("job").await.unwrap().was_held);
+            assert_eq!(nodes[0].probe().get("job").as_deref(), Some(value));
+        }
+    }
+    // Other libraries announce no release.
+    let lock = plain(&nodes).lock("job");
+    let release = async {
+        tokio::time::sleep(200 * MS).await;
+        nodes
+            .iter()
+            .for_each(|node| drop(node.probe().command(&["DEL", "job"])));
+    };
+    let (guard, ()) = tokio::join!(lock.acquire(), release);
+    assert!(guard.unwrap().is_held());
+}
+
+#[tokio::test]
+async fn data_under_the_name_is_an_error_and_is_left_alone() {
+    let nodes = Cluster::start(1);
+    let mut probe = nodes[0].probe();
+    probe.set_raw("text", "no expiry", None);
+    probe.set_raw("digest", "ab".repeat(20), None);
+    probe.command(&["HSET", "hash", "redisson", "1"]);
+    for name in ["text", "digest", "hash"] {
+        let error = plain(&nodes).lock(name).acquire().await.unwrap_err();
+        assert!(matches!(error, AcquireError::Rejected(_)), "{error}");
+        assert_eq!(
+            error.attempt().unwrap().votes()[0].vote.fault(),
+            Some(FaultKind::NotALock)
+        );
+        assert_eq!(probe.pttl(name), -1);
+    }
+}
+
+#[test]
+fn plain_keys_are_refused_where_they_cannot_work() {
+    let mut urls = vec!["redis+cluster://a,b,c"];
+    urls.extend(cfg!(feature = "postgres").then_some("postgres://a/app"));
+    for url in urls {
+        let error = Config::new([url]).plain_keys(true).validate().unwrap_err();
+        assert_eq!(error.setting(), "plain_keys", "{error}");
+    }
+}
+
+/// Starts a program that tries the lock `nightly` once, says `held` or `refused`, and holds it until its input ends.
+fn try_with(mut command: Command, nodes: &Cluster) -> (Child, String) {
+    command.env("QUORUMLOCK_NODES", nodes.urls().join(","));
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = spawn_tied(command).expect("the other library's program runs");
+    let mut line = String::new();
+    BufReader::new(child.stdout.as_mut().unwrap())
+        .read_line(&mut line)
+        .unwrap();
+    (child, line.trim().to_owned())
+}
+
+async fn assert_mutual_exclusion(program: impl Fn() -> Command, nodes: &Cluster) {
+    let lock = plain(nodes).lock("nightly");
+    let (mut holder, said) = try_with(program(), nodes);
+    assert_eq!(said, "held");
+    let refused = lock.try_acquire().await;
+    assert!(
+        matches!(refused, Err(AcquireError::Contended(_))),
+        "{refused:?}"
+    );
+    let release = async {
+        tokio::time::sleep(300 * MS).await;
+        drop(holder.stdin.take());
+    };
+    let (guard, ()) = tokio::join!(lock.acquire(), release);
+    let guard = guard.unwrap();
+    assert!(holder.wait().unwrap().success());
+
+    let (mut other, said) = try_with(program(), nodes);
+    assert_eq!((&*said, other.wait().unwrap().success()), ("refused", true));
+    // The other library's rollback has left our keys alone.
+    guard.extend().await.unwrap();
+    guard.release().await.unwrap();
+    let (mut next, said) = try_with(program(), nodes);
+    assert_eq!((&*said, next.wait().unwrap().success()), ("held", true));
+}
+
+#[tokio::test]
+async fn rslock_and_quorumlock_exclude_each_other() {
+    if let Some(program) = crate::process::services::program("rslock") {
+        assert_mutual_exclusion(|| Command::new(&program), &Cluster::start(3)).await;
+    }
+}
+
+#[tokio::test]
+async fn redis_py_and_quorumlock_exclude_each_other() {
+    const PROGRAM: &str = "
+import os, sys, redis
+lock = redis.Redis.from_url(os.environ['QUORUMLOCK_NODES']).lock('nightly', timeout=60)
+held = lock.acquire(blocking=False)
+print('held' if held else 'refused', flush=True)
+if held:
+    sys.stdin.read()
+    lock.release()
+";
+    // `scripts/test --full` installs it.
+    if full() {
+        let python = || {
+            let mut command = Command::new("python3");
+            command.args(["-c", PROGRAM]);
+            command
+        };
+        assert_mutual_exclusion(python, &Cluster::start(1)).await;
+    }
+}

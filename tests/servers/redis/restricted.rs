@@ -1,0 +1,172 @@
+//! Servers as providers and administrators run them: without some commands, behind proxies, or at an address of
+//! another kind (P38).
+
+use std::time::{Duration, SystemTime};
+
+use quorumlock::{AcquireError, Client, LockState};
+use support::helpers::{MS, open, patient};
+use support::{Cluster, Proxy, SentinelService, Server, ServerBuilder, ShardedCluster, eventually};
+
+const TTL: Duration = Duration::from_secs(10);
+
+fn without(commands: &[&str], mut server: ServerBuilder) -> ServerBuilder {
+    for command in commands {
+        server = server.args(["--rename-command", command, ""]);
+    }
+    server
+}
+
+fn client(urls: Vec<String>) -> Client {
+    open(patient(urls, TTL).node_timeout(2000 * MS))
+}
+
+/// Takes a lock in both modes, with a waiter behind it, and returns the findings of `check`.
+async fn use_every_script(urls: Vec<String>) -> String {
+    let (one, other) = (client(urls.clone()), client(urls));
+    let mut writer = one.lock("job").acquire().await.unwrap();
+    // Tokens follow the server's clock, in units of 2^-20 seconds.
+    let token = u64::from(writer.fencing_token());
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    assert!((token >> 20).abs_diff(now) < 60, "{token}");
+    writer.extend().await.unwrap();
+    writer.downgrade().await.unwrap();
+    let reader = other.lock("job").shared().acquire().await.unwrap();
+    reader.release().await.unwrap();
+    let lock = other.lock("job");
+    let (next, released) = tokio::join!(lock.acquire(), writer.release());
+    released.unwrap();
+    assert!(u64::from(next.unwrap().fencing_token()) > token);
+
+    let report = one.check().await;
+    assert_eq!(report.votes, report.nodes.len(), "{report}");
+    assert!(
+        report.nodes.iter().all(|node| node.clock.is_some()),
+        "{report}"
+    );
+    report
+        .findings
+        .iter()
+        .map(|it| format!("{}\n", it.measured))
+        .collect()
+}
+
+#[tokio::test]
+async fn locks_work_without_time() {
+    let nodes = Cluster::with(3, |_, server| without(&["TIME"], server));
+    let findings = use_every_script(nodes.urls()).await;
+    assert!(findings.contains("TIME is not allowed"), "{findings}");
+    assert!(
+        nodes[0]
+            .probe()
+            .keys("*:clock")
+            .iter()
+            .all(|key| key == b"quorumlock:clock")
+    );
+}
+
+#[tokio::test]
+async fn locks_work_where_the_acl_forbids_time() {
+    let server = Server::start();
+    server
+        .probe()
+        .command(&["ACL", "SETUSER", "default", "-time"]);
+    let findings = use_every_script(vec![server.url()]).await;
+    assert!(findings.contains("TIME is not allowed"), "{findings}");
+}
+
+#[tokio::test]
+async fn check_says_what_each_missing_command_costs() {
+    let missing = [
+        "CONFIG",
+        "INFO",
+        "SUBSCRIBE",
+        "PUBLISH",
+        "PUBSUB",
+        "EVALSHA",
+    ];
+    let server = without(&missing, Server::builder()).start();
+    let findings = use_every_script(vec![server.url()]).await;
+    for finding in [
+        "CONFIG is not allowed",
+        "INFO is not allowed",
+        "without pub/sub waiters poll",
+    ] {
+        assert!(findings.contains(finding), "{findings}");
+    }
+}
+
+/// The error of a caller who would wait for 30 seconds if there were any hope.
+async fn rejection(client: &Client) -> String {
+    let error = client.lock("job").acquire().await.unwrap_err();
+    assert!(matches!(error, AcquireError::Rejected(_)), "{error}");
+    error.to_string()
+}
+
+#[tokio::test]
+async fn an_indispensable_command_is_named_at_once() {
+    for command in ["EVAL", "SET", "GETRANGE", "DEL", "PTTL", "PEXPIRE", "ZADD"] {
+        let server = without(&[command], Server::builder()).start();
+        let client = client(vec![server.url()]);
+        let named = format!("locks need {command},");
+        let error = rejection(&client).await;
+        assert!(error.contains(&named), "{error}");
+        let report = client.check().await;
+        assert!(
+            !report.good && format!("{report:?}").contains(&named),
+            "{report}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn sentinels_given_as_nodes_get_the_right_url() {
+    let service = SentinelService::start(&Server::builder(), TTL);
+    assert_is_corrected_to(&service.url()).await;
+}
+
+#[tokio::test]
+async fn cluster_members_given_as_nodes_get_the_right_url() {
+    let cluster = ShardedCluster::start(&Server::builder(), false, TTL);
+    assert_is_corrected_to(&cluster.url()).await;
+}
+
+/// Lists the hosts of `url` as `redis://` nodes.
+async fn assert_is_corrected_to(url: &str) {
+    let hosts = url.split('/').nth(2).unwrap().split(',');
+    let client = client(hosts.map(|host| format!("redis://{host}")).collect());
+    let advice = format!("write {url}");
+    let error = rejection(&client).await;
+    assert!(error.contains(&advice), "{error}");
+    let report = client.check().await;
+    assert!(
+        report
+            .findings
+            .iter()
+            .any(|it| it.measured.contains(&advice)),
+        "{report}"
+    );
+}
+
+#[tokio::test]
+async fn the_first_call_succeeds_after_a_proxy_has_dropped_the_idle_connections() {
+    let nodes = Cluster::start(3);
+    let proxies = Proxy::in_front_of_all(nodes.ports());
+    let urls: Vec<String> = proxies.iter().map(Proxy::url).collect();
+    let [trying, looking, holding] =
+        [(); 3].map(|()| open(patient(urls.clone(), 6 * TTL).node_timeout(1000 * MS)));
+    drop(trying.lock("warm").acquire().await.unwrap());
+    looking.status("job").await.unwrap();
+    let held = holding.lock("held").acquire().await.unwrap();
+    assert!(eventually(TTL, || proxies
+        .iter()
+        .all(|proxy| proxy.connections() == 3)));
+    tokio::time::sleep(1500 * MS).await;
+    proxies.iter().for_each(Proxy::forget_connections);
+
+    let lock = trying.lock("job");
+    let (tried, status, released) =
+        tokio::join!(lock.try_acquire(), looking.status("other"), held.release());
+    assert!(tried.unwrap().is_held());
+    assert_eq!(status.unwrap().state, LockState::Free);
+    released.unwrap();
+}
