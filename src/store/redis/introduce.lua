@@ -12,8 +12,8 @@
 -- or of a master, or from a clock that was set back since. So the age of the marker is never more
 -- than that of the data. Who may not see the run_id leaves the marker to those who may.
 local call, pcall, key = redis.call, redis.pcall, KEYS[1]
--- Without these a lock could be taken, but not extended or released. A call without arguments does nothing.
-for _, name in ipairs({ 'DEL', 'PTTL', 'PEXPIRE' }) do
+-- Without one of these, a lock could not be taken, extended or released. A call without arguments does nothing.
+for _, name in ipairs({ 'SET', 'DEL', 'PTTL', 'PEXPIRE' }) do
   if string.find(pcall(name).err, 'Unknown') then
     return { err = 'ERR unknown command ' .. name }
   end
