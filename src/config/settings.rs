@@ -43,7 +43,8 @@ pub(crate) struct Settings {
 impl Settings {
     /// Whether waiting clients queue on the nodes (P32).
     pub(crate) fn has_queue(&self) -> bool {
-        self.queue && !self.is_store()
+        // Other libraries would take a reservation under a plain key for a holder, and would never wake the queue.
+        self.queue && !self.is_store() && !self.plain_keys
     }
 
     /// The times of a lock with this TTL, or with the TTL of the settings.
