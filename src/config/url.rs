@@ -64,6 +64,10 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
 /// Finds a comment, a quote or a variable at the end of a URL, where a parser would take it for a part of
 /// the database's name. Passwords may contain any of them, so the user info and the query are not searched.
 fn leftovers(text: &str) -> Option<ConfigError> {
+    // To libpq, `password=x,ssl=True,host:6380` is only a password, for the local PostgreSQL server.
+    if is_keyword_string(text) && super::export::without_password(text).0.is_empty() {
+        return Some(advice::unrecognized(text));
+    }
     let (_, rest) = text
         .split_once("://")
         .filter(|_| !is_keyword_string(text))?;

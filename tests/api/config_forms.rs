@@ -227,6 +227,7 @@ fn strings_of_other_tools_get_the_form_of_their_own_store() {
             ("db.example:5432/app", "postgres://"),
             ("redis://::1:6379", "[::1]"),
             ("redis:/a", "://"),
+            ("password=SECRET,ssl=True,a:6380", "rediss://:"),
             ("redis://u:SECRET@a,u:SECRET@b", "repeat the scheme"),
             ("redis://a|redis://b", "second scheme"),
             ("redis:///run/redis.sock", "unix:///"),
