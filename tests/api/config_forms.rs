@@ -213,6 +213,26 @@ fn ordinary_node_lists_mean_the_same_as_clean_ones() {
             ("redis://a/0?protocol=resp3", "redis://a/0"),
             ("rediss://a?ssl_cert_reqs=required", "rediss://a"),
             ("postgres://app@db/app,", "postgres://app@db/app"),
+            (
+                "postgres://app@db/app?port=5433",
+                "postgres://app@db:5433/app",
+            ),
+            (
+                "postgresql://app@db/app?sslmode=verify-full",
+                "postgres://app@db/app",
+            ),
+            (
+                "host=db dbname=app user=app password=SECRET",
+                "postgres://app@db/app",
+            ),
+            (
+                "postgresql+asyncpg://app:SECRET@db/app",
+                "postgres://app@db/app",
+            ),
+            (
+                "zookeeper://a,b/team",
+                "zookeeper://a/team,zookeeper://b/team",
+            ),
             ("etcd://a:2379,b:2379", "etcd://a:2379,etcd://b:2379"),
         ],
     );
@@ -227,6 +247,7 @@ fn strings_of_other_tools_get_the_form_of_their_own_store() {
             ("db.example:5432/app", "postgres://"),
             ("redis://::1:6379", "[::1]"),
             ("redis:/a", "://"),
+            ("postgres://app@db/app?colour=blue", "colour"),
             ("password=SECRET,ssl=True,a:6380", "rediss://:"),
             ("redis://u:SECRET@a,u:SECRET@b", "repeat the scheme"),
             ("redis://a|redis://b", "second scheme"),
@@ -387,16 +408,15 @@ proptest! {
         (name, _) in assignment(),
         text in "(redis://|etcd://|postgres://|unix:/|host=|pass=|PT|[-,;:@/?&=#%'\" \\[\\]\r\n0-9.sé“]|\\PC){0,12}",
     ) {
-        for result in [
+        let results = [
             Config::new([NODE]).with_flag("--x", &name, &text),
             nodes(&text),
             file(&text),
             file(&format!("{name} = {text}")),
-        ] {
-            // What is accepted can also be printed.
-            if let Ok(config) = result {
-                prop_assert_eq!(config.to_toml().is_ok(), config.validate().is_ok());
-            }
+        ];
+        // What is accepted can also be printed.
+        for config in results.into_iter().flatten() {
+            prop_assert_eq!(config.to_toml().is_ok(), config.validate().is_ok());
         }
     }
 }

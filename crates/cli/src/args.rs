@@ -37,7 +37,7 @@ pub(crate) struct Common {
 
 #[derive(Subcommand)]
 pub(crate) enum Action {
-    Run(Run),
+    Run(Box<Run>),
     /// Show who holds a lock, by quorum and on each node
     ///
     /// If the lock is free and permits of a semaphore with that name are held, it shows those.
