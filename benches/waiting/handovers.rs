@@ -7,6 +7,7 @@ use futures::executor::block_on;
 use quorumlock::{Client, Lock};
 use support::bench::{client, is_measured, quantile, setting};
 
+use crate::bare::Bare;
 use crate::row;
 
 const WORK: Duration = Duration::from_millis(1);
@@ -76,11 +77,16 @@ pub fn run(urls: &[String]) {
         "| clients | handovers/s | bytes per handover and node | lock lies free | longest wait, in turns |"
     );
     println!("|---|---:|---:|---:|---:|");
-    let mut all = Vec::new();
+    let (mut all, mut of_limit) = (Vec::new(), f64::MAX);
     for &count in counts {
         let name = format!("handovers:{count}");
         let clients = (0..count).map(|_| Product::connect(urls, &name));
-        all.push(measure(&count.to_string(), urls, clients.collect(), time));
+        let product = measure(&count.to_string(), urls, clients.collect(), time);
+        let name = format!("bare:{count}");
+        let clients = (0..count).map(|id| Bare::connect(urls, &name, id));
+        let limit = measure(&format!("{count}, bare"), urls, clients.collect(), time);
+        of_limit = of_limit.min(product.per_second / limit.per_second);
+        all.push(product);
     }
     println!();
     let (few, many, most) = (&all[0], &all[all.len() - 1], counts[counts.len() - 1]);
@@ -100,6 +106,11 @@ pub fn run(urls: &[String]) {
         "time that the lock lies free, by one uncontended acquire and release",
         ratio(worst(|it| it.free.as_secs_f64()) / pair.as_secs_f64()),
         "at most 2",
+    );
+    row(
+        "handovers a second by those of the bare client, at worst",
+        ratio(of_limit),
+        "1 is the limit",
     );
     row(
         "longest wait, in turns of all waiters",
@@ -138,16 +149,10 @@ fn take_turns(client: usize, contender: &mut impl Contender, end: Instant) -> Ve
     holds
 }
 
-/// Lets the contenders take turns for `time`, and prints their line of the table.
-fn measure(
-    name: &str,
-    urls: &[String],
-    mut contenders: Vec<impl Contender>,
-    time: Duration,
-) -> Figures {
-    let (count, bytes_before) = (contenders.len(), traffic(urls));
-    let barrier = &Barrier::new(count);
-    let mut holds: Vec<Hold> = std::thread::scope(|scope| {
+/// Starts all contenders at once, each on a thread of its own.
+fn contend(contenders: &mut [impl Contender], time: Duration) -> Vec<Hold> {
+    let barrier = &Barrier::new(contenders.len());
+    std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for (client, contender) in contenders.iter_mut().enumerate() {
             threads.push(scope.spawn(move || {
@@ -157,7 +162,20 @@ fn measure(
         }
         let holds = threads.into_iter().map(|it| it.join().expect("no panic"));
         holds.flatten().collect()
-    });
+    })
+}
+
+/// Lets the contenders take turns for `time`, and prints their line of the table.
+fn measure(
+    name: &str,
+    urls: &[String],
+    mut contenders: Vec<impl Contender>,
+    time: Duration,
+) -> Figures {
+    // Each client sends the text of the queue's scripts once, when it first has to wait.
+    contend(&mut contenders, time / 10);
+    let (count, bytes_before) = (contenders.len(), traffic(urls));
+    let mut holds = contend(&mut contenders, time);
     let bytes = (traffic(urls) - bytes_before) as f64 / urls.len() as f64;
     holds.sort_unstable_by_key(|hold| hold.from);
     let mut gaps = Vec::new();

@@ -8,6 +8,7 @@
 //! QUORUMLOCK_BENCH_SECONDS=10 cargo bench --bench waiting
 //! ```
 
+mod bare;
 mod crowds;
 mod handovers;
 mod memory;
