@@ -36,7 +36,7 @@ impl Pool {
             distinct: (0..parts.len()).filter(differs).collect(),
             last_granted: AtomicUsize::new(usize::MAX),
             cursor: AtomicUsize::new(random(&parts).next_u32() as usize),
-            holds: Mutex::new(vec![Weak::new(); parts.len()]),
+            holds: Mutex::new(parts.iter().map(|_| Weak::new()).collect()),
             parts,
         }
     }
