@@ -41,14 +41,13 @@ pub(super) async fn connect(
             let late = |_| Fault::new(FaultKind::Timeout, "no session within connect_timeout");
             opened.map_err(late)?
         };
-        first_success(endpoints.into_iter().map(|it| try_endpoint(it))).await
+        first_success(endpoints.into_iter().map(&try_endpoint)).await
     };
     let mut servers: Vec<_> = address.servers.iter().collect();
     if address.shuffle {
         shuffle(&mut servers);
     }
-    let (mut session, identity) =
-        first_success(servers.into_iter().map(|it| try_server(it))).await?;
+    let (mut session, identity) = first_success(servers.into_iter().map(&try_server)).await?;
     session.report_end();
     address
         .namespace
