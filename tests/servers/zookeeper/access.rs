@@ -27,6 +27,7 @@ async fn assert_denied(client: &Client, words: &str) {
     assert!(error.to_string().contains(words), "{error}");
     let report = client.check().await;
     assert!(report.votes == 0 && !report.good, "{report}");
+    assert!(!report.to_string().contains("SETUSER"), "{report}");
 }
 
 #[test]
