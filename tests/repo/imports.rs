@@ -14,7 +14,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("fence", &["quorum"]),
     ("engine", &["clock", "hash", "proto", "quorum", "error"]),
     ("store/redis", &["clock", "proto"]),
-    ("store", &["proto", "error", "net"]),
+    ("store", &["clock", "proto", "error", "net"]),
     ("connection", &["clock", "proto", "store/redis"]),
     ("hub", &["clock", "proto", "engine", "connection"]),
     ("config", &["proto", "quorum", "error", "net", "store"]),
