@@ -5,7 +5,7 @@
 //!           ◄── replies ──        ◄── Event ───              ◄── bytes ──
 //! ```
 //!
-//! Whoever runs it puts in what has arrived, calls [`Hub::turn`], and takes out what is to be sent.
+//! The driver or the simulation puts in what has arrived, calls [`Hub::turn`], and takes out what is to be sent.
 
 use tokio::sync::oneshot;
 
@@ -48,7 +48,7 @@ impl Hub {
         self.commands.push(command);
     }
 
-    /// No caller is left: whatever they left behind is released, then the client ends.
+    /// The last handle was dropped. Remaining leases are released, and then the client ends.
     pub(crate) fn abandoned(&mut self) {
         let (nobody, _) = oneshot::channel();
         self.command(Command::Close(nobody));
@@ -66,21 +66,21 @@ impl Hub {
             && self.nodes.iter().all(Connection::has_sent)
     }
 
-    /// Whether no node is to answer anything.
+    /// Whether no request waits for a reply.
     pub(crate) fn is_idle(&self) -> bool {
         self.nodes.iter().all(Connection::is_idle)
     }
 
-    /// The connection of one node, for whoever has its transport.
+    /// The connection of one node, for the owner of its transport.
     pub(crate) fn node(&mut self, index: usize) -> &mut Connection {
         &mut self.nodes[index]
     }
 
-    /// Does all there is to do at `now`, after everything that had arrived by then was put in.
-    /// `false` when the client has ended.
+    /// Does everything that is due at `now`. All input up to then must have been put in. Returns `false` when
+    /// the client has ended.
     pub(crate) fn turn(&mut self, now: Instant) -> bool {
-        // What the nodes have said comes first: a new caller makes the engine judge a round whose time is up,
-        // and its answers must be counted by then.
+        // Replies come first: a new caller makes the engine decide a round whose time is up, and its votes must
+        // be counted by then.
         self.exchange(now);
         for command in self.commands.drain(..) {
             self.engine.command(command, now);
@@ -138,7 +138,7 @@ impl Hub {
         nodes.chain(self.engine.next_timeout()).min()
     }
 
-    /// What people should know.
+    /// The next message for the log.
     pub(crate) fn poll_notice(&mut self) -> Option<Notice> {
         self.engine.poll_notice()
     }
@@ -154,7 +154,7 @@ impl Hub {
         }
     }
 
-    /// What was counted.
+    /// The measurements since they were last taken.
     #[cfg(feature = "metrics")]
     pub(crate) fn meters(&mut self) -> &mut crate::engine::Meters {
         self.engine.meters()

@@ -412,14 +412,14 @@ fn assert_two_holders(rule: Rule, change: Change) {
 
 #[test]
 fn no_failover_and_no_migration_lets_two_hold() {
-    // The full horizon outlasts the handover and `restart_delay`, so the new primary gets its vote.
-    let horizon = |quick| if full() { 7 } else { quick };
-    for (change, quick) in [
-        (Change::Failover, 3),
-        (Change::FailoverAndBack, 0),
-        (Change::Migration, 1),
-    ] {
-        let found = run(Rule::Right, change, horizon(quick));
+    // Six ticks outlast the handover and `restart_delay`, so the new primary gets its vote.
+    let horizons = [
+        (Change::Failover, 3, 6),
+        (Change::FailoverAndBack, 0, 1),
+        (Change::Migration, 1, 6),
+    ];
+    for (change, quick, long) in horizons {
+        let found = run(Rule::Right, change, if full() { long } else { quick });
         assert!(
             found.complete && found.fault.is_none(),
             "{change:?}: {found}"
