@@ -19,7 +19,7 @@ use crate::proto::{AdminOp, AdminReply, Locator, Op, Reply};
 #[derive(Clone, Debug)]
 pub(crate) struct Keyspace {
     /// The prefix as the engine uses it, escaped as in a lock's key.
-    prefix: Arc<[u8]>,
+    logical_prefix: Arc<[u8]>,
     /// The prefix as the server stores it.
     stored_prefix: Arc<[u8]>,
     database: i64,
@@ -34,7 +34,7 @@ impl Keyspace {
     pub(crate) fn new(prefix: Arc<[u8]>, database: i64) -> Self {
         Keyspace {
             stored_prefix: Arc::clone(&prefix),
-            prefix,
+            logical_prefix: prefix,
             database,
             locator: None,
             plain: false,
@@ -46,7 +46,7 @@ impl Keyspace {
     pub(crate) fn located_by(mut self, locator: Locator) -> Self {
         if let Locator::Slot(slot) = locator {
             let tag = format!("{{{}}}:", tag_of_slot(slot));
-            self.stored_prefix = [&self.prefix, tag.as_bytes()].concat().into();
+            self.stored_prefix = [&self.logical_prefix, tag.as_bytes()].concat().into();
         }
         self.locator = Some(locator);
         self
@@ -89,8 +89,11 @@ impl Keyspace {
     /// The server's name for a key or channel of the engine, if it is another one.
     pub(super) fn stored(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.is_slot().then(|| {
-            debug_assert!(key.starts_with(&self.prefix), "a key without the prefix");
-            let rest = key.strip_prefix(&*self.prefix).unwrap_or(key);
+            debug_assert!(
+                key.starts_with(&self.logical_prefix),
+                "a key without the prefix"
+            );
+            let rest = key.strip_prefix(&*self.logical_prefix).unwrap_or(key);
             [&self.stored_prefix, rest].concat()
         })
     }
@@ -98,7 +101,7 @@ impl Keyspace {
     /// The engine's name for a key or channel of the server.
     pub(super) fn logical(&self, key: Vec<u8>) -> Vec<u8> {
         match key.strip_prefix(&*self.stored_prefix) {
-            Some(rest) if self.is_slot() => [&self.prefix, rest].concat(),
+            Some(rest) if self.is_slot() => [&self.logical_prefix, rest].concat(),
             _ => key,
         }
     }
@@ -148,7 +151,7 @@ impl Keyspace {
     /// Gives the keys in a reply the engine's names.
     pub(super) fn restore_names(&self, reply: &mut Reply) {
         if self.plain {
-            return super::plain::restore_names(&self.prefix, reply);
+            return super::plain::restore_names(&self.logical_prefix, reply);
         }
         if let Reply::Admin(admin) = reply
             && let Ok(AdminReply::Names { names, .. }) = &mut **admin
