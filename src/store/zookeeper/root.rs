@@ -1,5 +1,7 @@
 //! The node that contains all locks and registers, and the ACL of the nodes in it.
 
+use futures::future::join;
+
 use super::error::{Error, NO_AUTH, NODE_EXISTS};
 use super::format::name_of;
 use super::jute::{Reader, Writer};
@@ -36,19 +38,18 @@ impl Root {
 
     /// Reads the root and its ACL, and first creates it if it is missing.
     pub(super) async fn open(&mut self, session: &Session) -> Result<Stat, Error> {
-        for _ in 0..3 {
-            let (node, acl) = (session.get(&self.path), self.read_acl(session));
-            if let Some(node) = node.await? {
-                self.acl = acl_below(&acl.await.unwrap_or_default(), self.has_account);
-                return Ok(node.stat);
-            }
-            self.create(session).await?;
+        let read = async || join(session.get(&self.path), self.read_acl(session)).await;
+        let (mut node, mut acl) = read().await;
+        if matches!(node, Ok(None)) {
+            // The reads are queued behind the creation, which saves a round trip.
+            let created;
+            (created, (node, acl)) = join(self.create(session), read()).await;
+            created?;
         }
-        Err(Fault::new(
-            FaultKind::Busy,
-            format!("{} keeps being deleted", self.path),
-        )
-        .into())
+        let deleted = || Fault::new(FaultKind::Busy, format!("{} was deleted", self.path));
+        let stat = node?.ok_or_else(deleted)?.stat;
+        self.acl = acl_below(&acl.unwrap_or_default(), self.has_account);
+        Ok(stat)
     }
 
     pub(super) fn read_acl(
