@@ -78,6 +78,7 @@ impl Keyspace {
     }
 
     /// The prefix as the server stores it.
+    #[allow(clippy::misnamed_getters)]
     pub(super) fn prefix(&self) -> &[u8] {
         &self.stored_prefix
     }
