@@ -11,8 +11,8 @@ use crate::error::{ConfigError, Origin};
 const PREFIX: &str = "QUORUMLOCK_";
 
 /// Other variables with this prefix, which belong to the command and to this project's scripts.
-const NON_SETTINGS: &str = "BENCH CLUSTER CONFIG DEMO FENCING_TOKEN FIRST_SEED FULL INSTALL POSTGRES \
-                      RESOURCE SEEDS SERVER SOAK TIMELINES";
+const NON_SETTINGS: &str = "BENCH BLESS CLUSTER COMMAND CONFIG DEMO FENCING_TOKEN FIRST_SEED FULL FUZZ INSTALL \
+                            PGBOUNCER POSTGRES RESOURCE SEEDS SERVER SOAK TIMELINES ZOOKEEPER";
 
 /// The variable of a setting, without the prefix.
 fn in_capitals(name: &str) -> String {
