@@ -17,8 +17,8 @@ macro_rules! suite {
     ($($file:ident: $($case:ident)*;)*) => {
         suite!(@ redis_five Bed::redis(5); $($file: $($case)*;)*);
         // Each case would spend seconds on starting these, so they run in the full tier only.
-        suite!(@ on_sentinel Bed::sentinel(), if support::full(); $($file: $($case)*;)*);
-        suite!(@ on_cluster Bed::sharded(), if support::full(); $($file: $($case)*;)*);
+        suite!(@ on_sentinel Bed::sentinel(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
+        suite!(@ on_cluster Bed::sharded(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
         suite!(@ redis_one Bed::redis(1); $($file: $($case)*;)*);
         #[cfg(feature = "test-util")]
         suite!(@ memory Bed::memory(5); $($file: $($case)*;)*);
@@ -32,18 +32,17 @@ macro_rules! suite {
         suite!(@ on_zookeeper Bed::zookeeper(); $($file: $($case)*;)*);
     };
     (@ $store:ident $bed:expr; $($file:ident: $($case:ident)*;)*) => {
-        suite!(@ $store $bed, if true; $($file: $($case)*;)*);
+        suite!(@ $store $bed, #[cfg(test)]; $($file: $($case)*;)*);
     };
-    (@ $store:ident $bed:expr, if $wanted:expr; $($file:ident: $($case:ident)*;)*) => {
+    (@ $store:ident $bed:expr, #[$tier:meta]; $($file:ident: $($case:ident)*;)*) => {
         mod $store {
             use super::*;
 
             $($(
                 #[test]
+                #[$tier]
                 fn $case() {
-                    if $wanted {
-                        $file::$case(&$bed);
-                    }
+                    $file::$case(&$bed);
                 }
             )*)*
         }

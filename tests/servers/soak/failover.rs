@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorumlock::Config;
 use support::helpers::*;
-use support::{SentinelService, Server, ShardedCluster, boot_nanos, eventually, full, pick};
+use support::{SentinelService, Server, ShardedCluster, boot_nanos, eventually, pick};
 
 use super::history::{History, Notes};
 use super::linear::{Promise, check};
@@ -118,13 +118,6 @@ fn fifty_times(url: &str, mut fault: impl FnMut(usize, &Load)) {
     load.check();
 }
 
-fn skipped() -> bool {
-    if !full() {
-        eprintln!("runs only with QUORUMLOCK_FULL=1");
-    }
-    !full()
-}
-
 #[test]
 fn sentinel_with_the_old_primary_cut_off_together_with_a_client_and_a_sentinel() {
     for _ in 0..pick(1, 50) {
@@ -166,10 +159,8 @@ fn sentinel_with_the_old_primary_cut_off_together_with_a_client_and_a_sentinel()
 }
 
 #[test]
+#[ignore = "runs in scripts/test --full"]
 fn sentinel_with_planned_failovers() {
-    if skipped() {
-        return;
-    }
     let service = SentinelService::start(&Server::builder(), 5 * DOWN_AFTER);
     fifty_times(&service.url(), |_, load| {
         service.fail_over();
@@ -178,10 +169,8 @@ fn sentinel_with_planned_failovers() {
 }
 
 #[test]
+#[ignore = "runs in scripts/test --full"]
 fn sentinel_with_crashed_primaries() {
-    if skipped() {
-        return;
-    }
     for _ in 0..50 {
         let service = SentinelService::start(&Server::builder(), DOWN_AFTER);
         let load = Load::of(&service.url());
@@ -193,10 +182,8 @@ fn sentinel_with_crashed_primaries() {
 
 /// Each failover follows the last one as soon as the cluster allows, well within `restart_delay`.
 #[test]
+#[ignore = "runs in scripts/test --full"]
 fn cluster_with_a_planned_failover_and_back() {
-    if skipped() {
-        return;
-    }
     let cluster = ShardedCluster::start(&Server::builder(), true, 5 * DOWN_AFTER);
     fifty_times(&cluster.url(), |round, load| {
         let slot = ShardedCluster::SLOTS[round % 3];
@@ -207,10 +194,8 @@ fn cluster_with_a_planned_failover_and_back() {
 }
 
 #[test]
+#[ignore = "runs in scripts/test --full"]
 fn cluster_with_crashed_primaries() {
-    if skipped() {
-        return;
-    }
     let cluster = ShardedCluster::start(&Server::builder().aof(true), true, DOWN_AFTER);
     fifty_times(&cluster.url(), |round, load| {
         let slot = ShardedCluster::SLOTS[round % 3];
