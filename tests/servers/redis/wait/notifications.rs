@@ -110,6 +110,8 @@ fn users(cluster: &Cluster, lines: usize) -> quorumlock::Config {
     let all = PAGE.lines();
     let all: Vec<&str> = all
         .filter(|it| it.starts_with("ACL SETUSER locker"))
+        // That line is for a sharded cluster only.
+        .filter(|it| !it.contains("+cluster|slots"))
         .collect();
     assert_eq!(all.len(), 4);
     let mut config = patient(Vec::new(), TTL);
