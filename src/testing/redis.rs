@@ -257,7 +257,10 @@ impl Redis {
         }
         self.injected_fault = (left > 1).then_some((kind, left - 1));
         Err(match kind {
-            FaultKind::ServerError => unknown(words).into(),
+            // An unknown command would be a permanent fault. This error repeats the arguments, too.
+            FaultKind::ServerError => unknown(words)
+                .replacen("unknown command", "cannot run", 1)
+                .into(),
             _ => error(kind).into(),
         })
     }
