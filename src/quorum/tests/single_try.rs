@@ -32,6 +32,10 @@ enum Link {
 }
 
 #[derive(Clone, Hash)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a model has two or three of these"
+)]
 enum Try {
     Open {
         round: Round,
