@@ -80,7 +80,7 @@ services:
   #   scripts/cluster restart 1 2 3         after 7 s a worker has the job again
   worker:
     profiles: [demo]
-    build: .
+    build: { context: ., dockerfile: crates/cli/Dockerfile }
     image: quorumlock
     scale: 3
     restart: always
