@@ -161,8 +161,10 @@ async fn a_list_is_complete_as_long_as_every_quorum_has_a_node_in_it() {
         let name = format!("127.0.0.1:{}", cluster[node].port());
         listing.faults.get(&name).map(|fault| fault.kind())
     };
-    let expected = [FaultKind::ConnectionRefused, FaultKind::Timeout].map(Some);
-    assert_eq!([fault(0), fault(1)], expected, "{listing}");
+    // The request may go out before the client has noticed that the killed server closed the connection.
+    let killed = [FaultKind::ConnectionRefused, FaultKind::ConnectionLost].map(Some);
+    assert!(killed.contains(&fault(0)), "{listing}");
+    assert_eq!(fault(1), Some(FaultKind::Timeout), "{listing}");
 
     cluster[2].kill();
     let listing = client.list("jo").await;
