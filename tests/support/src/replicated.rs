@@ -171,7 +171,18 @@ impl SentinelService {
                 && is_synced_replica(&self.servers[1 - primary])
                 && self.sentinels.iter().all(knows_replica)
         });
-        self.named_by(0)
+        // A new replica reports its link as up before the primary streams to it. Promoted without the marker, it
+        // would look like a new service, which is a documented exception to mutual exclusion.
+        let primary = self.named_by(0);
+        let offset = |server: usize| {
+            let offset = replication(&self.servers[server], "master_repl_offset");
+            offset.parse::<u64>().expect("a replication offset")
+        };
+        let written = offset(primary);
+        wait_until("the replica has caught up", || {
+            offset(1 - primary) >= written
+        });
+        primary
     }
 
     /// `SENTINEL FAILOVER`. It returns while the old primary still accepts writes.
