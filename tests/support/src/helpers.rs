@@ -177,8 +177,10 @@ impl Worker {
             let left = deadline.saturating_duration_since(Instant::now());
             let Ok(line) = self.lines.recv_timeout(left) else {
                 panic!(
-                    "the worker did not say {start:?}; it said {:#?}",
-                    self.heard
+                    "the worker did not say {start:?}; it said {:#?}, and its state is {:?}, {:?}",
+                    self.heard,
+                    crate::process::state_of(self.child.id()),
+                    self.child.try_wait()
                 );
             };
             if let Some(rest) = line.strip_prefix(start) {
