@@ -53,7 +53,7 @@ pub(crate) enum Command {
         hold: HoldId,
         reply: Option<ReleaseReply>,
     },
-    /// The caller who attached this lease has left, so its keys stay for whoever has the ticket.
+    /// The caller who attached this lease has left, so its keys stay for the holder of the ticket.
     Detach(HoldId),
     /// The holder asks for an extension, with another TTL if `timing` is given.
     Extend {

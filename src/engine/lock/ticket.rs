@@ -19,7 +19,7 @@ use crate::error::Loss;
 use crate::proto::OwnerToken;
 
 impl LockContext<'_> {
-    /// Gives the holder the secret of its lease. With `detach`, the keys are left for whoever has the ticket.
+    /// Gives the holder the secret of its lease. With `detach`, the keys are left for the holder of the ticket.
     pub(in crate::engine) fn issue_ticket(
         &mut self,
         detach: bool,
@@ -50,7 +50,7 @@ impl LockContext<'_> {
         self.serve_next(now);
     }
 
-    /// Detaches a lease whose caller left before it arrived. It belongs to whoever else has the ticket.
+    /// Detaches a lease whose caller left before it arrived. It belongs to another holder of the ticket.
     pub(super) fn detach_if_abandoned(&mut self, now: Instant) {
         if self.record.lease().is_some_and(Lease::is_abandoned) {
             self.detach(now);

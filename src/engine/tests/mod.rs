@@ -317,7 +317,7 @@ fn timing(ttl: u64) -> Timing {
     Timing::new(ms(ttl), drift, ms(50), ms(0)).expect("times that fit")
 }
 
-/// What proves a lease to whoever takes it over.
+/// What proves a lease to the client that takes it over.
 fn secret(byte: u8) -> Option<Secret> {
     Some(Secret {
         owner: OwnerToken::new([byte; 20]),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// P2: who has let go of a lock is not told that it is held.
+/// P2: a client that has released a lock is not told that it is held.
 #[test]
 fn a_question_about_locks_follows_the_releases_before_it() {
     let mut scene = Scene::new();

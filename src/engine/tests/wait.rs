@@ -133,7 +133,7 @@ fn a_caller_who_counts_its_rounds_leaves_others_their_turn() {
     assert_eq!(kinds(&scene.requests()), "GGG");
 }
 
-/// The node that answers last may have no connection to whoever waits.
+/// The node that answers last may have no connection to the waiter.
 #[test]
 fn one_node_that_knows_nobody_hides_no_crowd() {
     let mut scene = Scene::new();

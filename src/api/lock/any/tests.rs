@@ -46,7 +46,7 @@ fn crowd(configure: fn(Lock) -> Lock) -> Crowd {
     }
 }
 
-/// Every task used to request every permit. The client's thread fell behind, and held locks expired.
+/// If every task requests every permit, the client thread falls behind and held locks expire.
 #[test]
 fn waiting_tasks_cost_a_few_requests_each_and_keep_all_permits_busy() {
     let crowd = crowd(Lock::wait_forever);
