@@ -421,7 +421,8 @@ async fn one_of_several_updates_of_the_same_version_succeeds() {
 
 #[tokio::test]
 async fn an_update_names_a_missing_column_and_how_to_add_it() {
-    let client = Database::new().await.connect().await;
+    let database = Database::new().await;
+    let client = database.connect().await;
     let update = Update::new("written", "at", &1_i64).fence(token(1));
     let error = update.execute(&client).await.unwrap_err().to_string();
     assert!(
