@@ -49,3 +49,26 @@ fn watch_prints_the_leader_with_its_term_nobody_and_cannot_tell() {
     site.cluster[0].pause();
     await_state("unknown", "cannot tell");
 }
+
+#[test]
+fn watch_with_plain_follows_the_bare_key() {
+    let site = Site::start(1);
+    let mut command = site.command(&["watch", "--plain", "job"]);
+    command.stdout(File::create(site.path("seen")).expect("a file"));
+    let _watcher = Running::start(command);
+    let await_words = |words: &str| {
+        let is_last = |seen: String| seen.lines().last().is_some_and(|it| it.contains(words));
+        let arrived = eventually(LIMIT, || is_last(site.read("seen")));
+        assert!(arrived, "no {words}: {}", site.read("seen"));
+    };
+    await_words("nobody");
+    let script = "until [ -e end ]; do sleep 0.01; done";
+    let run = [
+        "run", "--plain", "--label", "web-3", "job", "sh", "-c", script,
+    ];
+    let leader = site.spawn_patient(&run);
+    await_words(": web-3 (");
+    fs::write(site.path("end"), "").expect("a file");
+    assert_eq!(leader.finish().code(), 0);
+    await_words("nobody");
+}
