@@ -7,14 +7,17 @@
 -- The client behind the first is told that it is next, and checks the lock when the reservation has expired.
 -- While others listen on the lock's own channel nothing is reserved, because they are not in the queue and would
 -- never get a turn (P33).
+--
+-- The usual lock has no queue. Its release comes first, and makes no function or table for the server to collect.
+if redis.call('PTTL', KEYS[#KEYS]) == -2 then
+  KEYS[#KEYS] = nil
+  -- include release.lua
+end
 local function release(KEYS)
   -- include release.lua
 end
 local lock, queue = KEYS[1], KEYS[#KEYS]
 local keys = { lock, KEYS[3] and KEYS[2] }
-if redis.call('PTTL', queue) == -2 then
-  return release(keys)
-end
 -- include queue/common.lua
 local before, result = call('PTTL', lock), release(keys)
 local after, listeners = call('PTTL', lock), math.floor(result / 2)
