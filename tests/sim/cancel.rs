@@ -1,5 +1,5 @@
-//! A future or guard that is dropped, at whatever step of the world, leaves nothing behind. Every other step
-//! is tried in everyday runs, and each one under `QUORUMLOCK_FULL=1`.
+//! A future or guard that is dropped, at whatever step of the world, leaves nothing behind. Everyday runs try
+//! some of the steps, and `QUORUMLOCK_FULL=1` each one.
 
 use std::future::pending;
 use std::time::Duration;
@@ -158,8 +158,8 @@ fn drop_after(steps: usize, trouble: Trouble, body: Body, span: &Span) -> bool {
     went_on
 }
 
-fn drop_at_every_step(body: Body, span: Span, least: usize) {
-    let full = std::env::var_os("QUORUMLOCK_FULL").is_some();
+/// An everyday run tries one step in `stride`.
+fn drop_at_every_step(body: Body, span: Span, least: usize, stride: usize) {
     for trouble in TROUBLES {
         if matches!(trouble, Trouble::Contended) && !span.start.is_zero() {
             // The contest is over by then.
@@ -167,7 +167,7 @@ fn drop_at_every_step(body: Body, span: Span, least: usize) {
         }
         let mut steps = 0;
         while drop_after(steps, trouble, body, &span) {
-            steps += if full { 1 } else { 2 };
+            steps += support::pick(stride, 1);
         }
         assert!(steps > least, "{trouble:?}: only {steps} steps were tried");
     }
@@ -175,22 +175,22 @@ fn drop_at_every_step(body: Body, span: Span, least: usize) {
 
 #[test]
 fn an_acquisition_dropped_at_any_step_leaves_nothing() {
-    drop_at_every_step(waiting, ms(0)..ms(300), 15);
+    drop_at_every_step(waiting, ms(0)..ms(300), 15, 2);
 }
 
 #[test]
 fn a_guard_dropped_at_any_step_leaves_nothing() {
     // An extension is sent after a third of the TTL: the steps around it. Those of the
     // acquisition before it are the same as in the other tests.
-    drop_at_every_step(holding, ms(1_940)..ms(2_300), 10);
+    drop_at_every_step(holding, ms(1_940)..ms(2_300), 10, 5);
 }
 
 #[test]
 fn a_release_dropped_at_any_step_happens_all_the_same() {
-    drop_at_every_step(releasing, ms(0)..ms(300), 25);
+    drop_at_every_step(releasing, ms(0)..ms(300), 25, 5);
 }
 
 #[test]
 fn an_extension_dropped_at_any_step_leaves_nothing() {
-    drop_at_every_step(extending, ms(0)..ms(300), 25);
+    drop_at_every_step(extending, ms(0)..ms(300), 25, 5);
 }

@@ -142,7 +142,7 @@ fn a_forced_release_ends_the_lease_although_two_nodes_are_not_reached() {
 fn a_forced_release_amid_an_extension_ends_the_lease_at_the_next_one() {
     // The extension goes out after a third of the TTL, or up to a 64th of that earlier.
     let mut heard_after = Vec::new();
-    for micros in (0..60_000).step_by(250) {
+    for micros in (0..60_000).step_by(support::pick(1_000, 250)) {
         let (world, guard, me) = held();
         // `held` has waited for 50 ms.
         let extended = world.elapsed() - ms(50) + TTL / 3;

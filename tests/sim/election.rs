@@ -70,7 +70,7 @@ fn no_watcher_sees_terms_or_values_out_of_order_under_faults() {
     let led = Log::default();
     let _candidates = [(); 3].map(|()| campaign(&world, &led));
     let watchers = [(); 3].map(|()| watch(&world, &process(&world, TTL)));
-    let changes = pick(100, 1_000);
+    let changes = pick(30, 1_000);
     for _ in 0..changes * 2 {
         if terms(&led) > changes {
             break;

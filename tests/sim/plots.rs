@@ -25,11 +25,14 @@ fn is_as_committed(name: &str, chart: &Chart) {
     );
 }
 
+/// Whether to draw the plots that take hundreds of worlds, and up to a minute on a busy machine.
+fn draws_slow_plots() -> bool {
+    support::full() || std::env::var_os("QUORUMLOCK_BLESS").is_some()
+}
+
 #[test]
 fn the_plots_of_waiting_are_what_the_code_does() {
-    // A minute on a busy machine: hundreds of worlds.
-    let asked = ["QUORUMLOCK_FULL", "QUORUMLOCK_BLESS"].map(std::env::var_os);
-    if asked.iter().all(Option::is_none) {
+    if !draws_slow_plots() {
         return;
     }
     let [time, requests] = figures::waiting();
@@ -39,7 +42,9 @@ fn the_plots_of_waiting_are_what_the_code_does() {
 
 #[test]
 fn the_plot_of_time_limits_is_what_the_code_does() {
-    is_as_committed("node_timeout", &figures::node_timeout());
+    if draws_slow_plots() {
+        is_as_committed("node_timeout", &figures::node_timeout());
+    }
 }
 
 #[test]

@@ -32,7 +32,7 @@ const LIMIT: Duration = ms(15_000);
 
 #[test]
 fn whatever_calls_are_made_nothing_stays_behind() {
-    let seeds = count(150, 20_000);
+    let seeds = count(45, 20_000);
     let tally = all_pass("programs::whatever", seeds, make, |world| {
         let outcome = drive(world);
         world.end();

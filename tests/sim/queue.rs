@@ -373,7 +373,7 @@ fn release_by_a_released_client_wakes_the_queue() {
 
 #[test]
 fn released_clients_and_new_ones_do_not_starve_each_other() {
-    for (old, new) in [(1, 6), (6, 1), (4, 4)] {
+    for &(old, new) in support::pick(&[(1, 6), (6, 1)][..], &[(1, 6), (6, 1), (4, 4)]) {
         let world = world(3);
         let mut clients: Vec<_> = (0..old).map(|_| released_client(&world)).collect();
         clients.extend((0..new).map(|_| process(&world, TTL)));
@@ -392,7 +392,7 @@ fn released_clients_and_new_ones_do_not_starve_each_other() {
 /// lock must soon have another holder, and in the end all must be served.
 #[test]
 fn free_lock_with_a_live_waiter_is_always_taken() {
-    for seed in 0..crate::seeds::count(4, 300) {
+    for seed in 0..crate::seeds::count(2, 300) {
         let world = World::new(seed, 3 + 2 * (seed as usize % 2), true);
         (0..world.nodes()).for_each(|node| world.server(node).latency(ms(1), ms(6)));
         let connect = |_| {

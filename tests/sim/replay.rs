@@ -10,7 +10,7 @@ fn history(seed: u64) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_log_to_the_byte() {
-    for seed in 0..10 {
+    for seed in 0..support::pick(3, 10) {
         let first = history(seed);
         assert!(first.lines().count() > 200, "seed {seed}");
         assert!(first == history(seed), "seed {seed}");

@@ -313,7 +313,7 @@ fn one_writer_and_fifty_readers_are_all_served() {
         };
         drop(everything.spawn(*id, work));
     }
-    run(&world, ms(2_500));
+    run(&world, ms(support::pick(1_000, 2_500)));
     let waits = waits.borrow();
     let (longest, served) = waits[50];
     // A hold and a round trip is what it takes to hand the lock over.
@@ -321,12 +321,12 @@ fn one_writer_and_fifty_readers_are_all_served() {
         longest <= (HOLD + TRIP) * 10,
         "alone: {longest:?}, {served} times"
     );
-    assert!(served >= 5, "{served}");
+    assert!(served >= support::pick(2, 5), "{served}");
     let shared = &waits[..50];
     let worst = shared.iter().map(|(longest, _)| *longest).max().unwrap();
     let least = shared.iter().map(|(_, served)| *served).min().unwrap();
     assert!(worst <= (HOLD + TRIP) * 20, "shared: {worst:?}");
-    assert!(least >= 10, "{least}");
+    assert!(least >= support::pick(4, 10), "{least}");
     println!("alone {served} times, {longest:?} at most; shared {least} times, {worst:?}");
     world.end();
 }

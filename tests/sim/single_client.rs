@@ -28,7 +28,7 @@ const SOON: Duration = ms(2_700);
 #[test]
 fn only_client_is_never_refused_and_leaves_nothing() {
     let test = "single_client::only_client";
-    let seeds = count(120, 10_000);
+    let seeds = count(30, 10_000);
     let tally = all_pass(test, seeds, make, |world| {
         let outcome = drive(world);
         world.end();

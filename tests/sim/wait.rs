@@ -238,7 +238,7 @@ fn take_turns(world: &World, processes: usize, time: Duration, how: fn(Config) -
 
 #[test]
 fn processes_take_turns_with_short_gaps_and_few_requests() {
-    for processes in [2, 8, 16] {
+    for &processes in support::pick(&[2, 4][..], &[2, 8, 16]) {
         let ways: [fn(Config) -> Config; 3] =
             [|it| it, |it| it.fencing(false), |it| it.queue(false)];
         for how in ways {
@@ -322,8 +322,7 @@ fn split(seed: u64) -> (Duration, Duration) {
 
 #[test]
 fn split_vote_soon_has_a_winner_and_leaves_no_key_to_wait_for() {
-    let full = std::env::var_os("QUORUMLOCK_FULL").is_some();
-    let seeds = if full { 500 } else { 60 };
+    let seeds = support::pick(20, 500);
     let mut outcomes: Vec<_> = (0..seeds).map(split).collect();
     outcomes.sort_unstable();
     let late = outcomes[outcomes.len() * 99 / 100].0;

@@ -21,13 +21,13 @@ macro_rules! suite {
         // Each case would spend seconds on starting these, so they run in the full tier only.
         suite!(@ on_sentinel Bed::sentinel(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
         suite!(@ on_cluster Bed::sharded(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
+        #[cfg(feature = "postgres")]
+        suite!(@ on_postgres_pooler Bed::pooled(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
         suite!(@ redis_one Bed::redis(1); $($file: $($case)*;)*);
         #[cfg(feature = "test-util")]
         suite!(@ memory Bed::memory(5); $($file: $($case)*;)*);
         #[cfg(feature = "postgres")]
         suite!(@ on_postgres Bed::postgres(); $($file: $($case)*;)*);
-        #[cfg(feature = "postgres")]
-        suite!(@ on_postgres_pooler Bed::pooled(); $($file: $($case)*;)*);
         #[cfg(feature = "etcd")]
         suite!(@ on_etcd Bed::etcd(); $($file: $($case)*;)*);
         #[cfg(feature = "zookeeper")]

@@ -1,4 +1,4 @@
-//! Memory, threads, connections and keys after many cycles: 10,000 on 500 names, 200,000 on 10,000
+//! Memory, threads, connections and keys after many cycles: 3,000 on 150 names, 200,000 on 10,000
 //! under full.
 
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn many_cycles_leave_memory_threads_and_connections_as_they_were() {
 #[test]
 #[ignore = "a process of the test above"]
 fn cycler() {
-    let (cycles, names) = pick((10_000, 500), (200_000, 10_000));
+    let (cycles, names) = pick((3_000, 150), (200_000, 10_000));
     let client = open(patient(told_urls(), TTL));
     let tenth = cycles / 10;
     block_on(async {
