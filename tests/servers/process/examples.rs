@@ -10,12 +10,18 @@ use support::{Cluster, Postgres, eventually, send_signal, spawn_tied};
 
 /// The example's program. `cargo test` has built it as a rule; where only this test was asked for,
 /// cargo builds it now, with the features and the profile of this test.
+///
+/// `scripts/test` has built all examples and says so, because a build would wait for its linter.
 fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("this program");
     let directory = test
         .parent()
         .and_then(Path::parent)
         .expect("a profile's directory");
+    let program = directory.join("examples").join(name);
+    if std::env::var_os("QUORUMLOCK_EXAMPLES_BUILT").is_some() {
+        return program;
+    }
     let profile = match directory.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
         Some(profile) => profile,
@@ -37,7 +43,7 @@ fn program(name: &str) -> PathBuf {
     }
     let built = build.output().expect("cargo runs");
     assert!(built.status.success(), "{}", text(&built.stderr));
-    directory.join("examples").join(name)
+    program
 }
 
 /// Those of this build, so that nothing is built twice.
