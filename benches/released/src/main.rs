@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorumlock::{Client, Config};
 use support::bench::{Contender, Plan, Servers, client, interleave, pair, runtime, setting};
 
 const NODES: usize = 5;
@@ -16,8 +17,9 @@ fn main() {
         released_pair("released", &urls),
         released_pair("released again", &urls),
         pair("today", client(&urls)),
+        pair("queue = false", without_queue(&urls)),
     ];
-    let rounds = setting("QUORUMLOCK_BENCH_ROUNDS", 101, 101);
+    let rounds = setting("QUORUMLOCK_BENCH_ROUNDS", 61, 61);
     let runtime = runtime();
     // A slice must be many times as long as one operation, which takes longer the more tasks there are.
     for (tasks, millis) in [(1, 100), (64, 100), (1000, 300)] {
@@ -28,6 +30,12 @@ fn main() {
         };
         println!("{}", runtime.block_on(interleave(plan, &contenders)));
     }
+}
+
+/// A client whose releases do not look for a queue of waiters, which the release does not have.
+fn without_queue(urls: &[String]) -> Client {
+    let config = Config::new(urls.to_vec()).queue(false);
+    Client::with_config(config).expect("URLs of servers that we started")
 }
 
 /// As [`pair`], through the released library.
