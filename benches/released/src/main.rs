@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use quorumlock::{Client, Config};
-use support::bench::{Contender, Plan, Servers, client, interleave, pair, runtime, setting};
+use support::bench::{
+    Contender, Plan, Servers, client, interleave, pair, runtime, setting, without_queue,
+};
 
 const NODES: usize = 5;
 
@@ -30,12 +31,6 @@ fn main() {
         };
         println!("{}", runtime.block_on(interleave(plan, &contenders)));
     }
-}
-
-/// A client whose releases do not look for a queue of waiters, which the release does not have.
-fn without_queue(urls: &[String]) -> Client {
-    let config = Config::new(urls.to_vec()).queue(false);
-    Client::with_config(config).expect("URLs of servers that we started")
 }
 
 /// As [`pair`], through the released library.

@@ -22,7 +22,7 @@ pub use bare::bare_pair;
 pub use measure::{
     cpu_time, is_measured, load_average, peak_resident, quantile, resident, seed, setting,
 };
-pub use product::{acquire, client, pair, plain};
+pub use product::{acquire, client, pair, plain, without_queue};
 pub use raw::{RawFloor, raw_pair};
 pub use report::Report;
 pub use rounds::{Contender, Plan, interleave};

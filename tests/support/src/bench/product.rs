@@ -21,6 +21,15 @@ pub fn plain(urls: &[String]) -> Client {
     Client::with_config(config).expect("URLs of servers that we started")
 }
 
+/// The same without the queue of waiters, so that releases do not look for one.
+///
+/// # Panics
+/// If the URLs are no URLs.
+pub fn without_queue(urls: &[String]) -> Client {
+    let config = Config::new(urls.to_vec()).queue(false);
+    Client::with_config(config).expect("URLs of servers that we started")
+}
+
 /// One acquire+release pair through `client`: the lock is made, taken and given back.
 pub fn pair(name: &str, client: Client) -> Contender {
     Contender::new(name, move |key| {
