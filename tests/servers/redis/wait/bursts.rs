@@ -21,11 +21,13 @@ fn tasks() -> usize {
     pick(everyday, 50_000)
 }
 
-/// Five nodes, and an unrelated lock that must be extended every third of a second.
+/// Five nodes, and an unrelated lock that must be extended meanwhile.
 async fn scene() -> (Cluster, Client, Guard) {
     let cluster = Cluster::start(5);
     let client = open(quorumlock::Config::new(cluster.urls()).ttl(TTL));
-    let other = client.lock("other").ttl(1000 * MS).acquire().await;
+    // An extension waits for the requests in flight. Without optimisation, on busy cores, those take over a second.
+    let ttl = if cfg!(debug_assertions) { 5000 } else { 1000 };
+    let other = client.lock("other").ttl(ttl * MS).acquire().await;
     let other = other.expect("a free lock");
     (cluster, client, other)
 }
