@@ -8,7 +8,7 @@ use super::node::{Node, Password};
 use super::parts::{Parts, is_keyword_string, keyword_pairs};
 use super::table::Values;
 use super::value::quote;
-use super::{Config, NODES, misread};
+use super::{Config, NODES, misread, topology};
 use crate::error::{ConfigError, Origin};
 
 impl Config {
@@ -64,9 +64,7 @@ fn node_to_toml(node: &Node, index: usize) -> String {
         Some(Password::Given(_)) => Some(placeholder),
         None => had_password.then_some(placeholder),
     };
-    let query = Parts::of(&node.url).and_then(|url| url.query);
-    let query = query.unwrap_or_default().to_ascii_lowercase();
-    let in_url = query.split('&').any(|it| it.starts_with("sentinel_pass"));
+    let in_url = topology::has_sentinel_password(&node.url);
     let placeholder = (
         "sentinel_password_env",
         format!("LOCK_NODE_{index}_SENTINEL_PASSWORD"),

@@ -60,6 +60,12 @@ pub(super) fn parse(text: &str) -> Option<Result<NodeAddress, ConfigError>> {
     (known && matches!(kind, "sentinel" | "cluster")).then(|| read(base, kind == "sentinel", rest))
 }
 
+/// Whether `text` is a Sentinel URL with the sentinels' password in it.
+pub(super) fn has_sentinel_password(text: &str) -> bool {
+    let topology = parse(text).and_then(|address| address.ok()?.topology);
+    topology.is_some_and(|it| !it.sentinel.passwords.is_empty())
+}
+
 fn read(scheme: &str, is_sentinel: bool, rest: &str) -> Result<NodeAddress, ConfigError> {
     let form = if is_sentinel {
         SENTINEL_FORM
