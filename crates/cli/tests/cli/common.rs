@@ -150,10 +150,11 @@ pub fn program(name: &str, dir: &std::path::Path, args: &[&str]) -> Command {
     command
 }
 
-/// Whoever runs tests in the background of a script ignores interrupts; the command would, too.
+/// The command inherits ignored signals: interrupts in the background of a script, and SIGUSR2 under `perf record`.
 pub fn hear_signals(command: &mut Command) {
     let reset = || {
-        for signal in [libc::SIGINT, libc::SIGQUIT, libc::SIGHUP, libc::SIGTERM] {
+        use libc::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+        for signal in [SIGINT, SIGQUIT, SIGHUP, SIGTERM, SIGUSR1, SIGUSR2] {
             // SAFETY: async-signal-safe, and it touches the calling process alone.
             unsafe { libc::signal(signal, libc::SIG_DFL) };
         }
