@@ -142,7 +142,8 @@ pub(super) fn without_password(text: &str) -> (String, bool) {
     if !in_login && query.split('&').all(|pair| is_public(&pair)) {
         return (text.to_owned(), false);
     }
-    let (pairs, had_query) = (query.split_terminator('&'), !query.is_empty());
+    let had_query = !query.is_empty() || text.ends_with('?');
+    let pairs = query.split_terminator('&');
     let query = pairs.filter(&mut is_public).collect::<Vec<_>>().join("&");
     removed |= in_login;
     // What is now at the end must not read as a trailing separator or a stray quote.
@@ -168,6 +169,7 @@ mod tests {
             ("unix:///p?user=u&pass=s&db=1", "unix:///p?user=u&db=1"),
             ("postgres://u:s@a:1,b:2/app", "postgres://u@a:1,b:2/app"),
             ("unix:///p;?pass=s", "unix:///p;?"),
+            ("postgres://u:s@h/app;?", "postgres://u@h/app;?"),
             ("unix:///p?user=u,&pass=s", "unix:///p?user=u,&"),
             ("postgres://u:s?s@h/app", "postgres://u@h/app"),
             ("postgres://:s@h?user=a@b", "postgres://@h?user=a@b"),
