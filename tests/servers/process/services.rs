@@ -171,10 +171,11 @@ fn a_nightly_job_runs_once_a_period_among_three_processes() {
     let nodes = Cluster::start(5);
     let host = |name: &str| {
         let mut command = Command::new(&program);
+        // The period divides a minute. Otherwise the tick at the full minute comes early, and is skipped.
         command
             .arg(name)
-            .env("CRON", "*/8 * * * * *")
-            .env("PERIOD", "8");
+            .env("CRON", "*/10 * * * * *")
+            .env("PERIOD", "10");
         Service::start(command, &nodes)
     };
     let mut hosts = ["web-1", "web-2", "web-3"].map(host);
@@ -187,18 +188,14 @@ fn a_nightly_job_runs_once_a_period_among_three_processes() {
         let of = |line: &&String| ends.iter().any(|end| line.contains(end));
         host.all().iter().filter(of).count()
     };
-    let all = eventually(2 * PATIENCE, || {
-        hosts.iter_mut().all(|host| periods(host) >= 2)
+    let once_each = eventually(2 * PATIENCE, || {
+        let heard = hosts.each_mut().map(periods);
+        let said = hosts.iter().flat_map(|host| &host.said);
+        let works = said.filter(|line| line.contains(" works, token ")).count();
+        // A host that was up before the others may have heard of one period more.
+        heard.iter().all(|&periods| periods >= 2) && heard.iter().max() == Some(&works)
     });
-    // A host that was up before the others may have heard of one period more.
-    let most = hosts.iter_mut().map(periods).max();
-    let said: Vec<&String> = hosts.iter().flat_map(|host| &host.said).collect();
-    assert!(all, "{said:#?}");
-    let works = said
-        .iter()
-        .filter(|line| line.contains(" works, token "))
-        .count();
-    assert_eq!(Some(works), most, "{said:#?}");
+    assert!(once_each, "{:#?}", hosts.each_ref().map(|host| &host.said));
     hosts.iter_mut().for_each(Service::end);
 }
 
