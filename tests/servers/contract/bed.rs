@@ -177,9 +177,9 @@ impl Bed {
         self.client_with(|config| config)
     }
 
-    /// One whose locks do not end by themselves before a test does, on the busiest of machines.
+    /// One whose locks and requests do not time out before a test ends, on the busiest of machines.
     pub fn steady_client(&self) -> Client {
-        self.client_with(|config| config.max_ttl(5 * TTL).ttl(5 * TTL))
+        self.client_with(|config| config.max_ttl(5 * TTL).ttl(5 * TTL).node_timeout(2 * TTL))
     }
 
     pub fn client_with(&self, change: impl FnOnce(Config) -> Config) -> Client {

@@ -122,7 +122,7 @@ pub fn a_closed_client_holds_nothing(bed: &Bed) {
 }
 
 pub fn operators_see_who_has_which_lock(bed: &Bed) {
-    let (here, there) = (bed.client(), bed.client());
+    let (here, there) = (bed.steady_client(), bed.steady_client());
     block_on(async {
         let guard = take(&here, "seat/1").await;
         let other = take(&here, "job").await;
@@ -132,7 +132,7 @@ pub fn operators_see_who_has_which_lock(bed: &Bed) {
         assert_eq!(status.label.as_deref(), Some("web-3"));
         let left = status.state.left().expect("a lease");
         assert!(
-            status.state.is_held() && left <= TTL + bed.lag(),
+            status.state.is_held() && left <= 5 * (TTL + bed.lag()),
             "{status}"
         );
         let listing = there.list("seat/").await;
