@@ -185,6 +185,7 @@ fn java(class: &str) -> Command {
         "-Xmx64m",
         "-Xss256k",
         "-XX:+UseSerialGC",
+        "-XX:-UsePerfData",
         "-XX:TieredStopAtLevel=1",
     ]);
     command
