@@ -4,8 +4,8 @@
 use super::Seen;
 
 /// Four workers, each with a round, extensions by hand and by itself, a writer intent, and releases that are
-/// pending: scripts of up to two kilobytes.
-const MOST_BYTES: usize = 96 << 10;
+/// pending: scripts of up to five kilobytes.
+const MOST_BYTES: usize = 240 << 10;
 
 /// Four workers, one listener for each hold that is not over, and faults that end by themselves.
 const MOST_TASKS: usize = 96;
