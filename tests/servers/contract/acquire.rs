@@ -93,7 +93,8 @@ pub fn a_lock_whose_holder_is_gone_comes_free_with_its_lease(bed: &Bed) {
         let guard = lock.acquire().await.expect("it is free");
         let (begun, valid) = (Instant::now(), guard.remaining());
         let token = guard.fencing_token();
-        std::mem::forget(guard);
+        // Not `mem::forget`: its client would go on connecting to these ports when other tests have them.
+        let _never_extended = guard;
         let guard = there.lock("job").wait(PLENTY).acquire().await;
         let guard = guard.expect("it comes free");
         let waited = begun.elapsed();

@@ -93,7 +93,7 @@ fn a_crash_of_the_server_forgets_no_grant() {
     let settings = || patient([server.url("postgres")], 10 * TTL);
     block_on(async {
         let lock = open(settings()).lock("job").auto_extend(false);
-        std::mem::forget(lock.acquire().await.expect("it is free"));
+        let _never_extended = lock.acquire().await.expect("it is free");
         server.restart();
         let other = open(settings());
         let refused = other.lock("job").try_acquire().await.unwrap_err();

@@ -157,9 +157,8 @@ async fn the_first_call_succeeds_after_a_proxy_has_dropped_the_idle_connections(
     drop(trying.lock("warm").acquire().await.unwrap());
     looking.status("job").await.unwrap();
     let held = holding.lock("held").acquire().await.unwrap();
-    assert!(eventually(TTL, || proxies
-        .iter()
-        .all(|proxy| proxy.connections() == 3)));
+    let open = || proxies.iter().map(Proxy::connections).collect::<Vec<_>>();
+    assert!(eventually(TTL, || open() == [3; 3]), "{:?}", open());
     tokio::time::sleep(1500 * MS).await;
     proxies.iter().for_each(Proxy::forget_connections);
 
