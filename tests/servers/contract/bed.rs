@@ -51,7 +51,8 @@ impl Ensemble {
     pub fn any() -> Ensemble {
         let idle = IDLE.lock().expect("no panic").pop();
         let members = idle.unwrap_or_else(|| Zookeeper::start(3));
-        members.await_leader();
+        // The last test may have restarted a member, and this one may stop another.
+        members.await_members();
         Ensemble {
             members: Some(members),
             prefix: format!("{:x}:", getrandom::u32().expect("chance")),

@@ -134,7 +134,8 @@ fn each_member_restarts_under_a_holder_and_those_who_wait() {
         let waiter = tokio::spawn(async move { lock.acquire().await });
         for member in 0..ensemble.len() {
             ensemble.restart(member);
-            ensemble.await_leader();
+            // With the next one down before this one has joined, there would be no quorum.
+            ensemble.await_members();
             soon(async || holder.lock("another").try_acquire().await.is_ok()).await;
             assert!(guard.is_held(), "{:?}", guard.loss());
         }

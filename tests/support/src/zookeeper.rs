@@ -115,6 +115,13 @@ impl Zookeeper {
         assert!(up, "no leader:\n{}", self.log());
     }
 
+    /// Returns when every member serves clients.
+    pub fn await_members(&self) {
+        let serves = |host: &String| ask(host, "srvr").is_some_and(|says| says.contains("Mode: "));
+        let up = eventually(START_LIMIT, || self.hosts().iter().all(serves));
+        assert!(up, "a member does not serve:\n{}", self.log());
+    }
+
     /// The member that leads, as it says itself.
     pub fn leader(&self) -> Option<usize> {
         let leads = |host: &String| {
