@@ -29,12 +29,14 @@ fn dropped_by(drop_it: impl Fn(Guard, Runtime)) {
     let cluster = Cluster::start(5);
     let client = open(settings(cluster.urls(), TTL).node_timeout(SILENT));
     let probe = cluster.probe();
+    // This waits for all connections. A node that connects after the first round would get no key.
+    block_on(client.status("alone")).expect("a name");
     for run in 0..pick(2, 100) {
         let runtime = runtime();
         let guard = runtime.block_on(client.lock("alone").acquire());
         let guard = guard.unwrap_or_else(|error| panic!("run {run}: {error}"));
         // The last two may come after the quorum.
-        assert!(eventually(SLACK, || copies(&probe, &key("alone")) == 5));
+        assert!(eventually(SILENT, || copies(&probe, &key("alone")) == 5));
         cluster.iter().for_each(Server::pause);
         drop_it(guard, runtime);
         cluster.iter().for_each(Server::resume);
