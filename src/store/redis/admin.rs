@@ -64,7 +64,8 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             1
         }
         AdminOp::ForceRelease(key) => {
-            let keys = [Some(&key[..]), Some(&label_key(key))];
+            let label = label_key(key);
+            let keys = [Some(&key[..]), Some(&label[..])];
             to.call(Script::Force, &keys, &[&all_clients_channel(prefix)]);
             1
         }
@@ -77,7 +78,8 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             let lasts = digits(lasts.as_millis().max(1) as u64);
             let leave = digits((*leave).into());
             for (key, owner) in locks.iter() {
-                let keys = [Some(&**key), Some(&label_key(key))];
+                let label = label_key(key);
+                let keys = [Some(&**key), Some(&label[..])];
                 let arguments = [&owner.hex()[..], text.as_bytes(), &lasts, &leave];
                 to.call(Script::Label, &keys, &arguments);
             }
