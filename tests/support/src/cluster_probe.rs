@@ -32,8 +32,8 @@ impl ClusterProbe {
     /// another type than a string shows as the text of the WRONGTYPE error.
     pub fn owners(&self, key: impl AsRef<[u8]>) -> Vec<Option<Owner>> {
         // One write, so that no other client comes between the two commands.
-        let mut request = encode(&[b"GET", key.as_ref()]);
-        request.extend(encode(&[b"PTTL", key.as_ref()]));
+        let mut request = encode(&[&b"GET"[..], key.as_ref()]);
+        request.extend(encode(&[&b"PTTL"[..], key.as_ref()]));
         let replies = self.ask(&request, 2);
         replies
             .into_iter()

@@ -97,7 +97,7 @@ impl Probe {
     }
 
     pub fn get(&mut self, key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
-        match self.command(&[b"GET", key.as_ref()]) {
+        match self.command(&[&b"GET"[..], key.as_ref()]) {
             Reply::Bulk(value) => Some(value),
             Reply::Nil => None,
             other => panic!("GET answered {other:?}"),
@@ -106,7 +106,7 @@ impl Probe {
 
     /// Milliseconds; -1 when the key never expires, -2 when there is none.
     pub fn pttl(&mut self, key: impl AsRef<[u8]>) -> i64 {
-        expect_int(&self.command(&[b"PTTL", key.as_ref()]))
+        expect_int(&self.command(&[&b"PTTL"[..], key.as_ref()]))
     }
 
     /// All keys that match, sorted, by SCAN.
@@ -152,8 +152,8 @@ impl Probe {
     ) {
         let (key, value) = (key.as_ref(), value.as_ref());
         match px.map(|px| px.as_millis().to_string()) {
-            Some(px) => self.expect_ok(&[b"SET", key, value, b"PX", px.as_bytes()]),
-            None => self.expect_ok(&[b"SET", key, value]),
+            Some(px) => self.expect_ok(&[&b"SET"[..], key, value, b"PX", px.as_bytes()]),
+            None => self.expect_ok(&[&b"SET"[..], key, value]),
         }
     }
 
