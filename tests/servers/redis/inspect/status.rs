@@ -70,8 +70,9 @@ async fn a_held_lock_shows_its_owner_on_each_node_and_a_node_that_is_down() {
     let owners: Vec<_> = status.nodes.iter().map(owner_on).collect();
     let here = Some(owner);
     assert_eq!(owners, [here, None, here, here, here], "{status}");
-    let fault = fault_on(&status.nodes[1]);
-    assert_eq!(fault, Some(FaultKind::ConnectionRefused), "{status}");
+    // The request may go out before the client has noticed that the killed server closed the connection.
+    let killed = [FaultKind::ConnectionRefused, FaultKind::ConnectionLost].map(Some);
+    assert!(killed.contains(&fault_on(&status.nodes[1])), "{status}");
     let port = cluster[1].port().to_string();
     assert!(status.nodes[1].node.ends_with(&port));
     // The secret is nowhere, whole or nearly so.
