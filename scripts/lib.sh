@@ -126,11 +126,12 @@ find_server() {
         die "no Redis or Valkey server: install one, or name it in QUORUMLOCK_SERVER"
 }
 
-# conda_install NAME: installs conda-forge's build of a program into target/tools/conda, where micromamba is at hand.
+# conda_install NAME[=VERSION]: installs conda-forge's build of a program into target/tools/conda, where micromamba
+# is at hand.
 conda_install() {
     [ "${QUORUMLOCK_INSTALL:-}" != no ] && command -v micromamba >/dev/null || return 1
     say "Installing $1 into target/tools by micromamba."
-    quietly micromamba create --yes --prefix "$TOOLS/conda/$1" --channel conda-forge "$1"
+    quietly micromamba create --yes --prefix "$TOOLS/conda/${1/=/-}" --channel conda-forge "$1"
 }
 
 fetch_valkey() {
@@ -205,6 +206,33 @@ zookeeper_here() {
 # them where they are missing.
 find_zookeeper() {
     zookeeper_here || { install zookeeper zookeeper zookeeper zookeeper && zookeeper_here; }
+}
+
+# Puts promtool on PATH where it can be had. Debian's package would start a service, so it is only unpacked.
+find_promtool() {
+    local package dir=$TOOLS/promtool
+    export PATH=$PATH:$dir/usr/bin
+    ! command -v promtool >/dev/null || return 0
+    command -v apt-get >/dev/null && [ "${QUORUMLOCK_INSTALL:-}" != no ] || return 1
+    # Newer releases have a package for it alone.
+    package=$(apt-cache pkgnames promtool | grep -x promtool) || package=prometheus
+    say "Unpacking $package into target/tools."
+    mkdir -p "$dir"
+    (cd "$dir" && quietly apt-get download "$package" && dpkg-deb -x "$package"_*.deb . && rm ./*.deb) &&
+        quietly promtool --version && return
+    rm -rf "$dir"
+    return 1
+}
+
+# find_rust VERSION: prints the directory of that toolchain's programs: rustup's, or else conda-forge's.
+find_rust() {
+    local cargo dir=$TOOLS/conda/rust-$1/bin
+    if rustup toolchain list 2>/dev/null | grep -q "^$1-" && cargo=$(rustup which --toolchain "$1" cargo); then
+        dirname "$cargo"
+        return
+    fi
+    [ -x "$dir/cargo" ] || conda_install "rust=$1" || return 1
+    printf '%s\n' "$dir"
 }
 
 # find_linters NAME...: puts shellcheck, ruff or mypy on PATH, installing those that are missing. Fails

@@ -76,7 +76,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: ${{ matrix.command }}
 
-  # The oldest Rust that the manifest names builds the crate. Its tests may need a newer one.
+  # The oldest Rust that the manifest names builds the crates and their tests.
   msrv:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
@@ -84,7 +84,7 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install 1.88 --profile minimal --no-self-update
       - uses: Swatinem/rust-cache@v2
-      - run: cargo +1.88 check --locked --all-features
+      - run: cargo +1.88 check --locked --all-targets --all-features
       - run: cargo +1.88 check --locked -p quorumlock --no-default-features
 
   # Each feature alone, none, and all together, without a warning.
