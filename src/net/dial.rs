@@ -18,6 +18,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use super::hook::{Hooks, Stream};
+#[cfg(unix)]
+use super::no_signal::NoSignal;
 use super::socket::Socket;
 use super::tls;
 use crate::proto::{Credentials, Fault, FaultKind};
@@ -259,7 +261,7 @@ impl Dialler {
         let _reactor = self.reactor.enter();
         let adopted = unix.set_nonblocking(true);
         let adopted = adopted.and_then(|()| tokio::net::UnixStream::from_std(unix));
-        Ok(Box::new(adopted.map_err(socket_fault)?))
+        Ok(Box::new(NoSignal(adopted.map_err(socket_fault)?)))
     }
 }
 
@@ -275,7 +277,7 @@ pub(crate) fn configure_tcp(tcp: &SockRef<'_>) -> io::Result<()> {
     tcp.set_tcp_keepalive(&keepalive)
 }
 
-/// DialAttempts the addresses in order. Each but the last is limited to `limit`, so that an address that drops all
+/// Tries the addresses in order. Each but the last is limited to `limit`, so that an address that drops all
 /// packets leaves time for the others.
 pub(crate) async fn connect_any(
     addresses: &[SocketAddr],

@@ -3,5 +3,13 @@
 pub(crate) mod dial;
 pub(crate) mod discovery;
 pub(crate) mod hook;
+#[cfg(any(
+    unix,
+    feature = "tls",
+    feature = "postgres",
+    feature = "etcd",
+    feature = "zookeeper"
+))]
+pub(crate) mod no_signal;
 pub(crate) mod socket;
 pub(crate) mod tls;

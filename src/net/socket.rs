@@ -58,34 +58,3 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {
         AsyncWrite::poll_flush(Pin::new(self), context)
     }
 }
-
-#[cfg(all(test, target_os = "linux"))]
-mod tests {
-    use std::task::Waker;
-
-    use nix::sys::signal::{SigSet, Signal};
-    use tokio::net::UnixStream;
-
-    use super::*;
-
-    /// SIGPIPE kills a program that does not ignore it, such as one whose `main` is not written in Rust.
-    #[tokio::test]
-    async fn a_server_that_has_hung_up_raises_no_signal() {
-        let mut signals = SigSet::empty();
-        signals.add(Signal::SIGPIPE);
-        // A blocked signal can be seen, even where it is ignored.
-        signals.thread_block().unwrap();
-        let (mut ours, server) = UnixStream::pair().unwrap();
-        ours.writable().await.unwrap();
-        drop(server);
-        let mut context = Context::from_waker(Waker::noop());
-        let Poll::Ready(Err(error)) = Socket::poll_write(&mut ours, &mut context, b"PING") else {
-            panic!("written to nobody");
-        };
-        assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
-        let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
-        let pending = status.lines().find_map(|line| line.strip_prefix("SigPnd:"));
-        let pending = u64::from_str_radix(pending.unwrap().trim(), 16).unwrap();
-        assert_eq!(pending >> (Signal::SIGPIPE as u32 - 1) & 1, 0);
-    }
-}

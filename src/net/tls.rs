@@ -18,6 +18,7 @@ mod enabled {
     use tokio_rustls::{TlsConnector, client::TlsStream, rustls};
 
     use crate::net::dial::{TlsFiles, socket_fault};
+    use crate::net::no_signal::NoSignal;
     use crate::proto::{Fault, FaultKind};
 
     /// Makes `stream` a TLS connection to `host`, for one of `protocols` where any are named. Files are
@@ -27,12 +28,12 @@ mod enabled {
         host: &str,
         files: &TlsFiles,
         protocols: &[&str],
-    ) -> Result<TlsStream<TcpStream>, Fault> {
+    ) -> Result<TlsStream<NoSignal<TcpStream>>, Fault> {
         let name = ServerName::try_from(host.to_owned()).map_err(fault)?;
         let mut config = config(files)?;
         config.alpn_protocols = protocols.iter().map(|&name| name.into()).collect();
         let connector = TlsConnector::from(Arc::new(config));
-        let secured = connector.connect(name, stream).await;
+        let secured = connector.connect(name, NoSignal(stream)).await;
         secured.map_err(handshake_fault)
     }
 

@@ -12,6 +12,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::net::dial::{TlsFiles, configure_tcp, socket_fault, unresolved};
+use crate::net::no_signal::NoSignal;
 use crate::net::tls;
 use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
 
@@ -189,7 +190,7 @@ impl Endpoint {
             Some(files) => {
                 Box::new(tls::handshake(tcp, &self.member.host, files, protocols).await?)
             }
-            None => Box::new(tcp),
+            None => Box::new(NoSignal(tcp)),
         })
     }
 

@@ -13,6 +13,7 @@ use super::address::{Address, Server, SslMode, Tcp, default_host};
 use super::stream::{Connection, NoHandshake, Stream};
 use super::{errors, pgpass};
 use crate::net::dial::socket_fault;
+use crate::net::no_signal::NoSignal;
 use crate::proto::{Credentials, Fault, FaultKind};
 
 /// The SSLRequest message: its length, and the code 1234.5679.
@@ -115,7 +116,8 @@ impl<'a> Login<'a> {
             #[cfg(unix)]
             Endpoint::Unix(ref path) => {
                 let stream = tokio::net::UnixStream::connect(path).await;
-                let transport: Transport = (Box::new(stream.map_err(socket_fault)?), None);
+                let stream = NoSignal(stream.map_err(socket_fault)?);
+                let transport: Transport = (Box::new(stream), None);
                 self.authenticate(transport).await.map_err(|it| it.fault)
             }
         }
@@ -146,7 +148,7 @@ impl<'a> Login<'a> {
 
     async fn without_tls(&self, socket: SocketAddr) -> Result<LoggedIn, Failure> {
         let tcp = dial(socket, self.address.tcp).await?;
-        self.authenticate((Box::new(tcp), None)).await
+        self.authenticate((Box::new(NoSignal(tcp)), None)).await
     }
 
     /// Goes on without TLS if the server has none and `sslmode` allows that.
@@ -159,7 +161,7 @@ impl<'a> Login<'a> {
             let detail = "the server does not offer TLS, which sslmode asks for";
             return Err(Fault::new(FaultKind::Tls, detail).into());
         }
-        let outcome = self.authenticate((Box::new(tcp), None)).await;
+        let outcome = self.authenticate((Box::new(NoSignal(tcp)), None)).await;
         outcome.map_err(|failure| Failure {
             depends_on_tls: false,
             ..failure

@@ -16,6 +16,7 @@ use tokio_rustls::rustls::{self, CertificateError, ClientConfig, version};
 use super::address::{Address, SslMode};
 use super::stream::Stream;
 use crate::net::dial::socket_fault;
+use crate::net::no_signal::NoSignal;
 use crate::net::tls::provider;
 use crate::proto::{Fault, FaultKind};
 
@@ -34,7 +35,7 @@ pub(super) async fn handshake(
     let name = ServerName::try_from(host.to_owned()).map_err(fault)?;
     let connector = TlsConnector::from(Arc::new(config(address)?));
     let stream = connector
-        .connect(name, tcp)
+        .connect(name, NoSignal(tcp))
         .await
         .map_err(handshake_fault)?;
     let presented = stream.get_ref().1.peer_certificates();
