@@ -126,14 +126,14 @@ async fn a_unix_socket_and_an_ipv6_address_are_reached() {
 /// It says so before it has read anything, and hangs up.
 #[tokio::test]
 async fn a_server_that_is_full_is_reported_as_one() {
-    let server = Server::builder().args(["--maxclients", "2"]).start();
-    let mut probes = [server.probe(), server.probe()];
-    for probe in &mut probes {
-        assert_eq!(probe.command(&["PING"]), Reply::Simple("PONG".into()));
-    }
+    let server = Server::start();
+    // A limit from the start could refuse this probe: the one that waited for the server may still count.
+    let mut probe = server.probe();
+    let limited = probe.command(&["CONFIG", "SET", "maxclients", "1"]);
+    assert_eq!(limited, Reply::Simple("OK".into()));
     let lock = client(settings([server.url()])).lock("job");
     let error = lock.try_acquire().await.expect_err("no place");
     let text = error.to_string();
     assert!(text.contains("max number of clients"), "{text}");
-    drop(probes);
+    drop(probe);
 }
