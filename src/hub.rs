@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
 use crate::connection::{Connection, Settings};
-use crate::engine::{Command, Engine, EngineConfig, Notice, Random};
+use crate::engine::{Command, Engine, EngineConfig, LogEvent, Random};
 
 /// The engine and the connections of one client.
 pub(crate) struct Hub {
@@ -152,8 +152,8 @@ impl Hub {
     }
 
     /// The next message for the log.
-    pub(crate) fn poll_notice(&mut self) -> Option<Notice> {
-        self.engine.poll_notice()
+    pub(crate) fn poll_log_event(&mut self) -> Option<LogEvent> {
+        self.engine.poll_log_event()
     }
 
     /// Records the size of the batch that is about to be written to a node.

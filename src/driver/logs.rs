@@ -7,7 +7,7 @@ use std::thread;
 use tracing::level_filters::LevelFilter;
 use tracing::{debug, debug_span, info, warn};
 
-use crate::engine::Notice;
+use crate::engine::LogEvent;
 use crate::error::Printable;
 
 /// The capacity of the queue. Further lines are dropped, and the next queued line reports how many.
@@ -16,7 +16,7 @@ const MAX_QUEUED: usize = 1024;
 /// The log of one client. Its thread starts with the first line.
 pub(super) struct Logs {
     names: Arc<[Arc<str>]>,
-    lines: Option<SyncSender<(Notice, usize)>>,
+    lines: Option<SyncSender<(LogEvent, usize)>>,
     missed: usize,
 }
 
@@ -30,9 +30,9 @@ impl Logs {
         }
     }
 
-    pub(super) fn write(&mut self, notice: Notice) {
+    pub(super) fn write(&mut self, event: LogEvent) {
         let listens_to_more = LevelFilter::ERROR..LevelFilter::DEBUG;
-        if matches!(notice, Notice::Extended { .. })
+        if matches!(event, LogEvent::Extended { .. })
             && listens_to_more.contains(&LevelFilter::current())
         {
             // The subscriber would filter it out, and it could displace a warning in the queue.
@@ -40,7 +40,7 @@ impl Logs {
         }
         let names = &self.names;
         let lines = self.lines.get_or_insert_with(|| start(Arc::clone(names)));
-        match lines.try_send((notice, self.missed)) {
+        match lines.try_send((event, self.missed)) {
             Ok(()) => self.missed = 0,
             Err(why) => {
                 self.missed += 1;
@@ -52,14 +52,14 @@ impl Logs {
     }
 }
 
-fn start(names: Arc<[Arc<str>]>) -> SyncSender<(Notice, usize)> {
+fn start(names: Arc<[Arc<str>]>) -> SyncSender<(LogEvent, usize)> {
     let (sender, lines) = sync_channel(MAX_QUEUED);
     let run = move || {
-        for (notice, missed) in lines {
+        for (event, missed) in lines {
             if missed > 0 {
                 warn!(missed, "log lines were dropped: the subscriber is too slow");
             }
-            write(notice, &names);
+            write(event, &names);
         }
     };
     // If the thread cannot start, the lines are dropped.
@@ -69,31 +69,31 @@ fn start(names: Arc<[Arc<str>]>) -> SyncSender<(Notice, usize)> {
     sender
 }
 
-fn write(notice: Notice, names: &[Arc<str>]) {
-    match notice {
-        Notice::NodeDown { node, why } => {
+fn write(event: LogEvent, names: &[Arc<str>]) {
+    match event {
+        LogEvent::NodeDown { node, why } => {
             warn!(node = %names[node], fault = %why, "the node is down");
         }
-        Notice::NodeBack { node } => info!(node = %names[node], "the node is back"),
-        Notice::NodeLostData { node } => {
+        LogEvent::NodeBack { node } => info!(node = %names[node], "the node is back"),
+        LogEvent::NodeLostData { node } => {
             warn!(node = %names[node], "the node has lost its data");
         }
-        Notice::ClockSet { node } => {
+        LogEvent::ClockSet { node } => {
             warn!(node = %names[node], "the node's clock was set forward: no vote for now");
         }
-        Notice::SameServer { node, other } => {
+        LogEvent::SameServer { node, other } => {
             let (node, same_as) = (&names[node], &names[other]);
             warn!(%node, %same_as, "two configured nodes are one server, and have one vote");
         }
-        Notice::NoInfo { node } => warn!(
+        LogEvent::NoInfo { node } => warn!(
             node = %names[node],
             "INFO is not allowed here: the marker alone tells how old the node's data is, and one \
              server under two addresses cannot be told from two"
         ),
-        Notice::Lost { resource, loss } => {
+        LogEvent::Lost { resource, loss } => {
             warn!(resource = %Printable(&resource), %loss, "lock lost");
         }
-        Notice::Extended {
+        LogEvent::Extended {
             resource,
             renewed,
             votes,
@@ -124,7 +124,7 @@ mod tests {
         let (sender, lines) = sync_channel(1);
         let mut logs = Logs::new(Arc::default());
         logs.lines = Some(sender);
-        let extended = Notice::Extended {
+        let extended = LogEvent::Extended {
             resource: Arc::from(&b"job"[..]),
             renewed: true,
             votes: 3,
@@ -142,16 +142,16 @@ mod tests {
         let mut logs = Logs::new(Arc::default());
         logs.lines = Some(sender);
         for node in 0..4 {
-            logs.write(Notice::NodeBack { node });
+            logs.write(LogEvent::NodeBack { node });
         }
         assert!(matches!(
             lines.recv(),
-            Ok((Notice::NodeBack { node: 0 }, 0))
+            Ok((LogEvent::NodeBack { node: 0 }, 0))
         ));
-        logs.write(Notice::NodeBack { node: 4 });
+        logs.write(LogEvent::NodeBack { node: 4 });
         assert!(matches!(
             lines.recv(),
-            Ok((Notice::NodeBack { node: 4 }, 3))
+            Ok((LogEvent::NodeBack { node: 4 }, 3))
         ));
     }
 }

@@ -200,8 +200,8 @@ impl Driver {
         }
         let all_sent = || self.commands.is_empty() && self.hub.releases_sent();
         self.waiters.poll(self.has_handles, all_sent, context);
-        while let Some(notice) = self.hub.poll_notice() {
-            self.logs.write(notice);
+        while let Some(event) = self.hub.poll_log_event() {
+            self.logs.write(event);
         }
         #[cfg(feature = "metrics")]
         self.reporter.take(self.hub.meters());

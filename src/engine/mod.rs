@@ -14,7 +14,7 @@
 //! | [`inbox`] | the client's channel, on which the nodes announce its turns |
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
-//! | [`outbox`] | requests, log notices and metrics on their way out |
+//! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`watchers`] | callers that follow a key without acquiring it |
 //! | [`shutdown`] | whether the client is closing, and what that still waits for |
 //! | [`command`], [`hold`], [`spec`], [`pools`], [`alarms`] | what callers share with the engine |
@@ -40,9 +40,9 @@ mod hold;
 mod id;
 mod inbox;
 mod lock;
+mod log_event;
 mod meters;
 mod nodes;
-mod notice;
 mod outbox;
 mod parts;
 mod pools;
@@ -66,11 +66,11 @@ pub(crate) use hold::Hold;
 use id::LockId;
 pub(crate) use id::WaiterId;
 use lock::{FollowUp, LockContext};
+pub(crate) use log_event::LogEvent;
 #[cfg(feature = "metrics")]
 pub(crate) use meters::Meters;
 pub(crate) use meters::{Ended, Meter};
 use nodes::{Availability, ClockCheck, ConnectionState};
-pub(crate) use notice::Notice;
 pub(crate) use parts::Random;
 use parts::{Due, Parts};
 pub(crate) use pools::Demand;
@@ -265,8 +265,8 @@ impl Engine {
     }
 
     /// The next event to log.
-    pub(crate) fn poll_notice(&mut self) -> Option<Notice> {
-        self.parts.outbox.poll_notice()
+    pub(crate) fn poll_log_event(&mut self) -> Option<LogEvent> {
+        self.parts.outbox.poll_log_event()
     }
 
     #[cfg(feature = "metrics")]
@@ -541,7 +541,7 @@ impl Engine {
         let received = self.parts.latest(now);
         self.parts.nodes.suspend(node, received);
         (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node));
-        self.parts.outbox.notice(Notice::NodeLostData { node });
+        self.parts.outbox.log(LogEvent::NodeLostData { node });
     }
 
     /// Compares a node's clock with ours, to detect a pause that our own clock did not count (P5).

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::id::LockId;
+use super::log_event::LogEvent;
 use super::meters::Meter;
-use super::notice::Notice;
 use super::outbox::Outbox;
 use super::spec::EngineConfig;
 use crate::clock::Instant;
@@ -376,7 +376,7 @@ impl Nodes {
         received: Instant,
     ) -> bool {
         if identity.run_id.is_none() && self.roster.standing(index, now) == Standing::Unread {
-            outbox.notice(Notice::NoInfo { node: index });
+            outbox.log(LogEvent::NoInfo { node: index });
         }
         let reading = Reading {
             run_id: identity.run_id,
@@ -394,13 +394,13 @@ impl Nodes {
         node.connected_at = Some(now);
         node.error = None;
         if std::mem::take(&mut node.outage_logged) {
-            outbox.notice(Notice::NodeBack { node: index });
+            outbox.log(LogEvent::NodeBack { node: index });
         }
         for node in self.quorum.all().iter() {
             if let Standing::Twin { of: other } = self.roster.standing(node, now)
                 && (node == index || other == index)
             {
-                outbox.notice(Notice::SameServer { node, other });
+                outbox.log(LogEvent::SameServer { node, other });
             }
         }
         lost_data
@@ -422,7 +422,7 @@ impl Nodes {
             && node.warned_at.is_some_and(|it| now.since(it) < WARN_EVERY);
         if !node.outage_logged && !is_flapping {
             (node.warned_at, node.outage_logged) = (Some(now), true);
-            outbox.notice(Notice::NodeDown { node: index, why });
+            outbox.log(LogEvent::NodeDown { node: index, why });
         }
         is_new
     }
@@ -495,7 +495,7 @@ impl Nodes {
     pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
         for node in self.pace.take_jumped(now).iter() {
             self.roster.suspend(node, Reason::ClockSet, now);
-            outbox.notice(Notice::ClockSet { node });
+            outbox.log(LogEvent::ClockSet { node });
         }
     }
 

@@ -1,17 +1,17 @@
-//! What leaves the engine: requests for the nodes, notices for the log, and metrics.
+//! What leaves the engine: requests for the nodes, events for the log, and metrics.
 
 use std::collections::VecDeque;
 
 use super::id::LockId;
+use super::log_event::LogEvent;
 use super::meters::{Meter, Meters};
-use super::notice::Notice;
 use crate::proto::{Op, Request, RequestId};
 use crate::quorum::NodeSet;
 
 #[derive(Default)]
 pub(crate) struct Outbox {
     requests: VecDeque<(usize, Request)>,
-    notices: VecDeque<Notice>,
+    log_events: VecDeque<LogEvent>,
     meters: Meters,
     sequence: u32,
 }
@@ -33,8 +33,8 @@ impl Outbox {
         }
     }
 
-    pub(super) fn notice(&mut self, notice: Notice) {
-        self.notices.push_back(notice);
+    pub(super) fn log(&mut self, event: LogEvent) {
+        self.log_events.push_back(event);
     }
 
     #[inline]
@@ -50,8 +50,8 @@ impl Outbox {
         self.requests.pop_front()
     }
 
-    pub(super) fn poll_notice(&mut self) -> Option<Notice> {
-        self.notices.pop_front()
+    pub(super) fn poll_log_event(&mut self) -> Option<LogEvent> {
+        self.log_events.pop_front()
     }
 
     #[cfg(feature = "metrics")]

@@ -15,7 +15,7 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{ExtendReply, Join};
-use crate::engine::notice::Notice;
+use crate::engine::log_event::LogEvent;
 use crate::engine::record::JoinStep;
 use crate::engine::wake::answer;
 use crate::error::Loss;
@@ -129,7 +129,7 @@ impl LockContext<'_> {
         // The guard may have found another reason first.
         let loss = hold.loss().unwrap_or(loss);
         let resource = hold.spec().resource().into();
-        self.parts.outbox.notice(Notice::Lost { resource, loss });
+        self.parts.outbox.log(LogEvent::Lost { resource, loss });
         self.release_keys(loss, None, now);
     }
 }

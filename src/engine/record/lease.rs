@@ -16,8 +16,8 @@ use crate::engine::broken;
 use crate::engine::command::{Claim, ExtendReply, Handle, HoldId, Join, Secret};
 use crate::engine::hold::Hold;
 use crate::engine::id::LockId;
+use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
-use crate::engine::notice::Notice;
 use crate::engine::parts::Parts;
 use crate::engine::spec::Spec;
 use crate::engine::wake::answer;
@@ -412,7 +412,7 @@ impl Lease {
         let took = now.since(started);
         parts.scheduler.finished(took, parts.config.node_timeout);
         parts.outbox.count(meter);
-        parts.outbox.notice(Notice::Extended {
+        parts.outbox.log(LogEvent::Extended {
             resource: self.hold.spec().resource().into(),
             renewed,
             votes: extension.renewed_nodes(),

@@ -131,9 +131,9 @@ fn pause_without_leases_costs_no_node_its_vote() {
     scene.event(2, Event::Time { sent, time });
     scene.after(ms(100));
     assert_eq!(won.claim.hold.loss(), None);
-    let clock_set = |notice| matches!(notice, Notice::ClockSet { .. });
-    let notices = std::iter::from_fn(|| scene.engine.poll_notice());
-    assert_eq!(notices.filter(|it| clock_set(it.clone())).count(), 0);
+    let clock_set = |event| matches!(event, LogEvent::ClockSet { .. });
+    let log_events = std::iter::from_fn(|| scene.engine.poll_log_event());
+    assert_eq!(log_events.filter(|it| clock_set(it.clone())).count(), 0);
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn late_report_of_a_pause_costs_no_vote() {
     let _next = scene.held();
     scene.event(2, Event::Time { sent, time });
     scene.after(ms(100));
-    let mut notices = std::iter::from_fn(|| scene.engine.poll_notice());
-    assert!(!notices.any(|notice| matches!(notice, Notice::ClockSet { .. })));
+    let mut log_events = std::iter::from_fn(|| scene.engine.poll_log_event());
+    assert!(!log_events.any(|event| matches!(event, LogEvent::ClockSet { .. })));
 }
 
 /// The last lease is released between the time readings of two nodes.
@@ -182,6 +182,6 @@ fn pause_that_ends_the_last_lease_costs_no_node_its_vote() {
     scene.turn();
     (1..3).for_each(|node| scene.event(node, Event::Time { sent, time }));
     scene.after(ms(100));
-    let mut notices = std::iter::from_fn(|| scene.engine.poll_notice());
-    assert!(!notices.any(|notice| matches!(notice, Notice::ClockSet { .. })));
+    let mut log_events = std::iter::from_fn(|| scene.engine.poll_log_event());
+    assert!(!log_events.any(|event| matches!(event, LogEvent::ClockSet { .. })));
 }

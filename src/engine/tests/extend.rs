@@ -286,8 +286,8 @@ fn guard_dropped_during_extension_logs_no_loss() {
     // The guard is dropped on another thread, and the engine receives its release only after the replies.
     won.claim.hold.end(Loss::Released);
     scene.answer(&extension, took);
-    let notices = std::iter::from_fn(|| scene.engine.poll_notice());
-    let lost = notices.filter(|it| matches!(it, Notice::Lost { .. }));
+    let log_events = std::iter::from_fn(|| scene.engine.poll_log_event());
+    let lost = log_events.filter(|it| matches!(it, LogEvent::Lost { .. }));
     assert_eq!(lost.count(), 0);
     drop(won);
     scene.turn();

@@ -54,8 +54,8 @@ fn flapping_node_is_logged_once_it_stays_down() {
     let mut scene = Scene::new();
     let mut told = 0;
     let mut look = |scene: &mut Scene| {
-        while let Some(notice) = scene.engine.poll_notice() {
-            told += u32::from(matches!(notice, Notice::NodeDown { node: 0, .. }));
+        while let Some(event) = scene.engine.poll_log_event() {
+            told += u32::from(matches!(event, LogEvent::NodeDown { node: 0, .. }));
         }
         told
     };

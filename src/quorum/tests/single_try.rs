@@ -20,7 +20,7 @@ struct Scenario {
 
 /// What is in flight between a client and a node.
 #[derive(Clone, Copy, Hash, PartialEq)]
-enum Link {
+enum Exchange {
     Idle,
     Request,
     Granted,
@@ -51,7 +51,7 @@ struct World {
     /// The client whose key each node has. A client's number is its rank.
     keys: Vec<Option<u8>>,
     tries: Vec<Try>,
-    links: Vec<Vec<Link>>,
+    links: Vec<Vec<Exchange>>,
 }
 
 /// The next message between a client and a node arrives.
@@ -87,13 +87,13 @@ impl World {
                 *retries = MAX_RETRIES.min(*retries + 1);
                 for node in round.refused().iter() {
                     round.ask_again(node);
-                    links[node] = Link::Request;
+                    links[node] = Exchange::Request;
                 }
             }
             Verdict::Failed(_) => {
                 for node in round.rollback_nodes().iter() {
-                    let behind_request = links[node] == Link::Request;
-                    links[node] = Link::Rollback { behind_request };
+                    let behind_request = links[node] == Exchange::Request;
+                    links[node] = Exchange::Rollback { behind_request };
                 }
                 *state = Try::Lost;
             }
@@ -120,13 +120,13 @@ impl search::World for World {
         World {
             keys: vec![None; scenario.nodes],
             tries: (0..scenario.clients).map(open).collect(),
-            links: vec![vec![Link::Request; scenario.nodes]; scenario.clients.into()],
+            links: vec![vec![Exchange::Request; scenario.nodes]; scenario.clients.into()],
         }
     }
 
     fn steps(&self, scenario: &Scenario) -> Vec<Step> {
         let of = |client| (0..scenario.nodes).map(move |node| Step { client, node });
-        let is_busy = |it: &Step| self.links[usize::from(it.client)][it.node] != Link::Idle;
+        let is_busy = |it: &Step| self.links[usize::from(it.client)][it.node] != Exchange::Idle;
         // After a win, the quorum's keys stay, and nothing more can go wrong.
         match self.tries.iter().any(|it| matches!(it, Try::Won)) {
             true => Vec::new(),
@@ -138,23 +138,23 @@ impl search::World for World {
         let mut world = self.clone();
         let key = &mut world.keys[step.node];
         let link = &mut world.links[usize::from(step.client)][step.node];
-        match std::mem::replace(link, Link::Idle) {
-            Link::Idle => unreachable!("no step is offered for an idle link"),
-            Link::Request => {
-                *link = key.map_or(Link::Granted, Link::Refused);
+        match std::mem::replace(link, Exchange::Idle) {
+            Exchange::Idle => unreachable!("no step is offered for an idle link"),
+            Exchange::Request => {
+                *link = key.map_or(Exchange::Granted, Exchange::Refused);
                 key.get_or_insert(step.client);
             }
-            Link::Rollback {
+            Exchange::Rollback {
                 behind_request: true,
             } => {
                 key.get_or_insert(step.client);
-                *link = Link::Rollback {
+                *link = Exchange::Rollback {
                     behind_request: false,
                 };
             }
-            Link::Rollback { .. } => *key = key.filter(|&owner| owner != step.client),
-            Link::Granted => world.on_reply(step, None, scenario),
-            Link::Refused(holder) => world.on_reply(step, Some(holder), scenario),
+            Exchange::Rollback { .. } => *key = key.filter(|&owner| owner != step.client),
+            Exchange::Granted => world.on_reply(step, None, scenario),
+            Exchange::Refused(holder) => world.on_reply(step, Some(holder), scenario),
         }
         match world.tries.iter().all(|it| matches!(it, Try::Lost)) {
             true => Err("every try has failed".into()),

@@ -153,7 +153,7 @@ impl Running {
                 server.send(conn, bytes, now);
             }
         }
-        while self.hub.poll_notice().is_some() {}
+        while self.hub.poll_log_event().is_some() {}
         goes_on
     }
 

@@ -20,7 +20,7 @@ pub(super) enum Fate {
     Reset,
 }
 
-pub(super) struct Link {
+pub(super) struct ProxiedConnection {
     client: TcpStream,
     /// `None` until the first byte is due if the connection began in a blackhole.
     server: Option<TcpStream>,
@@ -60,12 +60,16 @@ enum Arrival {
     End,
 }
 
-impl Link {
+impl ProxiedConnection {
     /// `None` when the server refused; the client is reset then.
-    pub(super) fn new(client: TcpStream, upstream: u16, faults: &Faults) -> Option<Link> {
+    pub(super) fn new(
+        client: TcpStream,
+        upstream: u16,
+        faults: &Faults,
+    ) -> Option<ProxiedConnection> {
         client.set_nonblocking(true).ok()?;
         client.set_nodelay(true).ok()?;
-        let mut link = Link {
+        let mut link = ProxiedConnection {
             client,
             server: None,
             up: Lane::default(),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::ports::{ReservedPort, stop_listening};
 use super::proxy::Counts;
-use super::proxy_link::{Fate, Link};
+use super::proxy_link::{Fate, ProxiedConnection};
 
 /// The longest time for which the loop sleeps without an event.
 const IDLE: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ pub(super) struct Engine {
     woken: UnixStream,
     counts: Arc<Counts>,
     faults: Faults,
-    links: Vec<Link>,
+    links: Vec<ProxiedConnection>,
     stopped: bool,
 }
 
@@ -137,7 +137,7 @@ impl Engine {
                 .iter()
                 .map(|l| watch(l.as_raw_fd(), libc::POLLIN)),
         );
-        let sockets = self.links.iter().flat_map(Link::interests);
+        let sockets = self.links.iter().flat_map(ProxiedConnection::interests);
         watched.extend(sockets.map(|(fd, events)| watch(fd, events)));
         let due = self
             .links
@@ -163,15 +163,17 @@ impl Engine {
             match order {
                 Order::Heal => {
                     self.faults = Faults::default();
-                    self.links.iter_mut().for_each(Link::heal);
+                    self.links.iter_mut().for_each(ProxiedConnection::heal);
                     self.reopen();
                 }
                 Order::Delay(delay) => self.faults.delay = delay,
                 Order::Blackhole => {
                     self.faults.blackhole = true;
-                    self.links.iter_mut().for_each(Link::swallow_queued);
+                    self.links
+                        .iter_mut()
+                        .for_each(ProxiedConnection::swallow_queued);
                 }
-                Order::Forget => self.links.iter_mut().for_each(Link::forget),
+                Order::Forget => self.links.iter_mut().for_each(ProxiedConnection::forget),
                 Order::HoldRequests => self.faults.hold_requests = true,
                 Order::HoldReplies => self.faults.hold_replies = true,
                 Order::CloseListener => {
@@ -224,7 +226,7 @@ impl Engine {
         };
         while let Ok((client, _)) = listener.accept() {
             self.counts.accepted.fetch_add(1, Ordering::Relaxed);
-            if let Some(link) = Link::new(client, self.upstream, &self.faults) {
+            if let Some(link) = ProxiedConnection::new(client, self.upstream, &self.faults) {
                 self.links.push(link);
             }
         }

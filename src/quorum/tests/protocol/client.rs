@@ -6,7 +6,7 @@ use super::*;
 
 /// The connection between a client and a server, with the messages in flight.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Link {
+pub(super) struct ModelConnection {
     /// Whether the connection is open and the server has been identified. While it is not, only releases are queued.
     pub(super) met: bool,
     /// The marker that the client read when it identified the server.
@@ -33,7 +33,7 @@ pub(super) struct PendingRound {
 pub(super) struct Client {
     pub(super) number: usize,
     pub(super) roster: Roster,
-    pub(super) links: [Link; NODES],
+    pub(super) links: [ModelConnection; NODES],
     pub(super) phase: Phase,
     /// How many rounds have begun.
     pub(super) rounds: u8,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use support::eventually;
 use support::helpers::{EVENTS_LIMIT, MS};
 
-use super::clients::{Record, Recorder, TTL, VOTE_DELAY, client, operator_sees_holder};
+use super::clients::{GrantLog, Recorder, TTL, VOTE_DELAY, client, operator_sees_holder};
 use super::event::Event;
 use super::setup::{Deployment, Setup};
 
@@ -130,7 +130,7 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
 }
 
 /// The longest gap between grants, for an event that began at `struck` and was over at `ended`.
-fn longest_stop(record: &Record, struck: Instant, ended: Instant) -> Stop {
+fn longest_stop(record: &GrantLog, struck: Instant, ended: Instant) -> Stop {
     let running: Vec<_> = [struck]
         .into_iter()
         .chain(record.grants.iter().copied())

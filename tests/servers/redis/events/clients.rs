@@ -23,7 +23,7 @@ pub(super) fn client(urls: &[String]) -> Client {
 }
 
 #[derive(Default)]
-pub(super) struct Record {
+pub(super) struct GrantLog {
     /// The guards of [`JOB`], in the order of their grants. They are kept until the cell releases them.
     pub(super) guards: Vec<Guard>,
     /// Whether two of them were valid at once.
@@ -35,10 +35,10 @@ pub(super) struct Record {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Recorder(Arc<Mutex<Record>>);
+pub(super) struct Recorder(Arc<Mutex<GrantLog>>);
 
 impl Recorder {
-    pub(super) fn record(&self) -> MutexGuard<'_, Record> {
+    pub(super) fn record(&self) -> MutexGuard<'_, GrantLog> {
         self.0.lock().expect("no panic while recording")
     }
 

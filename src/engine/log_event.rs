@@ -8,7 +8,7 @@ use crate::proto::Fault;
 
 /// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]
-pub(crate) enum Notice {
+pub(crate) enum LogEvent {
     /// A node is down. This is not repeated while the node is flapping.
     NodeDown { node: usize, why: Fault },
     /// A node that was down is back.
