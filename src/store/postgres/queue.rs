@@ -41,6 +41,8 @@ struct Wait {
     is_entered: bool,
     /// Times the first entry while the lease has one token, that is, while nobody takes the lock.
     timer: TurnTimer<(String, i64)>,
+    /// The lease's fencing token in the last round. Each grant changes it.
+    token: Option<i64>,
 }
 
 /// A request for a lock by a client that waits in its queue.
@@ -109,12 +111,13 @@ impl Session {
         }
         let (client, asked) = (self.places.client, Instant::now());
         let (mut entering, mut turns, mut missed, mut tokens) = (vec![], vec![], vec![], vec![]);
-        let mut evicted = Vec::new();
+        // For each grant, the lease's token when the turn began that the first entry seems to have missed.
+        let mut suspected = Vec::with_capacity(grants.len());
         for grant in grants {
             let wait = self.places.waits.entry(Arc::clone(grant.key)).or_default();
             let overdue = wait.timer.missed(asked).cloned();
+            suspected.push(overdue.as_ref().map(|(_, token)| *token));
             if !wait.is_entered || overdue.is_some() {
-                evicted.extend(overdue.as_ref().map(|_| &grant.key[..]));
                 let (entry, token) = overdue.unwrap_or_default();
                 entering.push(&grant.key[..]);
                 turns.push(signed(turn_of(&grant.place).as_millis() as u64));
@@ -139,7 +142,7 @@ impl Session {
             return Err(errors::unreadable());
         };
         let entered = entered.transpose();
-        let mut replies = Vec::with_capacity(grants.len());
+        let (mut replies, mut evicted) = (Vec::with_capacity(grants.len()), Vec::new());
         for (index, grant) in grants.iter().enumerate() {
             let reply = row(&granted, index).and_then(|row| grant_reply(grant.proposal, row));
             let position = entered
@@ -147,15 +150,14 @@ impl Session {
                 .map_err(Fault::clone)
                 .and_then(|_| row(&settled, index));
             let position = position.and_then(|row| Position::read(row).map_err(fault));
-            let reply = self
-                .places
-                .reply(grant.key, reply.unwrap_or_else(Reply::Failed), position);
-            if matches!(reply, Reply::Granted { .. }) {
-                evicted.retain(|key| **key != **grant.key);
+            // `queue_enter.sql` removes the first entry only if no client has taken the lock since its turn began.
+            if matches!(&position, Ok(position) if suspected[index] == Some(position.token)) {
+                evicted.push(&grant.key[..]);
             }
-            replies.push(reply);
+            let reply = reply.unwrap_or_else(Reply::Failed);
+            replies.push(self.places.reply(grant.key, reply, position));
         }
-        // The client that is first now has not been told of its turn.
+        // After an eviction, the client that is now first must be notified of its turn.
         self.notify(&evicted).await?;
         Ok((replies, committed.time))
     }
@@ -214,6 +216,7 @@ impl Wait {
     fn reply(&mut self, position: Position) -> Reply {
         let is_blocked = position.holder.is_none() && position.is_first_dead;
         self.is_entered = position.ahead.is_some() && !is_blocked;
+        let is_stalled = self.token.replace(position.token) == Some(position.token);
         // A refusal that names no holder is tried again at once.
         let Some(ahead) = position.ahead.filter(|_| self.is_entered) else {
             return HELD;
@@ -231,6 +234,11 @@ impl Wait {
                 let left =
                     self.timer
                         .observe((position.first, position.token), turn, Instant::now());
+                // A busy lock is free most of the time, between two holders. If every waiter checked it after each
+                // turn, the server's load would grow with the queue. So the waiters further back leave the first
+                // entry to those ahead of them, until two of their own rounds have shown no grant in between.
+                let turns = if is_stalled { 1 } else { ahead };
+                let left = left.saturating_mul(u32::try_from(turns).unwrap_or(u32::MAX));
                 queued(Owner::Reservation, Some(left), ahead, false)
             }
         }
@@ -251,5 +259,44 @@ impl Position {
             is_first_dead: row.try_get(5)?,
             ahead: position.and_then(|position| usize::try_from(position - 1).ok()),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST_TURN: Duration = Duration::from_millis(300);
+
+    /// How long a waiter sleeps after a round has found the lock free, with `token`, and `ahead` entries before its own.
+    fn sleep_after(wait: &mut Wait, token: i64, ahead: usize) -> Duration {
+        let reply = wait.reply(Position {
+            holder: None,
+            token,
+            first: format!("{}:{}", number_of(7), FIRST_TURN.as_millis()),
+            is_first_dead: false,
+            ahead: Some(ahead),
+        });
+        match reply {
+            Reply::Queued {
+                left: Some(left), ..
+            } => left,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn waiters_further_back_check_a_moving_queue_less_often() {
+        let mut wait = Wait::default();
+        assert_eq!(sleep_after(&mut wait, 128, 60), Duration::from_secs(2));
+        assert_eq!(sleep_after(&mut wait, 256, 4), 4 * FIRST_TURN);
+        assert_eq!(sleep_after(&mut wait, 384, 1), FIRST_TURN);
+    }
+
+    #[test]
+    fn every_waiter_checks_a_stalled_queue_after_each_turn() {
+        let mut wait = Wait::default();
+        assert!(sleep_after(&mut wait, 128, 60) > FIRST_TURN);
+        assert!(sleep_after(&mut wait, 128, 60) <= FIRST_TURN);
     }
 }
