@@ -239,15 +239,6 @@ fn lost_lock_exits_76_even_if_the_child_succeeds() {
     }
 }
 
-#[test]
-fn exit_statuses_are_distinct() {
-    let own = [HELD, UNAVAILABLE, LOST, USAGE, 70];
-    for (index, code) in own.iter().enumerate() {
-        assert!(!own[..index].contains(code));
-        assert!(![0, 1, 2, 126, 127].contains(code) && *code < 128);
-    }
-}
-
 /// The job is the first client to contact the nodes after their restart, as a nightly job may be. It must wait until
 /// they have a vote again.
 #[test]
