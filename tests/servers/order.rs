@@ -40,6 +40,12 @@ macro_rules! on_stores {
             }
 
             #[test]
+            #[ignore = "takes many round trips of 250 ms; runs in scripts/test --full"]
+            fn slow_close_returns_after_leaving_the_queue() {
+                close_leaves_the_queue(&$on_tcp);
+            }
+
+            #[test]
             #[ignore = "takes hundreds of handovers; runs in scripts/test --full"]
             fn slow_clients_inside_and_outside_the_queue_all_get_turns() {
                 inside_and_outside_the_queue(&$fixture);
@@ -197,8 +203,8 @@ fn waiter() {
     eprintln!("served");
 }
 
-/// The third of five waiters is 250 ms away, and those before it hold the lock for no time at all.
-fn distant_waiter_keeps_its_turn(fixture: &Fixture) {
+/// A client whose round trips take 250 ms, and the proxies that delay them.
+fn distant_client(fixture: &Fixture) -> (Client, Vec<Proxy>) {
     let through_proxy = |url: &String| {
         let (_, address) = url.split_once("127.0.0.1:").expect("a loopback URL");
         let port = address.split(['/', '?']).next().expect("a port");
@@ -209,10 +215,33 @@ fn distant_waiter_keeps_its_turn(fixture: &Fixture) {
             proxy,
         )
     };
-    let (urls, _proxies): (Vec<_>, Vec<_>) = tcp_urls(fixture).iter().map(through_proxy).unzip();
+    let (urls, proxies) = tcp_urls(fixture).iter().map(through_proxy).unzip();
+    (open(config(urls, prefix(fixture))), proxies)
+}
+
+/// A process exits right after `close`, so its entry must be gone by then. The waiter is distant: if `close` did not
+/// wait for the reply, the holder would still see the entry.
+fn close_leaves_the_queue(fixture: &Fixture) {
+    let holder = open(config(tcp_urls(fixture), prefix(fixture)));
+    let (waiter, _proxies) = distant_client(fixture);
+    block_on(async {
+        let _guard = take(&holder, "closing").await;
+        let lock = waiter.lock("closing").wait(2 * LONG);
+        let waiting = tokio::spawn(async move { lock.acquire().await });
+        await_waiters(&holder, "closing", 1).await;
+        waiter.close().await.expect("nothing to release");
+        let status = holder.status("closing").await.expect("a name");
+        assert_eq!(status.waiting, Some(0));
+        assert!(waiting.await.expect("no panic").is_err());
+    });
+}
+
+/// The third of five waiters is 250 ms away, and the two before it release the lock at once.
+fn distant_waiter_keeps_its_turn(fixture: &Fixture) {
+    let (distant, _proxies) = distant_client(fixture);
     let near = |_| open(config(tcp_urls(fixture), prefix(fixture)));
     let mut clients: Vec<_> = (0..5).map(near).collect();
-    clients.insert(3, open(config(urls, prefix(fixture))));
+    clients.insert(3, distant);
     expect_order(&[1, 2, 3, 4, 5], async |name: &str| {
         let guard = take(&clients[0], name).await;
         let (turns, mut tasks) = (Turns::default(), Vec::new());
