@@ -29,7 +29,8 @@ pub fn run() {
         let commands = commands(names).map(|(title, work)| Contender::whole(title, work));
         commands.chain([library(&urls, names)]).collect()
     });
-    queues::compare("etcd", &urls, 0.8, &Vec::from_iter(commands(Names::Shared)));
+    let peers = Vec::from_iter(commands(Names::Shared));
+    queues::compare("etcd", &urls, 0.8, &peers, None);
 }
 
 /// Runs `program arguments NAME true`. Returns `None` if the program is not installed.

@@ -1,5 +1,5 @@
 //! quorumlock beside each store's usual client, on the same servers: acquire and release pairs with 1 and
-//! 64 tasks, and hand-overs between 4 clients. Then the queue, with 2 and 64 clients. The servers sync their logs to disk.
+//! 64 tasks, and handovers between 4 clients. Then the queue, with 2 and 64 clients. The servers sync their logs to disk.
 //!
 //! ```text
 //! scripts/bench stores            all stores
@@ -14,11 +14,11 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use quorumlock::{Client, Config};
-use support::bench::{Contender, Plan, interleave, is_measured, setting};
+use support::bench::{Contender, Plan, interleave, is_measured, patient_client, setting};
 
 mod etcd;
 mod postgres;
+mod postgres_bare;
 mod queues;
 mod zookeeper;
 
@@ -49,13 +49,13 @@ const SCENARIOS: [(&str, Names, usize); 4] = [
     ("a free lock", Names::Own, 1),
     ("free locks with new names", Names::Fresh, 1),
     ("free locks", Names::Own, 64),
-    ("hand-overs", Names::Shared, CLIENTS),
+    ("handovers", Names::Shared, CLIENTS),
 ];
 
 /// The latency of each operation, and the number of failures.
 type Tally = (Vec<Duration>, usize);
 
-/// Lets so many tasks take locks with this prefix until then.
+/// Takes locks, given the number of tasks, the prefix of the locks' names, and the deadline.
 type Work = Box<dyn Fn(usize, &str, Instant) -> Tally + Send + Sync>;
 
 fn sum(tallies: impl IntoIterator<Item = Tally>) -> Tally {
@@ -74,15 +74,9 @@ async fn repeat(end: Instant, mut operation: impl AsyncFnMut(usize) -> bool) -> 
     (latencies, failures)
 }
 
-/// The library, with its default settings but for a timeout that a slow disk does not reach.
-fn client(urls: &[String]) -> Client {
-    let config = Config::new(urls.to_vec()).node_timeout(Duration::from_secs(2));
-    Client::with_config(config).expect("URLs of our own servers")
-}
-
 fn library(urls: &[String], names: Names) -> Contender {
     let count = if names == Names::Shared { CLIENTS } else { 1 };
-    let clients: Vec<_> = (0..count).map(|_| client(urls)).collect();
+    let clients: Vec<_> = (0..count).map(|_| patient_client(urls)).collect();
     Contender::whole("quorumlock", move |tasks, prefix, end| {
         let clients = &clients;
         let task = |task: usize| {
@@ -121,9 +115,5 @@ fn main() {
         ("etcd", etcd::run),
         ("zookeeper", zookeeper::run),
     ];
-    let chosen = std::env::var("QUORUMLOCK_BENCH_STORE").ok();
-    let is_chosen = |name: &str| chosen.as_deref().is_none_or(|chosen| chosen == name);
-    let runs: Vec<_> = stores.iter().filter(|(name, _)| is_chosen(name)).collect();
-    assert!(!runs.is_empty(), "QUORUMLOCK_BENCH_STORE names no store");
-    runs.iter().for_each(|(_, run)| run());
+    support::bench::run_chosen_stores(&stores);
 }

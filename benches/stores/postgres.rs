@@ -8,11 +8,12 @@ use support::Postgres;
 use support::bench::Contender;
 use tokio_postgres::NoTls;
 
-use super::{Names, SCENARIOS, compare, library, queues, repeat, sum};
+use super::{Names, SCENARIOS, compare, library, postgres_bare, queues, repeat, sum};
 
 pub fn run() {
     let server = Postgres::start();
     server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(postgres_bare::TABLE);
     server.psql("ALTER SYSTEM SET fsync = on");
     server.psql("CHECKPOINT");
     server.restart();
@@ -23,7 +24,9 @@ pub fn run() {
             library(std::slice::from_ref(&url), names),
         ]
     });
-    queues::compare("PostgreSQL", &[url], 0.5, &[]);
+    let bare = |count, time| postgres_bare::handovers(&url, count, time);
+    let urls = std::slice::from_ref(&url);
+    queues::compare("PostgreSQL", urls, 0.5, &[], Some(&bare));
 }
 
 fn advisory(url: &str, names: Names) -> Contender {

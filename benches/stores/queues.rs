@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures::executor::block_on;
 use quorumlock::Client;
-use support::bench::{is_measured, load_average, setting};
+use support::bench::{is_measured, load_average, patient_client, setting};
 
-use super::{Work, client};
+use super::Work;
 
 pub const WORK: Duration = Duration::from_millis(1);
 
@@ -30,16 +30,28 @@ struct Figures {
     longest_wait: f64,
 }
 
+/// Measures the handovers a second of a client without the library, given the number of clients and the duration.
+type Bare<'a> = &'a dyn Fn(usize, Duration) -> f64;
+
 /// Prints the library's figures on the store at `urls`. `aim` is for the ratio of many clients to few, and `peers`
 /// are other programs with [`many`] clients, of which the first is the one to match.
-pub fn compare(store: &str, urls: &[String], aim: f64, peers: &[(&str, Work)]) {
+pub fn compare(
+    store: &str,
+    urls: &[String],
+    aim: f64,
+    peers: &[(&str, Work)],
+    bare: Option<Bare<'_>>,
+) {
     let rounds: usize = setting("QUORUMLOCK_BENCH_ROUNDS", 3, 1);
     let time = Duration::from_secs(setting("QUORUMLOCK_BENCH_SECONDS", 3, 0));
     let time = time.max(Duration::from_millis(200));
     // A JVM needs this to compile its code.
     contend(urls, many(), "warm", time);
     let (mut few, mut crowd, mut others) = (Vec::new(), Vec::new(), vec![Vec::new(); peers.len()]);
+    let (mut bare_few, mut bare_crowd) = (Vec::new(), Vec::new());
     for round in 0..rounds {
+        bare_few.extend(bare.map(|bare| bare(FEW, time)));
+        bare_crowd.extend(bare.map(|bare| bare(many(), time)));
         few.push(contend(urls, FEW, &format!("few:{round}"), time));
         crowd.push(contend(urls, many(), &format!("many:{round}"), time));
         for ((name, work), rates) in peers.iter().zip(&mut others) {
@@ -73,6 +85,12 @@ pub fn compare(store: &str, urls: &[String], aim: f64, peers: &[(&str, Work)]) {
         "| {many} clients by {FEW} | {:.2} | at least {aim} |",
         by(&few_rates)
     );
+    if bare.is_some() {
+        let (few, crowd) = (rate(&bare_few), rate(&bare_crowd));
+        println!("| handovers a second, {FEW} bare clients | {few:.0} | |");
+        println!("| handovers a second, {many} bare clients | {crowd:.0} | |");
+        println!("| {many} clients by bare ones | {:.2} | |", by(&bare_crowd));
+    }
     for (index, ((name, _), rates)) in peers.iter().zip(&others).enumerate() {
         let aim = if index == 0 { "at least 1" } else { "" };
         println!(
@@ -99,7 +117,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 /// Lets `count` clients take the lock `name` again and again for `time`. They are new ones, because on PostgreSQL an
 /// idle client that has waited before would get a signal for each handover.
 fn contend(urls: &[String], count: usize, name: &str, time: Duration) -> Figures {
-    let clients = Vec::from_iter((0..count).map(|_| client(urls)));
+    let clients = Vec::from_iter((0..count).map(|_| patient_client(urls)));
     let barrier = &Barrier::new(clients.len());
     let mut holds: Vec<_> = std::thread::scope(|scope| {
         let threads = Vec::from_iter(clients.iter().enumerate().map(|(number, client)| {

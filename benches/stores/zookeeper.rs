@@ -28,6 +28,7 @@ pub fn run() {
         &urls,
         0.8,
         kazoo.map(|work| ("kazoo", work)).as_slice(),
+        None,
     );
 }
 

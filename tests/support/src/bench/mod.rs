@@ -22,7 +22,7 @@ pub use bare::bare_pair;
 pub use measure::{
     cpu_time, is_measured, load_average, peak_resident, quantile, resident, seed, setting,
 };
-pub use product::{acquire, client, pair, plain, without_queue};
+pub use product::{PATIENT_TIMEOUT, acquire, client, pair, patient_client, plain};
 pub use raw::{RawFloor, raw_pair};
 pub use report::Report;
 pub use rounds::{Contender, Plan, interleave};
@@ -37,4 +37,16 @@ pub fn runtime() -> tokio::runtime::Runtime {
         .enable_all()
         .build()
         .expect("a runtime")
+}
+
+/// Runs the benchmark of each store, or only of the store whose name is in `QUORUMLOCK_BENCH_STORE`.
+///
+/// # Panics
+/// If that variable names none of `stores`.
+pub fn run_chosen_stores(stores: &[(&str, fn())]) {
+    let chosen = std::env::var("QUORUMLOCK_BENCH_STORE").ok();
+    let is_chosen = |name: &str| chosen.as_deref().is_none_or(|chosen| chosen == name);
+    let runs: Vec<_> = stores.iter().filter(|(name, _)| is_chosen(name)).collect();
+    assert!(!runs.is_empty(), "QUORUMLOCK_BENCH_STORE names no store");
+    runs.iter().for_each(|(_, run)| run());
 }

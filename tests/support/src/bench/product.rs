@@ -1,5 +1,7 @@
 //! The library as a benchmark contender.
 
+use std::time::Duration;
+
 use quorumlock::{Client, Config};
 
 use super::Contender;
@@ -12,21 +14,24 @@ pub fn client(urls: &[String]) -> Client {
     Client::open(urls).expect("URLs of servers that we started")
 }
 
+/// A node timeout that neither a slow disk nor a crowd of tasks on two cores reaches.
+pub const PATIENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A client with the library's defaults, except for [`PATIENT_TIMEOUT`].
+///
+/// # Panics
+/// If a URL is invalid.
+pub fn patient_client(urls: &[String]) -> Client {
+    let config = Config::new(urls.to_vec()).node_timeout(PATIENT_TIMEOUT);
+    Client::with_config(config).expect("URLs of servers that we started")
+}
+
 /// A client without fencing tokens, which does the same work as the redis-rs baseline.
 ///
 /// # Panics
 /// If a URL is invalid.
 pub fn plain(urls: &[String]) -> Client {
     let config = Config::new(urls.to_vec()).fencing(false);
-    Client::with_config(config).expect("URLs of servers that we started")
-}
-
-/// A client without the queue of waiters, so that releases do not look for one.
-///
-/// # Panics
-/// If a URL is invalid.
-pub fn without_queue(urls: &[String]) -> Client {
-    let config = Config::new(urls.to_vec()).queue(false);
     Client::with_config(config).expect("URLs of servers that we started")
 }
 
