@@ -17,10 +17,10 @@ pub(crate) fn whole_millis(span: Duration) -> Duration {
 }
 
 impl Guard {
-    /// Asks the nodes for a full TTL from now. Not needed while the guard extends itself.
+    /// Extends the lock to a full TTL from now. Not needed while the guard extends the lock automatically.
     ///
     /// # Errors
-    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline stands.
+    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline still applies.
     /// [`ExtendError::Lost`] if the lock is no longer held.
     ///
     /// # Cancel safety
@@ -45,8 +45,8 @@ impl Guard {
         self.ask(|_| Ok(None)).await
     }
 
-    /// [`Guard::extend`] with another TTL. Never shortens: with a TTL below
-    /// [`Guard::remaining`] the deadline stays as it is. Parts of a millisecond are rounded up.
+    /// Like [`Guard::extend`], but with the given TTL, rounded up to whole milliseconds. The lease is never shortened:
+    /// if `ttl` is less than [`Guard::remaining`], the deadline does not change.
     ///
     /// # Errors
     /// As for [`Guard::extend`], and [`ExtendError::Invalid`] for a TTL that cannot be used.
@@ -75,14 +75,14 @@ impl Guard {
     /// Turns an exclusive lock into a [shared](crate::Lock::shared) one atomically: no writer can
     /// acquire it in between. There is no upgrade.
     ///
-    /// The guard counts as shared from the call on, and has another
-    /// [fencing token](Guard::fencing_token): use that for what follows. The lock stays held whatever the
-    /// call returns, unless it is lost. For a lock that is shared already it is a [`Guard::extend`].
+    /// The guard counts as shared from the start of the call, and has a new [fencing token](Guard::fencing_token),
+    /// which later writes must use. The lock stays held even if the call fails, unless the error is a loss. For a lock
+    /// that is already shared, the call is the same as [`Guard::extend`].
     ///
     /// # Errors
     /// [`ExtendError::Unconfirmed`] if no quorum answered; readers are admitted after the next
     /// successful extension. [`ExtendError::Lost`] if the lock is no longer held.
-    /// [`ExtendError::Invalid`] if the guard holds several locks, or its store cannot share one;
+    /// [`ExtendError::Invalid`] if the guard holds several locks, or its store does not support shared locks;
     /// nothing was changed.
     ///
     /// # Cancel safety

@@ -11,15 +11,15 @@ use crate::error::{ExtendError, Loss, ReleaseError};
 use crate::proto::OwnerToken;
 use crate::quorum::Quorum;
 
-/// The label of a lock that `at_least` keeps, if its holder had none.
+/// The default label of a lock that stays taken after its release because of `at_least`.
 const KEPT: &str = "kept by at_least";
 
-/// The first pause between two attempts to secure a minimum. It doubles each time.
+/// The first pause between two attempts to extend the keys for the minimum hold time. It doubles each time.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) struct Extras {
     writer: Arc<LabelWriter>,
-    /// Every path that ends the hold clears this.
+    /// The minimum hold time, if one is set. It is cleared whenever the guard gives up the lock.
     minimum: Mutex<Option<Minimum>>,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Extras {
 #[derive(Clone, Copy)]
 struct Minimum {
     until: Instant,
-    /// Whether a quorum has confirmed keys that last until then.
+    /// Whether a quorum has confirmed that the keys last at least to `until`.
     is_secured: bool,
 }
 
@@ -36,7 +36,7 @@ impl Extras {
         self.minimum.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Clears the minimum, and returns what was left of it, if anything.
+    /// Clears the minimum hold time, and returns its remaining duration unless that is zero.
     pub(super) fn take_minimum(&self) -> Option<Duration> {
         let until = self.minimum().take()?.until;
         Some(until.since(self.writer.nodes().now())).filter(|left| !left.is_zero())
@@ -48,7 +48,8 @@ impl Extras {
 }
 
 impl Drop for Extras {
-    /// Runs before the guard's claims are dropped, and detaches them so that they release nothing.
+    /// If a minimum hold time remains, detaches the guard's claims and lets the keys expire at the end of that time.
+    /// This runs before the claims are dropped, which would otherwise release the locks.
     fn drop(&mut self) {
         let held = self.writer.held();
         let Some(left) = self.take_minimum().filter(|_| held.is_held()) else {
@@ -94,7 +95,7 @@ impl Guard {
     /// the process dies. [`Lock::at_least`](crate::Lock::at_least) does this at the acquisition.
     ///
     /// The keys are extended before the call returns, so the minimum does not depend on a write at the
-    /// release. A later call replaces the minimum, and zero ends it.
+    /// release. A later call replaces the minimum, and a call with zero cancels it.
     ///
     /// # Errors
     /// [`ExtendError::Invalid`] if `minimum` is longer than `max_ttl`, and [`ExtendError::Lost`] if the lock
@@ -102,7 +103,7 @@ impl Guard {
     /// release then tries again.
     ///
     /// # Cancel safety
-    /// After a drop the previous minimum stands. The keys may have been extended.
+    /// If the future is dropped, the previous minimum still applies. The keys may have been extended.
     ///
     /// # Round trips
     /// One if `minimum` is longer than [`Guard::remaining`], and otherwise none.
@@ -139,7 +140,7 @@ impl Guard {
         is_secured.then_some(()).ok_or(ExtendError::Unconfirmed)
     }
 
-    /// What is left of the time of [`Guard::keep_at_least`] or [`Lock::at_least`](crate::Lock::at_least).
+    /// The remaining minimum hold time set by [`Guard::keep_at_least`] or [`Lock::at_least`](crate::Lock::at_least).
     /// Zero if a release would free the lock at once.
     #[must_use]
     pub fn minimum_left(&self) -> Duration {
@@ -157,7 +158,7 @@ impl Guard {
         if self.remaining() >= span {
             return Ok(true);
         }
-        // A TTL below the configured one may not fit the other settings.
+        // Extend by at least the configured TTL, because a shorter one may fail validation against the other settings.
         let ttl = span.max(self.first.core.settings().ttl);
         match self.extend_to(ttl).await {
             Ok(()) => Ok(true),
@@ -166,8 +167,8 @@ impl Guard {
         }
     }
 
-    /// Gives up the guard, and lets the keys expire after `left` or at the end of the minimum, whichever
-    /// is later, with `text` as their label. Returns the number of nodes that have set that expiry.
+    /// Gives up the guard, and lets the keys expire after `left` or at the end of the minimum hold time, whichever is
+    /// later, with `text` as their label. Returns the number of nodes that have set that expiry.
     pub(crate) async fn keep_for(
         self,
         left: Duration,
@@ -178,7 +179,8 @@ impl Guard {
         let minimum = self.minimum().filter(|it| it.until >= now.after(left));
         let until = minimum.map_or(now.after(left), |it| it.until);
         let label = self.label().await.map_err(ExtendError::Lost)?;
-        // With a secured minimum, the write below only shortens the keys, so it may fail.
+        // If a quorum has confirmed the minimum hold time, the keys already last long enough. The write below then only
+        // shortens their expiry, so its failure is not an error.
         let is_covered =
             minimum.is_some_and(|it| it.is_secured) || self.cover(until.since(now)).await?;
         self.leave().await.map_err(ExtendError::Lost)?;
@@ -191,7 +193,8 @@ impl Guard {
         }
     }
 
-    /// Ends a hold whose minimum has not passed.
+    /// Releases a guard whose minimum hold time has not passed: the keys are not deleted, but expire at the end of that
+    /// time.
     pub(super) async fn release_at_minimum(self) -> Result<(), ReleaseError> {
         let text = self.extras.get().map(Extras::text).unwrap_or_default();
         let nodes = self.first.core.source().names.len();

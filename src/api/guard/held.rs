@@ -95,7 +95,7 @@ impl Held {
             });
             warned
         });
-        // A dropped reply means that the hold has ended, which counts as a warning.
+        // The engine drops the reply channel when the hold ends. The future must resolve in that case too.
         let _ = select_all(warnings).await;
     }
 
@@ -108,7 +108,7 @@ impl Held {
 
 #[cfg(feature = "test-util")]
 impl Held {
-    /// Like [`Held::is_held`], but does not record an expiry that it notices.
+    /// Like [`Held::is_held`], but without side effects: a passed deadline is not recorded as a loss.
     pub(crate) fn peek(&self) -> bool {
         self.claims().all(|claim| claim.hold.peek().is_some())
     }

@@ -1,7 +1,7 @@
 //! Labels: text that a holder publishes beside its lock, for operators and for watchers (P36).
 //!
-//! Safety never depends on a label. Each write goes to two places: the label itself, which `status`
-//! shows, and the leader record, which adds the fencing token and notifies watchers.
+//! Safety never depends on a label. Each write updates two keys. The label key is the one that `status` shows. The
+//! leader record also contains the fencing token, and writing it notifies watchers.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -29,7 +29,7 @@ pub(crate) const MAX_LABEL_BYTES: usize = 256;
 /// The label of one hold, returned by [`Client::label`](crate::Client::label). For a text that does
 /// not change, [`Lock::label`](crate::Lock::label) is simpler.
 ///
-/// Once written, it lasts as long as the guard holds the lock. After [`Guard::detach`] it stays for
+/// Once written, the label lasts as long as the guard holds the lock. After [`Guard::detach`] it stays for
 /// up to 2 × `max_ttl`. A [shared](crate::Lock::shared) lock has no label: no node stores it.
 #[derive(Clone)]
 #[must_use = "nothing is written before `write`"]
@@ -46,7 +46,8 @@ impl Label {
     /// # Cancel safety
     /// The write continues if the future is dropped after its first poll.
     pub async fn write(&self, text: &str) -> usize {
-        // After a handover the next holder has the same owner token, so the nodes would accept this.
+        // Do not write after the hold has ended. After a handover within this client, the next holder has the same
+        // owner token, so the nodes would accept the write and change that holder's label.
         if (self.writer.held.loss()).is_some_and(|loss| loss != Loss::Detached) {
             return 0;
         }
@@ -75,7 +76,7 @@ impl fmt::Debug for Label {
     }
 }
 
-/// What a leader record says.
+/// The contents of a leader record, which a holder writes beside its lock for watchers to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
     pub(crate) term: u64,
@@ -116,16 +117,16 @@ pub(crate) enum Await {
 
 /// Writes and refreshes the label of one guard. It keeps neither the lock nor the client alive.
 pub(super) struct LabelWriter {
-    /// One for each client of the guard. There is at least one.
+    /// The guard's locks, grouped by client. There is at least one group.
     groups: Vec<Group>,
     held: Held,
     /// How long Redis keeps a label that is not refreshed.
     lasts: Duration,
     refresh_every: Duration,
-    /// The number of changes so far.
+    /// How often the label has been changed so far.
     revision: AtomicU64,
-    /// Only callers lock this. The refresh runs on the client's thread, which must never wait for a
-    /// caller, so it gets its copy of each change through a channel.
+    /// Only callers lock this mutex. The refresh task runs on the client's thread, which must never wait for a caller,
+    /// so that task receives each change through a channel instead.
     current: Mutex<Current>,
 }
 
@@ -138,7 +139,7 @@ struct Group {
 #[derive(Default)]
 struct Current {
     text: Option<String>,
-    /// `None` until the first write, which starts the refresh.
+    /// The channel to the refresh task. `None` until the first write, which starts that task.
     refresh: Option<UnboundedSender<State>>,
 }
 
@@ -200,8 +201,8 @@ impl LabelWriter {
         }
     }
 
-    /// Records a caller's change, and passes it to the refresh. The first change returns the channel
-    /// with which the refresh is to be started.
+    /// Records a new text, and sends it to the refresh task. On the first change that task does not exist yet, so the
+    /// receiving end of its channel is returned, for the caller to start the task with.
     fn advance(&self, text: Option<&str>) -> (State, Option<UnboundedReceiver<State>>) {
         let mut changes = None;
         let mut current = self.current();
@@ -214,7 +215,7 @@ impl LabelWriter {
         });
         let refresh = refresh.clone();
         drop(current);
-        // The send fails if the hold has ended, because the refresh ends with it.
+        // The send fails if the hold has ended, because the refresh task has then ended too.
         let _ = refresh.send(state.clone());
         (state, changes)
     }
@@ -229,10 +230,12 @@ impl LabelWriter {
         written.await
     }
 
-    /// Rewrites the label until the hold ends, which also restores it on nodes that lost it.
+    /// The refresh task: rewrites the label periodically until the hold ends. This also restores the label on nodes
+    /// that lost it.
     async fn refresh(self: Arc<Self>, mut changes: UnboundedReceiver<State>) {
-        // Polling `lost` takes a mutex that callers take too. So it is polled only here, on the caller's
-        // thread. That registers this task's waker, which never changes.
+        // Polling `lost` takes a mutex that callers also take, and the client's thread must never wait for a caller. So
+        // poll `lost` only once, here, while this task still runs on the caller's thread. One poll is enough to
+        // register the task's waker, which never changes.
         let mut lost = self.held.lost();
         let _ = poll_fn(|context| Poll::Ready(Pin::new(&mut lost).poll(context))).await;
         let mut latest = State::default();
@@ -257,8 +260,8 @@ impl LabelWriter {
                 drop(self.send(&latest, Await::Quorum));
             }
         }
-        // A detached lock is still held, so it keeps its label. Otherwise the next holder in this
-        // client, which may inherit the owner token, must not inherit the label.
+        // A detached lock is still held, so it keeps its label. In all other cases remove the label. The next holder in
+        // this client may inherit the owner token, and would then inherit the label too.
         if self.held.loss() != Some(Loss::Detached) {
             drop(self.send(&self.next_state(None), Await::Quorum));
         }
@@ -273,7 +276,7 @@ impl LabelWriter {
         wait: Await,
     ) -> impl Future<Output = usize> + use<> {
         if self.text().is_some() {
-            // Nobody leads under a lock that has no holder.
+            // The lock stays taken but has no holder, so tell watchers that the leader has resigned.
             drop(self.announce(&self.advance(None).0, 0));
         }
         self.send_label(Some(truncate(text)), left, true, wait)
@@ -318,7 +321,8 @@ impl LabelWriter {
         async move { counts.await.into_iter().min().unwrap_or(0) }
     }
 
-    /// Writes the leader record. Only a single exclusive lock with a fencing token has one.
+    /// Writes the leader record that watchers read. Returns `None` without writing unless the guard holds a single
+    /// exclusive lock with a fencing token.
     fn announce(
         &self,
         state: &State,
@@ -346,7 +350,7 @@ impl LabelWriter {
     }
 }
 
-/// Cuts `text` to the longest label, between two characters.
+/// Truncates `text` to at most `MAX_LABEL_BYTES`, at a character boundary.
 fn truncate(text: &str) -> &str {
     let ends = text.char_indices().map(|(at, c)| at + c.len_utf8());
     let end = ends.take_while(|end| *end <= MAX_LABEL_BYTES).last();
@@ -377,12 +381,13 @@ mod tests {
         let client = Cluster::with_clock(3, &clock).client();
         let guard = block_on(client.lock("job").label("host").acquire()).unwrap();
         let writer = block_on(guard.label()).unwrap().writer;
-        // The refresh has set its alarm by the end of this call.
+        // A round trip to the client's thread ensures that the refresh task has set its timer.
         block_on(client.nodes());
 
         let _paused = writer.current();
         clock.advance(writer.refresh_every);
-        // The first call may be answered in the same turn that runs the refresh, and before it.
+        // The client's thread must keep answering while the mutex is held. Call it several times, because it may answer
+        // the first call before it runs the refresh task.
         for _ in 0..3 {
             assert!(wait_for(client.nodes(), Duration::from_secs(30)).is_some());
         }

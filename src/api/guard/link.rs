@@ -7,9 +7,9 @@ use std::task::{Context, Wake, Waker};
 use crate::engine::{Command, WeakClaim};
 use crate::error::Loss;
 
-/// A waker that is registered with every hold of a set. The thread that ends one hold runs it, and
-/// so ends the others, even those of other clients. This needs no task, and works if the guard is
-/// never polled.
+/// A waker that is registered with every lock of a set. When one lock is lost, the thread that notices the loss calls
+/// this waker, which releases all other locks of the set, even those of other clients. This needs no task, and works
+/// even if the guard is never polled.
 pub(super) struct LossLink {
     holds: Vec<WeakClaim>,
     broken: AtomicBool,
@@ -38,7 +38,7 @@ impl Wake for LossLink {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let loss = self.holds.iter().find_map(|claim| claim.hold.loss());
-        // A guard that is released or detached handles all its locks itself.
+        // On a release or detach there is nothing to do here, because the guard itself ends each of its locks.
         let Some(loss) = loss.filter(|loss| *loss != Loss::Released && *loss != Loss::Detached)
         else {
             return;

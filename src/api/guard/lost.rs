@@ -26,9 +26,9 @@ use crate::error::Loss;
 #[must_use = "a future does nothing unless it is polled"]
 pub struct Lost {
     hold: Arc<Hold>,
-    /// The other locks of a set. Each poll checks them, since the loss of one is the loss of all.
+    /// The other locks of a set. Each poll checks them too, because the set is lost as soon as any of its locks is.
     others: Vec<Arc<Hold>>,
-    /// The index of its waker in the hold, set by the first poll.
+    /// The index of this future's waker in the hold's list of wakers, set by the first poll.
     waiter: Option<usize>,
 }
 
@@ -83,7 +83,8 @@ mod tests {
 
     use super::*;
 
-    /// The thread that ends one part may be paused before it ends the others.
+    /// Only the second lock of a set has ended, as when the thread that ends the locks is paused halfway. The future
+    /// must already report the set as lost.
     #[test]
     fn set_is_lost_as_soon_as_one_part_ends() {
         let (first, second) = (Hold::endless(), Hold::endless());

@@ -34,11 +34,11 @@ pub use lost::Lost;
 
 /// A held lock, or several that are held as one.
 ///
-/// It extends itself unless `auto_extend` is off. Dropping it starts the release and needs no
-/// runtime; [`Guard::release`] also waits for the result. A drop does not block, with one
-/// exception: if the client and all its locks are already dropped, the last guard waits up to half
-/// a second for the release to be sent. A guard that is leaked (`std::mem::forget`) goes on
-/// extending itself until `max_hold`, or until the process ends.
+/// The guard extends the lock automatically unless `auto_extend` is off. Dropping the guard starts the release and
+/// needs no runtime; [`Guard::release`] also waits for the result. A drop does not block, with one exception: if the
+/// `Client` and all its `Lock` values are already dropped, the last guard waits up to half a second for the release to
+/// be sent. A guard that is leaked (`std::mem::forget`) keeps extending the lock until `max_hold`, or until the process
+/// ends.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -60,7 +60,8 @@ pub use lost::Lost;
 #[must_use = "the lock is released when the guard is dropped"]
 #[doc(alias("Lease"))]
 pub struct Guard {
-    /// Declared first, so that its drop can still detach the claims.
+    /// Declared first, so that it is dropped before the claims. Its `Drop` detaches them if a minimum hold time
+    /// remains.
     extras: OnceBox<Extras>,
     first: HeldPart,
     /// The other locks of a set.
@@ -108,24 +109,23 @@ impl Guard {
         self.holds().map(|hold| hold.spec().resource()).collect()
     }
 
-    /// The fencing token of this hold, which is larger than that of every holder before. Send it with each
-    /// write, and let the resource refuse a smaller one than it has seen. That stops a holder that was
-    /// paused until its lock had expired, which no lock alone can do.
+    /// The fencing token of this hold, which is larger than that of every earlier holder. Send it with each write, and
+    /// let the resource refuse any token smaller than the largest it has seen. That stops a holder that was paused
+    /// until its lock had expired, which a lock alone cannot do.
     ///
     /// A guard of several resources has one token for all of them. Holders who
-    /// [share](crate::Lock::shared) a lock may have the same token. It is larger than that of every
-    /// exclusive holder before them, and smaller than that of every one after.
+    /// [share](crate::Lock::shared) a lock may have the same token. A shared token is larger than that of every earlier
+    /// exclusive holder, and smaller than that of every later one.
     ///
-    /// It stays the same for as long as the guard holds, through extensions and through
+    /// The token stays the same for as long as the guard holds the lock, through extensions and through
     /// [`Guard::detach`], and changes with [`Guard::downgrade`]. Does no I/O. Under `fencing = false` it
     /// is [`FencingToken::NONE`], which is smaller than every token ever granted.
     ///
     /// # Guarantee
-    /// Of two grants of one resource, the later one has the larger token, whatever clocks, pauses
-    /// and delays do, as long as the nodes keep their data. If nodes lose data, `restart_guard`
-    /// must be on, and their clocks must not be `max_ttl` or more behind the others'. Tasks of one
-    /// client that hand a lock over to each other share one grant, and have tokens in their order,
-    /// all below that of the next grant.
+    /// Of two grants of one resource, the later one has the larger token, regardless of clocks, pauses and delays, as
+    /// long as the nodes keep their data. If nodes lose data, `restart_guard` must be on, and their clocks must be less
+    /// than `max_ttl` behind those of the other nodes. Tasks of one client that hand a lock over to each other share
+    /// one grant. Their tokens increase with each handover, and are all below the token of the next grant.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -148,9 +148,9 @@ impl Guard {
         self.first.claim.token
     }
 
-    /// Whether the lock is still held. Does no I/O: it compares a clock that counts sleep with the
-    /// deadline. After a virtual machine was suspended, or a Mac slept, the answer can be wrong until the
-    /// next extension.
+    /// Whether the lock is still held. Does no I/O: it compares the deadline with a clock that keeps running during a
+    /// system suspend. After a virtual machine was suspended, or a Mac slept, the answer can be wrong until the next
+    /// extension.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.holds().all(|hold| hold.valid_until().is_some())
@@ -165,7 +165,7 @@ impl Guard {
     }
 
     /// Returns a future that resolves with the reason when the lock is lost or released. It
-    /// resolves no later than the validity, whether or not any node answers.
+    /// resolves no later than the end of the lock's validity, whether or not any node answers.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -187,12 +187,12 @@ impl Guard {
     /// Waits until the remaining validity is less than `before`. This warns of a loss in advance, for work that needs
     /// some time to stop.
     ///
-    /// It does not return while extensions succeed, unless `before` is longer than the validity that remains when an
-    /// extension is due. It returns at once if less than `before` remains already. The lock may still be extended
-    /// afterwards: check [`Guard::remaining`], and call this again for another warning.
+    /// The call does not return while extensions succeed, unless `before` is longer than the validity that remains at
+    /// each scheduled extension. It returns at once if less than `before` remains already. The lock may still be
+    /// extended afterwards: check [`Guard::remaining`], and call this again for another warning.
     ///
     /// # Cancel safety
-    /// Nothing is left behind.
+    /// Dropping the future has no effect.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -211,13 +211,14 @@ impl Guard {
         self.held().expiring(before).await;
     }
 
-    /// Why the lock is lost, if it is.
+    /// Why the lock was lost, or `None` while it is held.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         self.holds().find_map(|hold| hold.loss())
     }
 
-    /// A view of this hold that can be cloned and given to the work. It holds nothing.
+    /// Returns a read-only view of this hold, which can be cloned and passed to the work. The view does not keep the
+    /// lock held.
     #[must_use]
     pub fn held(&self) -> Held {
         Held {
@@ -233,11 +234,10 @@ impl Guard {
     ///
     /// # Errors
     /// [`DetachError::Lost`] if the lock is already lost. [`DetachError::Invalid`] if the guard
-    /// holds several locks, which have no common ticket; they are released.
+    /// holds several locks, because a ticket covers only one; the locks are then released.
     ///
     /// # Cancel safety
-    /// Dropping the future before it has given the ticket releases the lock, or lets it expire with
-    /// its TTL.
+    /// If the future is dropped before it returns the ticket, the lock is released or expires with its TTL.
     ///
     /// # Round trips
     /// One, which stores the fencing token for `attach` to verify. If the nodes do not answer within
@@ -265,13 +265,14 @@ impl Guard {
         }
         self.take_minimum();
         let core = Arc::clone(&self.first.core);
-        // Only now is the token final: until the lease is detached, it can be handed to the next caller.
+        // Detach first, and store the fencing token afterwards. Until the lease is detached it can be handed to the
+        // next caller, so only then is its token final.
         let ticket = self.first.detach().await?;
         ticket_record::store(&core, &ticket).await;
         Ok(ticket)
     }
 
-    /// Cancels [`Lock::at_least`](crate::Lock::at_least), and returns what was left of it.
+    /// Cancels the minimum hold time of [`Lock::at_least`](crate::Lock::at_least), and returns its remaining duration.
     fn take_minimum(&self) -> Option<Duration> {
         self.extras.get()?.take_minimum()
     }

@@ -12,9 +12,9 @@ use crate::engine::Command;
 use crate::error::{Loss, Printable, ReleaseError};
 
 impl Guard {
-    /// Releases the lock on all nodes, and waits until a quorum has confirmed it, or until so many
-    /// nodes have failed that none can. A node that hangs has failed when its connection times out:
-    /// usually within two seconds, or twice `node_timeout` where that is longer.
+    /// Releases the lock on all nodes, and waits until a quorum has confirmed it, or until so many nodes have failed
+    /// that no quorum is possible. A node that hangs counts as failed when its connection times out: usually within two
+    /// seconds, or twice `node_timeout` where that is longer.
     ///
     /// `Ok` means that the lock was held from [`Lock::acquire`](crate::Lock::acquire) until now. If
     /// the result does not matter, drop the guard instead.
@@ -25,7 +25,7 @@ impl Guard {
     /// # Errors
     /// [`ReleaseError::Lost`] if the lock was lost earlier, so that another holder may have worked
     /// since. [`ReleaseError::Unconfirmed`] if the lock was held to the end, but no quorum answered
-    /// in time; the release goes on in the background, and at the latest the keys expire.
+    /// in time. The release then continues in the background, and the keys expire if it never succeeds.
     ///
     /// # Cancel safety
     /// The release continues if the future is dropped.

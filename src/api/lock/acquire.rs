@@ -85,8 +85,8 @@ impl Lock {
     }
 }
 
-/// Whether a try failed on connections that a proxy may have dropped while they were idle. That says nothing about
-/// the nodes, so it does not count as the caller's one try.
+/// Whether an acquisition failed on a connection that had been idle, and that a proxy may have dropped. Such a failure
+/// does not show that the node is down, so a single try is repeated once.
 fn met_dropped_connection(outcome: &Result<Guard, AcquireError>) -> bool {
     let Err(AcquireError::Unavailable(attempt)) = outcome else {
         return false;
@@ -95,7 +95,7 @@ fn met_dropped_connection(outcome: &Result<Guard, AcquireError>) -> bool {
     votes.any(|node| matches!(&node.vote, Vote::Failed(fault) if fault.is_after_idle()))
 }
 
-/// A lock may be lost on its way to the caller.
+/// Returns the guard, or an error if the lock was lost between the grant and its delivery to the caller.
 fn still_held(guard: Guard) -> Result<Guard, AcquireError> {
     match guard.loss() {
         None => Ok(guard),
@@ -115,7 +115,8 @@ impl Part {
     }
 }
 
-/// Records in the span that the acquisition was cancelled, unless it is disarmed first.
+/// Records the outcome "cancelled" in the span when it is dropped. A completed acquisition prevents that by setting the
+/// field to `None`.
 struct CancelRecorder<'a>(Option<&'a Span>);
 
 impl Drop for CancelRecorder<'_> {

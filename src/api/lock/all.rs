@@ -1,4 +1,4 @@
-//! All of several locks, as one (P15 to P17).
+//! Acquires a set of locks, so that the caller holds all of them or none (P15 to P17).
 //!
 //! ```text
 //!   ask for all that are missing ─► all granted ─► join: one token, one hold
@@ -6,7 +6,7 @@
 //!        └── wait in its line ◄─────┘
 //! ```
 //!
-//! A call that waits holds only locks that come before the one it waits for. This rules out
+//! The locks are sorted by key. While a call waits for one lock, it holds only locks that sort earlier. This rules out
 //! deadlocks, and each lock is as fair as it is on its own.
 
 use std::sync::Arc;
@@ -20,16 +20,17 @@ use crate::quorum::Wait;
 
 mod split;
 
-/// Limits the retries for a lock that is lost before the set is complete, or whose nodes do not
-/// store the set's token.
+/// How often the set is attempted before the call fails. An attempt is repeated if a lock is lost before the set is
+/// complete, or if a lock's nodes do not store the set's common fencing token.
 const MAX_TRIES: u32 = 3;
 
 /// One lock of the set.
 struct Member<'a> {
     part: &'a Part,
-    /// The terms while the set is incomplete: the lock extends itself, without `max_hold`.
+    /// The lock's settings while other locks of the set are still missing: it is extended automatically, and `max_hold`
+    /// does not apply.
     gathering: Spec,
-    /// The terms once the set is complete.
+    /// The lock's settings once the whole set is held.
     held: Spec,
     claim: Option<Claim>,
 }
@@ -65,13 +66,14 @@ pub(super) async fn acquire(
     let first = held.next().ok_or(AcquireError::Closed)?;
     let guard = Guard::new(first, held.collect());
     if is_manual && !uncontended {
-        // Start a full TTL now that the set is complete. If this extension fails, the current deadline stands.
+        // The set is not extended automatically, and waiting has used up part of its TTL. So extend it once, to a full
+        // TTL. If that fails, the current deadline still applies.
         let _ = guard.extend().await;
     }
     Ok(guard)
 }
 
-/// Acquires the missing locks. Returns whether all of them were free at once.
+/// Acquires the locks that are not held yet. Returns `true` if all of them were granted at the first attempt.
 async fn gather(
     members: &mut [Member<'_>],
     limit: &Deadline,
@@ -79,8 +81,8 @@ async fn gather(
 ) -> Result<bool, AcquireError> {
     let mut uncontended = true;
     loop {
-        // After the deadline there is one last attempt, which includes the locks that were given
-        // back.
+        // Once the deadline has passed, this iteration is the last. It also requests the locks that earlier iterations
+        // released.
         let last = limit.has_passed();
         let Some((refused, error)) = try_missing(members, limit, set).await? else {
             return Ok(uncontended);
@@ -103,7 +105,7 @@ async fn gather(
     }
 }
 
-/// Tries each missing lock once, and returns the first refusal.
+/// Requests each missing lock once, concurrently. Returns the index and error of the first lock that was refused.
 async fn try_missing(
     members: &mut [Member<'_>],
     limit: &Deadline,
@@ -127,7 +129,8 @@ async fn try_missing(
     Ok(refused)
 }
 
-/// Gives all locks the terms on which the set is held, and the largest of their fencing tokens.
+/// Switches every lock to its final settings, and to the set's fencing token, which is the largest of the locks'
+/// tokens. A lock for which that fails loses its claim.
 async fn join(members: &mut [Member<'_>]) {
     let tokens = members.iter().flat_map(|member| &member.claim);
     let Some(token) = tokens.map(|claim| claim.token).max() else {
@@ -172,7 +175,7 @@ impl<'a> Member<'a> {
         })
     }
 
-    /// Acquires this lock by itself, within what is left of the wait.
+    /// Waits for this one lock, until the caller's deadline at most.
     async fn acquire(&mut self, limit: &Deadline, set: &AcquireKind) -> Result<(), AcquireError> {
         let wanted = vec![(self.part, self.gathering.clone())];
         for call in send_all(wanted, limit.left(), Some(limit), set)? {

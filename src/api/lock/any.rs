@@ -1,13 +1,13 @@
-//! Any one of several locks: a semaphore, or a pool (P22).
+//! Acquires any one lock of a pool, such as a permit of a semaphore (P22).
 //!
 //! ```text
 //!   probe one lock ─► sweep: two others, then four, … ─► all refused: join the queue
 //!         └───────────────────┴─────────────────────────────────┴──► the first grant wins
 //! ```
 //!
-//! A caller costs a constant amount of work and memory. What has to look at every lock is shared by the
-//! callers of a client: a few of them sweep at a time and the others use their result, and the
-//! [`Queue`] keeps one standing request for each lock, however many callers wait.
+//! Each caller costs a constant amount of work and memory, because the callers of a client share the work that involves
+//! every lock. Only a few callers at a time sweep the pool (try all of its locks), and the other callers reuse the
+//! result. The [`Queue`] keeps one pending request for each lock, however many callers wait.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
@@ -36,8 +36,8 @@ mod tests;
 pub(super) use pool::Pool;
 use queue::Queue;
 
-/// How many callers of a client sweep one pool at a time. This bounds the requests that a crowd can put
-/// in front of the client's thread, which also has to extend the locks that are held.
+/// How many callers of a client may sweep one pool (try all of its locks) at a time. This bounds the requests that many
+/// concurrent callers can queue for the client's thread, which must also extend the held locks in time.
 const MAX_SWEEPS: usize = 16;
 
 /// The index of the lock that was granted, and the grant.
@@ -91,7 +91,7 @@ impl Request {
         )
     }
 
-    /// Tries each of these locks once, and keeps the first grant. The others are given back.
+    /// Tries each of these locks once, and returns the first grant. Any further grants are released.
     async fn try_any(&self, indices: &[usize], wait: Wait, limit: &Deadline) -> Outcome {
         let kind = AcquireKind::Any(Arc::new(Demand::new(1, indices.len())));
         let mut refusal = Refusal::default();
@@ -110,15 +110,16 @@ impl Request {
     }
 }
 
-/// What the callers of one client share while they look for a lock of the same pool, on the same terms.
+/// The state shared by the callers of one client that want a lock from the same pool, with the same settings.
 struct Search {
     request: Request,
     sweep_slots: Semaphore,
-    /// How many sweeps have begun.
+    /// How many sweeps (passes over all locks of the pool) have begun.
     sweeps: AtomicU64,
-    /// The number and the result of the latest sweep that found nothing.
+    /// The sequence number and the error of the latest sweep that found no free lock.
     failed_sweep: Mutex<Option<(u64, AcquireError)>>,
-    /// Its callers keep the queue alive, so the last one to leave cancels the standing requests.
+    /// The queue of waiting callers. Only those callers hold strong references, so when the last one leaves, the queue
+    /// is dropped and its pending requests are cancelled.
     queue: Mutex<Weak<Queue>>,
 }
 
@@ -137,7 +138,7 @@ impl Search {
         let mut hasher = DefaultHasher::new();
         (pool.id, overrides).hash(&mut hasher);
         let shared = engine.shared(hasher.finish(), new);
-        // Equal hashes do not prove that the locks are the same.
+        // The hash may collide, so use the shared search only if its locks and settings really match.
         match shared.request.overrides == *overrides && shared.request.pool.has_same_locks(pool) {
             true => shared,
             false => Arc::new(new()),
@@ -145,7 +146,7 @@ impl Search {
     }
 
     async fn find(&self, limit: &Deadline, engine: &Handle) -> Outcome {
-        // A new caller does not overtake the callers of this client that already wait.
+        // If callers of this client already wait, join the queue without a try, so as not to overtake them.
         if limit.has_passed() || !self.has_waiters() {
             match self.try_all(limit).await {
                 Err(error) if error.is_retryable() && !limit.has_passed() => {}
@@ -160,13 +161,14 @@ impl Search {
             Either::Left((outcome, _)) => return outcome,
             Either::Right((_, waiting)) => waiting,
         };
-        // The standing requests cover every lock, so one last try is enough to find out why none was granted.
+        // The deadline has passed. The queue has been waiting for every lock, so one last try is enough to obtain the
+        // error that explains why none was granted.
         match select(waiting, pin!(self.try_all(limit))).await {
             Either::Left((outcome, _)) | Either::Right((outcome, _)) => outcome,
         }
     }
 
-    /// Probes the lock that is most likely free, and then sweeps the others.
+    /// Tries the lock that is most likely free, and then all other locks in batches.
     async fn try_all(&self, limit: &Deadline) -> Outcome {
         let earlier_sweeps = self.sweeps.load(Ordering::SeqCst);
         let (is_try, first) = (limit.has_passed(), self.request.pool.best_guess());
@@ -178,10 +180,10 @@ impl Search {
         }
         let _slot = self.sweep_slots.acquire().await;
         if refusal.is_retryable() && self.has_waiters() {
-            // Any lock that is free goes to a waiter.
+            // Other callers of this client are queued and will get any lock that is free, so a sweep would be useless.
             return Err(refusal.into_error());
         }
-        // A sweep that began after this call has looked at every lock on its behalf.
+        // Another caller's sweep that began after this call has already tried every lock, so reuse its error.
         if let Some((number, error)) = &*lock(&self.failed_sweep)
             && *number >= earlier_sweeps
         {
@@ -190,12 +192,13 @@ impl Search {
         let number = self.sweeps.fetch_add(1, Ordering::SeqCst);
         let mut found = self.sweep(limit, is_try, Some(first), &mut refusal).await?;
         if found.is_none() && is_try && refusal.is_retryable() {
-            // Sweep again, because other callers may have released surplus grants in the meantime.
+            // A single try sweeps a second time. Concurrent callers may have been granted several locks each, and have
+            // since released all but one.
             found = self.sweep(limit, is_try, None, &mut refusal).await?;
         }
         if found.is_none() && !refusal.is_retryable() {
-            // Every lock that was tried is rejected, but the sweep skips those that this client holds, and one
-            // of them is worth waiting for.
+            // The nodes rejected every lock that the sweep tried. But the sweep skips locks that this client holds, and
+            // those will be free later. Try all locks, so that a held one makes the error retryable.
             let all: Vec<usize> = (0..self.request.pool.parts.len()).collect();
             match self.request.try_any(&all, limit.once(), limit).await {
                 Ok(grant) => return Ok(grant),
@@ -204,7 +207,8 @@ impl Search {
         }
         found.ok_or_else(|| {
             let error = refusal.into_error();
-            // A caller with time left skips the locks that other clients wait for, and a try must not.
+            // Share the error only if it is also valid for a single try. A caller that can still wait skips the locks
+            // that other clients are queued for, whereas a single try must request them.
             if is_try || !error.is_retryable() {
                 *lock(&self.failed_sweep) = Some((number, error.clone()));
             }
@@ -225,7 +229,8 @@ impl Search {
         let (mut order, mut count) = (pool.candidates(tried), 2);
         loop {
             if !is_last && limit.has_passed() {
-                // The time ran out meanwhile: one last try of all, including those left to other clients.
+                // The deadline passed during the sweep. Make one last try of all locks, including those that were
+                // skipped because other clients are queued for them.
                 (is_last, order, count) = (true, pool.candidates(None), pool.parts.len());
             }
             let batch: Vec<usize> = order.by_ref().take(count).collect();
@@ -245,7 +250,8 @@ impl Search {
         }
     }
 
-    /// Whether the other locks would fail in the same way, each batch after a timeout of its own.
+    /// Whether `error` means that the nodes of the whole pool are unavailable. The search then stops, because each
+    /// further batch would only fail after another timeout.
     fn is_outage(&self, error: &AcquireError) -> bool {
         matches!(error, AcquireError::Unavailable(_)) && self.request.pool.has_one_client()
     }
@@ -273,7 +279,7 @@ impl Refusal {
     /// Records why one lock was refused.
     ///
     /// # Errors
-    /// The error applies to all other locks as well.
+    /// Returns `error` if it would apply to every other lock too, so that the search must stop.
     fn add(&mut self, error: AcquireError) -> Result<(), AcquireError> {
         match error {
             error if error.is_retryable() => self.0 = Some(error),
@@ -294,7 +300,7 @@ impl Refusal {
     }
 }
 
-/// Reports the caller's whole wait in place of that of its last request.
+/// Sets the waiting time in `error` to the duration of the whole call, instead of that of its last request.
 fn with_wait(mut error: AcquireError, waited: Duration) -> AcquireError {
     if let AcquireError::Contended(attempt)
     | AcquireError::Unavailable(attempt)

@@ -92,7 +92,7 @@ pub(super) fn send_all(
     Ok(calls)
 }
 
-/// The end of a caller's wait, shared by all acquisitions that it makes.
+/// The time limit of one caller. All requests that the caller makes for a set or a pool share this limit.
 pub(super) struct Deadline {
     clock: Clock,
     started: Instant,
@@ -131,14 +131,15 @@ impl Deadline {
         self.clock.now() >= self.until
     }
 
-    /// What is left of the wait, unless it is unlimited, or counts as a single try because it is shorter than
-    /// one `round`.
+    /// Returns the remaining time. Returns `None` if the wait is unlimited, or if the whole wait is shorter than
+    /// `round` and therefore counts as a single try.
     fn left_unless_try(&self, round: Duration) -> Option<Duration> {
         let until = self.deadline().filter(|it| it.since(self.started) >= round);
         until.map(|until| until.since(self.clock.now()))
     }
 
-    /// The wait for a single attempt at one lock.
+    /// The wait mode for a single attempt at one lock. Before the deadline, the attempt is skipped if other clients are
+    /// queued for the lock. After the deadline, it is always made.
     pub(super) fn once(&self) -> Wait {
         match self.has_passed() {
             true => Wait::For(Duration::ZERO),
@@ -146,7 +147,7 @@ impl Deadline {
         }
     }
 
-    /// What is left of the wait.
+    /// The time that remains until the deadline, as a wait mode.
     pub(super) fn left(&self) -> Wait {
         match self.until < Instant::FAR {
             true => Wait::For(self.until.since(self.clock.now())),
@@ -189,7 +190,7 @@ impl Future for Call {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = ready!(Pin::new(&mut self.outcome).poll(context));
         self.answered = true;
-        // An engine that ends drops what it has not answered.
+        // A closed channel means that the engine ended without answering this call.
         let mut acquired = outcome.unwrap_or(Err(AcquireError::Closed))?;
         acquired.claim.arrived();
         Poll::Ready(Ok(*acquired))

@@ -1,4 +1,4 @@
-//! The lock on one resource.
+//! `Lock`: describes one resource, a set or a pool, with the settings for acquiring it.
 
 use std::fmt;
 use std::future::Future;
@@ -30,10 +30,10 @@ pub(crate) use options::Resource;
 use part::{Overrides, Part};
 
 /// Describes what to lock, and with which settings. **It holds nothing:** keeping a `Lock` in a
-/// variable excludes no one. [`Lock::acquire`] returns the [`Guard`] that does, and `lock.await` is
-/// short for that.
+/// variable excludes no one. [`Lock::acquire`] returns the [`Guard`] that holds the lock, and `lock.await` is short for
+/// that call.
 ///
-/// [`Client::lock`](crate::Client::lock) makes one for one resource,
+/// [`Client::lock`](crate::Client::lock) creates a `Lock` for one resource,
 /// [`Client::lock_all`](crate::Client::lock_all) for several at once, and
 /// [`Client::semaphore`](crate::Client::semaphore) for one of several permits.
 ///
@@ -82,7 +82,7 @@ pub struct Lock {
 #[derive(Clone)]
 enum Target {
     One(Part),
-    /// In the order of their keys.
+    /// A set of locks that are all required, sorted by key.
     All(Arc<[Part]>),
     Any(Arc<Pool>),
     /// An invalid set. The error is reported by the first acquisition.
@@ -107,39 +107,40 @@ impl Lock {
         }
     }
 
-    /// How long the lock lasts unless it is extended, instead of the setting `ttl`: whole milliseconds,
-    /// up to `max_ttl`.
+    /// Sets how long the lock lasts unless it is extended, overriding the client's `ttl`. The value must be whole
+    /// milliseconds, and at most `max_ttl`.
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.overrides.ttl = Some(ttl);
         self
     }
 
-    /// How long [`Lock::acquire`] waits: instead of the setting `wait`. Independent of the TTL.
+    /// Sets how long [`Lock::acquire`] waits, overriding the client's `wait`. The limit is independent of the TTL.
     /// Zero makes a single try, as [`Lock::try_acquire`] does.
     ///
     /// A round that is in flight at the end of the wait is completed, so the call may take one `node_timeout`
-    /// longer. A wait shorter than `node_timeout` has the limits of a single try while the client connects.
+    /// longer. While the client is still connecting, a wait shorter than `node_timeout` may take as long as a single
+    /// try: 2 s or twice `node_timeout`, whichever is longer.
     #[doc(alias("timeout"))]
     pub fn wait(mut self, limit: Duration) -> Self {
         self.overrides.wait = Some(Wait::For(limit));
         self
     }
 
-    /// [`Lock::acquire`] waits until it has the lock.
+    /// Makes [`Lock::acquire`] wait for the lock without a time limit.
     pub fn wait_forever(mut self) -> Self {
         self.overrides.wait = Some(Wait::Forever);
         self
     }
 
-    /// Whether the guard extends itself, instead of the setting `auto_extend`.
+    /// Sets whether the guard extends the lock automatically, overriding the client's `auto_extend`.
     #[doc(alias("watchdog", "keep_alive", "heartbeat"))]
     pub fn auto_extend(mut self, yes: bool) -> Self {
         self.overrides.auto_extend = Some(yes);
         self
     }
 
-    /// The longest time that the guard may hold: instead of the setting `max_hold`.
+    /// Sets the longest time for which the guard may hold the lock, overriding the client's `max_hold`.
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.overrides.max_hold = Some(limit);
         self
@@ -148,14 +149,14 @@ impl Lock {
     /// Acquires the lock in shared mode: any number of shared holders may hold it at once. An
     /// exclusive caller waits until the last of them has released it.
     ///
-    /// This is `read` of `tokio::sync::RwLock`, across processes, and a lock without `shared` is
-    /// `write`. The library does not restrict what shared holders do.
+    /// This is the cross-process equivalent of `tokio::sync::RwLock::read`, and a lock without `shared` is the
+    /// equivalent of `write`. The library does not restrict what shared holders do.
     ///
     /// A waiting writer blocks new readers. So a task that holds a shared lock must not acquire it
     /// again: it may wait for itself until `wait` ends. A shared lock cannot become exclusive:
     /// release it first. For the other direction see [`Guard::downgrade`].
     ///
-    /// Nodes of Redis and Valkey can share locks, other stores cannot: there it is
+    /// Only Redis and Valkey support shared locks. On other stores the acquisition fails with
     /// [`AcquireError::Invalid`].
     ///
     /// Shared holders have fencing tokens of their own kind: see [`fence`](crate::fence).
@@ -193,12 +194,14 @@ impl Lock {
         first.map_or(&[], |part| &part.resource)
     }
 
-    /// The shortest warning before a loss: the validity of a full TTL, less `extend_every` and
-    /// `node_timeout`. Work that needs longer to stop cannot stop in time.
-    /// Without `auto_extend` it is the whole validity; of several locks it is the shortest. Does no I/O.
+    /// The minimum time between a failed automatic extension and the end of the lock's validity. Work that needs longer
+    /// than this to stop cannot stop before the lock expires.
+    ///
+    /// It is the validity of a full TTL, minus `extend_every` and `node_timeout`. Without `auto_extend` it is the whole
+    /// validity. For several locks it is the shortest of their values. Does no I/O.
     ///
     /// # Errors
-    /// A setting of this lock that cannot be used.
+    /// A setting of this lock is invalid.
     ///
     /// ```
     /// use std::time::Duration;
@@ -255,7 +258,7 @@ impl Lock {
     /// Nothing is held after an error.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the acquisition, and releases what it was granted.
+    /// Dropping the future ends the acquisition, and releases any lock that was already granted.
     ///
     /// # Tests with a paused clock
     /// Under tokio's `start_paused = true`, a `tokio::time::timeout` around this call ends at once,
@@ -264,8 +267,8 @@ impl Lock {
     /// real clock.
     ///
     /// # Round trips
-    /// One if the lock is free, occasionally two. None if another guard of this client hands it
-    /// over. While another client holds it, the caller waits for a notification instead of polling.
+    /// One if the lock is free, occasionally two. None if another guard of this client hands the lock over. While
+    /// another client holds the lock, the caller waits for a notification instead of polling.
     ///
     /// # Guarantee
     /// No other client holds the lock for [`Guard::remaining`], apart from the [documented
@@ -303,16 +306,16 @@ impl Lock {
         }
     }
 
-    /// Tries once, whatever the setting `wait`, and returns the guard if the lock was free.
+    /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
     ///
     /// If several clients try a free lock or set at the same moment, one of them gets it: they resolve a split
     /// vote within the time limit below. A node or a contender that hangs for that long can still make all of
     /// them fail.
     ///
     /// # Errors
-    /// As for [`Lock::acquire`], within `node_timeout`; while the client still connects, within 2 s or twice
-    /// `node_timeout`, whichever is longer. If the connections were idle and do not answer, the try is repeated once
-    /// over new ones, since a proxy may have dropped them.
+    /// The same errors as [`Lock::acquire`], returned within `node_timeout`. While the client is still connecting, the
+    /// limit is 2 s or twice `node_timeout`, whichever is longer. If the connections were idle and do not answer, a
+    /// proxy may have dropped them, so the try is repeated once over new connections.
     ///
     /// # Cancel safety
     /// As for [`Lock::acquire`].
@@ -342,24 +345,23 @@ impl Lock {
         self.claim(Wait::For(Duration::ZERO), None).await
     }
 
-    /// Takes over the lease that `secret` proves, in one round.
+    /// Takes over a detached lease in one round. `secret` comes from the ticket, and proves ownership.
     pub(crate) async fn adopt(&self, secret: &Secret) -> Result<Guard, AcquireError> {
         self.claim(Wait::For(Duration::ZERO), Some(secret)).await
     }
 
     /// Acquires the lock, runs `work` under it, releases it, and returns what `work` returned.
     ///
-    /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. Tasks
-    /// that it has spawned go on, and so does code that blocks. It may return anything. If that is
-    /// a `Result`, the call ends in `await??`, like that of `tokio::time::timeout`: the first `?`
-    /// is for the lock, the second one for the work. The future borrows the `Lock`: to spawn it,
+    /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. That does not stop tasks
+    /// that it has spawned, or blocking code. `work` may return any type. If it returns a `Result`, the call ends in
+    /// `await??`, as with `tokio::time::timeout`: the first `?` is for the lock, the second one for the work. The
+    /// future borrows the `Lock`: to spawn it,
     /// use [`Lock::run_owned`].
     ///
     /// # Errors
     /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
-    /// [`RunError::Lost`] if the lock was lost while the work ran. What the work returned after
-    /// that is discarded. A release that no quorum confirms is logged, and is no error here: the
-    /// lock was held to the end.
+    /// [`RunError::Lost`] if the lock was lost while the work ran; any result of the work is then discarded. A release
+    /// that no quorum confirms is only logged, because the lock was held until the work ended.
     ///
     /// # Cancel safety
     /// Dropping the future drops the work and releases the lock.

@@ -1,4 +1,4 @@
-//! Options that few locks have: a label, a minimum time, and the wait for votes.
+//! Rarely used options of a lock: a label, a minimum hold time, and the wait for restarted nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +26,13 @@ pub(crate) struct Resource {
 }
 
 impl Lock {
-    /// Publishes `text` beside the lock for as long as it is held, such as a host name.
+    /// Publishes `text`, such as a host name, beside the lock for as long as the lock is held.
     /// [`Client::status`](crate::Client::status), [`Client::list`](crate::Client::list) and
     /// [`Client::watch`](crate::Client::watch) show it.
     ///
-    /// The first 256 bytes are stored. Everyone who may read the keys can read them. Writing the label
-    /// adds one round trip to the acquisition; if it fails, the lock is acquired anyway and the write
-    /// is repeated later. A [shared](Lock::shared) lock has no label.
+    /// The first 256 bytes are stored. Anyone who may read the lock's keys can read the label. Writing the label adds
+    /// one round trip to the acquisition; if the write fails, the lock is acquired anyway and the write is repeated
+    /// later. A [shared](Lock::shared) lock has no label.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -74,7 +74,7 @@ impl Lock {
         self
     }
 
-    /// Returns the lock's one resource, for the calls that work on no other kind of lock.
+    /// Returns the lock's resource, or an error that names `call` if this is not a single exclusive lock.
     pub(crate) fn single(&self, call: &str) -> Result<Resource, ConfigError> {
         let invalid = |kind| {
             let error = ConfigError::new("needs one exclusive lock", "use `client.lock(name)`");
@@ -117,7 +117,8 @@ impl HoldOptions {
         }
     }
 
-    /// Applies the options to a new guard. A loss meanwhile shows in the guard itself.
+    /// Applies the minimum hold time and the label to a new guard. This never fails: if the lock is lost meanwhile, the
+    /// returned guard reports the loss.
     pub(super) async fn apply(&self, guard: Guard) -> Guard {
         if !self.at_least.is_zero()
             && let Err(error) = guard.keep_at_least(self.at_least).await

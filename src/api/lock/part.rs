@@ -1,4 +1,4 @@
-//! One resource of one client, and the settings that a lock has of its own.
+//! One resource of one client, and the client settings that a lock overrides.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Part {
         }
     }
 
-    /// Whether both belong to one client and have the same settings of their own.
+    /// Whether both parts belong to the same client and have the same overrides.
     pub(super) fn has_same_terms(&self, other: &Part) -> bool {
         Arc::ptr_eq(&self.core, &other.core) && self.overrides == other.overrides
     }
@@ -64,7 +64,7 @@ impl Part {
         ))
     }
 
-    /// The client's terms, or the lock's own, checked against each other.
+    /// Applies `overrides` to the client's settings, and checks that the resulting settings are consistent.
     pub(super) fn terms(&self, overrides: &Overrides) -> Result<Arc<Terms>, ConfigError> {
         if overrides.max_hold == Some(Duration::ZERO) {
             let remedy = "leave it out to hold the lock for any time";

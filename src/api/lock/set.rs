@@ -15,8 +15,8 @@ use crate::proto::key;
 const MAX_LOCKS: usize = 1_000;
 
 impl Lock {
-    /// All of several locks: the caller holds them all, or none. One [`Guard`](crate::Guard) holds
-    /// them, and has one fencing token for all their resources.
+    /// Combines several locks into a set: the caller holds them all, or none. One [`Guard`](crate::Guard) holds the
+    /// set, and has one fencing token for all its resources.
     ///
     /// The locks may belong to different clients. For resources of one client, see
     /// [`Client::lock_all`](crate::Client::lock_all). A setting of the set, such as [`Lock::ttl`], applies to each lock
@@ -27,7 +27,7 @@ impl Lock {
     /// # futures::executor::block_on(async {
     /// use quorumlock::{Client, Lock};
     ///
-    /// // On the way from one set of nodes to another, both exclude.
+    /// During a migration to new nodes, exclude the clients of both the old and the new nodes.
     /// let (old, new) = (Client::in_memory(3), Client::in_memory(5));
     /// let guard = Lock::all([old.lock("ledger"), new.lock("ledger")]).acquire().await?;
     /// assert!(old.lock("ledger").try_acquire().await.is_err());
@@ -43,9 +43,9 @@ impl Lock {
         })
     }
 
-    /// Any one of several locks: the caller gets one that is free, and
-    /// [`Guard::resource`](crate::Guard::resource) says which. The choice is random, and the order of
-    /// `locks` is no preference. For a number of equal permits see
+    /// Combines several locks into a pool: the caller gets any one that is free, and
+    /// [`Guard::resource`](crate::Guard::resource) returns its name. The choice is random, regardless of the order of
+    /// `locks`. For a number of equal permits see
     /// [`Client::semaphore`](crate::Client::semaphore).
     ///
     /// Settings are as for [`Lock::all`].
@@ -71,7 +71,7 @@ impl Lock {
         })
     }
 
-    /// Any one of the locks `name/0`, `name/1` and so on (P23).
+    /// Builds a semaphore as a pool of the ordinary locks `name/0`, `name/1` and so on (P23).
     pub(crate) fn semaphore(core: &Arc<Core>, name: &[u8], permits: usize) -> Lock {
         if !(1..=MAX_LOCKS).contains(&permits) {
             let problem = "a semaphore has 1 to 1,000 permits";
@@ -91,14 +91,16 @@ pub(super) fn is_shared(part: &Part) -> bool {
         .is_some_and(|overrides| overrides.shared)
 }
 
-/// A shared permit would limit nothing.
+/// The error for a pool or semaphore in shared mode. Any number of callers could share one permit, so the pool would
+/// limit nothing.
 pub(super) fn shared_choice() -> ConfigError {
     let problem = "a semaphore, or any of several locks, cannot be shared";
     let remedy = "share one lock, or all of several";
     ConfigError::new(problem, remedy).of("shared", "true", &Origin::Code)
 }
 
-/// Returns the locks of a set sorted by key, an order that all clients share, and a hash that identifies the set.
+/// Validates a set. Returns its locks sorted by key, so that all clients use the same order, and a hash that identifies
+/// the set.
 fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), ConfigError> {
     let wrong = |value: &str, problem, remedy| {
         Err(ConfigError::new(problem, remedy).of("locks", value, &Origin::Code))

@@ -1,8 +1,9 @@
 //! Acquisition for work that is skipped if another client holds the lock.
 //!
-//! A round reports contention when other keys are in its way. They need not be a holder's: a client may have
-//! died after setting some of them, or run a release that does not resolve split votes (P34). Skipping work for
-//! such keys would lose it, so the holder is confirmed by a read.
+//! A round reports contention when it finds another owner's keys, but those keys need not belong to a holder. A client
+//! may have died after setting a few of them, or may run an older version that does not resolve split votes (P34). If
+//! the work were skipped because of such keys, no host would do it. So before it reports contention, this module reads
+//! the nodes to confirm that the lock has a holder.
 
 use std::time::Duration;
 
@@ -17,20 +18,21 @@ use crate::api::guard::Guard;
 use crate::error::{AcquireError, Headline};
 use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, key};
 
-/// How often a try is repeated while the lock has no holder. The pauses add up to about 3 s.
+/// How often a refused try is repeated while no holder can be confirmed. The pauses add up to about 3 s.
 const MAX_RETRIES: u32 = 12;
 
-/// Time for the partial grants of a set to be released, so that they do not count as a holder.
+/// The pause after a set was refused. It lets the release of the set's partial grants arrive, so that the following
+/// read does not mistake them for a holder.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 
 impl Lock {
     /// Acquires the lock like [`Lock::acquire`], but reports contention only if a quorum of nodes shows a
-    /// holder. Use it, with `wait(Duration::ZERO)` for a single try, where contention means that the work is
-    /// skipped. [`Job::run`](crate::Job::run) and `quorumlock run --if-held skip` do.
+    /// holder. Use it where contention means that the work is skipped, with `wait(Duration::ZERO)` for a single try.
+    /// [`Job::run`](crate::Job::run) and `quorumlock run --if-held skip` use it.
     ///
     /// # Errors
     /// As for [`Lock::acquire`]. If the lock can be neither acquired nor shown to be held, for example because
-    /// a dead client has left keys on some nodes and others are down, the call tries for a few more seconds
+    /// a dead client has left keys on some nodes and other nodes are down, the call tries for a few more seconds
     /// and then returns [`AcquireError::Unavailable`].
     ///
     /// # Cancel safety
@@ -79,7 +81,8 @@ impl Lock {
         }
     }
 
-    /// Whether holders are in the way: on any lock of a set, or on every permit of a semaphore.
+    /// Whether a read confirms that holders block this lock: any lock of a set is held, or every lock of a pool is
+    /// held.
     async fn has_holder(&self) -> Result<bool, AcquireError> {
         let held = try_join_all(self.parts().iter().map(is_held)).await?;
         Ok(match self.target {
@@ -99,6 +102,6 @@ async fn is_held(part: &Part) -> Result<bool, AcquireError> {
     };
     let replies = nodes.read(&AdminOp::Read(vec![key])).await;
     let keys: Vec<_> = replies.into_iter().map(state).collect();
-    // A reserved lock is passing from its holder to a client that waits for it.
+    // A lock that is reserved for the next waiting client counts as held, because that client is about to take it.
     Ok(verdict::judge(&keys).is_held() || verdict::is_reserved(keys.iter()))
 }

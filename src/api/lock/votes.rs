@@ -1,4 +1,5 @@
-//! Waits for restarted nodes to regain their votes (P10), outside the caller's own wait.
+//! A restarted node has no vote for a while: its grants do not count, because it may have forgotten a lock (P10). This
+//! module waits for that period to end, in addition to the caller's own `wait`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,24 +13,24 @@ use crate::error::Attempt;
 use crate::proto::NodeState;
 use crate::quorum::Quorum;
 
-/// Time for a node to regain its vote after its delay has passed.
+/// Extra time to sleep after a node's restart delay, so that its vote is back before the next attempt.
 const MARGIN: Duration = Duration::from_millis(50);
 
 impl Lock {
-    /// If the acquisition fails because restarted nodes have no vote yet, and they will have it within
-    /// `limit`, waits for that and starts once more. This is independent of [`Lock::wait`], and also applies
-    /// to a single try.
+    /// Lets the acquisition wait up to `limit` for recently restarted nodes, whose grants do not count yet (they have
+    /// no vote). If the acquisition fails for that reason, and enough nodes regain their votes within `limit`, it waits
+    /// until then and starts once more. This is independent of [`Lock::wait`], and also applies to a single try.
     ///
-    /// It is meant for short-lived processes. A node's delay may begin only when a client first connects, so
-    /// the first job after a restart would fail although all nodes are healthy. There is no wait if another
-    /// client could have had a quorum without those nodes.
+    /// The option is meant for short-lived processes. A node's restart delay may begin only when a client first
+    /// connects, so the first job after a restart would otherwise fail although all nodes are healthy. The call does
+    /// not wait if another client could have had a quorum without the restarted nodes.
     pub fn wait_for_votes(mut self, limit: Duration) -> Self {
         Arc::make_mut(self.options.get_or_insert_default()).wait_for_votes = limit;
         self
     }
 
-    /// Sleeps until the nodes that failed `attempt` have a quorum of votes. Returns `false` at once if that is
-    /// not worth waiting for.
+    /// After a failed `attempt`, sleeps until enough restarted nodes have regained their votes to form a quorum.
+    /// Returns `false` at once if `wait_for_votes` is not set, or if waiting within its limit would not help.
     pub(super) async fn await_votes(&self, attempt: &Attempt) -> bool {
         let limit = self.options.as_ref().map(|it| it.wait_for_votes);
         let Some(limit) = limit.filter(|limit| !limit.is_zero()) else {
@@ -51,8 +52,10 @@ impl Lock {
     }
 }
 
-/// How long it takes until a quorum has votes. `None` if that depends on nodes that do not answer, or if
-/// those nodes may already give another client a quorum, so that it may have done the work.
+/// Returns the time until a quorum of nodes has a vote, or `None` if the caller should not wait.
+///
+/// The result is `None` if too few nodes are reachable to form a quorum even then. It is also `None` if a quorum is
+/// possible without the restarted nodes: another client may reach that quorum, and may already have done the work.
 fn time_to_quorum(states: &[NodeState], quorum: Quorum) -> Option<Duration> {
     let left = |state: &NodeState| match state {
         NodeState::Ready => Some(Duration::ZERO),

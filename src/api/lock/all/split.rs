@@ -1,8 +1,9 @@
-//! Resolves a split between simultaneous single tries for a set (P34).
+//! Picks a winner when several callers try the same set of locks at once, and each gets only a part of it (P34).
 //!
-//! Each lock of the set has a winner, but not necessarily the same one, and a caller cannot tell another try
-//! from a lasting holder. So a try gives up only when it is refused while it holds nothing. One that has to
-//! release locks tries again afterwards, because it may have been the reason why the others gave up.
+//! A refused caller cannot tell whether the lock belongs to a real holder, or to a competing try that is about to
+//! release it. If all callers gave up at the first refusal, none would get the set. So a try gives up only when it is
+//! refused while it holds no lock. A try that does hold locks releases them and tries again, because its locks may have
+//! caused the competitors to give up.
 
 use std::pin::pin;
 
@@ -14,10 +15,10 @@ use crate::api::lock::call::{Deadline, alarm};
 use crate::engine::{AcquireKind, Command};
 use crate::error::AcquireError;
 
-/// Bounds the retries if a test has stopped the clock. Otherwise the time limit is reached first.
+/// Bounds the retries in tests that have stopped the clock. With a running clock, the time limit is reached first.
 const MAX_PASSES: u32 = 16;
 
-/// Continues a try whose first refusal was `error`, for the lock at `refused`.
+/// Retries a single try for a set, after the lock at index `refused` was refused with `error`.
 pub(super) async fn resolve(
     members: &mut [Member<'_>],
     refused: usize,
@@ -28,7 +29,8 @@ pub(super) async fn resolve(
     if !members.iter().any(Member::is_held) {
         return Err(error);
     }
-    // The try has one node timeout in all. If connecting has used that up, it still gets half of one.
+    // The whole try may take one node timeout. Connecting may have used that time up, so allow at least half a node
+    // timeout from now.
     let node_timeout = members[refused].held.terms.timing.node_timeout();
     let began = limit.deadline().unwrap_or_else(|| limit.now());
     let end = limit.now().after(node_timeout / 2);
@@ -50,8 +52,9 @@ async fn retry(
 ) -> Result<(), AcquireError> {
     for pass in 0..MAX_PASSES {
         let (before, rest) = members.split_at_mut(refused);
-        // Two tries in lockstep would swap their locks forever. So the one that has the earlier locks keeps them
-        // a little longer with each pass. The first pass does not, so that a lasting holder is reported quickly.
+        // Two tries in lockstep would swap their locks forever. To break the symmetry, a try that holds the locks
+        // before the refused one keeps them while it requests the refused lock again, more often with each pass. The
+        // first pass skips this step, so that a lock with a real holder is reported quickly.
         if pass > 0 && !before.is_empty() {
             release(rest).await;
             for _ in 0..2 * pass {
@@ -77,7 +80,7 @@ async fn retry(
     Err(error)
 }
 
-/// Releases the locks that are held, and waits until the nodes have done so.
+/// Releases the locks that `members` hold, and waits for the result of each release.
 async fn release(members: &mut [Member<'_>]) {
     let mut confirmations = Vec::new();
     for claim in members.iter_mut().filter_map(|it| it.claim.take()) {

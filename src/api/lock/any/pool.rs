@@ -1,4 +1,4 @@
-//! The locks of a pool, and hints on which of them are worth a try.
+//! The locks of a pool, and heuristics for choosing a lock that is likely to be free.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -10,20 +10,20 @@ use crate::api::lock::part::{Overrides, Part};
 use crate::engine::Hold;
 use crate::error::ConfigError;
 
-/// The locks of which any one will do. There is at least one.
+/// A non-empty list of locks, of which a caller wants any one.
 pub(in crate::api::lock) struct Pool {
     pub(in crate::api::lock) parts: Vec<Part>,
     /// A hash of the locks' keys.
     pub(super) id: u64,
-    /// The first index of each run of locks with the same client and settings.
+    /// The index of the first lock in each group of consecutive locks with the same client and settings.
     distinct: Vec<usize>,
-    /// The lock that was granted last, which is often free again. Out of range once a caller has taken
-    /// the hint.
+    /// The index of the most recently granted lock, which is often free again. The caller that uses this hint resets it
+    /// to `usize::MAX`.
     last_granted: AtomicUsize,
-    /// Rotates through the locks, so that callers that arrive together probe different ones.
+    /// A round-robin counter, so that concurrent callers try different locks first.
     cursor: AtomicUsize,
-    /// The latest hold of each lock. This is only a hint, so nobody waits for the mutex, which a forked
-    /// child may have inherited locked.
+    /// This client's latest hold of each lock, used to skip locks that it still holds. Skipping is optional, so the
+    /// mutex is only taken with `try_lock`: a forked child may have inherited it in a locked state.
     holds: Mutex<Vec<Weak<Hold>>>,
 }
 
@@ -41,7 +41,7 @@ impl Pool {
         }
     }
 
-    /// Checks the settings of every lock, so that a bad one is reported whichever lock is tried.
+    /// Validates the settings of every lock, so that an invalid setting is reported regardless of which lock is tried.
     pub(super) fn validate(&self, overrides: &Overrides) -> Result<(), ConfigError> {
         let mut parts = self.distinct.iter().map(|&index| &self.parts[index]);
         parts.try_for_each(|part| part.terms(&part.overrides_or(overrides)).map(drop))
@@ -80,7 +80,8 @@ impl Pool {
             .unwrap_or(0)
     }
 
-    /// Every lock but `except` that is not known to be held, in a random order that takes no memory.
+    /// Yields the index of every lock, other than `except`, that this client is not known to hold. The order is random,
+    /// and is generated without allocating.
     pub(super) fn candidates(&self, except: Option<usize>) -> impl Iterator<Item = usize> {
         let (count, mut random) = (self.parts.len(), random(&self.parts));
         let start = random.next_u32() as usize % count;

@@ -1,10 +1,10 @@
 //! The callers of one client that wait for any lock of a pool, first come, first served.
 //!
-//! The queue keeps one standing request in the wait queue of each lock. The requests belong to no caller:
-//! a grant goes to the caller at the front, and only that one request is sent again. The engine grants no
-//! more locks than callers wait, because all requests share one [`Demand`].
+//! The queue keeps one standing request in the wait queue of each lock. A request does not belong to a particular
+//! caller: its grant goes to the caller at the front, and then only that request is sent again. All requests share one
+//! [`Demand`], which counts the waiting callers, so the engine never grants more locks than there are callers.
 //!
-//! No task of its own drives the queue. Whichever caller is polled hands out the answers that have arrived.
+//! The queue has no task of its own. Each poll of a waiting caller distributes the answers that have arrived.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -37,12 +37,12 @@ struct State {
     next_position: Position,
     /// The callers that have no answer yet.
     waiting: BTreeMap<Position, Waker>,
-    /// Answers that their callers have not picked up yet.
+    /// Results that are assigned to a caller, until that caller is polled again.
     answered: BTreeMap<Position, Outcome>,
     standing: FuturesUnordered<Standing>,
-    /// The locks whose request has yet to be sent, or to be sent again.
+    /// The indices of the locks that have no standing request at present, and need one to be sent.
     unsent: Vec<usize>,
-    /// The locks that the nodes reject. Each new caller gives them another try.
+    /// The indices of the locks that the nodes rejected. They are requested again whenever a new caller joins.
     rejected: Vec<usize>,
 }
 
@@ -61,7 +61,7 @@ impl Queue {
         }
     }
 
-    /// Whether a caller waits for whom no lock has been granted yet.
+    /// Whether more callers wait than the engine has granted locks for.
     pub(super) fn has_waiters(&self) -> bool {
         !self.demand.is_met()
     }
@@ -81,7 +81,7 @@ impl Queue {
         }
     }
 
-    /// Hands out the answers that have arrived, and sends the requests that are missing.
+    /// Distributes the engine's answers to the waiting callers, and sends a request for each lock in `unsent`.
     fn dispatch(&self, state: &mut State) {
         let waker = Waker::from(Arc::clone(&self.front));
         while !state.waiting.is_empty() {
@@ -139,7 +139,8 @@ impl Queue {
                 } else if self.used_all_attempts(index, &error) {
                     self.fail_callers(state, sent_before, &error);
                 }
-                // Otherwise the engine dropped the request at a moment when no caller needed it.
+                // In the remaining case, the engine dropped the request while no caller needed it. No caller fails, and
+                // the request is sent again.
             }
         }
     }
@@ -150,7 +151,7 @@ impl Queue {
         retry.attempts.is_some_and(|most| rounds >= most.get())
     }
 
-    /// Answers the callers that arrived before `before` with `error`.
+    /// Fails every waiting caller whose position is less than `before` with `error`.
     fn fail_callers(&self, state: &mut State, before: Position, error: &AcquireError) {
         while let Some(first) = state.waiting.first_entry().filter(|it| *it.key() < before) {
             let (position, waker) = first.remove_entry();
@@ -161,7 +162,8 @@ impl Queue {
     }
 }
 
-/// A caller in the queue. Dropping it leaves the queue, and releases a lock that it did not pick up.
+/// The future of one caller in the queue. Dropping it removes the caller, and releases any lock that was assigned to
+/// the caller but not yet returned.
 pub(super) struct Waiting {
     queue: Arc<Queue>,
     position: Position,
@@ -183,7 +185,8 @@ impl Future for Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        // In a forked child the queue is the parent's, and its mutex may be locked.
+        // A forked child must not touch the queue: it belongs to the parent, and its mutex may have been locked during
+        // the fork.
         if !self.queue.engine.is_of_this_process() {
             return;
         }
@@ -191,14 +194,14 @@ impl Drop for Waiting {
         state.answered.remove(&self.position);
         if state.waiting.remove(&self.position).is_some() {
             self.queue.demand.remove();
-            // This caller may have been the one that was woken to hand out an answer.
+            // This caller may have been woken to distribute an answer. Do that now, so that the wake-up is not lost.
             self.queue.dispatch(&mut state);
         }
     }
 }
 
-/// Wakes the first two callers when an answer arrives, so that the queue keeps moving if the first one is
-/// not polled. It takes no lock, because it runs on the client's thread.
+/// A waker that wakes the first two callers when an answer arrives, so that the queue keeps moving if the first caller
+/// is not polled. It runs on the client's thread, which must never block, so it takes no mutex.
 #[derive(Default)]
 struct Front([AtomicWaker; 2]);
 
@@ -208,10 +211,10 @@ impl Wake for Front {
     }
 }
 
-/// The standing request for one lock.
+/// The queue's pending request for one lock of the pool.
 struct Standing {
     index: usize,
-    /// The callers before this position were already waiting when it was sent.
+    /// Callers with a smaller position than this were already waiting when the request was sent.
     sent_before: Position,
     call: Call,
 }

@@ -12,14 +12,14 @@ const TASKS: usize = 1_000;
 const WORK: Duration = Duration::from_millis(100);
 
 struct Crowd {
-    /// The tasks that got a permit, in the order in which they did.
+    /// The tasks that got a permit, in the order in which they got it.
     served: Vec<usize>,
     errors: Vec<AcquireError>,
     requests: usize,
     took: Duration,
 }
 
-/// Starts all tasks at once, in one client. Each that gets a permit holds it for [`WORK`].
+/// Starts all tasks at once, in one client. A task that gets a permit holds it for [`WORK`].
 fn crowd(configure: fn(Lock) -> Lock) -> Crowd {
     let world = World::new(1, 3, false);
     let (process, client) = world.client(world.cluster().config()).unwrap();
@@ -46,7 +46,8 @@ fn crowd(configure: fn(Lock) -> Lock) -> Crowd {
     }
 }
 
-/// If every task requests every permit, the client thread falls behind and held locks expire.
+/// 1,000 tasks wait for 100 permits. All must be served without idle permits, using fewer than six requests per task.
+/// If every task requested every permit, the client's thread would fall behind and held locks would expire.
 #[test]
 fn waiters_keep_permits_busy_with_few_requests() {
     let crowd = crowd(Lock::wait_forever);
