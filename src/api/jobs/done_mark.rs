@@ -1,4 +1,5 @@
-//! The stored record of a job's last run (P35).
+//! The done mark: the record beside a job's lock that says which tick (scheduled occurrence) ran last. Other hosts read
+//! it to skip that tick (P35).
 //!
 //! This module does no I/O. Times are milliseconds since 1970.
 
@@ -8,16 +9,16 @@ use crate::api::broadcast::NodeReply;
 use crate::proto::AdminReply;
 use crate::proto::record::Record;
 
-/// Times stay below this limit, so that every store compares them exactly.
+/// The largest stored time. Every store compares numbers below 2^53 exactly.
 pub(super) const MAX_TIME: u64 = (1 << 53) - 1;
 
-/// A tick that is further ahead than this is in the future. It leaves room for a host that runs a scheduled
-/// time early.
+/// A recorded tick counts as wrongly dated if it is more than this many milliseconds in the future. The margin allows
+/// for a host that starts a scheduled run early.
 pub(crate) const FUTURE_MARGIN: u64 = 120_000;
 
 /// The last successful run of a [`Job`](crate::Job).
 ///
-/// The times are those of the store, or of the runner's machine on etcd and ZooKeeper. With the
+/// The times come from the store's clock. On etcd and ZooKeeper they come from the host that ran the job. With the
 /// feature `serde` they are serialised as `started_ms` and `finished_ms`, since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -45,20 +46,22 @@ pub(crate) fn since_epoch(time: SystemTime) -> u64 {
     millis(span.unwrap_or_default())
 }
 
-/// Converts a stored time. Later ones than RFC 3339 can express become its last, so that they can be printed.
+/// Converts stored milliseconds to a `SystemTime`. The result is capped at the end of the year 9999, so that it can be
+/// printed in RFC 3339 format.
 pub(crate) fn system_time(millis: u64) -> SystemTime {
     const END_OF_9999: u64 = 253_402_300_799_000;
     SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(END_OF_9999))
 }
 
-/// What the store knows about a job. The default is a job that has never run.
+/// The stored record of a job's latest runs. The default value describes a job that has never run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DoneMark {
-    /// The latest tick that is done: when its timer fired, or its scheduled time. Zero if none is.
+    /// The time of the latest completed tick: when its timer fired, or its scheduled time. Zero if no tick has
+    /// completed.
     pub(crate) tick: u64,
-    /// When that tick would have been due on an exact schedule.
+    /// The time at which `tick` would have fired on an exact schedule.
     pub(super) nominal: u64,
-    /// When the call that ran it was made. A repeat is made later than `tick`.
+    /// When the call that ran `tick` was made. This is later than `tick` if the call retried a failed run.
     pub(super) called: u64,
     /// The start and end of the last successful run.
     pub(super) success: Option<(u64, u64)>,
@@ -69,7 +72,7 @@ pub(crate) struct DoneMark {
 }
 
 impl DoneMark {
-    /// The mark of a tick that was run by its own call.
+    /// The mark for a tick that was called exactly at its scheduled time, `tick`.
     pub(super) fn at(tick: u64) -> Self {
         DoneMark {
             tick,
@@ -86,10 +89,12 @@ impl DoneMark {
         })
     }
 
-    /// Releases up to 0.1.1 read the first two numbers of the text and ignore the rest.
+    /// Encodes the mark as a record. Library versions up to 0.1.1 read only the first two numbers of the text, so
+    /// further fields follow those two.
     ///
-    /// Recording an unfinished tick leaves the version as it is, because those releases would take a new one
-    /// for a run. Readers then prefer the larger text, so that field has a fixed width.
+    /// Recording an unfinished tick does not change the record's version, because those library versions would mistake
+    /// a new record version for a completed run. Among records of equal version, readers choose the text that sorts
+    /// last. The `unfinished` field has a fixed width, so that a later tick sorts last.
     pub(super) fn to_record(self) -> Record {
         let (started, finished) = self.success.unwrap_or_default();
         let mut text = format!("{} {started}", self.nominal);

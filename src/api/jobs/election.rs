@@ -1,4 +1,4 @@
-//! Leader election: a labelled lock that is acquired again after every loss (P36).
+//! Leader election: the leader is the holder of a labelled lock, and competes for it again after every loss (P36).
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::api::lock::Lock;
 use crate::error::{AcquireError, ConfigError, Origin, Printable, PublishError, ReleaseError};
 use crate::quorum::FencingToken;
 
-/// The pause after a campaign that failed, such as one that used up `retry.attempts`.
+/// The pause before the next acquisition after one has failed, for example because it used up `retry.attempts`.
 const CAMPAIGN_DELAY: Duration = Duration::from_millis(250);
 
 /// The current term, as [`Lock::lead`] passes it to the work. It dereferences to [`Held`], for
@@ -24,7 +24,7 @@ pub struct Leader {
 
 impl Leader {
     /// The term, which is the fencing token of the lock. It grows from leader to leader. Send it with
-    /// every order, so that the receiver can refuse a deposed leader.
+    /// every command that the leader issues, so that the receiver can refuse a deposed leader.
     #[must_use]
     pub fn term(&self) -> FencingToken {
         self.held.fencing_token()
@@ -82,7 +82,7 @@ impl Lock {
     /// that is `Clone`. State that must change across terms belongs in a `Mutex` or an atomic.
     ///
     /// # Errors
-    /// Only those that a retry cannot fix: [`AcquireError::Rejected`], [`AcquireError::Closed`],
+    /// Only errors that a retry cannot fix: [`AcquireError::Rejected`], [`AcquireError::Closed`],
     /// [`AcquireError::Thread`], and [`AcquireError::Invalid`], which includes a value of more than
     /// 256 bytes, a set or a shared lock, and `fencing = false`.
     ///
@@ -149,7 +149,8 @@ impl Lock {
     }
 }
 
-/// A label may be truncated, but a truncated address would mislead its watchers.
+/// Rejects a value that cannot be stored unchanged. An ordinary label is truncated instead, but a truncated address
+/// would mislead watchers.
 fn check_value(value: &str) -> Result<(), ConfigError> {
     if value.len() <= MAX_LABEL_BYTES && !value.contains('\0') {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Waits until a lock is free without taking it, and fills a cache on top of that (P37).
+//! Waits until a lock is free without acquiring it. `fill_once` uses that wait to let one caller fill a cache (P37).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::proto::{FaultKind, KeyState};
 /// The longest pause between two attempts at a lock that looks free and cannot be acquired.
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// Where one waiting caller receives the observations.
+/// The channel on which one waiting caller receives each newly read state of the lock.
 type Waiter = UnboundedSender<Arc<Observation>>;
 
 impl Lock {
@@ -54,17 +54,17 @@ impl Lock {
         wait_until_free(&resource, self.wait_limit()).await
     }
 
-    /// Returns a value from your cache, and has one caller in all processes compute it on a miss.
+    /// Returns a value from your cache. On a miss, only one caller across all processes computes the value.
     ///
-    /// `look` reads the cache. On a miss one caller gets the lock, looks again, and runs `fill`, which
-    /// must store the value before it returns it. The others wait until the lock is free and then all
-    /// look at once. If `fill` fails or its process dies, one of them takes over. The value itself
-    /// never passes through the lock's store.
+    /// `look` reads the cache. On a miss, one caller gets the lock, calls `look` again, and runs `fill`, which must
+    /// store the value in the cache before returning it. The other callers wait until the lock is free, and then all
+    /// call `look` again. If `fill` fails or its process dies, one of those callers takes over. The value itself never
+    /// passes through the lock's store.
     ///
     /// The call ends in `await??`: the first `?` is for the lock, the second for the closures.
     ///
     /// # Errors
-    /// [`RunError::Acquire`] as for [`Lock::wait_until_free`], with one wait for the whole call.
+    /// [`RunError::Acquire`] as for [`Lock::wait_until_free`]; the limit `wait` applies to the whole call.
     /// [`RunError::Lost`] if the lock was lost while `fill` ran, which stops it as in [`Lock::run`].
     ///
     /// # Cancel safety
@@ -108,8 +108,8 @@ impl Lock {
                     return Ok(found);
                 }
                 if !backoff.is_zero() {
-                    // The lock was free and the cache is still empty: the filler has failed, or the
-                    // attempts have collided. A random pause lets one caller win.
+                    // The lock became free but the cache is still empty. Either the caller that ran `fill` failed, or
+                    // several callers tried the lock at once and none got it. A random pause lets one caller win.
                     let mut random = SmallRng::seed_from_u64(resource.core.next_seed());
                     let pause = backoff.mul_f64(random.random()).min(left());
                     Broadcaster::start(&resource.core)?.sleep(pause).await?;
@@ -141,7 +141,8 @@ async fn wait_until_free(resource: &Resource, limit: Duration) -> Result<(), Acq
     let group = join_group(resource)?;
     let _ = group.send(waiter);
     let mut timeout = pin!(nodes.sleep(limit));
-    // Even a caller that does not wait gets one observation.
+    // The first observation is awaited without the timeout, so that a caller with a zero wait still reads the lock
+    // once.
     let mut next = observations.recv().await;
     loop {
         let observation = next.filter(|_| !resource.core.is_closed());
@@ -163,8 +164,8 @@ async fn wait_until_free(resource: &Resource, limit: Duration) -> Result<(), Acq
     }
 }
 
-/// Returns the inlet of the task that observes this lock for the client, and starts the task if there
-/// is none. The task ends when the last caller drops the inlet.
+/// Returns the channel on which callers register with the client's observer task for this lock, and starts that task if
+/// none is running. The task ends when the last caller drops the channel.
 fn join_group(resource: &Resource) -> Result<Arc<UnboundedSender<Waiter>>, AcquireError> {
     resource.core.shared(&resource.key, || {
         let (inlet, arrivals) = mpsc::unbounded_channel();
@@ -177,7 +178,8 @@ fn join_group(resource: &Resource) -> Result<Arc<UnboundedSender<Waiter>>, Acqui
 async fn observe(observer: Observer, mut arrivals: UnboundedReceiver<Waiter>) {
     let mut waiters = Vec::from_iter(arrivals.recv().await);
     while !arrivals.is_closed() {
-        // A caller only gets reads that started after it arrived, since older ones may be stale.
+        // Add new callers before the read starts. A caller must not receive a read that started before its call,
+        // because that result may be stale.
         waiters.extend(std::iter::from_fn(|| arrivals.try_recv().ok()));
         let observation = Arc::new(observer.read().await);
         waiters.retain(|waiter| waiter.send(Arc::clone(&observation)).is_ok());

@@ -1,7 +1,7 @@
 //! The common uses of a lock, each as one call: once per period, leader election, filling a cache.
 //!
-//! They are built on the public lock and on records, which are small values that only the holder
-//! can write. None of them changes how a lock is acquired or held.
+//! These calls are built on the public lock and on records, which are small values that only the lock's holder can
+//! write. They do not change how a lock is acquired or held.
 
 pub(super) mod done_mark;
 mod election;

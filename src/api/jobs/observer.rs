@@ -1,7 +1,7 @@
 //! Follows the state of a lock without taking it (P36, P37).
 //!
-//! A notification carries no state. It only prompts a read from a quorum, so one that is lost, late
-//! or duplicated can delay an observation but never falsify it.
+//! A notification carries no state, and only triggers a read from a quorum. So a lost, late or duplicated notification
+//! can delay an observation, but cannot make it wrong.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -32,29 +32,30 @@ pub(super) fn not_awaited() -> Fault {
     Fault::new(FaultKind::Timeout, "not awaited")
 }
 
-/// What an observer is notified of.
+/// The kind of event that an observer subscribes to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Interest {
     /// Releases by any holder.
     Release,
-    /// Writes of the leader record.
+    /// Writes of the leader record, in which the holder publishes its term and value.
     Leader,
 }
 
 pub(super) struct Observation {
     pub(super) state: LockState,
     pub(super) keys: Vec<KeyState>,
-    /// The latest announcement by the current holder, under [`Interest::Leader`].
+    /// The latest leader record written by the current holder. It is read only with [`Interest::Leader`].
     pub(super) announcement: Option<Announcement>,
 }
 
-/// A subscription on all nodes, which ends when this is dropped.
+/// Reads one lock and waits for its changes. It is subscribed on all nodes until it is dropped.
 pub(super) struct Observer {
     pub(super) nodes: Broadcaster,
     lock: Arc<[u8]>,
     interest: Interest,
     signal: Arc<Signal>,
-    /// The interval between reads in case a notification is lost, as for waiters (P12).
+    /// The interval between fallback reads, in case a notification is lost. Waiting acquisitions use the same interval
+    /// (P12).
     recheck: Duration,
 }
 
@@ -77,7 +78,7 @@ impl Observer {
 
     /// Reads from all nodes, and returns as soon as the replies so far are conclusive.
     pub(super) async fn read(&self) -> Observation {
-        // This read covers the notifications that have arrived so far.
+        // Discard any pending notification, because the read below will see the change that it announced.
         let _ = tokio::task::unconstrained(self.signal.raised()).now_or_never();
         let count = self.nodes.names.len();
         let mut pending: FuturesUnordered<_> =
@@ -96,7 +97,8 @@ impl Observer {
             let keys = keys.iter().cloned().zip(restarted);
             let keys = keys.map(|(key, fault)| verdict::discount_restarted(key, fault));
             let observation = Observation::new(keys.collect(), &announcements);
-            // An announcement that this quorum lacks is still being written, and will notify again.
+            // A missing leader record is no reason to wait for more nodes. If this quorum lacks the record, it is still
+            // being written, and that write will send another notification.
             let is_conclusive = !matches!(observation.state, LockState::Split | LockState::Unknown);
             if is_conclusive || pending.is_empty() {
                 return observation;
@@ -131,14 +133,15 @@ impl Observer {
         state: &LockState,
         limit: Duration,
     ) -> Result<(), AcquireError> {
-        // With a quorum of subscriptions, every change on a quorum reaches one of them.
+        // A change is written to a quorum, and two quorums overlap. So with subscriptions on a quorum, at least one
+        // node notifies this observer of each change.
         let is_notified = self.signal.subscriptions() >= self.nodes.quorum().needed();
         let pause = match state {
             LockState::Split | LockState::Unknown => POLL_INTERVAL,
             _ if !is_notified => POLL_INTERVAL,
             _ => self.recheck,
         };
-        // Most stores do not report an expiry.
+        // Most stores send no notification when a key expires, so also wake up just after the expected expiry.
         let expiry = state.left().unwrap_or(Duration::MAX);
         let pause = pause.min(expiry.saturating_add(MIN_EXPIRY_WAIT)).min(limit);
         match select(pin!(self.nodes.sleep(pause)), pin!(self.signal.raised())).await {

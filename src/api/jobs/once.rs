@@ -24,17 +24,17 @@ use crate::error::{AcquireError, ConfigError, JobError, Origin, Printable};
 const MAX_LIFETIME: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 impl Lock {
-    /// Describes one tick of a job that should run once per `period` across all hosts. Call it each
-    /// time your timer fires, and then [`Job::run`]. It does no I/O and starts no timer.
+    /// Describes one tick (one scheduled occurrence) of a job that should run once per `period` across all hosts. Call
+    /// this method each time your timer fires, and then call [`Job::run`]. It does no I/O and starts no timer.
     ///
-    /// Hosts whose timers fire up to a tenth of the period early or late run each tick exactly once,
-    /// at any phase. A caller that asks more often gets one run per period on average, and never two
-    /// ticks within three quarters of a period. The period is at least 1 ms and is not limited by
-    /// `max_ttl`. For irregular schedules, such as working days or months, use [`Lock::once_for`].
+    /// Each tick runs exactly once if the hosts' timers fire at most a tenth of the period early or late. The ticks
+    /// need not be aligned to the clock. A host that calls more often gets one run per period on average, and never two
+    /// ticks within three quarters of a period. The period is at least 1 ms and is not limited by `max_ttl`. For
+    /// irregular schedules, such as working days or months, use [`Lock::once_for`].
     ///
-    /// A run that starts late does not postpone the next tick. A repeat within three quarters of a
-    /// period belongs to the tick that failed, and one run stands for all ticks that waited behind a
-    /// stuck one.
+    /// A run that starts late does not postpone the next tick. A call within three quarters of a period after a failed
+    /// tick counts as a retry of that tick. If several ticks waited behind a stuck run, a single run covers all of
+    /// them.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -68,8 +68,7 @@ impl Lock {
     /// Describes the run of a job that is scheduled for `time`. Every host must pass the same time,
     /// which the scheduler supplies, and not its own current time. No clock affects the outcome.
     ///
-    /// The run is skipped if one for this or a later time is done. Times are compared in
-    /// milliseconds.
+    /// The run is skipped if a run for the same or a later time has completed. Times are compared in milliseconds.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -100,18 +99,18 @@ impl Lock {
 
 /// One tick of a job that should run on one host, from [`Lock::once_per`] or [`Lock::once_for`].
 ///
-/// A successful run leaves a mark beside the lock, which makes the other hosts skip the
-/// tick. If the runner fails or dies there is no mark, and a host that waits for the lock takes over.
+/// A successful run stores a record, the done mark, beside the lock. The mark makes the other hosts skip the tick. If
+/// the run fails or its host dies, the tick is not marked as done, and a host that waits for the lock takes over.
 ///
 /// # What is not promised
 /// - The work is repeated if its runner dies or loses the lock before the mark is stored. Make it
 ///   idempotent, or use [`Job::mark_first`] and accept that a run can be lost instead.
 /// - A failed run is taken over only by hosts that are still waiting ([`Lock::wait`]) or call later.
-/// - Ticks at which no host called are not made up for.
+/// - A tick at which no host called is not run later.
 /// - If every node that has the mark loses its data or is unreachable, the tick can run again.
-/// - A period is measured on the store's clock, but on the hosts' clocks with etcd and ZooKeeper. A
-///   run under a clock that is far ahead suppresses the job until that time, or until
-///   [`Client::forget_mark`](crate::Client::forget_mark). A minority of nodes cannot cause that.
+/// - A period is measured on the store's clock, but on the hosts' clocks with etcd and ZooKeeper. If that clock is far
+///   ahead during a run, the mark is dated in the future. The job is then skipped until that date, or until
+///   [`Client::forget_mark`](crate::Client::forget_mark). Wrong clocks on a minority of nodes cannot cause this.
 #[must_use = "a job does nothing until it is run"]
 pub struct Job {
     lock: Lock,
@@ -123,10 +122,9 @@ pub struct Job {
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock"]
 pub enum JobStart {
-    /// The tick is due, and this host holds the lock. Do the work, and call [`JobRun::finish`] if it
-    /// succeeds.
+    /// The tick has not run yet, and this host holds the lock. Do the work, and call [`JobRun::finish`] if it succeeds.
     Due(Guard, Box<JobRun>),
-    /// The tick is done, and the lock is not held.
+    /// The tick has already run, and this host does not hold the lock.
     Skipped(Skip),
 }
 
@@ -155,12 +153,13 @@ impl Job {
         self
     }
 
-    /// Lets the store drop the mark `lifetime` after a run, for jobs with many names, such as one for
-    /// each user. Without this, a mark stays until [`Client::forget_mark`](crate::Client::forget_mark).
+    /// Lets the store delete the job's done mark when `lifetime` has passed since a run. Use it for jobs with many
+    /// names, such as one for each user. Without it, a mark stays until
+    /// [`Client::forget_mark`](crate::Client::forget_mark).
     ///
     /// A tick can run again once its mark is gone. So with [`Lock::once_per`] the lifetime must be at
-    /// least the period, and with [`Lock::once_for`] it should outlast the latest call for a time. An
-    /// invalid lifetime fails the run with [`AcquireError::Invalid`].
+    /// least the period. With [`Lock::once_for`] it should last until no host can still call for the same scheduled
+    /// time. An invalid lifetime fails the run with [`AcquireError::Invalid`].
     ///
     /// ZooKeeper does not drop marks by itself: call
     /// [`Client::forget_expired_marks`](crate::Client::forget_expired_marks) now and then.
@@ -197,7 +196,7 @@ impl Job {
     /// it ran here, and `None` if it was skipped. [`Job::run_or_skip`] also says why.
     ///
     /// The call ends in `await??`: the first `?` is for the lock, the second for the work. Work that
-    /// returns `Err` is not marked as done. As in [`Lock::run`], it is dropped at its next `await`
+    /// returns `Err` is not marked as done. As in [`Lock::run`], the work is dropped at its next `await`
     /// when the lock is lost. See [`Lock::once_per`] for an example.
     ///
     /// # Errors
@@ -223,7 +222,8 @@ impl Job {
         }))
     }
 
-    /// Like [`Job::run`], but a skip says which run covered the tick, and when the next one is due.
+    /// Like [`Job::run`], but for a skipped call it also reports which run covered the tick, and when the job can run
+    /// next.
     ///
     /// # Errors
     /// As for [`Job::run`].
@@ -270,13 +270,14 @@ impl Job {
         if output.is_ok() {
             run.finish(&guard).await?;
         }
-        // The outcome is settled. A release that fails only makes other hosts wait longer.
+        // The outcome no longer depends on the lock. A failed release only makes other hosts wait longer, so it is
+        // ignored.
         let _ = guard.release().await;
         Ok(output.map(JobOutcome::Ran))
     }
 
-    /// The part of [`Job::run`] before the work, for work that is not a future: checks the mark,
-    /// acquires the lock with [`Lock::acquire_unless_held`], and checks the mark again.
+    /// Performs the steps of [`Job::run`] that precede the work, for work that is not a future. It checks the done
+    /// mark, acquires the lock with [`Lock::acquire_unless_held`], and checks the mark again.
     ///
     /// # Errors
     /// As for [`Job::run`].
@@ -299,9 +300,9 @@ impl Job {
     }
 
     /// Returns `true` if some host has started a run that covers this call, whether or not that run has
-    /// succeeded. Ask after [`JobError::is_contended`]: `false` means that the holder is busy with an
-    /// earlier tick or with something else, so that this tick may be missed. A holder of release 0.1.1
-    /// or earlier also gives `false`, because it does not record its start.
+    /// succeeded. Call this after an error for which [`JobError::is_contended`] is true. The result `false` then means
+    /// that the lock's holder is busy with an earlier tick or with other work, so this tick may be missed. The result
+    /// is also `false` if the holder runs version 0.1.1 or earlier, which does not record the start of a run.
     ///
     /// # Errors
     /// The job's settings are invalid, or the client is closed.
@@ -310,8 +311,8 @@ impl Job {
     /// Dropping the future has no effect.
     ///
     /// # Round trips
-    /// One for `true`. Before it returns `false`, the call gives a new holder three node timeouts to
-    /// record its start.
+    /// One if the result is `true` at once. Otherwise the call keeps reading for three node timeouts, so that a new
+    /// holder has time to record its start.
     pub async fn has_started(&self) -> Result<bool, JobError> {
         let (tick, nodes) = self.connect()?;
         let until = nodes.now().after(nodes.node_timeout * 3);
@@ -331,7 +332,7 @@ impl Job {
     }
 
     /// Returns `true` if the tick is known to be done, without taking the lock. `false` is not conclusive: only
-    /// [`Job::begin`] decides that the tick is due.
+    /// [`Job::begin`] decides that the tick must run.
     ///
     /// # Errors
     /// The job's settings are invalid, or the client is closed.
@@ -344,7 +345,8 @@ impl Job {
 
     async fn known_skip(&self) -> Result<Option<Skip>, JobError> {
         let (tick, nodes) = self.connect()?;
-        // A mark that some node lacks is repaired under the lock first.
+        // Skip without the lock only if all nodes that answered have the same mark. Otherwise the caller must take the
+        // lock, so that `decide` can copy the mark to the nodes that lack it.
         let reading = tick.read(&nodes).await.filter(|it| it.is_replicated);
         Ok(reading.and_then(|it| it.call.decide(&it.last).err()))
     }
@@ -356,7 +358,7 @@ impl Job {
     /// As for [`Job::run`]. A guard of another lock is [`AcquireError::Invalid`].
     ///
     /// # Cancel safety
-    /// With [`Job::mark_first`] the tick may be marked already. Otherwise a drop is like a failed run.
+    /// With [`Job::mark_first`] the tick may be marked already. Otherwise dropping the future counts as a failed run.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -405,7 +407,7 @@ impl Job {
             tick.record_start(&nodes, guard, &reading, mark.tick)
                 .await?;
         }
-        // The reading is current only if no other host has had the lock since.
+        // If the lock was lost since the mark was read, another host may have run the tick meanwhile.
         still_held(guard)?;
         Ok(Ok(JobRun {
             started: call.now,
@@ -422,7 +424,8 @@ impl Job {
     }
 }
 
-/// A tick that is due on this host, from [`Job::start`] or [`Job::begin`]. Dropping it leaves the tick due.
+/// A run that this host must perform, from [`Job::start`] or [`Job::begin`]. Dropping it records no success, so the
+/// tick can still run on another host.
 #[must_use = "call `finish` when the work has succeeded"]
 pub struct JobRun {
     tick: Tick,

@@ -1,14 +1,15 @@
-//! The rule that decides whether a call of a job runs, and which tick it stands for (P35).
+//! Decides whether a call of a job runs or is skipped, and which tick (scheduled occurrence) the call belongs to (P35).
 //!
 //! This module does no I/O. Times are milliseconds since 1970.
 
 use super::done_mark::{DoneMark, FUTURE_MARGIN, system_time};
 use super::skip::{Skip, SkipReason};
 
-/// Clock readings may differ by this much, so a short period does not make a fresh mark one in the future.
+/// The allowed error of a clock reading, in milliseconds. A mark is reported as dated in the future only if it is
+/// further ahead than this, even if the job's period is very short.
 const CLOCK_NOISE: u64 = 1_000;
 
-/// Which runs of a job count as the same one.
+/// Defines which calls of a job belong to the same tick, and so share one run.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Schedule {
     /// One run in each period of this length.
@@ -21,14 +22,15 @@ pub(super) enum Schedule {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
     pub(super) schedule: Schedule,
-    /// When its timer fired.
+    /// When the caller's timer fired.
     pub(super) fired: u64,
-    /// The present. It is later than `fired` if the call has waited for the lock.
+    /// The current time. It is later than `fired` if the call has waited for the lock.
     pub(super) now: u64,
 }
 
 impl Call {
-    /// Returns the mark to store once this call's run has succeeded, or why `last` covers the call.
+    /// Decides the call, given the stored mark `last`. Returns the mark to store after a successful run, or the reason
+    /// to skip the call.
     pub(super) fn decide(self, last: &DoneMark) -> Result<DoneMark, Skip> {
         let next = match self.schedule {
             Schedule::Time(time) if time > last.tick => DoneMark::at(time),
@@ -52,11 +54,13 @@ impl Call {
     }
 
     fn next_tick(self, last: &DoneMark, period: u64) -> DoneMark {
-        // A call that comes too early to be the next tick is a retry of the failed tick, and takes that tick's time.
-        // With its own time it would suppress the next tick.
+        // A call that follows an unfinished tick too closely to be the next tick is a retry, and takes the time of the
+        // unfinished tick. If the retry were recorded with its own, later time, the next regular tick would look too
+        // early and be skipped.
         let is_repeated = |tick: &u64| (*tick..tick + period - period / 4).contains(&self.fired);
         let own = last.unfinished.filter(is_repeated).unwrap_or(self.fired);
-        // A call that has waited through later ticks stands for the last of them, so that their hosts skip.
+        // If whole periods passed while the call waited for the lock, record the run for the latest of those ticks. The
+        // hosts that wait with those ticks then skip them.
         let tick = own + self.now.saturating_sub(own) / period * period;
         let on_time = match last.tick {
             0 => tick,
@@ -65,7 +69,8 @@ impl Call {
         DoneMark {
             nominal: on_time.max(tick),
             called: self.fired,
-            // An unfinished tick is later than the last one, unless the job's schedule was changed.
+            // The new mark must be later than the last one. That is already true unless the job's schedule was changed,
+            // in which case an unfinished tick can be older than `last.tick`.
             ..DoneMark::at(tick.max(last.tick + 1))
         }
     }
@@ -99,27 +104,29 @@ impl Call {
     }
 }
 
-/// The earliest call that runs after `last`.
+/// Returns the earliest time at which a call runs the job again, given the stored mark `last`.
 ///
-/// Timers that are off by a tenth of the period fire at most 0.2 periods apart for one tick, and at least 0.8
-/// periods apart for two.
+/// If timers are off by up to a tenth of the period, the calls for one tick are at most 0.2 periods apart, and the
+/// calls for consecutive ticks at least 0.8 periods. So a threshold of 0.75 periods separates two ticks.
 fn due_from(last: &DoneMark, period: u64) -> u64 {
     if last.tick == 0 {
         return 0;
     }
     let next_tick = last.tick + period - period / 4;
-    // As in the generic cell rate algorithm, an early run counts as if it had been on time, which keeps a
-    // caller that asks constantly to one run per period. One early run alone never delays the next.
+    // As in the generic cell rate algorithm, an early run counts as if it had been on time. This limits a host that
+    // calls constantly to one run per period. Half a period of slack ensures that a single early run never delays the
+    // next run.
     let rate = nominal(last, period) + period - period / 2;
-    // Other hosts that call at about the same time as a late retry count as that same retry.
+    // If the last run was a late retry, calls that other hosts made within a fifth of a period are retries of the same
+    // tick, and must not run.
     let same_call = last.called + period / 5 + 1;
     // A run covers the calls that were made before it started.
     let started = last.success.map_or(0, |(started, _)| started + 1);
     next_tick.max(rate).max(same_call).max(started)
 }
 
-/// The time at which the last tick was due on an exact schedule. The cap matters only if the last run had a longer
-/// period.
+/// The time at which the last tick would have fired on an exact schedule, capped at half a period after the actual
+/// tick. The cap matters only if the last run was configured with a longer period.
 fn nominal(last: &DoneMark, period: u64) -> u64 {
     last.nominal.min(last.tick + period / 2)
 }

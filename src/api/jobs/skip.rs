@@ -17,19 +17,20 @@ pub enum JobOutcome<T> {
     Skipped(Skip),
 }
 
-/// The run that covered a skipped call. `Display` explains it in one line.
+/// Describes why a call of a job was skipped, and the earlier run that made it unnecessary. `Display` explains it in
+/// one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Skip {
-    /// How the call relates to that run.
+    /// Why the call was skipped.
     pub reason: SkipReason,
-    /// The tick of that run: when its timer fired, or its scheduled time.
+    /// The tick of the earlier run: when its timer fired, or its scheduled time.
     pub tick: SystemTime,
     /// The last successful run. With [`Job::mark_first`](crate::Job::mark_first) it may be that of an
     /// earlier tick.
     pub last_run: Option<LastRun>,
-    /// The earliest time at which a call runs again. `None` with [`Lock::once_for`](crate::Lock::once_for), where any
-    /// time after `tick` is due.
+    /// The earliest time at which a call runs the job again. `None` with [`Lock::once_for`](crate::Lock::once_for),
+    /// where a call for any time after `tick` runs.
     pub next_due: Option<SystemTime>,
 }
 
@@ -37,20 +38,21 @@ pub struct Skip {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SkipReason {
-    /// Another call has run this tick. This is the only reason that punctual timers and runs lead to.
+    /// Another call has run this tick. This is the only reason that occurs while timers and runs are on time.
     SameTick,
     /// The call came between two ticks, too soon after the last run.
     TooSoon,
     /// A later tick has run, usually because this call waited behind a run that was stuck.
     Superseded,
-    /// The mark is in the future, because of a wrong clock or a wrong time for
+    /// The job's last run is dated in the future, because of a wrong clock or a wrong time for
     /// [`Lock::once_for`](crate::Lock::once_for). The job stays suppressed until then, or until
     /// [`Client::forget_mark`](crate::Client::forget_mark).
     FutureMark,
 }
 
 impl Skip {
-    /// Whether another host has simply run this tick. For a job on a timer, report every other skip.
+    /// Whether the call was skipped only because another host has run this tick. For a job on a timer, any other skip
+    /// is worth reporting.
     #[must_use]
     pub fn is_expected(&self) -> bool {
         self.reason == SkipReason::SameTick

@@ -12,11 +12,11 @@ use crate::clock::{Clock, Instant};
 use crate::proto::{AdminOp, AdminReply};
 use crate::quorum::Quorum;
 
-/// A moment on this machine.
+/// A point in time, as read from this machine's monotonic clock and from its wall clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Moment {
     pub(super) instant: Instant,
-    /// On this machine's wall clock, in milliseconds since 1970. It stands in for nodes that report no time.
+    /// The wall-clock time, in milliseconds since 1970. It is used in place of the time of a node that reports none.
     pub(crate) wall: u64,
 }
 
@@ -28,12 +28,12 @@ impl Moment {
         }
     }
 
-    /// Returns this moment on the median clock of all nodes, to within `tolerance` milliseconds. `None` if
-    /// the nodes that answer do not settle that.
+    /// Converts this moment to the median of all nodes' clocks, to within `tolerance` milliseconds. Returns `None` if
+    /// too few nodes answer, or if their clocks disagree too much to determine the median.
     pub(crate) async fn on_store(self, nodes: &Broadcaster, tolerance: u64) -> Option<u64> {
         let (quorum, mut times) = (nodes.quorum(), Vec::new());
         let mut replies = nodes.broadcast(&AdminOp::Time);
-        // Once a quorum has answered, the others get one node timeout.
+        // This timeout is awaited only once a quorum has answered, and limits the wait for the remaining nodes.
         let mut timeout = pin!(nodes.sleep(nodes.node_timeout));
         loop {
             let reply = match times.len() < quorum.needed() {
@@ -58,7 +58,8 @@ impl Moment {
     }
 }
 
-/// Bounds on the median of all nodes' clocks: a quorum shows at least the first, and a quorum at most the second.
+/// Returns a lower and an upper bound on the median of all nodes' clocks, or `None` with fewer than a quorum of
+/// `times`. A quorum of clocks is at or above the lower bound, and a quorum is at or below the upper bound.
 fn median_bounds(times: &mut [u64], quorum: Quorum) -> Option<(u64, u64)> {
     times.sort_unstable();
     let low = times.len().checked_sub(quorum.needed())?;
@@ -71,7 +72,8 @@ fn agreed(times: &mut [u64], quorum: Quorum, tolerance: u64) -> Option<u64> {
     (times.len() == quorum.nodes() || high - low <= tolerance).then_some(high)
 }
 
-/// The nodes that answer disagree, so this machine's clock takes the place of a missing one.
+/// Chooses a time when the nodes that answered disagree. This machine's clock acts as one more node: the result is the
+/// bound on the median that is within `tolerance` of `wall`, if there is one.
 fn break_tie(times: &mut [u64], quorum: Quorum, wall: u64, tolerance: u64) -> Option<u64> {
     let (low, high) = median_bounds(times, quorum)?;
     let mut bounds = [low, high].into_iter();
@@ -84,7 +86,8 @@ mod tests {
 
     const RIGHT: u64 = 5_000;
 
-    /// Every order of replies is a prefix of some assignment of clocks to the nodes.
+    /// Assigns a right, slow or fast clock to each of up to seven nodes, in every way that leaves a quorum right. Each
+    /// prefix of the nodes is tested, which covers every order of replies. The result must never be a wrong time.
     #[test]
     fn minority_of_wrong_clocks_decides_nothing() {
         for nodes in 1..=7_u32 {

@@ -1,4 +1,4 @@
-//! Reads and writes a job's done mark for one call (P35).
+//! Reads and writes a job's done mark, the stored record of its last run, on behalf of one call (P35).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use crate::proto::record::{RecordWrite, done_key};
 /// The pause between two attempts to read or write the mark.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Clocks agree if they differ by at most a twentieth of the period, which the scheduling rule tolerates. For short
-/// periods the tolerance is at least this many milliseconds, to allow for the latency of a reply.
+/// The minimum tolerance between the nodes' clocks, in milliseconds, which allows for the latency of a reply. For
+/// longer periods the tolerance is a twentieth of the period, an error that the scheduling rule can absorb.
 const MIN_CLOCK_TOLERANCE: u64 = 100;
 
 /// One call of a job, validated.
@@ -28,18 +28,18 @@ const MIN_CLOCK_TOLERANCE: u64 = 100;
 pub(super) struct Tick {
     pub(super) resource: Resource,
     pub(super) schedule: Schedule,
-    /// When the timer fired. The call is judged by this moment, however long the host then waits.
+    /// When the timer fired. This moment determines the call's tick, however long the host then waits for the lock.
     pub(super) fired: Moment,
     /// How many milliseconds a mark stays after it is written. `None` keeps it permanently.
     pub(super) lifetime: Option<u64>,
 }
 
-/// What a quorum of nodes says about a job.
+/// The result of reading a job's done mark and the current time from a quorum of nodes.
 pub(super) struct Reading {
     pub(super) last: DoneMark,
     /// Whether every node that answered has `last`.
     pub(super) is_replicated: bool,
-    /// The call, on the store's clock.
+    /// The current call, with its times converted to the store's clock.
     pub(super) call: Call,
 }
 
@@ -54,11 +54,12 @@ impl Tick {
         Err(AcquireError::Invalid(error.of("guard", "", &Origin::Code)).into())
     }
 
-    /// Reads the mark and the store's time. Returns `None` without a quorum for either.
+    /// Reads the done mark and the store's time. Returns `None` if a quorum cannot establish both.
     pub(super) async fn read(&self, nodes: &Broadcaster) -> Option<Reading> {
         let op = AdminOp::ReadRecord(done_key(&self.resource.key));
         let (replies, fired) = join(nodes.read(&op), self.fired_on_store(nodes)).await;
-        // A node that has just restarted may have forgotten the mark, so its absence proves nothing.
+        // A node that has just restarted may have lost the mark, so a reply without a mark from that node does not
+        // count towards the quorum.
         let counts = |(reply, restarted): &(&NodeReply, Option<_>)| {
             record_of(reply).is_some() || (reply.is_ok() && restarted.is_none())
         };
@@ -86,7 +87,8 @@ impl Tick {
                 let tolerance = MIN_CLOCK_TOLERANCE.max(period / 20);
                 self.fired.on_store(nodes, tolerance).await
             }
-            // The time is only reported, so a disagreement must not stop the job.
+            // With a scheduled time, the store's clock is used only for reports. So if the nodes' clocks disagree, use
+            // this machine's clock instead of failing the job.
             Schedule::Time(_) => {
                 let time = self.fired.on_store(nodes, MIN_CLOCK_TOLERANCE).await;
                 time.or(Some(self.fired.wall))
@@ -94,7 +96,7 @@ impl Tick {
         }
     }
 
-    /// Converts `moment` to the store's clock, on which the timer fired at `fired`.
+    /// Converts the local `moment` to the store's clock. `fired` is the time on that clock at which the timer fired.
     pub(super) fn on_store(&self, fired: u64, moment: Instant) -> u64 {
         fired + millis(moment.since(self.fired.instant))
     }
@@ -104,8 +106,8 @@ impl Tick {
         self.lifetime.map(|lifetime| MAX_TIME.min(now + lifetime))
     }
 
-    /// Records that the run for `tick` starts, so that a repeat after a failure belongs to that tick. The
-    /// job runs even if this write fails, because no exclusion depends on it.
+    /// Records that the run for `tick` has started, so that a retry after a failure is attributed to the same tick. The
+    /// job runs even if no quorum stores this, because mutual exclusion does not depend on it.
     pub(super) async fn record_start(
         &self,
         nodes: &Broadcaster,
@@ -116,7 +118,8 @@ impl Tick {
         if last.unfinished >= Some(tick) {
             return Ok(());
         }
-        // Only a success changes whether the mark of an earlier run expires.
+        // If an earlier tick is marked as done, starting a run may postpone that mark's expiry, but never adds or
+        // removes an expiry. Only a successful run does that.
         let own = self.expiry(call.now);
         let expires = match last.tick {
             0 => own,
@@ -146,7 +149,8 @@ impl Tick {
         let (needed, retry) = (nodes.quorum().needed(), Retry::new(self, nodes));
         while nodes.write(&op, needed).await < needed {
             retry.pause(guard, failure.clone()).await?;
-            // Only nodes that have the lock's key accept the mark, and an extension restores it.
+            // A node accepts the mark only if it has the lock's key. Extend the lock to restore the key on nodes that
+            // lost it.
             let _ = guard.extend().await;
         }
         still_held(guard)

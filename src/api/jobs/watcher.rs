@@ -1,4 +1,4 @@
-//! Reports who leads, each time that changes (P36).
+//! Reports the current leader of a lock, and each change of leader (P36).
 
 use std::fmt;
 use std::pin::Pin;
@@ -15,15 +15,15 @@ use crate::api::lock::Resource;
 use crate::error::AcquireError;
 use crate::quorum::FencingToken;
 
-/// Who leads, as a [`Watcher`] sees it. It is a hint for routing and never a permission: the leader
-/// may have changed by the time you act on it.
+/// The current leader, as a [`Watcher`] sees it. Use it to route requests, and never as a permission to act: the leader
+/// may have changed by the time you read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leadership {
     /// A quorum of nodes has this leader's lock.
     Leader {
         /// The leader's fencing token.
         term: FencingToken,
-        /// What the leader has published, such as its address.
+        /// The value that the leader has published, such as its address.
         value: String,
     },
     /// The lock has no holder, or its holder has resigned.
@@ -34,9 +34,8 @@ pub enum Leadership {
 
 /// The changes of a lock's leader, from [`Client::watch`]. It is also a [`Stream`].
 ///
-/// It never reports an earlier term after a later one, nor an earlier value of a term after a later
-/// one. A state that lasts less than a round trip, or passes while the watcher is not polled, may be
-/// skipped.
+/// A watcher never reports an earlier term after a later one. Within a term, it never reports an older value after a
+/// newer one. It may skip a state that lasts less than a round trip, or that passes while the watcher is not polled.
 #[must_use = "a watcher does nothing unless it is polled"]
 pub struct Watcher(BoxStream<'static, Leadership>);
 
@@ -66,12 +65,12 @@ impl fmt::Debug for Watcher {
 }
 
 impl Client {
-    /// Watches who leads under the lock on `resource`, without competing for it.
+    /// Watches which process is the leader for the lock on `resource`, without competing for the lock.
     ///
     /// A leader is a holder that has published a value, by [`Lock::lead`](crate::Lock::lead) or a
-    /// [label](crate::Lock::label). Leaders push their changes, so these arrive within a few round
-    /// trips. The death of a leader shows when its lock expires. Where the nodes send no
-    /// notifications, the watcher polls four times a second.
+    /// [label](crate::Lock::label). A leader's changes are pushed to watchers, and arrive within a few round trips. A
+    /// leader's death is noticed when its lock expires. If the nodes send no notifications, the watcher polls four
+    /// times a second.
     ///
     /// # Errors
     /// The name is invalid, the client is closed, or its thread cannot be started. Failing nodes are
@@ -112,9 +111,9 @@ struct WatchState {
     observer: Observer,
     /// Keeps the client running.
     resource: Resource,
-    /// The latest announcement seen so far. Earlier ones are never reported after it.
+    /// The latest leader record seen so far. An older record is never reported after it.
     latest: Option<Announcement>,
-    /// The last report, and the state of the lock when it was last confirmed.
+    /// The value that was last reported to the caller, and the state of the lock at the latest read.
     reported: Option<(Leadership, LockState)>,
 }
 
@@ -132,8 +131,8 @@ impl WatchState {
         }
     }
 
-    /// Reads the leadership. A new holder gets one `node_timeout` to announce itself, so that a
-    /// normal change of leader does not pass through `Unknown`.
+    /// Reads the current leader. If the holder has not written its leader record yet, waits up to one `node_timeout`
+    /// for the record, so that a normal change of leader is not reported as `Unknown`.
     async fn settle(&mut self) -> Result<(Leadership, LockState), AcquireError> {
         let mut grace = None;
         loop {
@@ -154,14 +153,16 @@ impl WatchState {
         }
     }
 
-    /// Returns `None` for a holder whose announcement is missing or outdated.
+    /// Derives the leadership from one observation. Returns `None` if the lock is held, but the holder's leader record
+    /// is missing or belongs to an older term than one already seen.
     fn judge(&mut self, observation: &Observation) -> Option<Leadership> {
         match observation.state {
             LockState::Held { .. } => {}
             LockState::Unknown => return Some(Leadership::Unknown),
             _ => return Some(Leadership::Nobody),
         }
-        // Nodes that restart lose the record until its next refresh, which changes no leader.
+        // Restarted nodes lack the leader record until the leader rewrites it. That is not a change of leader, so fall
+        // back to the record seen earlier if its owner still holds the lock.
         let known = self.latest.as_ref();
         let known = known.filter(|it| Some(it.owner) == observation.state.owner());
         let seen = observation.announcement.as_ref().or(known)?.clone();

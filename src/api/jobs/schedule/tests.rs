@@ -6,12 +6,13 @@ use super::*;
 const PERIOD: u64 = 1_000;
 const START: u64 = 1_000_000;
 
-/// A job's mark, which passes through its stored form. Times count from [`START`].
+/// A fake store for one job's done mark, which is encoded and decoded at each write. Times are relative to [`START`].
 #[derive(Default)]
 struct Store(DoneMark);
 
 impl Store {
-    /// Makes a call that gets the lock at `now`. Returns why it was skipped, if it was.
+    /// Simulates a call whose timer fired at `fired` and that gets the lock at `now`. Returns the skip reason, or
+    /// `None` if the job ran.
     fn call(&mut self, period: u64, fired: u64, now: u64, succeeds: bool) -> Option<SkipReason> {
         let (schedule, fired, now) = (Schedule::Period(period), START + fired, START + now);
         let call = Call {
@@ -37,7 +38,7 @@ impl Store {
     }
 }
 
-/// The calls that run, of those at the given times.
+/// Calls the job at each of the given times, and returns the times at which it ran.
 fn runs(calls: impl IntoIterator<Item = u64>) -> Vec<u64> {
     let mut store = Store::default();
     calls.into_iter().filter(|time| store.runs(*time)).collect()
@@ -48,7 +49,8 @@ fn offset() -> impl Strategy<Value = u64> {
 }
 
 proptest! {
-    /// The hosts of a tick get the lock in any order.
+    /// For each tick, up to four hosts call within a fifth of a period, and get the lock in any order. Only the first
+    /// host must run the job.
     #[test]
     fn timers_off_by_a_tenth_run_each_tick_once(ticks in vec(vec(offset(), 1..5), 1..40)) {
         let mut store = Store::default();
@@ -61,7 +63,8 @@ proptest! {
         }
     }
 
-    /// A retry suppresses no tick if it comes at least a fifth of a period before the next tick's earliest timer.
+    /// Some runs fail and are retried, at least a fifth of a period before the next tick's earliest timer. Each retry
+    /// must run, and so must each following tick.
     #[test]
     fn repeats_of_failed_runs_cost_no_later_tick(
         ticks in vec((offset(), proptest::option::of(200..799_u64)), 1..40),
@@ -94,7 +97,8 @@ fn constant_caller_runs_once_per_period() {
     assert_eq!(runs(0..4_000), [0, 750, 1_500, 2_500, 3_500]);
 }
 
-/// A first run by hand is 0.23 periods after the timer's phase. Later the timer is early by a tenth.
+/// A manual run happens 0.23 periods after a regular tick time. The timer then fires on time three times, and once a
+/// tenth of a period early. Every call must run.
 #[test]
 fn off_phase_run_does_not_reduce_the_tolerance() {
     let calls = [230, 1_000, 2_000, 3_000, 3_900];
