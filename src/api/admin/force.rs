@@ -42,8 +42,8 @@ pub struct ForcedRelease {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForceReleaseError {
-    /// Too few nodes answered: a holder may still have its key on the silent ones, and set it again
-    /// on the others. Keys that were found are deleted. Call it again once the nodes answer.
+    /// Too few nodes answered. A holder may still have its key on the unreachable nodes, and may restore it on the
+    /// other nodes. The keys that were found are deleted. Repeat the call once the nodes answer.
     #[error("{}", .0.doubt())]
     Unconfirmed(Box<ForcedRelease>),
     /// The resource's name cannot be used. Nothing was sent.
@@ -51,10 +51,10 @@ pub enum ForceReleaseError {
     Invalid(#[from] ConfigError),
 }
 
-/// For operators.
+/// The forced release, for operators.
 impl Client {
-    /// Frees the lock on `resource`, whoever holds it: for an operator who knows that the holder is gone,
-    /// or must not go on.
+    /// Frees the lock on `resource`, regardless of its holder. This is for an operator who knows that the holder is
+    /// gone, or must be stopped.
     ///
     /// The lock's key is deleted on every node. Anything that is not a lock is left alone.
     ///
@@ -69,7 +69,7 @@ impl Client {
     /// once they do. [`ForceReleaseError::Invalid`] as for [`Client::status`].
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the key deleted on some nodes, all or none. It can be called again.
+    /// If the future is dropped, the key may have been deleted on any number of nodes. The call can be repeated.
     ///
     /// # Round trips
     /// One.
@@ -119,8 +119,8 @@ impl Client {
         }
     }
 
-    /// Makes the lock's watchers read it again. No holder has this owner token, so the write only
-    /// notifies.
+    /// Makes the lock's watchers read the lock again, by sending a write of the leader record. No holder has the owner
+    /// token used here, so the nodes store nothing and only send the notification.
     fn notify_watchers(&self, resource: &[u8]) {
         let lock = self.lock(resource).single("force_release");
         if let (Ok(lock), Ok(nodes)) = (lock, Broadcaster::start(self.core())) {
@@ -144,9 +144,9 @@ impl ForcedRelease {
         })
     }
 
-    /// Whether no holder can continue (P7). That is so if the holder lost so many keys that it gives up at its next
-    /// extension, or if no owner can have had a quorum. Otherwise a holder whose other keys are on the nodes that did
-    /// not answer would restore the deleted ones.
+    /// Whether the release is certain to have ended the lock. That is the case if the holder lost so many keys that it
+    /// gives up at its next extension, or if no owner can have had a quorum. Otherwise a holder may have its remaining
+    /// keys on the nodes that did not answer, and its next extension would restore the deleted keys (P7).
     fn is_certain(&self) -> bool {
         let silent = self.faults().count();
         let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
@@ -202,16 +202,17 @@ mod tests {
             ("11000", true),
             ("00000", true),
             ("000xx", true),
-            // The holder has two more keys on the silent nodes, and would set these two again.
+            // The holder may have keys on both unreachable nodes. It would then restore the two deleted keys.
             ("110xx", false),
             ("11xxx", false),
             ("1100x", false),
             ("xxxxx", false),
-            // Of four nodes, two deleted keys leave no quorum of three.
+            // With four nodes, two deleted keys leave the holder without its quorum of three.
             ("11xx", true),
             ("1xxx", false),
             ("x", false),
-            // A shared holder may have its keys on both silent nodes, and on only one of the other three.
+            // A shared holder may have keys on both unreachable nodes, and on only one of the other three. It would
+            // then have lost only one key.
             ("sssxx", false),
             ("sssss", true),
         ] {

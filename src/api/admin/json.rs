@@ -13,7 +13,7 @@ pub(super) fn resource<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::E
     name(["resource", "resource_hex"], bytes, to)
 }
 
-/// As [`resource`].
+/// Like [`resource`], with the field names `prefix` and `prefix_hex`.
 pub(super) fn prefix<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
     name(["prefix", "prefix_hex"], bytes, to)
 }

@@ -6,7 +6,7 @@ use crate::api::client::Client;
 use crate::api::guard::{Await, Guard, Label};
 use crate::error::{ExtendError, Loss};
 
-/// Labels and leases of a guard that is already held.
+/// Calls that take a guard: changing its label, and keeping its lock taken after the guard is gone.
 impl Client {
     /// Returns a handle for changing the label of a lock while `guard` holds it. It writes nothing by
     /// itself. [`Client::status`] and [`Client::list`] show the label.
@@ -17,7 +17,7 @@ impl Client {
     /// | is a leader's, for its watchers | [`Lock::lead`](crate::Lock::lead), [`Leader::publish`](crate::Leader::publish) |
     /// | changes during the hold, such as progress | this call |
     ///
-    /// The user needs no more permissions than for a lock. Everybody who may read the keys can read the
+    /// Writing a label needs no permissions beyond those for a lock. Anyone who may read the keys can read the
     /// label: keep secrets out of it.
     ///
     /// # Errors
@@ -45,15 +45,15 @@ impl Client {
         guard.label().await
     }
 
-    /// Keeps a lock for another `left` without a holder: its keys expire after that time, with `text` as
-    /// their label. This process may end. A longer [minimum](Guard::keep_at_least) takes precedence.
+    /// Gives up `guard`, but keeps its lock taken for the duration `left`. The keys expire after that time, even if
+    /// this process ends, and have `text` as their label. A longer [minimum](Guard::keep_at_least) takes precedence.
     ///
-    /// Prefer [`Lock::at_least`](crate::Lock::at_least), which also holds if the process dies during the
+    /// Prefer [`Lock::at_least`](crate::Lock::at_least), which also works if the process dies during the
     /// work, or [`Lock::once_per`](crate::Lock::once_per) for a scheduled job. Use this call only if the
     /// time is not known until the work has ended.
     ///
-    /// The result is the number of nodes whose keys expire at that moment. On the others, or if an
-    /// extension was still under way there, they expire after a TTL.
+    /// Returns the number of nodes that have set the new expiry. On the other nodes, and on nodes where an extension
+    /// was still in flight, the keys expire after a TTL.
     ///
     /// # Errors
     /// [`ExtendError::Invalid`] if `left` is longer than `max_ttl`. [`ExtendError::Lost`] if the lock is no longer
@@ -61,13 +61,13 @@ impl Client {
     /// at the latest.
     ///
     /// # Cancel safety
-    /// Dropping the future lets the lock be released, or expire with its TTL or after `left`.
+    /// If the future is dropped, the lock is released, or expires with its TTL, or expires after `left`.
     ///
     /// # Round trips
     /// One, plus an extension if `left` is longer than the remaining validity.
     ///
     /// # Guarantee
-    /// Nobody gets the lock for `left`, by the nodes' clocks and less the drift allowance.
+    /// No client gets the lock for the duration `left`, measured on the nodes' clocks, minus the drift allowance.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -25,7 +25,7 @@ pub struct Listing {
     /// Whether the listing contains every lock that was held throughout the call, each with a known state. It can be
     /// `false` if nodes failed or a limit was reached.
     pub complete: bool,
-    /// Whether it is incomplete because a limit was reached.
+    /// Whether the listing is incomplete because a size or time limit was reached.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) is_truncated: bool,
     /// How many nodes make a quorum.
@@ -51,34 +51,36 @@ pub struct Listed {
         serde(flatten, serialize_with = "super::json::resource")
     )]
     pub resource: Vec<u8>,
-    /// What a quorum of nodes says.
+    /// The state of the lock, as a quorum of nodes reports it.
     #[cfg_attr(feature = "serde", serde(flatten))]
     pub state: LockState,
     /// The holder's label.
     pub label: Option<String>,
-    /// On how many nodes there is a key, whoever owns it.
+    /// The number of nodes that have a key for this lock, of any owner.
     pub copies: usize,
 }
 
-/// Limits on the locks in one listing, and on the bytes of their keys from one node.
+/// The maximum number of locks in one listing, and the maximum total size of the key names read from one node.
 const MAX_LOCKS: usize = 10_000;
 const MAX_BYTES: usize = 16 << 20;
 
 /// The time limit for scanning one node's names, and again for reading its keys.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
-/// The most locks that one request reads, and the most bytes of their names. Extensions on the same
-/// connection wait behind the request.
+/// The maximum number of locks that one request reads, and the maximum total size of their names. Requests must be
+/// small, because extensions on the same connection wait behind them.
 const BATCH: usize = 128;
 const BATCH_BYTES: usize = 64 << 10;
 
-/// For operators.
+/// The listing of locks, for operators.
 impl Client {
-    /// The locks whose resource begins with `prefix`, all for `""`, with their state by quorum.
+    /// Lists the locks whose resource begins with `prefix`, each with the state that a quorum reports. An empty prefix
+    /// lists all locks.
     ///
     /// Names are looked for with `SCAN` on all nodes, in small steps, for 10 s at most. The result has
     /// up to 10,000 locks; [`Listing::complete`] says whether there may be more. The user needs `+scan`
-    /// beside the permissions of a lock. There is no error: a node's fault is in the listing.
+    /// in addition to the permissions for a lock. The call never fails: the faults of nodes are reported in the
+    /// listing.
     ///
     /// # Cancel safety
     /// Dropping the future ends the search.
@@ -87,8 +89,8 @@ impl Client {
     /// One per 500 keys of any kind on a node, and one per 128 locks.
     ///
     /// # Guarantee
-    /// A complete listing has every lock that was held throughout the call. Others may have come and
-    /// gone.
+    /// A complete listing has every lock that was held throughout the call. Locks that were acquired or released during
+    /// the call may be missing.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -124,7 +126,8 @@ impl Client {
         let restart_faults = self.restart_faults().await;
         let whole = ends.iter().zip(&restart_faults);
         let whole = whole.filter(|(end, why)| **end && why.is_none()).count();
-        // A held lock has keys on a quorum, so scanning more than the spare nodes finds at least one of them.
+        // A held lock has keys on a quorum. If more nodes were scanned completely than a quorum can leave out, at least
+        // one of them has the lock's key.
         let all_named = few && whole > self.quorum().spare();
         for (node, why) in self.names().iter().zip(&restart_faults) {
             if let Some(why) = why.as_ref().filter(|_| !all_named) {
@@ -145,7 +148,8 @@ impl Client {
             }
         }
         let locks = judge(names, keys);
-        // A node can fail after it has given its names. Those locks may be held or free.
+        // A node can fail between the scan and the read of its keys. The state of a lock may then be unknown, which
+        // makes the listing incomplete.
         let all_read = locks.iter().all(|lock| lock.state != LockState::Unknown);
         Listing {
             prefix: prefix.to_vec(),
@@ -174,7 +178,7 @@ impl Client {
                 Ok(_) => return (names, Err(FaultKind::Protocol.into())),
                 Err(fault) => return (names, Err(fault)),
             };
-            // Skip the keys that are not locks: registers, labels and the marker.
+            // Skip the keys that are not locks: fencing registers, labels and the restart marker.
             let resource = |key: Vec<u8>| key::resource_of(&self.core().settings().prefix, &key);
             for key in keys {
                 let size = key.len();
@@ -236,7 +240,7 @@ fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
         let keys: Vec<_> = nodes.iter().map(|keys| keys[place].clone()).collect();
         let copies = keys.iter().filter_map(KeyState::owner).count();
         let state = verdict::judge(&keys);
-        // The key has expired since the scan, or is foreign data.
+        // Omit a lock whose key has expired since the scan, or contains data that is not a lock.
         let gone = state == LockState::Free || (state == LockState::Split && copies == 0);
         (!gone).then(|| Listed {
             resource,

@@ -1,4 +1,4 @@
-//! Lists and forgets the marks that jobs leave (P35).
+//! Lists and deletes done marks, the records that jobs store after a run so that other hosts skip it (P35).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -15,7 +15,8 @@ use crate::error::AcquireError;
 use crate::proto::record::{done_key, lock_of_done};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 
-/// The marks of the jobs whose names begin with a prefix, from [`Client::marks`](crate::Client::marks).
+/// The done marks (records of the last run) of the jobs whose names begin with a prefix, from
+/// [`Client::marks`](crate::Client::marks).
 ///
 /// With the feature `serde` it can be serialised. Times are milliseconds since 1970, in fields that end in `_ms`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,15 +24,15 @@ use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 #[must_use]
 #[non_exhaustive]
 pub struct Marks {
-    /// Whether a quorum of nodes has given all its marks. It is `false` if nodes failed or a limit was reached.
+    /// Whether all marks on a quorum of nodes were read. It can be `false` if nodes failed or a limit was reached.
     pub complete: bool,
     /// The nodes that failed, with the reason.
     pub faults: BTreeMap<String, Fault>,
-    /// The marks, in the order of their names' bytes.
+    /// The marks, sorted by the bytes of the jobs' names.
     pub marks: Vec<Mark>,
 }
 
-/// What the store has recorded about one [`Job`](crate::Job).
+/// The done mark of one [`Job`](crate::Job): the stored record of its latest runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -59,7 +60,7 @@ pub struct Mark {
         serde(rename = "expires_ms", serialize_with = "time")
     )]
     pub expires: Option<SystemTime>,
-    /// Whether that time has passed. Only ZooKeeper keeps such marks.
+    /// Whether `expires` has passed. Only ZooKeeper keeps expired marks.
     pub expired: bool,
     /// Whether `tick` is more than two minutes ahead of the store's clock. The job is suppressed until then.
     pub in_future: bool,
@@ -91,12 +92,13 @@ pub enum ForgetError {
     /// The job's lock was not acquired, usually because the job is running. Nothing was changed.
     #[error(transparent)]
     Acquire(#[from] AcquireError),
-    /// A node did not confirm the deletion. A mark on any node counts, so call it again once that node answers.
+    /// A node did not confirm the deletion. A mark that remains on any node still makes the job skip, so repeat the
+    /// call once that node answers.
     #[error("{node} may still have the mark, which would then count again: {fault}")]
     Unconfirmed {
-        /// The first such node.
+        /// The first node that did not confirm.
         node: String,
-        /// What went wrong there.
+        /// The fault of that node.
         fault: Fault,
     },
 }
@@ -105,7 +107,7 @@ pub enum ForgetError {
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) marks: usize,
-    /// For finding the names, and again for reading the marks.
+    /// The time limit for scanning the names, and again for reading the marks.
     pub(super) time: Duration,
 }
 
@@ -114,21 +116,22 @@ const LISTING: Limits = Limits {
     time: Duration::from_secs(10),
 };
 
-/// The most bytes of names from one node.
+/// The maximum total size of the job names that are read from one node.
 const MAX_BYTES: usize = 16 << 20;
 
 /// The number of marks that are read at a time. Extensions of this client's locks may queue behind them.
 const BATCH: usize = 32;
 
-/// Clocks that differ by no more than these milliseconds agree well enough to judge a mark.
+/// How many milliseconds the nodes' clocks may differ when deciding whether a mark is expired or dated in the future.
 const CLOCK_TOLERANCE: u64 = 1_000;
 
-/// For operators.
+/// The done marks of jobs, for operators.
 impl Client {
-    /// The marks of the jobs whose names begin with `prefix`, all for `""`, with their last runs.
+    /// Lists the done marks of the jobs whose names begin with `prefix`, with their last runs. An empty prefix lists
+    /// all marks.
     ///
-    /// The search has the limits of [`Client::list`], and on Redis also needs `+scan`. There is no error: a
-    /// node's fault is in the result.
+    /// The search has the limits of [`Client::list`], and on Redis also needs `+scan`. The call never fails: the faults
+    /// of nodes are reported in the result.
     ///
     /// # Cancel safety
     /// Dropping the future ends the search.
@@ -172,7 +175,7 @@ impl Client {
     /// returns the result of that search with only those marks. Only ZooKeeper needs this.
     ///
     /// # Errors
-    /// As for [`Client::forget_mark`]. A job that holds its lock is passed over.
+    /// As for [`Client::forget_mark`]. A job whose lock stays held is skipped without an error.
     ///
     /// # Cancel safety
     /// After a drop some of the marks remain.
@@ -185,7 +188,7 @@ impl Client {
             if !mark.expired {
                 continue;
             }
-            // The job may have run since the search, so the mark is judged again under its lock.
+            // The job may have run since the search, so check the expiry again while holding its lock.
             match self.forget_if(&mark.resource, |it| it.expired).await {
                 Ok(forgotten) => found.marks.extend(forgotten),
                 Err(ForgetError::Acquire(error)) if error.is_contended() => {}
@@ -261,7 +264,7 @@ impl Client {
         }
     }
 
-    /// The jobs that have a mark on one node, and whether these are all.
+    /// Scans one node for done marks. Returns the jobs' names, and whether the scan was complete or why it failed.
     async fn marked_on(
         &self,
         node: usize,
@@ -291,7 +294,7 @@ impl Client {
         (names, Ok(false))
     }
 
-    /// One node's replies for `names`. They end early at a failure or at `until`.
+    /// Reads the marks of `names` from one node. Stops after a failure or at `until`, and then returns fewer replies.
     async fn read_marks(&self, node: usize, names: &[Vec<u8>], until: Instant) -> Vec<NodeReply> {
         let read = |name: &Vec<u8>| self.ask(node, AdminOp::ReadRecord(self.mark_key(name)));
         let mut replies = Vec::with_capacity(names.len());
@@ -310,7 +313,8 @@ impl Client {
         done_key(&key::lock_key(&self.core().settings().prefix, resource))
     }
 
-    /// The time by the nodes' clocks, or by this machine's if they do not settle it.
+    /// The median time of the nodes' clocks, in milliseconds since 1970. Falls back to this machine's wall clock if too
+    /// few nodes answer or agree.
     async fn store_now(&self) -> u64 {
         let now = Moment::now(&self.core().source().clock);
         match Broadcaster::start(self.core()) {

@@ -6,8 +6,8 @@
 //!   check ───────────────────────┘                      └─► check/judge.rs: what should be fixed
 //! ```
 //!
-//! The nodes are asked over the client's own connections, all at once, and only their answers
-//! count, not the engine's state. The evaluation is pure. `table.rs` prints the results.
+//! All nodes are queried concurrently, over the client's own connections. A lock's state is derived from their replies,
+//! and not from the engine's state. The evaluation does no I/O. `table.rs` prints the results.
 
 use std::sync::Arc;
 
@@ -43,21 +43,21 @@ pub use verdict::{LockState, NodeKey, Status};
 
 pub use crate::proto::{KeyState, OwnerId};
 
-/// For operators.
+/// The status of a lock, for operators.
 impl Client {
-    /// Who holds the lock on `resource`, by quorum and on each node, and for how long.
+    /// Reports who holds the lock on `resource` and for how long, both as a quorum sees it and for each node.
     ///
     /// This is a diagnostic. A program that wants the lock should try to acquire it
     /// ([`Lock::try_acquire`](crate::Lock::try_acquire)): the answer may be out of date when it
     /// arrives.
     ///
-    /// The nodes are asked over the client's own connections, and their keys count as they are, also on
-    /// a node without a vote. A node without an answer is in the result with its
-    /// [`Fault`](crate::Fault), and so is one that restarted lately and has no key. Where that leaves the
-    /// question open, the state is [`LockState::Unknown`](crate::LockState::Unknown), never `Free`.
+    /// The nodes are queried over the client's own connections. Every key that is found counts, even on a node whose
+    /// grants do not count yet. A node that does not answer is listed with its [`Fault`](crate::Fault), and so is a
+    /// recently restarted node that has no key. If those nodes could change the result, the state is
+    /// [`LockState::Unknown`](crate::LockState::Unknown), never `Free`.
     ///
     /// # Errors
-    /// The resource has no name, or one of more than 64 KiB.
+    /// The resource name is empty, or longer than 64 KiB.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -99,7 +99,8 @@ impl Client {
         })
     }
 
-    /// Returns the number of waiting clients that a quorum of nodes reaches, since each normally queues on a quorum.
+    /// Returns the number of clients in the lock's queue. Each client normally queues on a quorum of nodes, so the
+    /// result is the largest queue length that at least a quorum of nodes has.
     async fn waiting(&self, resource: &[u8]) -> Option<usize> {
         let settings = self.core().settings();
         if !settings.has_queue() {
@@ -150,7 +151,7 @@ impl Client {
         }
     }
 
-    /// Asks every node at once.
+    /// Runs `ask` for every node concurrently, and returns the results in the order of the nodes.
     async fn all<F: Future>(&self, ask: impl Fn(usize) -> F) -> Vec<F::Output> {
         join_all((0..self.quorum().nodes()).map(ask)).await
     }
@@ -163,7 +164,7 @@ impl Client {
         // Never repeat a forced release. If the first one was executed, a second would free the next holder's lock.
         let is_repeatable = !matches!(admin_op, AdminOp::ForceRelease(_));
         match self.ask_once(node, admin_op.clone()).await {
-            // A proxy may have dropped the idle connection.
+            // Retry once if the request failed on an idle connection, which a proxy may have dropped.
             Err(fault) if fault.is_after_idle() && is_repeatable => {
                 self.ask_once(node, admin_op).await
             }
@@ -201,7 +202,8 @@ impl Client {
 
     /// See [`Status::fingerprint`].
     fn fingerprint(&self) -> String {
-        // The members of a cluster have one name together.
+        // The name of a node that is a cluster lists all its members, separated by commas. Split it, so that their
+        // order does not matter.
         let names = self.names().iter().flat_map(|name| name.split(','));
         let namespace = self.core().settings().store().and_then(|it| it.namespace());
         let mut names: Vec<_> = names.map(str::to_owned).chain(namespace).collect();

@@ -56,7 +56,7 @@ impl fmt::Display for Listing {
         let unknown = |it: &&Listed| it.state == LockState::Unknown;
         let unknown = self.locks.iter().filter(unknown).count();
         f.write_str(&count(self.locks.len(), "lock"))?;
-        // "0 held" would claim more than an incomplete listing knows.
+        // An incomplete listing does not print "0 held", because it may have missed held locks.
         match held > 0 || self.complete {
             true => write!(f, ", {held} held")?,
             false => f.write_str(" found")?,

@@ -7,7 +7,8 @@ use crate::api::jobs::LastRun;
 use crate::proto::{Fault, KeyState, OwnerId};
 use crate::quorum::Quorum;
 
-/// Who holds one lock, by quorum and on each node. Comes from [`Client::status`](crate::Client::status).
+/// The state of one lock, both as a quorum sees it and for each node. Returned by
+/// [`Client::status`](crate::Client::status).
 ///
 /// With the feature `serde` it can be serialised, times as whole milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,11 +21,11 @@ pub struct Status {
         serde(flatten, serialize_with = "super::json::resource")
     )]
     pub resource: Vec<u8>,
-    /// What a quorum of nodes says.
+    /// The state of the lock, as a quorum of nodes reports it.
     #[cfg_attr(feature = "serde", serde(flatten))]
     pub state: LockState,
-    /// The holder's label: see [`Client::label`](crate::Client::label). Anybody who may write keys
-    /// can write one.
+    /// The holder's label: see [`Client::label`](crate::Client::label). It is not authenticated: anyone who may write
+    /// keys can write a label.
     pub label: Option<String>,
     /// The last successful run of a [`Job`](crate::Job) under this lock, if there has been one.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
@@ -40,7 +41,7 @@ pub struct Status {
     /// may not exclude each other. `sort nodes.txt | sha1sum | cut -c1-8` computes it from a file with one `host:port`
     /// per line, spelled as in the configuration.
     pub fingerprint: String,
-    /// Eight digits that stand for all settings that clients must agree on, including the nodes and the
+    /// An eight-digit hash of all settings that clients must agree on, including the nodes and the
     /// prefix: see [`Config::fingerprint`](crate::Config::fingerprint).
     pub settings_fingerprint: String,
     /// Every node, in the order of the configuration.
@@ -48,15 +49,15 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether the lock has no holder, but is kept for the waiting client whose turn it is. Other clients are refused
-    /// until that one takes it, or its turn ends after a fraction of a second.
+    /// Whether the lock has no holder, but is reserved for the first waiting client. Other clients are refused until
+    /// that client takes the lock, or until the reservation expires after a fraction of a second.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         self.state == LockState::Free && is_reserved(self.nodes.iter().map(|node| &node.state))
     }
 }
 
-/// The state of a lock by quorum.
+/// The state of a lock, derived from its keys on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
     feature = "serde",
@@ -69,10 +70,10 @@ pub enum LockState {
     Held {
         /// The holder.
         owner: OwnerId,
-        /// On how many nodes it was seen.
+        /// The number of nodes that have the holder's key.
         #[cfg_attr(feature = "serde", serde(rename = "owner_nodes"))]
         nodes: usize,
-        /// How long a quorum still keeps it, by the nodes' clocks, unless it is extended. `None` for
+        /// How long the key remains on a quorum, by the nodes' clocks, unless it is extended. `None` for
         /// keys that never expire, which this library does not write.
         #[cfg_attr(
             feature = "serde",
@@ -80,15 +81,15 @@ pub enum LockState {
         )]
         left: Option<Duration>,
     },
-    /// A quorum of nodes says that it is [shared](crate::Lock::shared).
+    /// A quorum of nodes reports the lock as [shared](crate::Lock::shared).
     Shared {
-        /// The number of holders, if the nodes report it, which needs `+zcard`. One that has died
-        /// may be among them for up to its TTL.
+        /// The number of holders, if the nodes report it, which needs `+zcard`. A holder that has died may still be
+        /// counted for up to its TTL.
         holders: Option<usize>,
-        /// On how many nodes it was seen.
+        /// The number of nodes on which the lock is shared.
         #[cfg_attr(feature = "serde", serde(rename = "owner_nodes"))]
         nodes: usize,
-        /// How long a quorum still keeps it, as in [`LockState::Held`].
+        /// How long the key remains on a quorum, as in [`LockState::Held`].
         #[cfg_attr(
             feature = "serde",
             serde(rename = "left_ms", serialize_with = "super::json::millis")
@@ -97,10 +98,10 @@ pub enum LockState {
     },
     /// A quorum of nodes has no holder's key. The lock may still be [reserved](Status::is_reserved).
     Free,
-    /// Nobody holds it, and nobody could get it at this moment: several contend for it, a holder's
-    /// last keys expire, or foreign data is in the way.
+    /// No owner has a quorum, and no quorum of nodes is free either. Several clients are contending for the lock, or a
+    /// former holder's keys have not expired yet, or the key contains data that is not a lock.
     Split,
-    /// Too few nodes answered to tell.
+    /// Too few nodes answered to determine the state.
     Unknown,
 }
 
@@ -120,7 +121,7 @@ impl LockState {
         }
     }
 
-    /// For how long it is held, as in [`LockState::Held`].
+    /// The remaining time of a held lock, as in [`LockState::Held`].
     #[must_use]
     pub fn left(&self) -> Option<Duration> {
         match self {
@@ -130,7 +131,7 @@ impl LockState {
     }
 }
 
-/// One node, and what is under the lock's key there.
+/// The state of a lock's key on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -142,7 +143,8 @@ pub struct NodeKey {
     pub state: KeyState,
 }
 
-/// A missing key proves nothing on a node that restarted recently, so it counts as a fault.
+/// Replaces a missing key with a fault if its node restarted recently. That node may have lost the key, so the lock is
+/// not known to be free there.
 pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
     match restart_faults {
         Some(why) if key.is_vacant() => KeyState::Failed(why),
@@ -150,7 +152,7 @@ pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<F
     }
 }
 
-/// On how many nodes each owner has a key, most first.
+/// Returns each owner with the number of nodes that have its key, the largest number first.
 pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
     let mut owners: Vec<(OwnerId, usize)> = Vec::new();
     for key in keys {
@@ -192,7 +194,7 @@ pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
         };
         let mut counts: Vec<usize> = keys.iter().filter_map(count).collect();
         counts.sort_by_key(|count| Reverse(*count));
-        // Each holder is normally listed on a quorum.
+        // Each holder is normally listed on a quorum, so report the largest count that at least a quorum of nodes has.
         let holders = counts.get(needed - 1).copied();
         LockState::Shared {
             holders,
@@ -202,14 +204,15 @@ pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
     } else if count(KeyState::is_vacant) >= needed {
         LockState::Free
     } else if silent > quorum.spare() || most + silent >= needed {
-        // The nodes that did not answer could complete a quorum, for the leading owner or for an unseen one.
+        // The nodes that did not answer could complete a quorum, either for the owner with the most keys or for an
+        // owner that no reply shows.
         LockState::Unknown
     } else {
         LockState::Split
     }
 }
 
-/// Whether reservations leave too few nodes for a quorum.
+/// Whether so many nodes have reserved the lock for a waiting client that the other nodes cannot form a quorum.
 pub(in crate::api) fn is_reserved<'a>(keys: impl ExactSizeIterator<Item = &'a KeyState>) -> bool {
     let spare = Quorum::of(keys.len()).spare();
     let reservations = keys.filter(|key| matches!(key, KeyState::Reserved { .. }));

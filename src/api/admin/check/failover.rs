@@ -1,4 +1,4 @@
-//! What the failover of a primary would cost with these settings.
+//! Findings about the effect that a failover of a primary would have on locks, with the client's settings.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use crate::config::Settings;
 use crate::proto::Locator;
 use crate::quorum::{Quorum, RestartGuard};
 
-/// How long a client may take to find a primary that is available again. It asks its witnesses, and retries a
-/// connection, at least this often.
+/// How long a client may take to find a primary that is available again. At least this often, the client asks the
+/// sentinels or cluster members for the primary's address, and retries a failed connection.
 const RECONNECT: Duration = Duration::from_millis(500);
 
-/// `grace` is how long before the end of a lock its holder stops working.
+/// Returns the findings about failovers. `grace` is how long before a lock's expiry its holder stops working.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duration) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut find = |severity, node: Option<&NodeReport>, measured: String, remedy: &str| {
@@ -27,7 +27,7 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
     let shares = |one: &NodeReport, other: &NodeReport| {
         one.primary.is_some() && one.primary == other.primary
     };
-    // Whether the nodes on other servers cannot form a quorum without this one.
+    // Whether every quorum needs this node's primary, because the nodes on other servers are too few.
     let is_needed = |node: &NodeReport| {
         let votes = nodes.iter().filter(|other| shares(node, other)).count();
         votes.max(1) > Quorum::of(nodes.len()).spare()
@@ -94,10 +94,11 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
     findings
 }
 
-/// The longest outage of the primary that a lock survives, whenever it begins.
+/// The longest outage of the primary that a held lock survives, regardless of when the outage begins.
 ///
-/// At worst it begins just before an extension. After it, the client has to reconnect and wait out the switchover, and
-/// its next attempt to extend may be half a `node_timeout` away.
+/// In the worst case the outage begins just before an extension. After the outage, the client must reconnect, and wait
+/// for the switchover, during which a new primary's replies do not count. Its next attempt to extend may then be
+/// another half `node_timeout` away.
 fn tolerated_outage(settings: &Settings) -> Duration {
     let Ok((timing, every)) = settings.terms(None, true) else {
         return Duration::ZERO;
@@ -126,8 +127,9 @@ fn held_locks(settings: &Settings, grace: Duration) -> String {
     }
 }
 
-/// A primary with `min-replicas-to-write` refuses grants and extensions while it has too few replicas. A new primary
-/// has none at first, and one fewer than before until the old primary is back as a replica.
+/// Returns the finding for a primary with `min-replicas-to-write`, which refuses grants and extensions while it has too
+/// few replicas. After a failover the new primary has no replicas at first. It then has one fewer than the old primary
+/// had, until the old primary rejoins as a replica.
 fn min_replicas(node: &NodeReport, is_needed: bool) -> Option<(Severity, String, &'static str)> {
     let required = node.min_replicas.filter(|required| *required > 0)?;
     let setting = format!("min-replicas-to-write is {required}");
@@ -159,7 +161,7 @@ mod tests {
     const SENTINEL: &str = "redis+sentinel://a,b,c/main";
     const CLUSTER: &str = "redis+cluster://a,b,c";
 
-    /// The findings about nodes that each have a primary of their own with one replica.
+    /// Returns the findings for `config`. Each node has its own primary with one replica, unless `change` alters that.
     fn found(config: Config, grace_ms: u64, change: impl Fn(&mut NodeReport)) -> Vec<Finding> {
         let settings = config.check().expect("valid settings");
         let node = |name: String| {
@@ -182,8 +184,9 @@ mod tests {
         finding.map(|it| it.severity)
     }
 
-    /// 10 s, less 102 ms of drift, 3333 ms until the extension, 500 ms to reconnect, 2022 ms of switchover and 250 ms
-    /// until the retry.
+    /// With the defaults, the tolerated outage is about 3.8 s: the TTL of 10 s, minus 102 ms of drift, 3333 ms until
+    /// the extension, 500 ms to reconnect, 2022 ms of switchover and 250 ms until the retry. A grace period is
+    /// subtracted too.
     #[test]
     fn tolerated_outage_allows_for_recovery_and_grace() {
         let says = |config, grace_ms, words| {

@@ -19,7 +19,7 @@ struct Case<'a> {
     findings: Vec<Finding>,
 }
 
-/// `grace` is how long before the end of a lock its holder stops working.
+/// Builds the report from the measurements. `grace` is how long before a lock's expiry its holder stops working.
 pub(super) fn judge(
     settings: &Settings,
     measurements: Vec<Measurement>,
@@ -92,7 +92,8 @@ fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration
         trips.sort_unstable();
         // The percentile by the nearest-rank method.
         let rank = |percent: usize| trips.get((trips.len() * percent).div_ceil(100).max(1) - 1);
-        // A server that is a replica at the handshake is not inspected any further.
+        // A server that turns out to be a replica during the handshake is not inspected, so its primary's address is
+        // available only in the fault's detail.
         let detail = measurement.report.fault.as_ref().and_then(Fault::detail);
         let follows = detail.and_then(|it| it.strip_prefix(REPLICA_OF));
         NodeReport {
@@ -100,7 +101,7 @@ fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration
             round_trips: trips.len(),
             p50: rank(50).copied(),
             p99: rank(99).copied(),
-            // Round to tenths of a millisecond, and the uncertainty upwards. Adding 0.0 turns -0.0 into 0.0.
+            // Round the offset to the nearest 0.1 ms, and round the uncertainty up. Adding 0.0 turns -0.0 into 0.0.
             clock: offset.map(|(offset, doubt)| ClockReading {
                 offset_ms: ((offset - median) * 1e4).round() / 10.0 + 0.0,
                 offset_doubt_ms: (doubt * 1e4).ceil() / 10.0,
@@ -195,7 +196,8 @@ impl Case<'_> {
         }
     }
 
-    /// Reports why a node has no vote.
+    /// Reports why a node's grants do not count: a restart delay, missing permissions, a fault, or its role as a
+    /// replica.
     fn fault(&mut self, node: &NodeReport) {
         if let (Some(left), Some(vote)) = (node.votes_in, &node.no_vote) {
             let measured = format!("no vote for another {}: {}", short(left), vote.why);
@@ -303,7 +305,7 @@ impl Case<'_> {
         }
     }
 
-    /// A policy other than noeviction drops locks that are held.
+    /// Reports an eviction policy other than `noeviction`, which can evict the keys of held locks.
     fn memory(&mut self, node: &NodeReport) {
         let Some(policy) = node.eviction_policy.as_deref() else {
             return;
@@ -322,10 +324,11 @@ impl Case<'_> {
         }
     }
 
-    /// Without the restart guard, only an append-only file with `appendfsync always` keeps all locks across a restart.
+    /// Reports a node that can lose a held lock in a restart while `restart_guard` is off. Only an append-only file
+    /// with `appendfsync always` keeps all locks across a restart.
     fn forgets(&mut self, node: &NodeReport) {
         let keeps = node.aof == Some(true) && node.fsync.as_deref().is_none_or(|it| it == "always");
-        // For a single node `auto` means off, and `size` already reports that risk.
+        // Skip a single node: `restart_guard = auto` also means off there, and `size` already reports that risk.
         let off = self.settings.restart_guard == RestartGuard::Off && self.quorum.nodes() > 1;
         if off && !keeps && node.aof.is_some() {
             let measured = "restart_guard is off, and a restart of this node can forget a lock";
@@ -350,7 +353,8 @@ impl Case<'_> {
         }
     }
 
-    /// Nodes whose clocks are more than `max_ttl` / 2 apart agree on no fencing token (P9).
+    /// Reports each node whose clock is more than `max_ttl` / 2 from the median. Fencing tokens are derived from the
+    /// nodes' clocks, so nodes that far apart cannot agree on a token (P9).
     fn clocks_apart(&mut self) {
         let most = self.settings.max_ttl / 2;
         let off = |node: &NodeReport| {
@@ -375,11 +379,13 @@ impl Case<'_> {
         }
     }
 
-    /// A round takes one trip, and two where registers differ or the lock is contended.
+    /// Reports each node that is too slow for `node_timeout`. The timeout must cover two round trips, which an
+    /// acquisition needs if the lock is contended or the nodes must raise their stored fencing token.
     fn node_timeout(&mut self) {
         let timing = self.settings.timing(None);
         let timeout = timing.map_or(Duration::MAX, |timing| timing.node_timeout());
-        // The other stores serve one batch at a time, and some need several trips for a grant.
+        // Stores other than Redis need room for three round trips: they serve one batch of requests at a time, and some
+        // need several round trips for a grant.
         let (count, word) = match self.settings.is_store() {
             true => (3, "three"),
             false => (2, "two"),

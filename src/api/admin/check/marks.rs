@@ -1,4 +1,4 @@
-//! What `check` reports about the marks of jobs.
+//! The findings of `check` about done marks, the records that jobs store after a run.
 
 use std::time::Duration;
 
@@ -9,17 +9,18 @@ use crate::api::admin::marks::{Limits, Mark};
 use crate::api::client::Client;
 use crate::error::Printable;
 
-/// A check must stay quick on a server with many keys, so it reads a sample of the marks.
+/// `check` must stay quick on a server with many keys, so it reads only a sample of the jobs' done marks.
 const SAMPLE: Limits = Limits {
     marks: 1_000,
     time: Duration::from_millis(500),
 };
 
-/// This many marks without an expiry suggest that jobs are named per user or per order.
+/// From this many marks without an expiry, `check` adds a note. So many marks suggest one job name per user or per
+/// order, so that their number keeps growing.
 const MANY: usize = 500;
 
 impl Client {
-    /// Adds the findings about marks to `report`. A user who may not list keys gets none.
+    /// Adds the findings about jobs' done marks to `report`. There are none if the user lacks permission to list keys.
     pub(super) async fn check_marks(&self, report: &mut Report) {
         if report.votes < report.quorum {
             return;

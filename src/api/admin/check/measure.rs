@@ -10,12 +10,12 @@ use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, ServerInfo,
 
 mod tls;
 
-/// What was found out about one node.
+/// The results of inspecting one node.
 #[derive(Clone, Debug)]
 pub(super) struct Measurement {
     pub(super) report: NodeReport,
     pub(super) samples: Vec<Sample>,
-    /// Findings about this node alone, such as those of the store itself.
+    /// Findings that concern only this node, such as those that the store's own inspection reports.
     pub(super) findings: Vec<Finding>,
 }
 
@@ -48,8 +48,8 @@ impl Client {
 
     /// Sends the inspection, which includes a dry run of a lock's writes.
     ///
-    /// If a store answers a read but not the dry run, the dry run is sent once more. While the first one is still
-    /// blocked, the second can find out what is blocking writes.
+    /// On a store other than Redis, a dry run that times out after a successful read is sent once more. The first dry
+    /// run is then still blocked on the server, so the second one can find out what blocks writes.
     async fn inspect(&self, node: usize, inspection: &AdminOp) -> Result<AdminReply, Fault> {
         if !self.core().settings().is_store() {
             return self.ask(node, inspection.clone()).await;
@@ -78,7 +78,8 @@ impl Client {
         } else {
             return Err(FaultKind::Protocol.into());
         }
-        // The connection needed only a majority of the witnesses. The others get some time to answer.
+        // The node was connected as soon as a majority of its witnesses (sentinels or cluster members) named the
+        // primary. Give the remaining witnesses some time to answer.
         let asked = self.now();
         while measurement
             .report
@@ -156,7 +157,7 @@ impl NodeReport {
         } = server;
     }
 
-    /// Records the node's state in this client, and whether the node has a vote.
+    /// Records the node's state in this client, and derives whether its grants count towards a quorum.
     pub(super) fn record_state(&mut self, state: NodeState) {
         let serves = self.fault.is_none() && self.missing_permissions.is_empty();
         self.votes = state == NodeState::Ready && serves && self.follows.is_none();

@@ -25,20 +25,20 @@ mod topology;
 /// for an operator.
 ///
 /// `Display` prints it for people. With the feature `serde` it can be serialised: durations are whole
-/// numbers whose names end in `_us` (microseconds) or `_ms`, and what is not known is `null`.
+/// numbers whose names end in `_us` (microseconds) or `_ms`, and unknown values are `null`.
 #[derive(Clone, Debug, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Report {
-    /// The version of the JSON form: 1. Fields may be added, none is changed or taken away.
+    /// The version of the JSON format, which is 1. Fields may be added, but are never changed or removed.
     pub format: u32,
-    /// Whether there is nothing to do: no finding is more than a note.
+    /// Whether no action is needed: no finding is more severe than a note.
     pub good: bool,
-    /// How many nodes must agree to a grant, of all that are configured.
+    /// The number of nodes that must grant a lock: a majority of the configured nodes.
     pub quorum: usize,
-    /// How many nodes have a vote now.
+    /// How many nodes have a vote now, which means that their grants count.
     pub votes: usize,
-    /// How many of them may fail before there is no quorum.
+    /// How many of the voting nodes can fail while a quorum remains.
     pub may_fail: usize,
     /// A lower bound on the largest difference between two nodes' clocks.
     #[cfg_attr(
@@ -48,9 +48,9 @@ pub struct Report {
     pub clock_spread: Option<Duration>,
     /// The nodes, in the order of the configuration.
     pub nodes: Vec<NodeReport>,
-    /// What an operator should know, the worst first.
+    /// The findings, the most severe first.
     pub findings: Vec<Finding>,
-    /// `None` for Redis.
+    /// The kind of store, or `None` for Redis.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) store: Option<StoreKind>,
 }
@@ -64,50 +64,51 @@ pub struct NodeReport {
     pub name: String,
     /// Why the node could not be queried, or cannot serve locks.
     pub fault: Option<Fault>,
-    /// Its state in this client, as [`Client::nodes`](crate::Client::nodes) has it.
+    /// The node's state in this client, as reported by [`Client::nodes`](crate::Client::nodes).
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::json::state"))]
     pub state: NodeState,
-    /// Whether its grants count.
+    /// Whether the node's grants count towards a quorum.
     pub votes: bool,
-    /// How long the restart guard still makes it wait for its vote.
+    /// The remaining time until the node's grants count again, after a restart.
     #[cfg_attr(
         feature = "serde",
         serde(rename = "votes_in_ms", serialize_with = "super::json::millis")
     )]
     pub votes_in: Option<Duration>,
-    /// `Redis`, `Valkey`, `Garnet`, `PostgreSQL`, `etcd` or `ZooKeeper`.
+    /// The server's product: `Redis`, `Valkey`, `Garnet`, `PostgreSQL`, `etcd` or `ZooKeeper`.
     pub product: Option<String>,
-    /// Such as `7.0.15`.
+    /// The server's version, such as `7.0.15`.
     pub version: Option<String>,
-    /// The address of its primary, if it is a replica.
+    /// The address of the server's primary, if the server is a replica.
     pub follows: Option<String>,
-    /// Random for each process of a server.
+    /// The identifier of the server process, which changes with each restart.
     pub run_id: Option<String>,
-    /// How long its process has run.
+    /// How long the server process has been running.
     #[cfg_attr(
         feature = "serde",
         serde(rename = "uptime_ms", serialize_with = "super::json::millis")
     )]
     pub uptime: Option<Duration>,
-    /// Whether it keeps an append-only file.
+    /// Whether the server keeps an append-only file.
     pub aof: Option<bool>,
-    /// When that file is synced to disk: `always`, `everysec` or `no`. For PostgreSQL, the setting `fsync`.
+    /// When the append-only file is synced to disk: `always`, `everysec` or `no`. For PostgreSQL, the setting `fsync`.
     pub fsync: Option<String>,
-    /// Whether it takes snapshots.
+    /// Whether the server takes snapshots.
     pub rdb: Option<bool>,
-    /// Its memory limit in bytes; zero for none.
+    /// The server's memory limit in bytes, or zero if it has none.
     pub max_memory: Option<u64>,
-    /// Its eviction policy at that limit. `noeviction` means that it evicts nothing.
+    /// The eviction policy that applies at the memory limit. `noeviction` means that no key is evicted.
     pub eviction_policy: Option<String>,
-    /// Whether it is part of a Redis Cluster.
+    /// Whether the server is part of a Redis Cluster.
     pub cluster: Option<bool>,
-    /// How many replicas are connected to it.
+    /// How many replicas are connected to the server.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub replicas: Option<usize>,
-    /// How many replicas it needs to accept writes.
+    /// How many replicas the server needs to accept writes.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) min_replicas: Option<usize>,
-    /// For a Sentinel service or a cluster slot, the server that a majority of the witnesses names.
+    /// For a Sentinel service or a cluster slot, the primary that a majority of the configured sentinels or cluster
+    /// members reports.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub primary: Option<String>,
     #[cfg_attr(feature = "serde", serde(skip))]
@@ -122,15 +123,15 @@ pub struct NodeReport {
         serde(rename = "p50_us", serialize_with = "super::json::micros")
     )]
     pub p50: Option<Duration>,
-    /// The round trip that 99 % do not exceed.
+    /// The 99th percentile of the round-trip time.
     #[cfg_attr(
         feature = "serde",
         serde(rename = "p99_us", serialize_with = "super::json::micros")
     )]
     pub p99: Option<Duration>,
-    /// The offset of its clock.
+    /// The offset of the node's clock from those of the other nodes.
     pub clock: Option<ClockReading>,
-    /// Why it waits for its vote.
+    /// Why the node's grants do not count yet, if it is in its restart delay.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) no_vote: Option<crate::proto::PendingVote>,
 }
@@ -140,8 +141,8 @@ pub struct NodeReport {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct ClockReading {
-    /// How many milliseconds it is ahead of the median of the nodes. This machine's wall clock plays no
-    /// part, here as in the protocol.
+    /// How many milliseconds the node's clock is ahead of the median of all nodes' clocks. This machine's wall clock
+    /// does not affect the value, just as it does not affect the protocol.
     pub offset_ms: f64,
     /// The uncertainty of the offset, in either direction: half of the shortest round trip.
     pub offset_doubt_ms: f64,
@@ -152,30 +153,31 @@ pub struct ClockReading {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Finding {
-    /// How much it matters.
+    /// How serious the finding is.
     pub severity: Severity,
     /// The node that the finding is about, or `None` if it is about the whole set.
     pub node: Option<String>,
-    /// What was seen.
+    /// The observation that led to the finding.
     pub measured: String,
-    /// What to do.
+    /// The recommended action.
     pub remedy: String,
 }
 
-/// For operators.
+/// The health check, for operators.
 impl Client {
     /// Measures every node, and reports whether this client's settings fit the measurements. Use it before a cluster
     /// goes into service, and to diagnose problems.
     ///
-    /// It does not write the restart guard's marker, so it neither costs a node its vote nor starts its wait for one.
-    /// Values that this user may not read are unknown in the report. The call never fails: all problems are in the
-    /// report.
+    /// The call does not write the marker key by which clients detect a node's restart. So it never starts a node's
+    /// restart delay, the period in which the node's grants do not count. Values that this user may not read are
+    /// unknown in the report. The call never fails: all problems are in the report.
     ///
     /// # Cancel safety
     /// Dropping the future ends the measurement.
     ///
     /// # Round trips
-    /// 101 to each node, for a second at most, and up to another second to sample the marks of jobs.
+    /// 101 to each node, which are stopped after one second. Sampling the done marks of jobs takes up to another
+    /// second.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -210,7 +212,7 @@ impl Client {
     /// ```
     pub async fn check_with_grace(&self, grace: Duration) -> Report {
         let mut measurements = self.all(|node| self.measure(node)).await;
-        // By now each node has answered, or failed to.
+        // Read the nodes' states only after the measurements, when each node has either answered or failed.
         for (measurement, status) in measurements.iter_mut().zip(self.nodes().await) {
             measurement.report.no_vote = status.no_vote;
             measurement.report.record_state(status.state);

@@ -3,7 +3,7 @@
 use crate::proto::{Fault, FaultKind};
 use crate::store::StoreKind::{self, Etcd, Postgres, Zookeeper};
 
-/// What to do about a fault.
+/// Returns the advice to the operator for a fault of this store.
 pub(super) fn remedy(store: StoreKind, fault: &Fault) -> String {
     let text = match (fault.kind(), store) {
         (FaultKind::Timeout, _) => {

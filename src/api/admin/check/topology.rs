@@ -1,4 +1,5 @@
-//! Findings about servers that can be replaced: replicas, witnesses, and the slots of a cluster.
+//! Findings about nodes whose primary can change: their replicas, their cluster slots, and their witnesses (the
+//! sentinels or cluster members that report the primary's address).
 
 use super::{Finding, NodeReport, Severity};
 use crate::api::admin::table::short;
@@ -7,13 +8,13 @@ use crate::proto::topology::MIGRATING;
 use crate::proto::{Fault, FaultKind, Locator};
 use crate::quorum::RestartGuard;
 
-/// What a node's witnesses are asked about. `None` for a node at a fixed address.
+/// The Sentinel service or cluster slot whose primary serves this node. `None` for a node at a fixed address.
 pub(super) fn locator<'a>(settings: &'a Settings, node: &NodeReport) -> Option<&'a Locator> {
     let address = settings.nodes.iter().find(|it| it.name == node.name)?;
     Some(address.topology.as_ref()?.locator())
 }
 
-/// The remedy for a fault of a node with witnesses, where it differs from that for a plain node.
+/// The remedy for a fault of a Sentinel or cluster node, if it differs from the remedy for a node at a fixed address.
 pub(super) fn remedy(fault: &Fault) -> Option<&'static str> {
     let migrating = fault.detail().is_some_and(|it| it.ends_with(MIGRATING));
     match fault.kind() {
@@ -36,7 +37,7 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
             measured,
             remedy: remedy.to_owned(),
         };
-        // The slots of a cluster have the same witnesses.
+        // All slots of a cluster are located through the same members, so the same finding can come up for each slot.
         if !findings.contains(&finding) {
             findings.push(finding);
         }
@@ -68,7 +69,8 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
     findings
 }
 
-/// The finding for a plain URL that points to a primary with replicas (P31).
+/// The finding for a node at a fixed address whose server has replicas, so that a failover may move the address to
+/// another server (P31).
 fn behind_one_address(settings: &Settings, replicas: usize) -> (String, &'static str) {
     let plural = if replicas == 1 { "" } else { "s" };
     let cost = match settings.restart_guard {
@@ -90,7 +92,8 @@ fn behind_one_address(settings: &Settings, replicas: usize) -> (String, &'static
     (measured, remedy)
 }
 
-/// What is wrong with the witnesses of a node that a majority of them confirms.
+/// Returns the findings about a node's witnesses, the sentinels or cluster members that report its primary. There may
+/// be too few of them, or a minority may be silent or name another primary.
 fn witnesses(node: &NodeReport) -> Vec<(Severity, String, &'static str)> {
     let mut found = Vec::new();
     match node.witnesses.len() {

@@ -7,9 +7,9 @@ fn owner(number: u32) -> OwnerId {
     OwnerId(0xa7a7_a7a0 + number)
 }
 
-/// Builds one key per character: `0` is absent, `x` no answer, `f` foreign data, `r` a reservation, and `s` a lock with
-/// two shared holders. Any other digit is the key of that owner, which expires in that many seconds plus its position
-/// in milliseconds.
+/// Builds one node's key state per character: `0` is absent, `x` no answer, `f` foreign data, `r` a reservation, and
+/// `s` a lock with two shared holders. Any other digit n is a key of owner n. That key expires in n seconds, plus one
+/// millisecond for each character before it.
 pub(in crate::api::admin) fn keys(text: &str) -> Vec<KeyState> {
     let key = |(place, sign): (usize, char)| match sign {
         '0' => KeyState::Absent,
@@ -90,7 +90,8 @@ fn silent_nodes_do_not_count_as_free() {
     }
 }
 
-/// No later answer from the silent nodes can contradict a verdict that was certain without them.
+/// Tries every combination of key states on up to five nodes, and then fills in an answer for the silent nodes. The new
+/// answers must not contradict the earlier state, unless that state was `Unknown`.
 #[test]
 fn late_answers_never_contradict_a_verdict() {
     let signs = ['0', '1', 's', 'f', 'x'];

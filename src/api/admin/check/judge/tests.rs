@@ -315,7 +315,7 @@ fn skewed_clock_is_reported() {
     );
     assert!(apart(&config(3).max_ttl(90 * SECOND), [0, 0, -40]).good);
     assert!(apart(&config(3).fencing(false), [0, 0, -40]).good);
-    // With another node down, the wrong clock leaves no quorum.
+    // With one of three nodes down, a wrong clock on a second node leaves no quorum, so the finding is critical.
     let report = judged(&config(3), 3, |measurements| {
         measurements[0] = failed(1, FaultKind::Timeout);
         measurements[1].samples = samples(MS / 2, -40);

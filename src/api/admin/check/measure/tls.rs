@@ -3,7 +3,8 @@
 use crate::api::admin::{Finding, Severity};
 use crate::net::tls::TlsVerify;
 
-/// It is only a note, because the user has asked for the level by name.
+/// Returns a finding if `level` skips a part of the certificate verification. Its severity is only a note, because the
+/// user has chosen that level explicitly.
 pub(super) fn finding(node: &str, level: TlsVerify) -> Option<Finding> {
     let (measured, remedy) = match level {
         TlsVerify::Full => return None,
