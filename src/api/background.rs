@@ -13,7 +13,8 @@ use tokio::task::unconstrained;
 
 /// Polls `future` now, and again whenever it is woken, until it completes.
 pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
-    // The waking thread may be inside a tokio task, whose budget must not suspend this future.
+    // The thread that polls the future may be running a tokio task. `unconstrained` keeps that task's cooperative
+    // budget from suspending the future.
     let task = Task {
         future: Mutex::new(Some(Box::pin(unconstrained(future)))),
         wakeups: AtomicUsize::new(0),
@@ -22,16 +23,17 @@ pub(crate) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
 }
 
 struct Task {
-    /// Only the thread that raised `wakeups` from zero locks this, so it is never contended.
+    /// Only the thread that incremented `wakeups` from zero locks this mutex, so it is never contended.
     future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
-    /// The wake-ups that no finished poll has covered yet.
+    /// The number of wake-ups that have not yet been followed by a complete poll.
     wakeups: AtomicUsize,
 }
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
         if self.wakeups.fetch_add(1, SeqCst) > 0 {
-            // A poll is in progress, on this or another thread, and will be repeated.
+            // A poll is in progress, on this or another thread. The polling thread will see the higher count and poll
+            // again.
             return;
         }
         let waker = Waker::from(Arc::clone(&self));

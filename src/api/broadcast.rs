@@ -1,4 +1,4 @@
-//! Sends operations to all nodes of a client, outside any acquisition.
+//! Sends admin operations, such as reads of keys and writes of records, to all nodes of a client.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::quorum::Quorum;
 
 pub(crate) type NodeReply = Result<AdminReply, Fault>;
 
-/// The nodes and the timers of a running client. It does not keep the client's thread alive.
+/// A handle for sending admin operations to a running client's nodes, and for sleeping on its clock. The handle does
+/// not keep the client's thread alive.
 #[derive(Clone)]
 pub(crate) struct Broadcaster {
     pub(crate) handle: WeakHandle,
@@ -61,7 +62,7 @@ impl Broadcaster {
         alarm.await.map_err(|_| AcquireError::Closed)
     }
 
-    /// Sends `op` to one node immediately. It is executed even if the future is dropped.
+    /// Sends `op` to one node immediately. The operation is executed even if the future is dropped.
     pub(crate) fn send(&self, node: usize, op: AdminOp) -> impl Future<Output = NodeReply> + use<> {
         let (reply, answer) = oneshot::channel();
         self.handle.send(Command::Query {
@@ -93,7 +94,8 @@ impl Broadcaster {
         FuturesUnordered::from_iter((0..self.names.len()).map(send))
     }
 
-    /// Sends `op` immediately. The future counts the nodes that confirm it, and stops at `enough`.
+    /// Sends `op` to every node immediately. The future returns the number of nodes that confirmed it, as soon as that
+    /// number reaches `enough` or all nodes have replied.
     pub(crate) fn write(&self, op: &AdminOp, enough: usize) -> impl Future<Output = usize> + use<> {
         let is_done = |(_, reply): &(usize, NodeReply)| {
             std::future::ready(*reply == Ok(AdminReply::Done(true)))
@@ -101,7 +103,8 @@ impl Broadcaster {
         self.broadcast(op).filter(is_done).take(enough).count()
     }
 
-    /// Returns each node's reply. Once a quorum has answered, the others get one `node_timeout`.
+    /// Sends `op` to every node, and returns each node's reply. Once a quorum has answered, the remaining nodes have
+    /// one more `node_timeout` before they count as timed out.
     pub(crate) async fn read(&self, op: &AdminOp) -> Vec<NodeReply> {
         let mut replies: Vec<NodeReply> = vec![Err(FaultKind::Timeout.into()); self.names.len()];
         let mut pending = self.broadcast(op);
@@ -120,7 +123,8 @@ impl Broadcaster {
         replies
     }
 
-    /// Returns a fault for each node that restarted recently, and so may have forgotten data.
+    /// Returns one entry per node: a fault if the node restarted recently and so may have lost data, and otherwise
+    /// `None`.
     pub(crate) async fn restart_faults(&self) -> Vec<Option<Fault>> {
         let (reply, statuses) = oneshot::channel();
         self.handle.send(Command::Nodes(reply));

@@ -18,21 +18,20 @@ use crate::proto::{NodeState, NodeStatus};
 
 /// A client of a set of nodes. Cheap to clone; all clones are one client.
 ///
-/// Making one does no I/O and needs no runtime: it can be built while every node is down, kept in a
+/// Creating a client does no I/O and needs no runtime: it can be built while every node is down, kept in a
 /// `static`, and used from one runtime after another. The first acquisition starts the client's own
 /// thread, which keeps one connection to each node and holds the leases. The thread ends when the
 /// last clone, the last [`Lock`] and the last guard are gone.
 ///
 /// Call [`Client::close`] before the program ends: it waits until the nodes have confirmed all releases.
-/// Without it, the program waits up to 500 ms for releases to be sent when the last clone is dropped,
-/// and on Linux with glibc also when the main thread exits after dropping a guard. In other cases,
-/// such as a `static` client whose guards another thread drops, the last locks may stay until they expire.
+/// Without that call, the program waits up to 500 ms for releases to be sent when the last clone is dropped. On Linux
+/// with glibc it also waits when the main thread exits after dropping a guard. In other cases, such as a `static`
+/// client whose guards another thread drops, the last locks may stay until they expire.
 ///
 /// After a `fork`, the child starts its own thread at its first acquisition, and the parent keeps
-/// its locks. Guards that the child inherits are useless there and never see a release. As in any
-/// Rust program, a child that is forked while a thread starts or ends may be unable to start
-/// threads. The client starts some when it connects, so fork before the first acquisition if you
-/// can.
+/// its locks. Guards that the child inherits do not work there, and never see a release. As in any Rust program, a
+/// child that is forked while a thread starts or ends may be unable to start threads. The client starts threads when it
+/// connects, so fork before the first acquisition if you can.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -55,8 +54,8 @@ impl Client {
     /// A client of the nodes at `urls`, with default settings. For a single string, use [`Client::open_url`].
     ///
     /// # Errors
-    /// A URL is invalid, the list is empty, or a node is listed twice. Nothing is sent, so a node
-    /// that is down is no error.
+    /// A URL is invalid, the list is empty, or a node is listed twice. Nothing is sent, so the call succeeds even if
+    /// nodes are down.
     ///
     /// ```
     /// use quorumlock::Client;
@@ -70,7 +69,7 @@ impl Client {
         Client::with_config(Config::new(urls))
     }
 
-    /// As [`Client::open`], for one string: a single URL, or a list as `QUORUMLOCK_NODES` has it.
+    /// Like [`Client::open`], but takes one string: a single URL, or a list in the format of `QUORUMLOCK_NODES`.
     ///
     /// # Errors
     /// As for [`Client::open`].
@@ -121,7 +120,7 @@ impl Client {
         &self.core
     }
 
-    /// The lock on `resource`: 1 byte to 64 KiB, text or not. Does no I/O.
+    /// Returns the lock on `resource`, a name of 1 byte to 64 KiB that need not be text. Does no I/O.
     ///
     /// Names are compared byte by byte, so case and Unicode normalization matter.
     ///
@@ -136,21 +135,20 @@ impl Client {
         Lock::new(Arc::clone(&self.core), resource.as_ref())
     }
 
-    /// The locks on all of `resources`, as one: the caller holds them all, or none. Does no I/O.
+    /// Returns a lock on all of `resources` together: the caller holds them all, or none. Does no I/O.
     ///
-    /// The [`Guard`](crate::Guard) has one fencing token for all resources. It holds while each of
-    /// the locks is held: when one is lost, the others are released at once. Two callers who name
-    /// the same resources in different orders never deadlock.
+    /// The [`Guard`](crate::Guard) has one fencing token for all resources. The set counts as held while every lock in
+    /// it is held: when one is lost, the others are released at once. Two callers who name the same resources in
+    /// different orders never deadlock.
     ///
-    /// While it waits for one resource, it holds those whose names sort before it, which blocks
-    /// other callers. Where many callers want overlapping sets all the time, let them lock one
-    /// common name instead.
+    /// While a caller waits for one resource, it holds the resources whose names sort earlier, which blocks other
+    /// callers. If many callers constantly want overlapping sets, let them lock one common name instead.
     ///
-    /// An empty list, or a resource that is named twice, is an error of [`Lock::acquire`].
+    /// If the list is empty or names a resource twice, [`Lock::acquire`] returns an error.
     ///
     /// # Round trips
-    /// One if all locks are free, occasionally two. If one is held: the round trips to acquire that lock, and one or
-    /// two for the rest.
+    /// One if all locks are free, occasionally two. If one lock is held: the round trips to acquire that lock, and one
+    /// or two for the remaining locks.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -174,19 +172,19 @@ impl Client {
 
     /// A semaphore: at most `permits` callers hold it at a time, in all processes together. Does no I/O.
     ///
-    /// A permit is an ordinary lock. Those of `semaphore("uploads", 3)` are `uploads/0`, `uploads/1` and
-    /// `uploads/2`, and [`Guard::resource`](crate::Guard::resource) says which one a guard holds. So
-    /// [`Client::status`] and [`Client::list`] show them. Callers that disagree on the number of permits still share
-    /// the permits that they have in common.
+    /// A permit is an ordinary lock, so [`Client::status`] and [`Client::list`] show it. The permits of
+    /// `semaphore("uploads", 3)` are `uploads/0`, `uploads/1` and `uploads/2`, and
+    /// [`Guard::resource`](crate::Guard::resource) returns the one that a guard holds. Callers that disagree on the
+    /// number of permits still share the permits that they have in common.
     ///
-    /// Fencing tokens grow from holder to holder of one permit. Those of two permits say nothing about each
-    /// other.
+    /// Fencing tokens grow from holder to holder of one permit. Tokens of different permits have no meaningful order.
     ///
-    /// There are 1 to 1,000 permits; another number is an error of [`Lock::acquire`]. To limit how often
-    /// something happens, rather than how many do it at a time, a rate limiter does better.
+    /// `permits` must be 1 to 1,000; otherwise [`Lock::acquire`] returns an error. To limit how often something
+    /// happens, rather than how many callers do it at a time, use a rate limiter.
     ///
     /// # Round trips
-    /// One or two while half of the permits are free, more when few are. While none is free, nothing is sent.
+    /// One or two while at least half of the permits are free, and more when few are. A caller that waits for a permit
+    /// does not poll.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -210,11 +208,12 @@ impl Client {
     /// process. The new guard holds it for a full TTL, and extends it.
     ///
     /// # Errors
-    /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum
-    /// answered; the ticket stays valid then. Two clients can attach the same ticket; then both
-    /// guards hold the same lease, and the release of either ends it. A client that holds the lease
-    /// already gets [`AttachError::Lost`]. [`AttachError::Other`] with [`AcquireError::Rejected`] if the
-    /// ticket's fencing token is not the one that its lease had at `detach`.
+    /// [`AttachError::Lost`] if the lease has ended, or if this client already holds it. [`AttachError::Unavailable`]
+    /// if no quorum answered; the ticket stays valid then. [`AttachError::Other`] with [`AcquireError::Rejected`] if
+    /// the ticket's fencing token differs from the token that the lease had at `detach`.
+    ///
+    /// It is not an error if two clients attach the same ticket. Both guards then hold the same lease, and the release
+    /// of either guard ends the lease.
     ///
     /// [`AcquireError::Rejected`]: crate::AcquireError::Rejected
     ///
@@ -222,8 +221,8 @@ impl Client {
     /// Dropping the future leaves the lease with the ticket's owner.
     ///
     /// # Round trips
-    /// Two on Redis: a read of the token that `detach` stored, and an extension that restores nothing.
-    /// If no token is stored, the fencing register is read along with the extension.
+    /// Two on Redis: a read of the fencing token that `detach` stored, and an extension that does not restore missing
+    /// keys. If no token is stored, the extension also reads the fencing register, which has the highest token granted.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -248,18 +247,18 @@ impl Client {
         Ok(lock.adopt(&secret).await?)
     }
 
-    /// What the client knows of its nodes, in the order of the configuration: whether each is
-    /// connected, hangs, or waits for its vote, since when and why.
+    /// Returns the last known state of each node, in the order of the configuration: whether the node is connected,
+    /// hangs, or waits for its vote after a restart, and since when and why.
     ///
     /// It sends no request, so the answer may be stale: an idle client may report a hung node as
-    /// ready. Before its first lock, and after `close`, a client has [`NodeState::Idle`] nodes. To
-    /// ask the nodes themselves, see [`Client::ready`] and [`Client::check`].
+    /// ready. Before the client's first lock, and after `close`, all nodes are [`NodeState::Idle`]. To query the nodes
+    /// themselves, see [`Client::ready`] and [`Client::check`].
     ///
     /// # Cancel safety
-    /// Nothing is left behind.
+    /// Dropping the future has no effect.
     ///
     /// # Round trips
-    /// None; one to the client's own thread.
+    /// None. The call only queries the client's own thread.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -291,7 +290,7 @@ impl Client {
         self.core.source().names.iter().map(idle).collect()
     }
 
-    /// Closes the client: releases what its guards hold, lets acquisitions that wait fail with
+    /// Closes the client: releases the locks that its guards hold, makes waiting acquisitions fail with
     /// [`AcquireError::Closed`](crate::AcquireError::Closed), and waits for the nodes to confirm.
     /// The guards report [`Loss::Closed`](crate::Loss::Closed).
     ///

@@ -1,4 +1,4 @@
-//! What all clones of a client share: the settings, and the engine once it runs.
+//! The state that all clones of a client share: the settings, and the engine once it runs.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -19,10 +19,10 @@ use crate::net::dial::Endpoint;
 use crate::proto::{OwnerToken, key};
 use crate::store::redis::{Keyspace, Listed};
 
-/// Starts the engine of a client: on a thread, or in a simulation that runs it itself.
+/// A function that starts a client's engine: on a new thread, or inside a simulation that drives the engine.
 pub(crate) type Start = dyn Fn(Setup) -> io::Result<Handle> + Send + Sync;
 
-/// The client's nodes and clock: real ones, or those of a test.
+/// The client's nodes and clock, which are either real or provided by a test.
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(crate) clock: Clock,
@@ -63,26 +63,27 @@ impl Source {
     }
 }
 
-/// The shared part of a client.
+/// The state that all clones of one `Client` share.
 pub(crate) struct Core {
     settings: Arc<Settings>,
     source: Source,
     engines: [EngineSlot; GENERATIONS],
     closed: AtomicBool,
     seeds: AtomicU64,
-    /// The terms of locks without overrides, validated once.
+    /// The validated lock settings (TTL, extension, retry) for locks that override none of the client's settings.
     terms: Result<Arc<Terms>, ConfigError>,
 }
 
-/// The engine of one process. A forked child may inherit the parent's slot permanently locked, so
-/// it takes another slot.
+/// The engine of one process. Each process has its own slot, because a forked child inherits the parent's slot with its
+/// locks permanently held if another thread held them during the fork.
 #[derive(Default)]
 struct EngineSlot {
     /// The id of the owning process, or zero while the slot is unused.
     process: AtomicU32,
-    /// Only callers who find no engine take the write lock. The others do not wait for each other.
+    /// The handle of the running engine. A caller takes the write lock only to start an engine, so callers do not block
+    /// each other once it runs.
     engine: RwLock<Option<Handle>>,
-    /// See [`Core::shared`].
+    /// The values that this process's callers share by key: see [`Core::shared`].
     shared: Mutex<SharedValues>,
 }
 
@@ -91,11 +92,11 @@ type SharedValues = HashMap<Arc<[u8]>, Weak<dyn Any + Send + Sync>>;
 /// How many generations of forked processes get their own slot.
 const GENERATIONS: usize = 8;
 
-/// Connecting may always take this long, however short `node_timeout` is.
+/// The lower bound of the connect timeout, however short `node_timeout` is.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After an outage etcd and ZooKeeper keep each lock for its whole TTL again. So releases stay
-/// pending for this much longer there.
+/// After an outage, etcd and ZooKeeper restart the TTL of each lock, so a lock can outlive its expected expiry. On the
+/// stores other than Redis, an unconfirmed release is therefore retried for this long after the lease has ended.
 const MAX_STORE_OUTAGE: Duration = Duration::from_secs(600);
 
 impl Core {
@@ -124,13 +125,13 @@ impl Core {
         self.seeds.fetch_add(1, Relaxed)
     }
 
-    /// The terms of every lock that has no settings of its own.
+    /// The validated lock settings for locks that override none of the client's settings.
     pub(crate) fn terms(&self) -> Result<Arc<Terms>, ConfigError> {
         self.terms.clone()
     }
 
-    /// The engine, started if this process has none yet: at the first lock, after a fork, and if
-    /// its thread has died.
+    /// Returns the engine, and starts one if none is running in this process. That is the case at the first lock, after
+    /// a fork, and after the engine's thread has died.
     pub(crate) fn engine(&self) -> Result<Handle, AcquireError> {
         if self.is_closed() {
             return Err(AcquireError::Closed);
@@ -166,7 +167,7 @@ impl Core {
         };
         let (reply, outcome) = oneshot::channel();
         handle.send(Command::Close(reply));
-        // An engine that ends without an answer had nothing left to do.
+        // If the engine ends without replying, it had no releases left to confirm.
         outcome.await.unwrap_or(0)
     }
 
@@ -174,8 +175,8 @@ impl Core {
         self.closed.load(SeqCst)
     }
 
-    /// Returns the value that this process's callers share under `key`, and creates it if none of
-    /// them has it any more.
+    /// Returns the value that this process's callers share under `key`. The table keeps only weak references, so
+    /// `create` is called if no caller holds the value at present.
     pub(crate) fn shared<T: Any + Send + Sync, E>(
         &self,
         key: &Arc<[u8]>,
@@ -186,7 +187,7 @@ impl Core {
         if let Some(value) = values.get(key).and_then(|it| it.upgrade()?.downcast().ok()) {
             return Ok(value);
         }
-        // Pruning only before the table grows keeps the cost constant on average.
+        // Remove dead entries only when the table is full, so that an insertion takes amortized constant time.
         if values.len() == values.capacity() {
             values.retain(|_, value| value.strong_count() > 0);
             let live = values.len();
@@ -207,7 +208,8 @@ impl Core {
             let taken = slot.process.compare_exchange(0, process, SeqCst, SeqCst);
             taken.is_ok() || taken == Err(process)
         };
-        // Later generations share the last slot, which only risks the inherited lock.
+        // If all slots are taken, this process shares the last one with an ancestor. The only risk is that it has
+        // inherited that slot in a locked state.
         let slot = self.engines.iter().find(is_ours);
         slot.unwrap_or(&self.engines[GENERATIONS - 1])
     }
@@ -272,8 +274,9 @@ impl Core {
     }
 }
 
-/// Owner tokens come from the operating system, because a generator in user space would repeat them on both sides of a
-/// fork, and in clones of a VM snapshot. Jitter uses a fast user-space generator.
+/// The engine's sources of randomness. Owner tokens come from the operating system, because a user-space generator
+/// would produce the same tokens on both sides of a fork, and in clones of a VM snapshot. Jitter uses a fast user-space
+/// generator.
 fn random() -> Random {
     use rand::{RngExt, SeedableRng};
     let seed = getrandom::u64().unwrap_or(0x9e37_79b9_7f4a_7c15);
@@ -288,7 +291,7 @@ fn random() -> Random {
     }
 }
 
-/// The terms of a lock: its own where it has some, else those of its client.
+/// Validates the settings of one lock. Each override that is `None` falls back to the client's setting.
 pub(crate) fn terms(
     settings: &Settings,
     ttl: Option<Duration>,
@@ -306,7 +309,8 @@ pub(crate) fn terms(
     }))
 }
 
-/// The nodes at fixed TCP addresses, for the advice to write them as one Sentinel or cluster URL.
+/// Lists the Redis nodes that have fixed TCP addresses. Error messages use the list to suggest a single Sentinel or
+/// cluster URL in their place.
 fn listed(peers: &[Peer]) -> Listed {
     let (mut hosts, mut tls) = (Vec::new(), false);
     for peer in peers {
@@ -343,7 +347,8 @@ mod tests {
         });
     }
 
-    /// A child inherits this state if another thread was starting the engine during the fork.
+    /// Simulates a fork while another thread was starting the engine: the first slot belongs to another process and
+    /// stays locked. The client must still be able to start an engine.
     #[test]
     fn mutex_left_locked_by_a_fork_does_not_block() {
         let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();

@@ -1,4 +1,4 @@
-//! The readiness probe: whether a quorum of nodes answers and has a vote.
+//! The readiness probe: checks that a quorum of nodes answers and has a vote, which means that their grants count.
 
 use std::fmt;
 use std::pin::pin;
@@ -14,8 +14,9 @@ use crate::proto::record::done_key;
 use crate::proto::{AdminOp, Fault, FaultKind, NodeState, NodeStatus, key};
 
 impl Client {
-    /// Whether this client can take locks now: a quorum of nodes answers and has a vote. It connects if it
-    /// must, and takes no lock. Use it for a readiness probe; to diagnose a set-up, use [`Client::check`].
+    /// Checks whether this client can take locks now: a quorum of nodes must answer and have a vote (a node that has
+    /// just restarted has none). The call connects if necessary, and takes no lock. Use it for a readiness probe; to
+    /// diagnose a set-up, use [`Client::check`].
     ///
     /// A server that answers reads but refuses writes, because it is out of memory for example, is
     /// noticed only after it has refused a lock.
@@ -25,7 +26,7 @@ impl Client {
     /// [`ReadyError::Other`] if the client is closed or cannot start its thread.
     ///
     /// # Cancel safety
-    /// Nothing is left behind.
+    /// Dropping the future leaves no lock or key to clean up.
     ///
     /// # Round trips
     /// One read on each node, and only a quorum is awaited. Without a quorum it takes about one
@@ -51,14 +52,15 @@ impl Client {
         nodes.handle.send(Command::Prepare);
         let needed = nodes.quorum().needed();
         let has_quorum = |states: &[NodeStatus]| voters(states) >= needed;
-        // No lock has the empty name, so these keys do not exist.
+        // No lock has the empty name, so the probe can use keys derived from that name without touching a real lock.
         let unused = key::lock_key(&self.core().settings().prefix, b"");
 
         let mut results: Vec<Result<(), Fault>> =
             vec![Err(FaultKind::Timeout.into()); nodes.names.len()];
         let mut replies = nodes.broadcast(&AdminOp::ReadRecord(done_key(&unused)));
         'waiting: loop {
-            // A connection has its own time limit, so `node_timeout` starts again until it is made.
+            // Connecting has its own time limit. So while a node is still connecting, the `node_timeout` of the probe
+            // is restarted each time it expires.
             let is_connecting =
                 |node: &NodeStatus| matches!(node.state, NodeState::Connecting { .. });
             let was_connecting = self.nodes().await.iter().any(is_connecting);
@@ -76,8 +78,9 @@ impl Client {
             }
         }
 
-        // The engine remembers a refused write until a write succeeds, and a service that is not ready
-        // may never try one. The dry run of `check` clears that state.
+        // The engine marks a node that refused a write as failing until a later write succeeds. A service that is not
+        // ready may never attempt a write, and would then stay not ready. So send those nodes the dry run of a lock's
+        // writes that `check` uses, which clears the mark if it succeeds.
         let inspect = AdminOp::Inspect([&unused[..], b":check"].concat());
         let states = self.nodes().await.into_iter().enumerate();
         let refusing =
@@ -93,7 +96,8 @@ impl Client {
         }
     }
 
-    /// The states of the nodes, corrected for those that look ready but have not answered the probe.
+    /// Returns the engine's state of each node. A node that the engine considers ready is reported as failing if its
+    /// entry in `results` is a fault.
     async fn observed(&self, results: &[Result<(), Fault>]) -> Vec<NodeStatus> {
         let mut nodes = self.nodes().await;
         for (node, result) in nodes.iter_mut().zip(results) {
@@ -118,7 +122,7 @@ fn voters(nodes: &[NodeStatus]) -> usize {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadyError {
-    /// Too few nodes answer and have a vote.
+    /// Fewer than a quorum of nodes are both reachable and allowed to vote.
     #[error("{} of {} nodes can grant a lock, and a quorum is {needed}{}", voters(nodes), nodes.len(), Failing(nodes))]
     #[non_exhaustive]
     NoQuorum {
@@ -132,7 +136,7 @@ pub enum ReadyError {
     Other(#[from] AcquireError),
 }
 
-/// Lists the nodes without a vote.
+/// Displays the nodes whose grants do not count at present, each with its state.
 struct Failing<'a>(&'a [NodeStatus]);
 
 impl fmt::Display for Failing<'_> {

@@ -11,12 +11,12 @@ use crate::quorum::FencingToken;
 
 /// A lease that was detached from its guard, for example to keep a seat reserved while its buyer pays.
 ///
-/// It is text ([`LeaseTicket::reveal`], [`FromStr`], and `serde` with that feature), so that it can
-/// travel in a session, a message or a row. **It is a secret**: its owner can hold, extend and
-/// release the lock. Its `Debug` shows neither owner nor end.
+/// A ticket converts to and from text ([`LeaseTicket::reveal`], [`FromStr`], and `serde` with that feature), so that it
+/// can be stored in a session, a message or a row. **It is a secret**: anyone who has it can hold, extend and release
+/// the lock. Its `Debug` output shows none of its contents.
 ///
-/// The ticket proves ownership of the lease, but does not contain its expiry. That depends on the last extension, and
-/// [`Client::attach`](crate::Client::attach) checks it with the nodes.
+/// The ticket proves ownership of the lease, but does not contain its expiry. The expiry depends on the last extension,
+/// and [`Client::attach`](crate::Client::attach) checks it with the nodes.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -101,9 +101,10 @@ fn read(text: &str) -> Option<LeaseTicket> {
         let hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         u8::from_str_radix(digits, 16).ok().filter(|_| hex)
     };
-    // The placeholder in the key of every shared lock does not prove ownership.
+    // Reject the placeholder owner that the key of every shared lock contains. It is public, so it does not prove
+    // ownership.
     let owner = OwnerToken::parse(owner.as_bytes()).filter(|it| !it.is(&OwnerToken::SHARED))?;
-    // Fencing registers store only tokens below 2^53.
+    // The nodes store only fencing tokens below 2^53, so a larger one cannot have been granted.
     let fence = fence.parse().ok().filter(|fence| *fence < 1 << 53)?;
     Some(LeaseTicket {
         resource: resource

@@ -1,11 +1,12 @@
-//! Binds a ticket's fencing token to its lease, by a record on the nodes.
+//! Stores the fencing token of a detached lease on the nodes, so that a ticket with an altered token is refused.
 //!
-//! The token is plain text in the ticket, and the text has no room for a checksum that released clients would
-//! accept. Nor do the nodes know a holder's token: a register is shared by many locks, and counts whole blocks
-//! (P9). So `detach` stores the token beside the lock, and `attach` compares the two.
+//! The token is plain text in the ticket. A checksum cannot be added, because published versions of the client would
+//! refuse the longer format. The nodes do not otherwise know a holder's exact token: a fencing register is shared by
+//! many locks, and stores only the end of each block of 128 tokens (P9). So `detach` stores the token in a record
+//! beside the lock, and `attach` compares the ticket with that record.
 //!
-//! A ticket has no record if version 0.1.0 issued it, or if the nodes did not answer `detach`. Then only the
-//! engine's check against the register applies.
+//! A ticket has no record if version 0.1.0 issued it, or if the nodes did not answer `detach`. In that case the engine
+//! checks only that the token is not above the fencing register.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,15 +24,17 @@ use crate::proto::record::{Record, RecordWrite, ticket_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, OwnerToken};
 use crate::quorum::FencingToken;
 
-/// Whether a node has a record that confirms the token. One that contradicts it is a fault.
+/// One node's result: `Ok(true)` if its record confirms the ticket's token, and `Ok(false)` if it has no record for
+/// this owner. A record with a different token is an `Err`, as is a failed read.
 type Verdict = Result<bool, Fault>;
 
 /// The keys of the ticket's lock and of its record.
 fn keys(core: &Core, ticket: &LeaseTicket) -> (Vec<u8>, Vec<u8>) {
     let settings = core.settings();
     let lock = lock_key(&settings.prefix, &ticket.resource);
-    // On Redis a lock can have many readers, each with a ticket. The other stores have one holder, and
-    // PostgreSQL would keep a row for each key.
+    // On Redis a lock can have many readers, each with a ticket, so the record's key includes the owner. The other
+    // stores allow only one holder, so they use one key per lock. A key per owner would leave a row behind for each
+    // ticket on PostgreSQL.
     let owner = Some(&ticket.secret.owner).filter(|_| !settings.is_store());
     let record = ticket_key(&lock, owner);
     (lock, record)
@@ -49,7 +52,8 @@ pub(super) async fn store(core: &Core, ticket: &LeaseTicket) {
     let (lock, key) = keys(core, ticket);
     let write = AdminOp::WriteRecord(Arc::new(RecordWrite {
         lock: lock.into(),
-        // The key of a shared lock has a placeholder instead of its owners.
+        // A node accepts the write only if the lock's key has this value. The key of a shared lock contains a
+        // placeholder instead of an owner token.
         owner: match owner.is_shared() {
             true => OwnerToken::SHARED,
             false => owner,
@@ -59,15 +63,15 @@ pub(super) async fn store(core: &Core, ticket: &LeaseTicket) {
             version: (token.into(), 0),
             text: owner.text(),
         },
-        // A lease that nobody extends ends within `max_ttl`.
+        // A detached lease expires within `max_ttl` unless it is extended, so the record outlasts it.
         lasts: Some(core.settings().max_ttl.saturating_mul(2)),
     }));
     let written = pin!(nodes.write(&write, nodes.quorum().needed()));
     select(written, pin!(nodes.sleep(nodes.node_timeout))).await;
 }
 
-/// Compares the ticket's token with the record on a quorum of nodes, which overlaps the one that stored it.
-/// Returns `false` if there is no record.
+/// Compares the ticket's token with the record on a quorum of nodes. That quorum overlaps the quorum that stored the
+/// record. Returns `true` if a record confirms the token, and `false` if there is no record.
 ///
 /// # Errors
 /// [`AcquireError::Rejected`] if the tokens differ, or if the nodes refuse this client.
@@ -84,7 +88,7 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
         let faults = votes.iter().flatten().filter_map(|it| it.clone().err());
         faults.collect::<Vec<_>>()
     };
-    // A proxy may have dropped an idle connection.
+    // Read once more if a request failed on an idle connection, which a proxy may have dropped.
     if faults(&votes).iter().any(Fault::is_after_idle) {
         votes = read_quorum(&nodes, &read, &ticket.secret).await;
     }
@@ -116,7 +120,8 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
     })
 }
 
-/// Reads until a quorum has no objection, or all have answered. A node that was not waited for has `None`.
+/// Reads the record until a quorum has answered without a fault or a contradicting token, or until all nodes have
+/// answered. Nodes that have not answered by then are `None` in the result.
 async fn read_quorum(nodes: &Broadcaster, read: &AdminOp, secret: &Secret) -> Vec<Option<Verdict>> {
     let mut votes = vec![None; nodes.names.len()];
     let mut replies = nodes.broadcast(read);
@@ -137,7 +142,9 @@ fn judge(reply: NodeReply, secret: &Secret) -> Verdict {
         return Ok(false);
     };
     let stored = FencingToken::from_u64(record.version.0);
-    // A downgrade keeps the owner and rounds the token up (P21). The record may be from before or after it.
+    // A downgrade keeps the owner token, and rounds the fencing token up to the shared token of the same grant (P21).
+    // The ticket and the record may be from different sides of a downgrade, so round up whichever token is still
+    // exclusive.
     let matches = match (secret.owner.is_shared(), stored.is_shared()) {
         (true, false) => secret.token == stored.shared(),
         (false, true) => secret.token.shared() == stored,

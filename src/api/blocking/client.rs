@@ -78,8 +78,8 @@ impl Client {
         client::Client::with_config(config).map(Client::from)
     }
 
-    /// A client of `nodes` nodes in memory: [`Client::in_memory`](crate::Client::in_memory). Needs
-    /// the feature `test-util`.
+    /// Creates a client of `nodes` in-memory nodes: see [`Client::in_memory`](crate::Client::in_memory). Needs the
+    /// feature `test-util`.
     ///
     /// ```
     /// use quorumlock::blocking::Client;
@@ -92,7 +92,7 @@ impl Client {
         client::Client::in_memory(nodes).into()
     }
 
-    /// The lock on `resource`: 1 byte to 64 KiB, text or not. Does no I/O.
+    /// Returns the lock on `resource`, a name of 1 byte to 64 KiB that need not be text. Does no I/O.
     ///
     /// ```
     /// use quorumlock::blocking::Client;
@@ -105,7 +105,7 @@ impl Client {
         self.client.lock(resource).into()
     }
 
-    /// The locks on all of `resources`, as one: [`Client::lock_all`](crate::Client::lock_all). Does no I/O.
+    /// Returns a lock on all of `resources` together: see [`Client::lock_all`](crate::Client::lock_all). Does no I/O.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -137,8 +137,8 @@ impl Client {
         self.client.semaphore(name, permits).into()
     }
 
-    /// Takes over a lease that [`Guard::detach`] detached, in this or another process. Blocks for
-    /// one round trip, or `node_timeout`.
+    /// Takes over a lease that [`Guard::detach`] detached, in this or another process. Blocks until a quorum has
+    /// answered, which takes two round trips on Redis.
     ///
     /// # Errors
     /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum
@@ -164,7 +164,7 @@ impl Client {
     /// Whether this client can take locks now: [`Client::ready`](crate::Client::ready).
     ///
     /// # Errors
-    /// Too few nodes answer and have a vote, or the client is closed.
+    /// Fewer than a quorum of nodes are both reachable and allowed to vote, or the client is closed.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")]
@@ -174,7 +174,7 @@ impl Client {
         wait(self.client.ready())
     }
 
-    /// Closes the client: releases what its guards hold, makes calls that wait on other threads
+    /// Closes the client: releases the locks that its guards hold, makes calls that wait on other threads
     /// fail with [`AcquireError::Closed`](crate::AcquireError::Closed), and blocks until the nodes
     /// have confirmed. See [`Client::close`](crate::Client::close) for the time limit.
     ///

@@ -11,10 +11,9 @@ use crate::quorum::FencingToken;
 
 /// A held lock: [`quorumlock::Guard`](crate::Guard) with calls that block.
 ///
-/// It extends itself on the client's thread, whatever the owning thread does. Dropping it starts
-/// the release, and [`Guard::release`] also waits for the result. A drop blocks only if the client
-/// and all its locks are already dropped: the last guard then waits up to half a second for the
-/// release to be sent.
+/// The client's thread extends the lock, regardless of what the guard's own thread does. Dropping the guard starts the
+/// release, and [`Guard::release`] also waits for the result. A drop blocks only if the `Client` and all its `Lock`
+/// values are already dropped: the last guard then waits up to half a second for the release to be sent.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -56,7 +55,7 @@ impl Guard {
         wait(self.guard.keep_at_least(minimum))
     }
 
-    /// What is left of that time: [`Guard::minimum_left`](crate::Guard::minimum_left).
+    /// The remaining minimum hold time: see [`Guard::minimum_left`](crate::Guard::minimum_left).
     #[must_use]
     pub fn minimum_left(&self) -> Duration {
         self.guard.minimum_left()
@@ -119,7 +118,7 @@ impl Guard {
         self.guard.is_held()
     }
 
-    /// The remaining validity, unless it is extended: zero once it is lost. Does no I/O.
+    /// The time left unless the lock is extended, or zero once the lock is lost. Does no I/O.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -136,7 +135,7 @@ impl Guard {
         self.guard.remaining()
     }
 
-    /// Why the lock is lost, if it is. Does no I/O and does not block.
+    /// Why the lock was lost, or `None` while it is held. Does no I/O and does not block.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -171,7 +170,8 @@ impl Guard {
         wait_for(self.guard.lost(), limit)
     }
 
-    /// A view of this hold that can be cloned and given to other threads. It holds nothing.
+    /// Returns a read-only view of this hold, which can be cloned and passed to other threads. The view does not keep
+    /// the lock held.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -187,11 +187,11 @@ impl Guard {
         self.guard.held()
     }
 
-    /// Asks the nodes for a full TTL from now, and blocks until a quorum has agreed. Not needed
-    /// while the guard extends itself.
+    /// Extends the lock to a full TTL from now, and blocks until a quorum has confirmed it. Not needed while the guard
+    /// extends the lock automatically.
     ///
     /// # Errors
-    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline stands.
+    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline still applies.
     /// [`ExtendError::Lost`] if the lock is no longer held.
     ///
     /// # Round trips
@@ -209,7 +209,7 @@ impl Guard {
         wait(self.guard.extend())
     }
 
-    /// [`Guard::extend`] with another TTL. Never shortens.
+    /// Like [`Guard::extend`], but with the given TTL. The lease is never shortened.
     ///
     /// # Errors
     /// As for [`Guard::extend`], and [`ExtendError::Invalid`] for a TTL that cannot be used.
@@ -230,7 +230,7 @@ impl Guard {
         wait(self.guard.extend_to(ttl))
     }
 
-    /// Shares the lock from now on, without a gap: [`Guard::downgrade`](crate::Guard::downgrade).
+    /// Turns an exclusive lock into a shared one atomically: see [`Guard::downgrade`](crate::Guard::downgrade).
     ///
     /// # Errors
     /// As for the async call: [`ExtendError::Unconfirmed`], [`ExtendError::Lost`], [`ExtendError::Invalid`].
@@ -252,8 +252,8 @@ impl Guard {
     }
 
     /// Gives up the guard without releasing the lock. The lock stays held for [`Guard::remaining`],
-    /// and the ticket's owner can take it over with [`Client::attach`](super::Client::attach). Asks
-    /// no node.
+    /// and the ticket's owner can take it over with [`Client::attach`](super::Client::attach). Blocks for up to
+    /// `node_timeout` while the fencing token is stored on the nodes.
     ///
     /// # Errors
     /// As for [`Guard::detach`](crate::Guard::detach).
@@ -271,7 +271,7 @@ impl Guard {
     }
 
     /// Releases the lock on all nodes, and blocks until a quorum has confirmed it, or until so many
-    /// nodes have failed that none can. [`Guard::release`](crate::Guard::release) says what `Ok` means.
+    /// nodes have failed that no quorum is possible. [`Guard::release`](crate::Guard::release) says what `Ok` means.
     ///
     /// # Errors
     /// As for [`Guard::release`](crate::Guard::release): the lock was lost earlier, or the release was not confirmed in

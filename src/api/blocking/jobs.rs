@@ -45,8 +45,8 @@ impl Lock {
 
     /// Campaigns, and runs `work` on this thread in each term: [`Lock::lead`](crate::Lock::lead).
     ///
-    /// Nothing can stop a closure, so `work` must return when [`Held::is_held`] turns false. Its
-    /// result is then discarded, and the campaign starts again.
+    /// The library cannot interrupt a closure, so `work` must return when [`Held::is_held`] turns false. Its result is
+    /// then discarded, and the campaign starts again.
     ///
     /// # Errors
     /// As for [`Lock::lead`](crate::Lock::lead). [`Client::close`] on another thread ends a campaign.
@@ -67,7 +67,8 @@ impl Lock {
         wait(self.lock.wait_until_free())
     }
 
-    /// Returns a cached value that one caller computes: [`Lock::fill_once`](crate::Lock::fill_once).
+    /// Returns a cached value, which only one caller computes on a miss: see
+    /// [`Lock::fill_once`](crate::Lock::fill_once).
     ///
     /// # Errors
     /// As for the async call. A loss of the lock does not stop `fill`.
@@ -81,12 +82,12 @@ impl Lock {
 }
 
 impl Client {
-    /// The marks of jobs: [`Client::marks`](crate::Client::marks).
+    /// Lists the done marks, in which jobs record their last run: see [`Client::marks`](crate::Client::marks).
     pub fn marks(&self, prefix: impl AsRef<[u8]>) -> Marks {
         wait(self.as_async().marks(prefix))
     }
 
-    /// Deletes a job's mark: [`Client::forget_mark`](crate::Client::forget_mark).
+    /// Deletes a job's done mark, so that its next call runs: see [`Client::forget_mark`](crate::Client::forget_mark).
     ///
     /// # Errors
     /// As for the async call.
@@ -102,7 +103,7 @@ impl Client {
         wait(self.as_async().forget_expired_marks(prefix))
     }
 
-    /// Watches who leads under the lock on `resource`: [`Client::watch`](crate::Client::watch).
+    /// Watches which process is the leader for the lock on `resource`: see [`Client::watch`](crate::Client::watch).
     ///
     /// # Errors
     /// The name is invalid, the client is closed, or its thread cannot be started.
@@ -117,7 +118,7 @@ impl Client {
 pub struct Job(jobs::Job);
 
 impl Job {
-    /// Marks the tick before the work starts: [`Job::mark_first`](crate::Job::mark_first).
+    /// Marks the tick as done before the work starts: see [`Job::mark_first`](crate::Job::mark_first).
     pub fn mark_first(self) -> Self {
         Job(self.0.mark_first())
     }
@@ -144,7 +145,7 @@ impl Job {
         wait(self.0.run_or_skip(async |held| work(held)))
     }
 
-    /// Lets the store drop the mark: [`Job::expire_after`](crate::Job::expire_after).
+    /// Lets the store delete the job's done mark after `lifetime`: see [`Job::expire_after`](crate::Job::expire_after).
     pub fn expire_after(self, lifetime: Duration) -> Self {
         Job(self.0.expire_after(lifetime))
     }

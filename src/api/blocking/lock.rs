@@ -31,7 +31,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// All of several locks: [`Lock::all`](crate::Lock::all).
+    /// Combines several locks into a set that is held as a whole: see [`Lock::all`](crate::Lock::all).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -47,7 +47,7 @@ impl Lock {
         lock::Lock::all(locks.into_iter().map(|lock| lock.lock)).into()
     }
 
-    /// Any one of several locks: [`Lock::any`](crate::Lock::any).
+    /// Combines several locks into a pool, of which the caller gets any one: see [`Lock::any`](crate::Lock::any).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -62,7 +62,7 @@ impl Lock {
         lock::Lock::any(locks.into_iter().map(|lock| lock.lock)).into()
     }
 
-    /// How long the lease is good for without an extension: [`Lock::ttl`](crate::Lock::ttl).
+    /// Sets how long the lock lasts unless it is extended: see [`Lock::ttl`](crate::Lock::ttl).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -95,7 +95,7 @@ impl Lock {
         self.lock.wait(limit).into()
     }
 
-    /// [`Lock::acquire`] blocks until it has the lock, or the client is closed.
+    /// Makes [`Lock::acquire`] block until it has the lock, or until the client is closed.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -128,7 +128,7 @@ impl Lock {
         self.lock.auto_extend(yes).into()
     }
 
-    /// The longest time that the guard may hold: [`Lock::max_hold`](crate::Lock::max_hold).
+    /// Sets the longest time for which the guard may hold the lock: see [`Lock::max_hold`](crate::Lock::max_hold).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -173,12 +173,12 @@ impl Lock {
         self.lock.resource()
     }
 
-    /// The shortest warning that a failed extension gives before the end of validity:
+    /// The minimum time between a failed automatic extension and the end of the lock's validity: see
     /// [`Lock::notice`](crate::Lock::notice). Work that checks [`Held::is_held`] at shorter intervals can stop in time.
     /// Does no I/O.
     ///
     /// # Errors
-    /// A setting of this lock that cannot be used.
+    /// A setting of this lock is invalid.
     ///
     /// ```
     /// use std::time::Duration;
@@ -208,7 +208,7 @@ impl Lock {
     /// [`Guard::is_held`] before each step that matters.
     ///
     /// # Round trips
-    /// One when the lock is free; the rest is as for [`Lock::acquire`](crate::Lock::acquire).
+    /// One if the lock is free. For the other cases see [`Lock::acquire`](crate::Lock::acquire).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -224,7 +224,7 @@ impl Lock {
         wait(self.lock.acquire()).map(Guard::from)
     }
 
-    /// Like [`Lock::acquire`], but contention means that a holder was seen:
+    /// Like [`Lock::acquire`], but reports contention only if a quorum of nodes shows a holder: see
     /// [`Lock::acquire_unless_held`](crate::Lock::acquire_unless_held).
     ///
     /// # Errors
@@ -238,10 +238,10 @@ impl Lock {
         self.lock.wait_for_votes(limit).into()
     }
 
-    /// Makes one round, whatever the setting `wait`, and returns the guard if the lock was free.
+    /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
     ///
     /// # Errors
-    /// As for [`Lock::acquire`], within `node_timeout`.
+    /// The same errors as [`Lock::acquire`], returned within `node_timeout` once the client is connected.
     ///
     /// # Round trips
     /// As for [`Lock::acquire`].
@@ -261,15 +261,14 @@ impl Lock {
     }
 
     /// Acquires the lock, runs `work` under it on this thread, releases it, and returns what `work`
-    /// returned. A `work` that panics releases it, too.
+    /// returned. The lock is also released if `work` panics.
     ///
-    /// Nothing stops `work` when the lock is lost: it must ask [`Held::is_held`] before each step
-    /// that matters.
+    /// `work` is not interrupted when the lock is lost, so it must check [`Held::is_held`] before each step that
+    /// matters.
     ///
     /// # Errors
     /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
-    /// [`RunError::Lost`] if the lock was lost while the work ran, and what it returned is
-    /// discarded.
+    /// [`RunError::Lost`] if the lock was lost while the work ran; the result of the work is then discarded.
     ///
     /// # Round trips
     /// Those of [`Lock::acquire`], and one for the release.

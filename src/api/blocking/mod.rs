@@ -13,10 +13,9 @@
 //! # }
 //! ```
 //!
-//! This is a thin wrapper: settings, errors, guarantees and round trips are those of the calls of
-//! the same name outside this module. A client talks to its nodes on a thread of its own, so a
-//! caller needs no runtime; it sleeps until that thread has the answer. Guards extend themselves
-//! meanwhile, as everywhere, however long the caller is busy.
+//! This is a thin wrapper: settings, errors, guarantees and round trips are the same as for the async calls of the same
+//! name. A client talks to its nodes on a thread of its own, so a caller needs no runtime; the caller sleeps until that
+//! thread has the answer. The same thread extends held locks, however long the caller is busy.
 //!
 //! Three things are different:
 //!
@@ -50,7 +49,7 @@ mod jobs;
 mod lock;
 mod wait;
 
-// The first release had a type of its own here.
+// Kept for compatibility: the first published version had a separate `blocking::Held` type.
 #[doc(hidden)]
 pub use crate::Held;
 pub use client::Client;

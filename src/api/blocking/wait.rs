@@ -72,7 +72,8 @@ pub fn wait_for<F: Future>(future: F, limit: Duration) -> Option<F::Output> {
 
 /// The waker of a blocked thread.
 ///
-/// The flag is authoritative, because the future itself may consume the thread's unpark token.
+/// The `woken` flag records each wake-up. `unpark` alone is not enough, because the future may itself park the thread
+/// while it is polled, and so consume the unpark token.
 ///
 /// Futures are polled `unconstrained`. Inside a tokio task, repeated blocking calls would otherwise exhaust the task's
 /// cooperative budget, which is refilled only when the task yields.
