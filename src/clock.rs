@@ -2,9 +2,9 @@
 //!
 //! On Linux and Android it is `CLOCK_BOOTTIME`, which keeps counting during a system suspend. A lease expires on the
 //! nodes while a laptop is suspended, so a clock that stops meanwhile (`std::time::Instant`, `tokio::time::Instant`)
-//! would still report the lock as held. Other systems use `std::time::Instant`. On Windows it counts a suspend. On
-//! macOS it does not, so only fencing protects the resource after one. No local clock counts the time during which a
-//! virtual machine is paused.
+//! would still report the lock as held. Other systems use `std::time::Instant`, which keeps counting during a suspend
+//! on Windows, but not on macOS. So after a Mac has slept, only fencing tokens protect the resource. No local clock
+//! counts the time during which a virtual machine is paused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,13 +74,13 @@ pub(crate) enum Clock {
 pub(crate) struct TokioClock {
     runtime: tokio::runtime::Handle,
     origin: tokio::time::Instant,
-    /// The reading at `origin`.
+    /// The time that this clock reports when tokio's clock is at `origin`.
     start: Instant,
 }
 
 #[cfg(feature = "test-util")]
 impl TokioClock {
-    /// The clock of the current runtime, which reads `start` now. Panics outside a runtime.
+    /// Wraps the clock of the current runtime, and starts counting at `start`. Panics outside a runtime.
     #[track_caller]
     pub(crate) fn current(start: Instant) -> Self {
         TokioClock {
@@ -167,7 +167,7 @@ fn boot_nanos() -> u64 {
     use once_cell::race::OnceBox;
     static ORIGIN: OnceBox<std::time::Instant> = OnceBox::new();
     let origin = ORIGIN.get_or_init(|| Box::new(std::time::Instant::now()));
-    // Start at one second, so that `Instant::before` does not saturate at the first reading.
+    // Start at one second, so that `Instant::before` does not saturate at zero right after the first reading.
     nanos(origin.elapsed() + Duration::from_secs(1))
 }
 

@@ -4,10 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A map keyed by internal counters, which are sequential, or by owner tokens, which are random. An attacker cannot
-/// make either collide, so the hash only needs to be fast. **Do not use it for resource names**, which callers choose.
+/// make either kind of key collide, so the hash only needs to be fast. **Do not use this map for resource names**,
+/// which callers choose.
 pub(crate) type FastMap<K, V> = HashMap<K, V, BuildHasherDefault<Mixer>>;
 
-/// A set of the same kind.
+/// A set with the same hasher as `FastMap`, and the same restriction on its keys.
 pub(crate) type FastSet<K> = HashSet<K, BuildHasherDefault<Mixer>>;
 
 /// A multiplicative hasher that rotates, XORs and multiplies one word at a time.
@@ -35,7 +36,8 @@ impl Hasher for Mixer {
     }
 
     fn finish(&self) -> u64 {
-        // The table selects a bucket by the low bits, which the multiplication mixes least.
+        // The table selects a bucket by the low bits, which the multiplication mixes least. So fold the high bits into
+        // the low ones.
         self.0 ^ (self.0 >> 32)
     }
 }
@@ -45,7 +47,8 @@ mod tests {
     use super::*;
     use std::hash::{BuildHasher, Hash};
 
-    /// Hashes the keys into 1,024 buckets, and returns the size of the fullest. The tests use 64 keys per bucket.
+    /// Hashes the keys into 1,024 buckets, and returns the size of the fullest bucket. The tests pass 65,536 keys, so
+    /// the average size is 64.
     fn fullest<T: Hash>(names: impl Iterator<Item = T>) -> usize {
         let hasher = BuildHasherDefault::<Mixer>::default();
         let mut places = vec![0; 1024];

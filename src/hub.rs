@@ -5,7 +5,8 @@
 //!           ◄── replies ──        ◄── Event ───              ◄── bytes ──
 //! ```
 //!
-//! The driver or the simulation puts in what has arrived, calls [`Hub::turn`], and takes out what is to be sent.
+//! The driver or the simulation passes in received bytes and commands, calls [`Hub::turn`], and then collects the bytes
+//! to send.
 
 use tokio::sync::oneshot;
 
@@ -46,12 +47,12 @@ impl Hub {
         }
     }
 
-    /// Takes a caller's command. [`Hub::turn`] must follow.
+    /// Queues a caller's command. The command is executed by the next call of [`Hub::turn`].
     pub(crate) fn command(&mut self, command: Command) {
         self.commands.push(command);
     }
 
-    /// The last handle was dropped. Remaining leases are released, and then the client ends.
+    /// Closes the client because its last handle was dropped. Remaining leases are released, and then the client ends.
     pub(crate) fn abandoned(&mut self) {
         let (nobody, _) = oneshot::channel();
         self.command(Command::Close(nobody));
@@ -62,7 +63,7 @@ impl Hub {
         !self.commands.is_empty()
     }
 
-    /// Whether all releases have been sent, and no pending command could cause another.
+    /// Whether all releases have been sent, and no queued command could cause another release.
     pub(crate) fn releases_sent(&self) -> bool {
         !self.is_called()
             && self.engine.releases_sent()
@@ -79,16 +80,16 @@ impl Hub {
         self.engine.holds_a_lock()
     }
 
-    /// The connection of one node, for the owner of its transport.
+    /// The connection to one node. The driver or the simulation uses it to pass bytes to and from the socket.
     pub(crate) fn node(&mut self, index: usize) -> &mut Connection {
         &mut self.nodes[index]
     }
 
-    /// Does everything that is due at `now`. All input up to then must have been put in. Returns `false` when
-    /// the client has ended.
+    /// Processes the queued replies and commands, and the timers that have expired by `now`. The caller must first pass
+    /// in all input that arrived before `now`. Returns `false` when the client has ended.
     pub(crate) fn turn(&mut self, now: Instant) -> bool {
-        // Replies come first: a new caller makes the engine decide a round whose time is up, and its votes must
-        // be counted by then.
+        // Process replies before commands. An acquire command can make the engine decide a round that has timed out,
+        // and that decision must include the replies that have already arrived.
         self.exchange(now);
         if !self.takes_locks && self.commands.iter().any(Command::takes_locks) {
             self.takes_locks = true;
@@ -118,7 +119,8 @@ impl Hub {
         !self.engine.is_over() || self.nodes.iter().any(Connection::is_leaving_a_queue)
     }
 
-    /// Hands one node's events to the engine, and says how many there were. [`Hub::turn`] begins with this for all nodes.
+    /// Passes one node's events to the engine, and returns their number. [`Hub::turn`] begins by doing the same for
+    /// every node.
     pub(crate) fn hear(&mut self, node: usize, now: Instant) -> usize {
         let mut events = 0;
         while let Some(event) = self.nodes[node].poll_event() {
@@ -128,7 +130,7 @@ impl Hub {
         events
     }
 
-    /// Hands requests to the nodes and events to the engine until neither has any.
+    /// Passes the engine's requests to the connections, and their events to the engine, until both queues are empty.
     fn exchange(&mut self, now: Instant) {
         loop {
             while let Some((node, request)) = self.engine.poll_request() {
@@ -167,7 +169,7 @@ impl Hub {
         }
     }
 
-    /// The measurements since they were last taken.
+    /// The metric events that the engine has collected and the driver has not taken yet.
     #[cfg(feature = "metrics")]
     pub(crate) fn meters(&mut self) -> &mut crate::engine::Meters {
         self.engine.meters()

@@ -30,10 +30,10 @@
 //!
 //! A lock has a time limit, so that it does not outlive a holder that dies. It is lost when too few
 //! nodes could extend it in time, when its key is deleted, or when this process was paused for too
-//! long. [`Guard::lost`] resolves then, no later than the time limit.
+//! long. [`Guard::lost`] resolves when the lock is lost, and no later than the time limit.
 //!
-//! [`Lock::run`] stops the work at its next `await` when the lock is lost. It returns what the work
-//! returns, so it ends in `await??` if that is a `Result`:
+//! [`Lock::run`] stops the work at its next `await` when the lock is lost. It wraps the work's return value in a
+//! `Result`, so the call ends in `await??` if the work returns a `Result` too:
 //!
 //! ```
 //! # #[cfg(feature = "test-util")] {
@@ -51,7 +51,7 @@
 //!
 //! # When a lock is not free
 //!
-//! [`Lock::acquire`] waits for 30 seconds unless told otherwise. [`Lock::try_acquire`] does not
+//! [`Lock::acquire`] waits for up to 30 seconds by default. [`Lock::try_acquire`] does not
 //! wait. The error says whether the lock is held or the nodes are failing, with the answer of every
 //! node:
 //!
@@ -120,8 +120,8 @@
 //! "Exceptions to mutual exclusion" in the repository's `docs/guarantees.md`.
 //! [Fencing tokens](#fencing-tokens) protect data from a holder that has outlived its lease.
 //!
-//! Every future may be dropped at any point, and what it was granted is released. Guards may be
-//! dropped anywhere, with or without a runtime.
+//! Every future may be dropped at any point; locks that were already granted to it are released. Guards may be dropped
+//! anywhere, with or without a runtime.
 //!
 //! # Features
 //!
@@ -151,8 +151,8 @@
 )]
 
 pub mod admin {
-    //! The results of the calls for operators: [`Client::status`], [`Client::list`],
-    //! [`Client::force_release`] and [`Client::check`].
+    //! The result types of the administrative calls: [`Client::status`], [`Client::list`], [`Client::force_release`]
+    //! and [`Client::check`].
     #[cfg(doc)]
     use crate::Client;
     pub use crate::api::admin::{
@@ -185,7 +185,8 @@ mod store;
 #[cfg(feature = "test-util")]
 pub mod testing;
 
-// These paths were released. The documentation shows each type once, in `admin`.
+// Published versions export these types from the crate root, so the paths must keep working. They are hidden so that
+// the documentation shows each type once, in `admin`.
 #[doc(hidden)]
 pub use admin::{
     ClockReading, Finding, ForceReleaseError, ForcedRelease, ForgetError, KeyState, Label, Listed,
@@ -213,7 +214,7 @@ pub use quorum::{FencingToken, Jitter, RestartGuard};
 #[cfg(feature = "postgres")]
 pub use store::postgres::POSTGRES_TABLE;
 
-// The first release re-exported these crates.
+// Kept for compatibility: the first published version re-exported these crates.
 #[doc(hidden)]
 pub use redis;
 #[cfg(feature = "postgres")]

@@ -2,7 +2,7 @@
 //!
 //! The library reports to the recorder that the program has installed, such as `metrics-exporter-prometheus` in
 //! `examples/prometheus.rs`. Without a recorder nothing is counted, at almost no cost. Recorders of `metrics` 0.24 and
-//! of 0.25 both receive everything.
+//! of 0.25 both receive all metrics.
 //!
 //! **Install the recorder before the first lock is requested.** A client registers its metrics once, when it starts,
 //! and never reports any if there was no recorder then. A background thread passes values to the recorder a few
@@ -37,8 +37,9 @@
 //!
 //! A grant is decided as soon as a quorum has answered, but its margin is counted only when the last node has answered
 //! or disconnected. An answer that arrives after the release counts neither for the margin nor as a round trip.
-//! Attaching a ticket counts as a round, but not as an acquisition. The series for a kind of failure appears with its
-//! first failure, and all other series start at zero. Node states are updated only when the client is active.
+//! Attaching a ticket counts as a round, but not as an acquisition. The series for a kind of failure appears when such
+//! a failure first occurs; all other series exist from the start, at zero. Node states are updated only when the client
+//! is active.
 //!
 //! `node` is the configured address, without credentials. No label contains a resource or an owner, because their
 //! cardinality is unbounded.
@@ -56,11 +57,11 @@ use self::Kind::{Counter, Gauge, Histogram};
 /// How a metric behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Only grows.
+    /// A count that only grows.
     Counter,
     /// A current value, summed over the clients of a process.
     Gauge,
-    /// Many values, in buckets.
+    /// A distribution of observed values, counted in buckets.
     Histogram,
 }
 
@@ -69,9 +70,9 @@ pub(crate) enum Kind {
 pub(crate) struct Metric {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// The label that distinguishes its series, in addition to `node`.
+    /// The name of the label, other than `node`, that distinguishes the metric's series. Empty if there is none.
     pub(crate) label: &'static str,
-    /// In one sentence, for the help text of an exporter.
+    /// A one-sentence description, which exporters show as the help text.
     help: &'static str,
 }
 
@@ -130,7 +131,7 @@ metrics! {
         "Requests that go to a node in one piece.";
 }
 
-/// Describes one metric to the recorder of one version of the facade.
+/// Registers the unit and help text of one metric through the given version of the `metrics` crate.
 macro_rules! describe_to {
     ($facade:ident, $metric:ident) => {
         let Metric { name, help, .. } = *$metric;
@@ -147,7 +148,7 @@ macro_rules! describe_to {
     };
 }
 
-/// Tells the recorder the unit and the meaning of each metric.
+/// Registers the unit and help text of each metric with the installed recorder.
 pub fn describe() {
     for metric in ALL {
         describe_to!(metrics, metric);

@@ -1,4 +1,4 @@
-//! The accessors of the reports, which have public fields now.
+//! Deprecated getter methods for the public fields of the report types.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::{
     NodeReport, NodeState, OwnerId, Report, Severity, Status,
 };
 
-/// Each row has a method's name, its result, and the expression that replaces a call.
+/// Generates the getters. Each row has a method's name, its return type, and its body.
 macro_rules! accessors {
     ($($type:ident as $this:ident { $($name:ident -> $result:ty = $body:expr;)* })*) => {$(
         #[doc(hidden)]

@@ -1,7 +1,7 @@
-//! Deprecated forwards that keep programs written for the first release compiling.
+//! Deprecated forwarding items that keep programs written for the first published version compiling.
 //!
 //! Nothing else in the crate uses them, and they are hidden from the documentation. `CHANGELOG.md` lists
-//! what could not be kept.
+//! the APIs that could not be kept.
 #![allow(deprecated, missing_docs)]
 
 mod accessors;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::proto::{Fault, FaultKind};
 
-/// How the last round of an acquisition went.
+/// Details of a failed acquisition, including each node's answer in the last round.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -43,7 +43,7 @@ pub(crate) enum Headline {
     Unavailable,
     Rejected,
     TooSlow,
-    /// A part of a set was lost before the set was complete.
+    /// One lock of a set was lost before the whole set was acquired.
     NotJoined,
     Over,
 }
@@ -181,7 +181,7 @@ impl fmt::Display for Attempt {
         }
         let plural = if self.rounds == 1 { "" } else { "s" };
         write!(f, "; {} round{plural}", self.rounds)?;
-        // The time is zero if no request could be sent.
+        // The duration is zero if no request could be sent, and is then omitted.
         match self.waited.is_zero() {
             true => Ok(()),
             false => write!(f, " in {:.1?}", self.waited),
@@ -196,7 +196,7 @@ impl fmt::Debug for Attempt {
     }
 }
 
-/// One node's part in a round.
+/// One node's name, and its answer in a round.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -216,9 +216,9 @@ impl fmt::Debug for Attempt {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeVote {
-    /// Host and port, or the socket's path: never with a secret.
+    /// The node's host and port, or its socket path. It never contains credentials.
     pub node: Arc<str>,
-    /// Its answer.
+    /// The node's answer.
     pub vote: Vote,
 }
 
@@ -232,9 +232,9 @@ pub struct NodeVote {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Vote {
-    /// It set the key. Without a quorum the grant has been rolled back.
+    /// The node set the key. If the round had no quorum, the grant has been rolled back.
     Granted,
-    /// Another owner's key is there.
+    /// The node has another owner's key.
     Held {
         /// The remaining time by the node's clock, if the node reported it.
         left: Option<Duration>,
@@ -246,12 +246,12 @@ pub enum Vote {
     },
     /// The lock has shared holders, and a waiting writer blocks new ones.
     Reserved {
-        /// The remaining time by the node's clock, unless the writer renews its intent.
+        /// How long new shared holders stay blocked, by the node's clock, unless the writer renews its intent to write.
         left: Option<Duration>,
     },
-    /// The key that was to be taken over is not there any more.
+    /// The node has no key for the lock, for example because the lease of an attached ticket has ended.
     Absent,
-    /// It did not answer, or answered with an error.
+    /// The node did not answer, or answered with an error.
     Failed(Fault),
     /// The round was decided before this node answered.
     NotWaitedFor,
@@ -314,7 +314,9 @@ mod tests {
         }
     }
 
-    /// A quorum grants the lock but cannot agree on a token. No single vote shows the cause, so the message must.
+    /// If all nodes grant the lock and the attempt still fails, their clocks disagreed on the fencing token. No single
+    /// vote shows that cause, so the message must name it. The message must not mention clocks if too few nodes
+    /// granted.
     #[test]
     fn clocks_that_are_too_far_apart_are_named() {
         let text = |votes| attempt(Headline::Unavailable, votes).to_string();

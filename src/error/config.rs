@@ -1,4 +1,4 @@
-//! A setting that cannot be used: which one, its value, where it came from, and what to do.
+//! The error for an invalid setting, with its name, value, origin and remedy.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ pub enum Origin {
     Default,
     /// A method call in the program.
     Code,
-    /// A TOML file: its name and the line.
+    /// A TOML file. The string is the file's name and the line.
     File(Arc<str>),
-    /// An environment variable: its name.
+    /// An environment variable. The string is the variable's name.
     Env(Arc<str>),
-    /// An argument of a command: its name, with the dashes.
+    /// A command-line argument. The string is the argument's name, with the dashes.
     Flag(Arc<str>),
     /// The application's own settings, through `Deserialize`.
     Deserialized,
@@ -37,8 +37,8 @@ impl fmt::Display for Origin {
 
 /// A setting that cannot be used. Nothing has been sent to any node.
 ///
-/// The message names the setting, its value, where that came from, what is wrong with it and what
-/// to do. It never contains a password.
+/// The message names the setting, its value, the value's origin, the problem and the remedy. It never contains a
+/// password.
 ///
 /// ```
 /// use std::time::Duration;
@@ -76,11 +76,11 @@ impl ConfigError {
         }))
     }
 
-    /// Names the setting, its value and who set it. An empty value is left out, and so is one that
-    /// looks as if it contained credentials.
+    /// Adds the setting's name, value and origin. The value is omitted if it is empty, or looks as if it contained
+    /// credentials.
     pub(crate) fn of(mut self, setting: &str, value: &str, origin: &Origin) -> Self {
         self.0.value = printable(value).filter(|value| !value.is_empty());
-        // An unknown key is user input too, and may contain a secret.
+        // The setting's name is filtered too: an unknown key is user input, and may contain a secret.
         self.0.setting = printable(setting).unwrap_or_else(|| "a key".to_owned());
         self.0.origin = origin.clone();
         self
@@ -110,7 +110,7 @@ impl ConfigError {
         &self.0.problem
     }
 
-    /// What to do about it; may be empty.
+    /// How to fix the problem. The text may be empty.
     #[must_use]
     pub fn remedy(&self) -> &str {
         &self.0.remedy

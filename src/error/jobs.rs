@@ -12,9 +12,9 @@ pub enum JobError {
     /// The lock was lost before the run was recorded. Another host may repeat the work.
     #[error("the lock was lost before the run was recorded: {0}")]
     Lost(Loss),
-    /// No quorum could read the done mark, or store it for
-    /// [`Job::mark_first`](crate::Job::mark_first), or the nodes that answered disagree on the time. The
-    /// work never started.
+    /// The work never started, for one of three reasons. No quorum could read the done mark (the record of the job's
+    /// last run), or no quorum could store it for [`Job::mark_first`](crate::Job::mark_first), or the clocks of the
+    /// nodes that answered disagree.
     #[error(
         "the job was not started: its done mark could not be read or written, or the nodes' clocks disagree"
     )]
@@ -37,7 +37,7 @@ impl JobError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
-    /// No quorum has confirmed the value. It is written again for as long as the term lasts.
+    /// No quorum has confirmed the value. The client keeps rewriting it for as long as the term lasts.
     #[error("the value is not confirmed yet")]
     Unconfirmed,
     /// The term has ended.

@@ -1,6 +1,6 @@
 //! The error types: one small enum for each operation.
 //!
-//! An error's message already includes its [`Loss`], so the loss is not also its `source`.
+//! An error's message already includes its [`Loss`], so `Error::source` does not return the loss again.
 
 use std::sync::Arc;
 
@@ -27,10 +27,10 @@ pub enum AcquireError {
     /// nodes.
     #[error("{0}")]
     Unavailable(Box<Attempt>),
-    /// Too many nodes refuse this client, because of wrong credentials, missing permissions, or
-    /// because they are replicas. Trying again does not help until that is fixed. Nodes that have
-    /// served this client before, and now refuse its credentials or have become replicas, are
-    /// waited for.
+    /// Too many nodes refuse this client, because of wrong credentials, missing permissions, or because they are
+    /// replicas. Trying again does not help until that is fixed. If a node has served this client before, and now
+    /// refuses its credentials or has become a replica, the fault counts as temporary and the acquisition keeps
+    /// waiting.
     #[error("{0}")]
     Rejected(Box<Attempt>),
     /// The lock was granted, but so late that less than `min_validity` was left. The TTL is too short
@@ -49,7 +49,7 @@ pub enum AcquireError {
 }
 
 impl AcquireError {
-    /// What each node answered in the last try, if there was one.
+    /// Each node's answer in the last round, or `None` if the call failed without a round.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -123,8 +123,8 @@ impl From<AcquireError> for AttachError {
 
 /// Why a lock is not held any more.
 ///
-/// It is returned by itself where an operation cannot fail for any other reason, and is otherwise part of the error of
-/// an operation that finds the lock lost, such as [`Guard::detach`].
+/// An operation that can fail for no other reason returns a `Loss` directly. Other operations that find the lock lost,
+/// such as [`Guard::detach`], wrap it in their own error type.
 ///
 /// [`Guard::detach`]: crate::Guard::detach
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
@@ -136,21 +136,21 @@ pub enum Loss {
     /// The key was deleted on so many nodes that no quorum holds it.
     #[error("the lock's key was deleted")]
     Deleted,
-    /// Another owner holds the key on so many nodes that no quorum can be ours.
+    /// Another owner has the key on so many nodes that this holder cannot have a quorum.
     #[error("another owner holds the lock's key")]
     Taken,
     /// The clocks of a quorum of nodes show that this machine was paused without its own clock noticing, as happens to
-    /// a suspended virtual machine. If the clocks of a quorum are set forward at the same moment, the effect is the
-    /// same, and their leases also expire early.
+    /// a suspended virtual machine. The same loss is reported if the clocks of a quorum are set forward at the same
+    /// moment, which also makes the leases on those nodes expire early.
     #[error("this machine was paused")]
     Frozen,
     /// The lock was held for the longest time allowed, the setting `max_hold`.
     #[error("the lock was held for as long as max_hold allows")]
     MaxHold,
-    /// The holder released it.
+    /// The holder released the lock.
     #[error("the lock was released")]
     Released,
-    /// The holder detached it: the ticket's owner may take it over.
+    /// The holder detached the lease from its guard. The owner of the ticket may take the lease over.
     #[error("the lock was detached from its guard")]
     Detached,
     /// The client was closed.
@@ -184,14 +184,14 @@ pub enum ReleaseError {
     #[error("the lock was lost before it was released: {0}")]
     Lost(Loss),
     /// The lock was held to the end, but no quorum of nodes confirmed its release. The client keeps
-    /// trying in the background. Until it succeeds, or the TTL is over, others may find the lock held.
+    /// trying in the background. Until it succeeds, or the TTL is over, other clients may find the lock held.
     #[error("the release is not confirmed: {}", confirmations(*confirmed, *needed, *nodes))]
     Unconfirmed {
-        /// How many nodes confirmed it.
+        /// How many nodes confirmed the release.
         confirmed: usize,
-        /// How many are needed.
+        /// How many confirmations are needed for a quorum.
         needed: usize,
-        /// How many are configured.
+        /// How many nodes are configured.
         nodes: usize,
     },
 }
@@ -207,7 +207,7 @@ fn confirmations(confirmed: usize, needed: usize, nodes: usize) -> String {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExtendError {
-    /// No quorum confirmed it. The lock is still held, until its present deadline.
+    /// No quorum confirmed the extension. The lock is still held, until its current deadline.
     #[error("the extension is not confirmed; the lock is held until its old deadline")]
     Unconfirmed,
     /// The lock is not held any more.

@@ -28,7 +28,7 @@ use crate::quorum::FencingToken;
 /// ```
 /// use quorumlock::{FencingToken, fence::Highest};
 ///
-/// // From what was written beside the file.
+/// Restore the token that was stored beside the file.
 /// let highest = Highest::starting_at(FencingToken::from_u64(34));
 /// assert!(highest.check(FencingToken::from_u64(33)).is_err());
 /// assert!(highest.check(FencingToken::from_u64(35)).is_ok());
@@ -38,20 +38,21 @@ use crate::quorum::FencingToken;
 pub struct Highest(Mutex<Seen>);
 
 impl Highest {
-    /// A resource that has seen no token: the first is accepted, whatever it is.
+    /// Creates a fence for a resource that has seen no token yet, so that any granted token is accepted.
     #[must_use]
     pub const fn new() -> Self {
         Highest::starting_at(FencingToken::NONE)
     }
 
-    /// A resource that has already seen `token`, such as a token restored from storage. If the token is
-    /// [shared](FencingToken::is_shared), shared holders with a smaller one are refused too.
+    /// Creates a fence for a resource that has already seen `token`, such as a token restored from storage. `token`
+    /// counts as exclusive even if it is [shared](FencingToken::is_shared), so shared holders with a smaller token are
+    /// refused too.
     #[must_use]
     pub const fn starting_at(token: FencingToken) -> Self {
         Highest(Mutex::new(Seen::starting_at(token)))
     }
 
-    /// Accepts `token`, after which lower ones are refused, or refuses it.
+    /// Checks `token`, and records it if it is accepted, so that lower tokens are refused from then on.
     ///
     /// Use this to register a token before there is anything to write. A newer holder may write between this check and
     /// a later write, so use [`Highest::write`] for writes.
@@ -72,7 +73,7 @@ impl Highest {
     /// [`Stale`] if the resource has seen a higher token. `write` has not run.
     ///
     /// # Guarantee
-    /// Among writes that go through this value, none runs after one with a higher token.
+    /// Of the writes that go through this `Highest`, none runs after a write with a higher token.
     pub fn write<T>(&self, token: FencingToken, write: impl FnOnce() -> T) -> Result<T, Stale> {
         let mut seen = self.lock();
         seen.offer(token)?;
@@ -126,8 +127,8 @@ mod tests {
         assert_eq!(highest.highest(), Some(token(u64::MAX)));
     }
 
-    /// Tries every order of writes by four holders, each shared or exclusive. No holder may write after a later holder
-    /// that excludes it, and concurrent shared holders never refuse each other.
+    /// Tries every order of writes by four holders, each shared or exclusive. A write must be refused exactly if a
+    /// later holder has already written, unless both holders are shared.
     #[test]
     fn only_a_conflicting_later_holder_fences_a_write() {
         let order =

@@ -8,18 +8,18 @@
 //!   holder B, token 34 ─────────── write, 34 ──► accepted
 //! ```
 //!
-//! Three rules make it work, whatever the resource:
+//! Fencing any resource requires three rules:
 //!
-//! 1. The check and the write are one atomic step. A check beforehand proves nothing: the pause
-//!    may come between the two.
+//! 1. The check and the write are one atomic step. A separate check is not enough, because the holder may be paused
+//!    between the check and the write.
 //! 2. The highest token is stored as long, and as durably, as the data that it protects.
-//! 3. Lower is refused; equal is accepted, since one holder writes many times; higher is accepted
-//!    and becomes the highest. Tokens are compared per resource.
+//! 3. A lower token is refused. An equal token is accepted, since one holder writes many times. A higher token is
+//!    accepted and becomes the highest. Tokens are compared per resource.
 //!
 //! Holders who [share](crate::Lock::shared) a lock have no order among themselves, and all of them may
-//! write. So the resource keeps the highest token of exclusive and that of shared holders apart. It
-//! refuses a [shared](FencingToken::is_shared) token only if it is lower than the highest exclusive one,
-//! and an exclusive token if it is lower than either.
+//! write. So the resource stores two values: the highest exclusive token and the highest shared token. It refuses a
+//! [shared](FencingToken::is_shared) token only if that is lower than the highest exclusive token, and refuses an
+//! exclusive token that is lower than either value.
 //!
 //! Every resource refuses [`FencingToken::NONE`], which a guard has if fencing is off. Accepting it would protect
 //! nothing.
@@ -68,12 +68,12 @@ pub use highest::Highest;
 pub struct Stale {
     /// The token that was refused.
     pub offered: FencingToken,
-    /// The highest token that the resource has seen. It is [`FencingToken::NONE`] if that was the offered token, which
-    /// is refused without contacting the resource.
+    /// The highest token that the resource has seen. If the offered token was [`FencingToken::NONE`], this field is
+    /// `NONE` too, because that token is refused without contacting the resource.
     pub highest: FencingToken,
 }
 
-/// What a resource remembers: the highest tokens of exclusive and of shared holders.
+/// The state of a fenced resource: the highest tokens of exclusive and of shared holders.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     exclusive: FencingToken,

@@ -19,7 +19,8 @@
 /// It is a single statement, made of `migrations/0001_quorumlock_fence.up.sql` and
 /// `migrations/0003_quorumlock_fence_shared.up.sql`. Running it again changes nothing.
 /// `quorumlock sql --fence` prints it.
-// Clients that prepare their statements accept only one at a time, hence the enclosing block.
+// The two migrations are wrapped in one `DO` block, because clients that prepare their statements accept only one
+// statement at a time.
 pub const CREATE_TABLE: &str = concat!(
     "DO $quorumlock$ BEGIN\n\n",
     include_str!("../../migrations/0001_quorumlock_fence.up.sql"),
@@ -31,7 +32,7 @@ pub const CREATE_TABLE: &str = concat!(
 /// Undoes [`CREATE_TABLE`]: the text of `migrations/0001_quorumlock_fence.down.sql`.
 pub const DROP_TABLE: &str = include_str!("../../migrations/0001_quorumlock_fence.down.sql");
 
-/// Checks a token against those that a resource has seen, and records it.
+/// Checks a token against the highest tokens that a resource has seen, and records it.
 ///
 /// `$1` is the resource's name (`bytea`, 1 to 2,000 bytes) and `$2` the token (`bigint`). One row is returned:
 ///
@@ -40,7 +41,7 @@ pub const DROP_TABLE: &str = include_str!("../../migrations/0001_quorumlock_fenc
 /// | `accepted` | `boolean` | `false` if the token is stale or zero: roll back |
 /// | `highest` | `bigint` | the highest token that this one was compared with |
 ///
-/// The resource's row stays locked until the transaction ends, so run it in the same transaction as the
+/// The resource's row stays locked until the transaction ends, so run the statement in the same transaction as the
 /// writes that it protects. It handles the tokens of shared and of exclusive holders.
 // Shared tokens are the multiples of 128, and are compared with exclusive tokens only (P21).
 pub const CHECK: &str = "\
@@ -61,7 +62,7 @@ RETURNING
 ///
 /// `$1` is the resource's name (`bytea`). It returns one row with the column `highest` (`bigint`), or no
 /// row for a resource that was never checked.
-// The column `shared` is read by way of JSON, so that a table that is not upgraded yet can be read too.
+// The column `shared` is read through JSON, so that the query also works on an older table that lacks that column.
 pub const HIGHEST: &str = "\
 SELECT greatest(highest, (to_jsonb(seen) ->> 'shared')::bigint) AS highest
 FROM quorumlock_fence AS seen WHERE resource = $1::bytea";

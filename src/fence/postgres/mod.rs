@@ -1,15 +1,15 @@
 //! Rows in PostgreSQL that refuse stale writers (feature `postgres`).
 //!
-//! There are two ways. Both run in your own transaction, so that the check and the writes commit together
-//! or not at all:
+//! This module has two ways to fence a write. Both run in your own transaction, so that the check and the writes commit
+//! together or not at all:
 //!
 //! - [`check`] keeps the highest token of each resource in a table of its own, for work that touches any
 //!   rows of any tables. [`CREATE_TABLE`] creates it.
 //! - [`Update`] changes one row of a table that has a token column, a version column, or both.
 //!   [`add_columns`] adds them.
 //!
-//! The types are those of the crate `tokio-postgres`, version 0.7, which the transactions of connection pools
-//! dereference to. For other clients, [`sql`] has the statements as text.
+//! The functions take the types of the crate `tokio-postgres`, version 0.7. The transactions of connection pools
+//! dereference to those types. For other clients, [`sql`] has the statements as text.
 //!
 //! ```no_run
 //! # async fn f(client: &mut tokio_postgres::Client, token: quorumlock::FencingToken)
@@ -45,8 +45,8 @@ pub const CREATE_TABLE: &str = sql::CREATE_TABLE;
 /// Undoes [`CREATE_TABLE`]: see [`sql::DROP_TABLE`].
 pub const DROP_TABLE: &str = sql::DROP_TABLE;
 
-/// The longest resource name in the table, in bytes, which is limited by the size of an index row. For a longer name,
-/// lock and check its digest.
+/// The maximum length of a resource name in the table, in bytes. The size of an index row sets this limit. For a longer
+/// name, use a hash of the name for both the lock and the check.
 pub const LONGEST_RESOURCE: usize = 2000;
 
 /// Why a fenced operation on PostgreSQL was not done.
@@ -56,14 +56,14 @@ pub enum Error {
     /// The resource has seen a higher token. Roll back, and give up the work.
     #[error(transparent)]
     Stale(#[from] Stale),
-    /// A `bigint` ends at 2^63 − 1, and this token is above. Tokens from the nodes end at 2^53.
-    /// Nothing was sent.
+    /// The token exceeds 2^63 − 1, the maximum of a `bigint`. Tokens that the nodes grant are below 2^53. Nothing was
+    /// sent.
     #[error("the fencing token {0} does not fit into a bigint")]
     TokenTooLarge(FencingToken),
-    /// A resource in the table has a name of 1 to [`LONGEST_RESOURCE`] bytes. Nothing was sent.
+    /// The resource name is empty, or longer than [`LONGEST_RESOURCE`] bytes. Nothing was sent.
     #[error("a resource's name has 1 to {LONGEST_RESOURCE} bytes in the table, and not {0}")]
     ResourceName(usize),
-    /// The connection or the server failed, and with it the transaction. Under REPEATABLE READ and
+    /// The connection or the server failed, which also ends the transaction. Under REPEATABLE READ and
     /// SERIALIZABLE this may be a serialization failure (40001): run the transaction again. If the table or
     /// one of its columns is missing, the message says how to add it.
     #[error("{}", describe_with_fix(.0))]
@@ -81,7 +81,7 @@ impl Error {
     }
 }
 
-/// The cause in words. `tokio_postgres::Error` itself displays only its kind, such as "db error".
+/// Describes the cause of `error`. `tokio_postgres::Error` itself displays only its kind, such as "db error".
 fn describe(error: &tokio_postgres::Error) -> String {
     match (error.as_db_error(), error.source()) {
         (Some(server), _) => format!("{} (SQLSTATE {})", server.message(), server.code().code()),
@@ -92,7 +92,8 @@ fn describe(error: &tokio_postgres::Error) -> String {
 
 fn describe_with_fix(error: &tokio_postgres::Error) -> String {
     const FIX: &str = "run `quorumlock sql --fence | psql`, or `fence::postgres::CREATE_TABLE`";
-    // Callers may convert the errors of their own statements too, so the code alone does not identify ours.
+    // Callers may also convert the errors of their own statements to this type. So check the message for the fence
+    // table's name, and not only the SQLSTATE code.
     let is = |state: SqlState, name: &str| {
         let server = error.as_db_error();
         server.is_some_and(|server| *server.code() == state && server.message().contains(name))
@@ -108,9 +109,8 @@ fn describe_with_fix(error: &tokio_postgres::Error) -> String {
     }
 }
 
-/// Checks `token` against the highest that `resource` has seen, and makes it the highest, as part
-/// of `transaction`. Call it before the writes that it protects, in the same transaction; commit
-/// only after it succeeded.
+/// Checks `token` against the highest token that `resource` has seen, and records it, as part of `transaction`. Call
+/// this function before the writes that it protects, in the same transaction, and commit only if it succeeds.
 ///
 /// # Errors
 /// [`Error::Stale`] if the resource has seen a higher token: roll back, for example by dropping the transaction.
@@ -118,16 +118,16 @@ fn describe_with_fix(error: &tokio_postgres::Error) -> String {
 /// or the server fails.
 ///
 /// # Cancel safety
-/// As for any statement: drop the transaction with the future, and nothing has happened.
+/// If you drop the future, drop the transaction too. The rollback undoes the check.
 ///
 /// # Round trips
-/// One. It waits while another transaction that has checked the same resource is open, as long as
-/// `lock_timeout` allows.
+/// One. The statement waits while another transaction that has checked the same resource is open, for up to
+/// `lock_timeout`.
 ///
 /// # Guarantee
-/// The row stays locked until `transaction` ends. So of two transactions that have checked the
-/// same resource one ends before the other goes on; none commits after one with a higher token has
-/// committed; and one that rolls back leaves the highest token as it was. No clock is involved.
+/// The resource's row stays locked until `transaction` ends, so transactions that check the same resource run one after
+/// the other. No transaction commits after a transaction with a higher token has committed. A rollback leaves the
+/// highest token unchanged. No clock is involved.
 pub async fn check(
     transaction: &Transaction<'_>,
     resource: impl AsRef<[u8]>,
@@ -161,7 +161,7 @@ pub async fn check(
 /// [`Error::Postgres`], whose message names the cause, such as a missing table.
 ///
 /// # Cancel safety
-/// It changes nothing.
+/// Dropping the future has no effect, because the call only reads.
 ///
 /// # Round trips
 /// One. It does not wait for other transactions.
@@ -172,10 +172,10 @@ pub async fn highest_token(
     Ok(read_highest(client, resource.as_ref()).await?)
 }
 
-/// [`highest_token`] with the error of `tokio-postgres`.
+/// Like [`highest_token`], but returns the error type of `tokio-postgres`.
 ///
 /// # Errors
-/// Connection and server errors. All of the latter display as "db error".
+/// Connection and server errors. Every server error displays as "db error".
 #[deprecated(note = "use `highest_token`, whose errors name their cause")]
 pub async fn highest(
     client: &impl GenericClient,
@@ -194,7 +194,8 @@ async fn read_highest(
     Ok(highest.map(from_bigint))
 }
 
-/// A negative number, which can occur only in a caller's own column, means that there is no token.
+/// Converts a stored `bigint` to a token. A negative number, which can occur only in a caller's own column, counts as
+/// no token.
 fn from_bigint(number: i64) -> FencingToken {
     FencingToken::try_from(number).unwrap_or(FencingToken::NONE)
 }

@@ -1,4 +1,4 @@
-//! An update of one row that carries its own token or version.
+//! An update of one row that stores its own fencing token or version in a column.
 
 use tokio_postgres::GenericClient;
 use tokio_postgres::error::SqlState;
@@ -38,8 +38,8 @@ fn quoted(name: &str) -> String {
 /// The check is part of the statement, so it works with or without a transaction. A version alone gives optimistic
 /// concurrency control and needs no lock. A lock then only avoids work that would end in a conflict.
 ///
-/// A row has room for one token, so of several holders that [share](crate::Lock::shared) a lock, one with a
-/// lower token is refused after another has written. Use [`check`](super::check) if all of them must write.
+/// A row stores only one token. So among holders that [share](crate::Lock::shared) a lock, a holder is refused after
+/// another with a higher token has written. Use [`check`](super::check) if all shared holders must be able to write.
 ///
 /// Table and column names are quoted as single identifiers, so they cannot include a schema. Set `search_path` to
 /// select one.
@@ -87,11 +87,12 @@ pub enum UpdateError {
     /// There is no row with this key, or it was deleted concurrently.
     #[error("there is no such row")]
     Missing,
-    /// No row was updated, and reading the row just afterwards showed no reason: another writer changed it
-    /// in between, its version is NULL, or a trigger or row policy skipped it. Read it again and decide again.
+    /// No row was updated, although a read just afterwards showed no conflict. Another writer changed the row in
+    /// between, or its version is NULL, or a trigger or row policy skipped the update. Read the row again and decide
+    /// again.
     #[error("the row was not updated, although its token and version allow it now")]
     Unclear,
-    /// A `bigint` ends at 2^63 − 1, and this token is above. Nothing was sent.
+    /// The token exceeds 2^63 − 1, the maximum of a `bigint`. Nothing was sent.
     #[error("the fencing token {0} does not fit into a bigint")]
     TokenTooLarge(FencingToken),
     /// Neither a token nor a version was given, so nothing would be guarded. Nothing was sent.
@@ -114,8 +115,8 @@ fn describe_with_fix(error: &tokio_postgres::Error) -> String {
 }
 
 impl<'a> Update<'a> {
-    /// An update of the row of `table` whose column `key` has this value. The column must be a
-    /// primary key or unique, or several rows are updated.
+    /// Creates an update of the row of `table` whose column `key` equals `value`. The column must be a primary key or
+    /// unique; otherwise several rows are updated.
     pub fn new(table: &'a str, key: &'a str, value: Value<'a>) -> Self {
         Update {
             table,
@@ -189,10 +190,10 @@ impl<'a> Update<'a> {
     /// anything is sent. [`UpdateError::Postgres`] if the connection or the server fails.
     ///
     /// # Cancel safety
-    /// Outside a transaction a dropped future leaves open whether the row was updated.
+    /// If the future is dropped outside a transaction, the row may or may not have been updated.
     ///
     /// # Round trips
-    /// Two, one to prepare the statement; when it is refused, two more for the reason.
+    /// Two: one prepares the statement and one executes it. If the update is refused, two more read the reason.
     ///
     /// # Guarantee
     /// The row's token never decreases, and no update is lost, as long as every writer of these columns uses the same
@@ -224,7 +225,7 @@ impl<'a> Update<'a> {
         }
     }
 
-    /// Why no row was updated.
+    /// Reads the row again to find out why the update did not match it.
     async fn reason(
         &self,
         client: &impl GenericClient,

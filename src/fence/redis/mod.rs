@@ -2,7 +2,7 @@
 //!
 //! The value and the highest tokens are in one hash, with the fields `value`, `fence` and `shared`, so
 //! they expire, are copied and are deleted together. The server need not be one of the lock's nodes. The
-//! connection is one of the crate `redis`, version 1. The key is used as it is given.
+//! connection types are those of the crate `redis`, version 1. No prefix is added to the key.
 //!
 //! Any client may read the value with `HGET key value`. All writes must go through [`write()`].
 //!
@@ -33,13 +33,13 @@ use once_cell::race::OnceBox;
 use super::Stale;
 use crate::quorum::FencingToken;
 
-/// What a fenced key holds.
+/// The contents of a fenced key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
     /// The last value written, or `None` if tokens have only been checked.
     pub value: Option<Vec<u8>>,
-    /// The highest token seen: of the last write, or of a [`check`] after it.
+    /// The highest token that a write or a [`check`] has recorded for the key.
     pub highest: FencingToken,
 }
 
@@ -57,8 +57,8 @@ pub enum Error {
         /// A description of the key's contents.
         found: String,
     },
-    /// The connection or the server failed. After a connection error the write may have been
-    /// done; it may be sent again under the same token.
+    /// The connection or the server failed. After a connection error the value may or may not have been written. It is
+    /// safe to repeat the write with the same token.
     #[error(transparent)]
     Redis(#[from] RedisError),
 }
@@ -81,15 +81,15 @@ impl Error {
 /// fenced value. [`Error::Redis`] for connection and server errors.
 ///
 /// # Cancel safety
-/// A dropped future leaves open whether the value was written. Writing it again under the same
-/// token does no harm.
+/// If the future is dropped, the value may or may not have been written. It is safe to repeat the write with the same
+/// token.
 ///
 /// # Round trips
 /// One; two when the server does not know the script yet.
 ///
 /// # Guarantee
-/// The server checks and writes in one step: no write is done after one with a higher token, as
-/// long as the server keeps the key.
+/// The server checks and writes atomically: no write succeeds after a write with a higher token, as long as the server
+/// keeps the key.
 pub async fn write(
     connection: &mut impl ConnectionLike,
     key: impl AsRef<[u8]>,
@@ -126,7 +126,7 @@ pub async fn check(
 /// [`Error::Foreign`] if the key is not a fenced value. [`Error::Redis`] for connection and server errors.
 ///
 /// # Cancel safety
-/// It changes nothing.
+/// Dropping the future has no effect, because the call only reads.
 ///
 /// # Round trips
 /// As for [`write()`].
