@@ -1,4 +1,4 @@
-//! Timers for callers. They may run on any executor, so the client's thread keeps the time for them.
+//! Timers for callers. A caller may run on any executor, so the client's thread runs the timers and wakes the caller.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(super) struct Alarms {
     /// Ordered by time, and then by the order in which they were set.
     pending: BTreeMap<(Instant, u64), oneshot::Sender<()>>,
     count: u64,
-    /// The size at which the alarms of callers that have left are removed next.
+    /// When `pending` reaches this size, the alarms whose callers have stopped waiting are removed.
     prune_at: usize,
 }
 
@@ -30,7 +30,7 @@ impl Alarms {
         self.pending.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Wakes the callers whose time has come.
+    /// Wakes the callers whose alarms are set for `now` or earlier.
     pub(super) fn fire(&mut self, now: Instant) {
         while let Some(due) = self.pending.first_entry().filter(|it| it.key().0 <= now) {
             answer(due.remove(), ());

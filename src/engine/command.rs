@@ -20,9 +20,9 @@ use crate::quorum::{FencingToken, Timing, Wait};
 /// Identifies one holder of a lease. A lease may have several holders in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HoldId {
-    /// The request that granted the lease.
+    /// The id of the request that granted the lease.
     pub(crate) grant: u64,
-    /// The number of earlier holders.
+    /// The number of holders that the lease had before this holder.
     pub(crate) holder: u32,
 }
 
@@ -32,30 +32,33 @@ impl HoldId {
     }
 }
 
-/// What a ticket needs to attach a lease.
+/// The contents of a ticket, with which another guard can take over (attach) an existing lease.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Secret {
     pub(crate) owner: OwnerToken,
-    /// It is not secret, but the nodes know it only from a ticket's record.
+    /// The lease's fencing token. It is not secret, but it travels with the ticket because the nodes do not store it
+    /// with the lock. They have it only if a ticket record was written for the lease.
     pub(crate) token: FencingToken,
-    /// Whether such a record has confirmed the token, so that no register has to be read.
+    /// Whether the ticket record on the nodes has confirmed `token`. If so, the round that attaches the lease need not
+    /// check the token against the fencing registers.
     pub(crate) is_verified: bool,
 }
 
 pub(crate) enum Command {
     Acquire(Acquire),
-    /// Several calls together, so that one write to each node carries them.
+    /// Several `acquire` calls in one command, so that their requests reach each node in a single write.
     AcquireAll(Vec<Acquire>),
-    /// A held lock's set is complete.
+    /// All locks of a lock set have been acquired, and this held lock must take on the set's terms and fencing token.
     Join(Join),
     /// The caller has dropped its future.
     Cancel(WaiterId),
-    /// The holder releases the lock. `reply` is `None` if it does not wait for the outcome.
+    /// The holder releases the lock. `reply` is `None` if the holder does not wait for the outcome.
     Release {
         hold: HoldId,
         reply: Option<ReleaseReply>,
     },
-    /// The caller who attached this lease has left, so its keys stay for the holder of the ticket.
+    /// Ends a hold without deleting its keys. It is sent when a caller attached a lease with a ticket but stopped
+    /// waiting before it received the guard, so the ticket must remain usable.
     Detach(HoldId),
     /// The holder asks for an extension, with another TTL if `timing` is given.
     Extend {
@@ -63,29 +66,30 @@ pub(crate) enum Command {
         timing: Option<Timing>,
         reply: ExtendReply,
     },
-    /// The holder becomes a reader.
+    /// The exclusive holder downgrades to a shared hold.
     Downgrade {
         hold: HoldId,
         reply: ExtendReply,
     },
-    /// The holder asks for the lease's secret. With `detach`, its hold ends and the keys stay.
+    /// The holder asks for the lease's secret, to make a ticket. With `detach`, the hold ends and the keys stay on the
+    /// nodes.
     Secret {
         hold: HoldId,
         detach: bool,
         reply: oneshot::Sender<Secret>,
     },
-    /// The holder wants to be woken when no more than `before` is left of the validity.
+    /// The holder wants to be woken when the lease's remaining validity has fallen to `before`.
     Warn {
         hold: HoldId,
         before: Duration,
         reply: oneshot::Sender<()>,
     },
-    /// A caller wants to be woken at this moment.
+    /// A caller wants to be woken at the time `at`.
     Alarm {
         at: Instant,
         reply: oneshot::Sender<()>,
     },
-    /// Raises the signal at every notification about its key, until [`Command::Unwatch`].
+    /// Subscribes to the signal's key, and wakes the signal's watcher at every notification until [`Command::Unwatch`].
     Watch(Arc<Signal>),
     Unwatch(Arc<Signal>),
     /// Reports the state of the nodes, without contacting them.
@@ -99,7 +103,8 @@ pub(crate) enum Command {
     /// Releases all locks, refuses new callers, and ends the engine. The reply is the number of releases that
     /// no quorum has confirmed.
     Close(oneshot::Sender<usize>),
-    /// Prepares the nodes as the first lock would, so that their waits for a vote begin (P10).
+    /// Initialises the nodes as the first `acquire` would. A new or restarted node must wait out the restart delay
+    /// before its grants count, and this command starts that delay early (P10).
     Prepare,
 }
 
@@ -118,7 +123,7 @@ pub(crate) struct Acquire {
     pub(crate) id: WaiterId,
     pub(crate) spec: Spec,
     pub(crate) wait: Wait,
-    /// What is left of the caller's wait, if this is one of several requests that it makes within that wait.
+    /// The remaining time of the caller's overall wait, if the caller makes several requests within one wait.
     pub(crate) enclosing_wait: Option<Duration>,
     pub(crate) kind: AcquireKind,
     pub(crate) handle: WeakHandle,
@@ -129,12 +134,13 @@ pub(crate) struct Acquire {
 #[derive(Clone)]
 pub(crate) enum AcquireKind {
     Single,
-    /// Attaching the existing lease of a ticket.
+    /// The caller has a ticket, and attaches the existing lease that the ticket names.
     Adopt(Arc<Secret>),
-    /// One lock of a set. The owner tokens of a set share a prefix, so that the same contender wins a split
-    /// vote in each of its locks.
+    /// The caller acquires one lock of a set. The owner tokens of a set share a prefix, which ranks the contenders in a
+    /// split vote, so the same contender wins in each lock of the set.
     All(Arc<Head>),
-    /// One of a group of requests, of which only as many are granted as the demand says.
+    /// The call belongs to a group of requests for interchangeable locks. The shared `Demand` limits how many of these
+    /// requests are granted.
     Any(Arc<Demand>),
 }
 
@@ -146,7 +152,7 @@ impl AcquireKind {
         }
     }
 
-    /// Whether other calls of the same group have met its demand.
+    /// Whether this call is no longer needed, because its group has been granted as many locks as it wants.
     pub(super) fn is_served(&self) -> bool {
         matches!(self, AcquireKind::Any(demand) if demand.is_met())
     }
@@ -158,19 +164,19 @@ impl AcquireKind {
     }
 }
 
-/// Makes a held lock a part of a complete set. The reply is its new claim. The channel is dropped instead if the
-/// lock is lost, or if no quorum stores the set's token.
+/// A request to make a held lock part of a lock set, once all locks of the set are held. The reply is a new claim for
+/// the lock. If the lock is lost, or if no quorum stores the set's fencing token, the reply channel is dropped instead.
 pub(crate) struct Join {
     pub(crate) hold: HoldId,
     /// The terms on which the set is held.
     pub(crate) spec: Spec,
-    /// The token of the whole set: that of this part, or a larger one.
+    /// The fencing token of the whole set, which is at least as large as this lock's own token.
     pub(crate) token: FencingToken,
     pub(crate) handle: WeakHandle,
     pub(crate) reply: oneshot::Sender<Claim>,
 }
 
-/// What one watcher shares with the engine.
+/// The state that the engine shares with one watcher, a caller that follows a key without acquiring it.
 pub(crate) struct Signal {
     pub(super) key: Arc<[u8]>,
     notify: Notify,
@@ -186,7 +192,8 @@ impl Signal {
         })
     }
 
-    /// Completes when something has happened since it last completed.
+    /// Waits for a notification about the key or a change of its subscriptions. Completes at once if one has occurred
+    /// since the previous call.
     pub(crate) async fn raised(&self) {
         self.notify.notified().await;
     }
@@ -208,25 +215,26 @@ impl Signal {
 pub(crate) type ExtendReply = oneshot::Sender<Result<(), ExtendError>>;
 pub(crate) type ReleaseReply = oneshot::Sender<Result<(), ReleaseError>>;
 
-/// The value is boxed, because the channel of every waiting call reserves room for it.
+/// The reply channel of an `acquire` call. The value is boxed to save memory, because the channel of every waiting call
+/// reserves room for it.
 pub(crate) type AcquireReply = oneshot::Sender<Result<Box<Acquired>, AcquireError>>;
 
-/// A granted lock, and what it took to get it.
+/// A granted lock, with statistics about its acquisition.
 pub(crate) struct Acquired {
     pub(crate) claim: Claim,
     /// The number of rounds, which is zero after a handover inside the client.
     pub(crate) rounds: u32,
-    /// How many nodes had granted by then.
+    /// The number of nodes that had granted the lock when the round was decided.
     pub(crate) votes: usize,
     pub(crate) waited: Duration,
 }
 
-/// The callers' end of an engine. Every guard has a clone, so it is one word.
+/// The handle through which callers send commands to an engine. It is a single pointer because every guard has a clone.
 #[derive(Clone)]
 pub(crate) struct Handle(Arc<Channel>);
 
-/// Lets the driver keep a program from exiting before its releases are sent. It is called on each thread that drops
-/// a guard. It is dropped with the last handle, and may block then.
+/// A hook with which the driver keeps a program from exiting before its releases are sent. The hook is called on each
+/// thread that drops a guard. The hook itself is dropped with the last handle, and that drop may block.
 type ExitBarrier = Box<dyn Fn() + Send + Sync>;
 
 struct Channel {
@@ -234,12 +242,14 @@ struct Channel {
     waiters: AtomicU64,
     process: u32,
     registry: Registry,
-    /// Declared last, so that the channel is closed before its drop waits for the engine.
+    /// Dropping the barrier waits for the engine, which must first see that `commands` is closed. So this field is
+    /// declared last.
     barrier: Option<ExitBarrier>,
 }
 
 impl Drop for Channel {
-    /// A forked child must not wake the engine: it has none, and the descriptor may belong to another file by now.
+    /// In a forked child, leaks the sender instead of dropping it. Dropping it would wake the engine's thread, which
+    /// the child does not have, through a file descriptor that the child may have reused for another file.
     fn drop(&mut self) {
         if self.process != std::process::id() {
             let (nobody, _) = mpsc::unbounded_channel();
@@ -267,18 +277,18 @@ impl Handle {
         WaiterId::new(number).unwrap_or(WaiterId::MIN)
     }
 
-    /// The value that the callers of this engine share under `key`. The first of them creates it.
+    /// Returns the value that the callers of this engine share under `key`, and creates it with `new` if there is none.
     pub(crate) fn shared<T: Any + Send + Sync>(&self, key: u64, new: impl FnOnce() -> T) -> Arc<T> {
         self.0.registry.get_or_insert(key, new)
     }
 
-    /// Whether both lead to the same engine.
+    /// Whether both handles belong to the same engine.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Queues a command without blocking. Returns `false` if the engine has ended, or if this is a forked child,
-    /// which has only the thread that forked.
+    /// Queues a command without blocking. Returns `false` if the engine has ended, or if this process is a forked
+    /// child, which does not inherit the engine's thread.
     pub(crate) fn send(&self, command: Command) -> bool {
         self.is_of_this_process() && self.0.commands.send(command).is_ok()
     }
@@ -297,7 +307,8 @@ impl Handle {
     }
 }
 
-/// A handle that keeps no engine alive. The engine stores only these, and upgrades one to deliver a claim.
+/// A handle that does not keep the engine alive. The engine stores only weak handles, and upgrades one when it delivers
+/// a claim.
 #[derive(Clone)]
 pub(crate) struct WeakHandle(Weak<Channel>);
 
@@ -307,13 +318,14 @@ impl WeakHandle {
         self.upgrade().is_some_and(|handle| handle.send(command))
     }
 
-    /// `None` when no caller is left.
+    /// Returns `None` if all strong handles have been dropped.
     pub(super) fn upgrade(&self) -> Option<Handle> {
         self.0.upgrade().map(Handle)
     }
 }
 
-/// A granted lock on its way to its holder, and then in the guard. Dropping it releases the lock.
+/// Ownership of a granted lock. The engine sends the claim to the caller, whose guard then stores it. Dropping the
+/// claim releases the lock.
 #[must_use]
 pub(crate) struct Claim {
     pub(crate) id: HoldId,
@@ -322,8 +334,8 @@ pub(crate) struct Claim {
     pub(super) handle: Handle,
     /// Whether a command has already ended the claim, so that dropping it does nothing.
     pub(super) spent: bool,
-    /// Whether dropping it detaches the lease instead of releasing it. That is so for a ticket's lease until the
-    /// claim has reached its caller.
+    /// Whether dropping the claim detaches the lease instead of releasing it. This is set for a lease that was attached
+    /// with a ticket until the claim reaches its caller, so that a cancelled call leaves the ticket usable.
     pub(super) detaches: bool,
 }
 
@@ -333,13 +345,13 @@ impl Claim {
         self.handle.send(command)
     }
 
-    /// The claim has reached its caller.
+    /// Records that the claim has reached its caller. From then on, dropping the claim releases the lock.
     pub(crate) fn arrived(&mut self) {
         self.detaches = false;
     }
 
-    /// Makes the lock a part of a complete set, with the set's terms and fencing token. If that fails, the lock
-    /// is released and the channel is dropped.
+    /// Makes the lock part of a fully acquired lock set, with the set's terms and fencing token. On failure the lock is
+    /// released, and the returned channel closes without a value.
     pub(crate) fn join(self, spec: Spec, token: FencingToken) -> oneshot::Receiver<Claim> {
         let (reply, joined) = oneshot::channel();
         let join = Join {
@@ -379,7 +391,7 @@ pub(crate) struct WeakClaim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // In a forked child the lease is the parent's.
+        // A forked child must not release the lease, which belongs to the parent process.
         if self.spent || !self.handle.is_of_this_process() {
             return;
         }

@@ -30,11 +30,13 @@ pub(crate) struct Hold {
 /// State that most holds do not need, and that is allocated on first use.
 #[derive(Debug, Default)]
 struct Rare {
-    /// The wakers of the futures that wait for the end. Each future has a slot, since one task may have several.
+    /// The wakers of the futures that wait for the hold to end. Each future has its own slot, since one task may have
+    /// several such futures.
     waiting: Mutex<Slab<Waker>>,
     /// Whether the holder has downgraded to a reader.
     shares: AtomicBool,
-    /// The end of `max_hold`. A deadline at or after it is reported as that loss.
+    /// The time at which the `max_hold` limit is reached. If the hold expires with a deadline at or after this time,
+    /// the loss is reported as `Loss::MaxHold`.
     hold_until: Option<Instant>,
 }
 
@@ -59,7 +61,8 @@ impl Hold {
         &self.spec
     }
 
-    /// The end of validity, while it has not passed. Looks at the clock, not at a flag.
+    /// Returns the deadline, or `None` if the hold has ended. This reads the clock instead of relying on the engine to
+    /// set a flag, and ends the hold if the deadline has passed.
     pub(crate) fn valid_until(&self) -> Option<Instant> {
         loop {
             let present = self.deadline.load(SeqCst);
@@ -70,8 +73,8 @@ impl Hold {
             if self.clock.now() < deadline {
                 return Some(deadline);
             }
-            // The engine may win the race, by storing a later deadline or by ending the hold. The loop then reads
-            // again.
+            // The deadline has passed, so try to end the hold. If the engine has meanwhile stored a later deadline or
+            // ended the hold, the compare-and-swap fails and the loop reads the new value.
             let longest = self.rare.get().and_then(|rare| rare.hold_until);
             let loss = match longest.is_some_and(|longest| longest <= deadline) {
                 true => Loss::MaxHold,
@@ -81,7 +84,7 @@ impl Hold {
         }
     }
 
-    /// As [`Hold::valid_until`], without ending a hold whose time has come.
+    /// As [`Hold::valid_until`], but does not end a hold whose deadline has passed.
     #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn peek(&self) -> Option<Instant> {
         let deadline = Some(self.deadline.load(SeqCst)).filter(|deadline| *deadline >= OVER);
@@ -89,13 +92,13 @@ impl Hold {
         deadline.filter(|deadline| self.clock.now() < *deadline)
     }
 
-    /// What is left of the validity.
+    /// The time until the deadline, or zero if the hold has ended.
     pub(crate) fn remaining(&self) -> Duration {
         let until = self.valid_until();
         until.map_or(Duration::ZERO, |until| until.since(self.clock.now()))
     }
 
-    /// Moves the deadline, never to an earlier moment. `false` if the hold was seen to be over.
+    /// Moves the deadline to `deadline` if that is later. Returns `false` if the hold has already ended.
     pub(crate) fn extend(&self, deadline: Instant) -> bool {
         let present = self.valid_until();
         present.is_some_and(|present| {
@@ -108,12 +111,13 @@ impl Hold {
         replaced.is_ok()
     }
 
-    /// Ends the hold and wakes all tasks that wait for its end. The first reason is kept.
+    /// Ends the hold and wakes all tasks that wait for its end. If the hold has already ended, the earlier reason is
+    /// kept.
     pub(crate) fn end(&self, loss: Loss) {
         loop {
             let present = self.deadline.load(SeqCst);
             if present < OVER {
-                // The thread that ended it may not have woken the waiters yet.
+                // Another thread has ended the hold, but may not have woken the waiting tasks yet.
                 return self.wake_all();
             }
             if self.end_if(present, loss) {
@@ -132,9 +136,9 @@ impl Hold {
         ended
     }
 
-    /// Wakes all waiting tasks, without ever blocking on the mutex. A caller of low priority may hold it for long, and
-    /// the engine has other locks to extend. That caller sees the end in [`Hold::change_wakers`], and wakes the tasks
-    /// instead.
+    /// Wakes all waiting tasks, without ever blocking on the mutex. A preempted caller of low priority may hold the
+    /// mutex for a long time, and the engine has other locks to extend. If the mutex is taken, the caller that holds it
+    /// notices in [`Hold::change_wakers`] that the hold has ended, and wakes the tasks instead.
     fn wake_all(&self) {
         // Pairs with the fence in `change_wakers`: either this thread gets the mutex and the caller's waker, or the
         // caller sees that the hold has ended.
@@ -176,10 +180,10 @@ impl Hold {
         self.loss().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// The future with this slot is dropped.
+    /// Removes the waker of a future that is being dropped.
     pub(crate) fn forget(&self, slot: Option<usize>) {
-        // The end of a hold removes all wakers. The client's thread drops futures then, and must not
-        // wait for the mutex.
+        // An ended hold needs no clean-up, because ending it removes all wakers. Skipping the mutex in that case
+        // matters: the client's thread may drop such futures, and must never wait for the mutex.
         if let Some(slot) = slot.filter(|_| !self.has_ended()) {
             self.change_wakers(|wakers| wakers.try_remove(slot));
         }
@@ -205,7 +209,7 @@ impl Hold {
         self.deadline.load(SeqCst) < OVER
     }
 
-    /// The holder is a reader from now on, with a shared fencing token.
+    /// Records that the holder has downgraded to a reader, whose fencing token is a shared one.
     pub(crate) fn share(&self) {
         let rare = self.rare.get_or_init(Box::default);
         rare.shares.store(true, SeqCst);

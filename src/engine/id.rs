@@ -15,7 +15,7 @@ impl LockId {
     /// Used for requests that concern no lock.
     pub(super) const NONE: LockId = LockId(u32::MAX);
 
-    /// The lock that a request concerns.
+    /// Extracts the lock id from a request id.
     pub(super) fn of(request: RequestId) -> Self {
         LockId((request & u64::from(u32::MAX)) as u32)
     }

@@ -1,4 +1,5 @@
-//! The client's own channel, on which the nodes announce its turns for all locks (P32).
+//! The client's own pub/sub channel. For any lock that the client waits for, the nodes announce on this channel that
+//! the client's turn has come (P32).
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use crate::quorum::{NodeSet, Quorum};
 pub(crate) struct Inbox {
     quorum: Quorum,
     prefix: Arc<[u8]>,
-    /// The client's id and channel, from the first time that it has to wait.
+    /// The client's id and channel name. They are created when the client first has to wait for a lock.
     address: Option<(ClientId, Arc<[u8]>)>,
-    /// The nodes that deliver messages.
+    /// The nodes that have confirmed the subscription on their current connection.
     live: NodeSet,
-    /// The nodes that have begun to deliver since the waiters last checked their locks for that reason.
+    /// The nodes that have confirmed a subscription since `on_subscribed` last told the waiters to check their locks.
     renewed: NodeSet,
 }
 
@@ -30,7 +31,8 @@ impl Inbox {
         }
     }
 
-    /// Subscribes on first use, for the rest of the client's life. Returns `false` without randomness for an id.
+    /// Subscribes to the channel on first use, for the rest of the client's life. Returns `false` if no random bytes
+    /// are available for the client's id.
     pub(super) fn open(
         &mut self,
         random: impl FnOnce() -> Option<OwnerToken>,
@@ -58,8 +60,9 @@ impl Inbox {
         self.quorum.reached_by(self.live)
     }
 
-    /// Notes a confirmed subscription. Returns whether all waiters must check their locks: a node drops a client
-    /// from its queues while that client does not listen, and that may now have happened on a quorum.
+    /// Records that `node` has confirmed a subscription. Returns `true` if all waiters must check their locks again. A
+    /// node removes a client from its queues while the client is not subscribed, so once a quorum has confirmed a new
+    /// subscription, the client may have lost its places.
     pub(super) fn on_subscribed(&mut self, node: usize, channel: &[u8]) -> bool {
         if self
             .address

@@ -13,11 +13,11 @@ pub(crate) enum LogEvent {
     NodeDown { node: usize, why: Fault },
     /// A node that was down is back.
     NodeBack { node: usize },
-    /// A node has lost its data under a live connection.
+    /// A node has lost its data while its connection stayed open.
     NodeLostData { node: usize },
-    /// A node's clock was set forward, so it has no vote for a while.
+    /// A node's clock was set forward, so its grants do not count until the restart delay has passed.
     ClockSet { node: usize },
-    /// Two configured nodes are one server, and have one vote.
+    /// Two configured nodes are the same server, which counts only once towards a quorum.
     SameServer { node: usize, other: usize },
     /// The node's age cannot be read, since `INFO` is forbidden.
     NoInfo { node: usize },

@@ -1,7 +1,7 @@
 //! The events from which metrics are made. No decision depends on them.
 //!
-//! The engine says what has happened, and [`driver::metrics`](crate::driver) makes metrics of
-//! it on another thread. Without the feature `metrics`, and in a simulation, nothing is kept.
+//! The engine records the events, and [`driver::metrics`](crate::driver) turns them into metrics on another thread.
+//! Without the feature `metrics`, and in a simulation, the events are discarded.
 
 use std::time::Duration;
 
@@ -14,19 +14,20 @@ use crate::quorum::Shortfall;
 pub(crate) enum Meter {
     /// An acquisition has begun, and will end with [`Meter::Answered`] or [`Meter::GaveUp`]. Tickets are not counted.
     AcquireStarted,
-    /// An acquisition has its answer. A handover inside the client takes no rounds.
+    /// An acquisition has been granted or refused. `rounds` is zero after a handover inside the client.
     Answered {
         ended: Ended,
         rounds: u32,
         waited: Duration,
     },
-    /// An acquisition has ended without an answer of the nodes: cancelled, or closed.
+    /// An acquisition has ended without a result, because it was cancelled or the client was closed.
     GaveUp(Ended),
     /// A round is decided.
     Round(Ended),
-    /// All nodes have answered a successful round, and this many healthy nodes beyond the quorum have a vote.
+    /// All nodes have answered a successful round. The value is the number of healthy voting nodes in excess of the
+    /// quorum.
     Margin(usize),
-    /// A round had to raise registers in a second trip.
+    /// A round needed a second round trip to store its fencing token on a quorum.
     SecondTrip,
     /// A node has granted after its round was over.
     LateGrant,
@@ -42,18 +43,19 @@ pub(crate) enum Meter {
     Released { held: Duration, lost: Option<Loss> },
     /// A lock was handed over inside the client. `Released` and `Held` are counted as well.
     HandedOver,
-    /// An extension begins, `late` after it was due.
+    /// An extension begins, `late` after its scheduled time.
     Extending { late: Duration },
     /// An extension has reached its quorum, with `left` of the old validity remaining.
     Renewed { left: Duration },
-    /// An extension had no quorum in time, and is tried again.
+    /// An extension did not reach a quorum in time, and will be retried.
     Unconfirmed,
     /// An extension has found the lock to be lost.
     ExtensionLost,
-    /// This much was sent to a node in one write.
+    /// The number of requests and bytes that one write sent to a node.
     #[cfg(feature = "metrics")]
     Sent { requests: usize, bytes: usize },
-    /// Events were dropped because the recorder was slow. They would have moved the gauges by this much.
+    /// Events were dropped because the recorder was slow. The fields are the net changes that the dropped events would
+    /// have made to the two gauges.
     #[cfg(feature = "metrics")]
     Dropped { waiters: i32, held: i32 },
 }
@@ -66,7 +68,7 @@ pub(crate) enum Ended {
     Unavailable,
     Rejected,
     TooSlow,
-    /// The caller has left.
+    /// The caller has stopped waiting.
     Cancelled,
     /// The client was closed.
     Closed,
@@ -83,7 +85,7 @@ impl From<Shortfall> for Ended {
     }
 }
 
-/// What was counted since it was last taken.
+/// A buffer of the events that the driver has not collected yet.
 #[derive(Debug, Default)]
 pub(crate) struct Meters {
     kept: Option<Vec<Meter>>,
@@ -99,7 +101,8 @@ impl Meters {
         }
     }
 
-    /// The events so far. They are recorded only after the first call, and must then be drained in every turn.
+    /// Returns the buffered events. The first call turns recording on, and from then on the driver must drain the
+    /// buffer in every turn.
     #[cfg(feature = "metrics")]
     pub(crate) fn kept(&mut self) -> &mut Vec<Meter> {
         self.kept.get_or_insert_default()

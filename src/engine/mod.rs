@@ -218,8 +218,9 @@ impl Engine {
         self.parts.outbox.has_requests()
     }
 
-    /// Whether the known clocks disagree on the next fencing token, and a node that could settle it is still
-    /// on its first connection attempt (P9).
+    /// Whether rounds must wait for another node's clock reading. Fencing tokens are proposed from the nodes'
+    /// clocks (P9). If the clocks read so far disagree, and a node is still on its first connection attempt, that
+    /// node's clock may break the tie.
     fn awaits_clock(&self, now: Instant) -> bool {
         let is_new = |it: &NodeStatus| it.state == NodeState::Connecting { why: None };
         self.parts.config.fencing
@@ -289,7 +290,7 @@ impl Engine {
     }
 }
 
-/// Lending records. Every state transition of a lock goes through [`Engine::with_lock`].
+/// Access to the records. Every state transition of a lock goes through [`Engine::with_lock`].
 impl Engine {
     /// Runs `transition` on a lock, then sets the lock's timer, or removes its record if that is idle.
     /// Returns `false` if the record no longer exists.
@@ -316,8 +317,8 @@ impl Engine {
         true
     }
 
-    /// Runs `transition` if `hold` is the current holder of its lease. Otherwise the hold has ended, its guard
-    /// knows why, and dropping the reply channel tells the caller to look there.
+    /// Runs `transition` if `hold` is the current holder of its lease. Otherwise the hold has ended, and `transition`
+    /// is dropped with its reply channel. The caller then reads the reason from its guard.
     fn with_hold(
         &mut self,
         hold: HoldId,
@@ -386,7 +387,7 @@ impl Engine {
     }
 }
 
-/// Commands and replies that need more of the table than one record.
+/// The commands and replies whose handling needs the lock table, and not just one record.
 impl Engine {
     fn acquire(&mut self, acquire: Acquire, now: Instant) {
         if self.parts.shutdown.is_closing() {
@@ -415,7 +416,8 @@ impl Engine {
     }
 
     fn query(&mut self, node: usize, op: AdminOp, reply: oneshot::Sender<Reply>, now: Instant) {
-        // Earlier releases go first, so that a caller never sees a lock that it has released as held (P2).
+        // Queued releases are sent before the query, so that the query never reports a lock as held after the caller
+        // has released it (P2).
         while op.is_about_locks()
             && let Some(id) = self.parts.scheduler.next_release()
         {
@@ -425,7 +427,8 @@ impl Engine {
         self.queries.insert(id, reply);
         let shortened = op.shortened_locks();
         self.parts.outbox.send(node, id, Op::Admin(op));
-        // The first waiter of each lock sleeps until the expiry that it last saw (P32).
+        // The request may make these locks expire sooner. The first client in each lock's queue sleeps until the expiry
+        // that it last saw, so it must be woken (P32).
         for key in shortened.into_iter().filter(|_| self.parts.inbox.is_some()) {
             let (id, op) = (
                 self.parts.outbox.new_id(LockId::NONE),
@@ -464,7 +467,8 @@ impl Engine {
         if let Some(id) = self.table.find(key) {
             self.with_lock(id, now, |lock| lock.on_queue_message(node, message, now));
         } else if let (QueueMessage::Turn { .. }, Some(inbox)) = (message, &self.parts.inbox) {
-            // The node has missed that this client left, so the turn is passed on.
+            // This client no longer waits for the lock, but the node still had it in the queue. Leaving the queue
+            // passes the turn to the next client.
             let (key, op) = (
                 key.into(),
                 QueueOp::Leave {
@@ -494,9 +498,10 @@ impl Engine {
     }
 }
 
-/// Changes of a node, which concern all locks.
+/// Changes in a node's state, which affect all locks.
 impl Engine {
-    /// Records the new state of a node's connection, after `effects` has done what is special to the event.
+    /// Runs `effects`, the handling that is specific to the event, and then records the new state of the node's
+    /// connection.
     fn change_link(
         &mut self,
         node: usize,
@@ -534,9 +539,10 @@ impl Engine {
         self.evaluate_rounds(now);
     }
 
-    /// A node has lost its data under a live connection (P10).
+    /// Handles a node that has lost its data while its connection stayed open (P10).
     fn on_data_loss(&mut self, node: usize, now: Instant) {
-        // This may end the start-up wait for slow nodes, which must be judged by the votes as they were.
+        // `availability` is called for its side effect: it may end the start-up wait for slow nodes. That decision must
+        // be made before this node loses its vote.
         self.parts.nodes.availability(now);
         let received = self.parts.latest(now);
         self.parts.nodes.suspend(node, received);
@@ -551,7 +557,8 @@ impl Engine {
         if !self.parts.nodes.is_clock_ahead(node, time, sent, received) {
             return;
         }
-        // A round that spans such a pause cannot tell how long its first keys will last.
+        // This process may have been paused. A round that spans the pause cannot know how long the keys that it set
+        // earlier will last, so every open round starts again.
         for id in self.table.ids_where(LockRecord::is_acquiring) {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
@@ -568,7 +575,7 @@ impl Engine {
         }
     }
 
-    /// Evaluates every open round again, because the set of nodes with a vote has changed.
+    /// Evaluates every open round again, because the set of nodes whose grants count has changed.
     fn evaluate_rounds(&mut self, now: Instant) {
         for id in self.table.ids_where(LockRecord::is_acquiring) {
             self.with_lock(id, now, |lock| lock.on_voters_changed(now));

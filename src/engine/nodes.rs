@@ -1,4 +1,5 @@
-//! What a client knows about its nodes: whether they answer, whether they have a vote, and how their clocks move.
+//! What a client knows about its nodes: whether they answer, whether their replies count towards a quorum (they then
+//! "have a vote"), and how their clocks move.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +20,11 @@ use crate::quorum::{ClockMonitor, NewSet, NoVote, NodeSet, Quorum, Reading, Rost
 /// If a node goes down again within this time of reconnecting, it is the same outage.
 const FLAP: Duration = Duration::from_secs(2);
 
-/// How often a flapping node is worth a warning.
+/// The shortest interval between two warnings about a flapping node.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// How long a node counts as out of memory when only extensions reach it.
+/// How long a node still counts as out of memory if it receives only extensions, whose success does not show that it
+/// has recovered.
 const OUT_OF_MEMORY_FOR: Duration = Duration::from_secs(300);
 
 pub(crate) struct Nodes {
@@ -33,13 +35,13 @@ pub(crate) struct Nodes {
     nodes: Vec<Node>,
     /// Decides which nodes have a vote (P10, P11).
     roster: Roster,
-    /// The nodes that had a vote when the open rounds were last evaluated for that reason.
+    /// The nodes that had a vote at the last call of `voters_changed`.
     last_voters: NodeSet,
     /// Compares the nodes' clocks with ours (P5).
     pace: ClockMonitor,
-    /// When the client began to connect, until the start-up is over.
+    /// When the client began to connect, or `None` once the start-up is over.
     starting_since: Option<Instant>,
-    /// Until when the start-up waits for the slower nodes. It is set when a quorum has connected.
+    /// The time at which the start-up stops waiting for the slower nodes. It is set when a quorum has connected.
     starting_until: Option<Instant>,
 }
 
@@ -47,11 +49,11 @@ struct Node {
     link: ConnectionState,
     /// When `link` last changed.
     since: Instant,
-    /// When its last connection became ready.
+    /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
-    /// The error with which it answers every request, and since when.
+    /// The error with which the node currently answers requests, and the time at which its errors began.
     error: Option<(Fault, Instant)>,
-    /// When an outage was last logged, and whether the current one has been.
+    /// When an outage of this node was last logged. `outage_logged` says whether the current outage has been logged.
     warned_at: Option<Instant>,
     outage_logged: bool,
     /// The state that the metrics last reported.
@@ -61,7 +63,7 @@ struct Node {
 /// The state of the connection to a node.
 #[derive(Clone, Debug)]
 pub(super) enum ConnectionState {
-    /// It is being made, for the first time or after one that ended with this fault.
+    /// A connection is being made. The value is the fault that ended the previous connection, if there was one.
     Connecting(Option<Fault>),
     Ready,
     /// The node has not answered for longer than the node timeout.
@@ -72,8 +74,8 @@ pub(super) enum ConnectionState {
 /// Whether it is worth starting a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Availability {
-    /// A quorum may answer. This also covers nodes that reject the client permanently, because a round gives the best
-    /// error for that.
+    /// A quorum may answer. This value is also used if the nodes reject the client permanently, because a round then
+    /// gives the caller the most precise error.
     Available,
     /// Connections are being made, and there may soon be a quorum.
     Connecting,
@@ -86,29 +88,31 @@ pub(super) enum Availability {
 pub(super) struct Capability {
     /// Enough nodes answer and have a vote.
     pub(super) grant: bool,
-    /// Enough nodes answer. A key that has been ours throughout also counts on a node without a vote (P7).
+    /// Enough nodes answer. An extension does not need their votes, because a key that has been ours without a gap also
+    /// counts on a node without a vote (P7).
     pub(super) extend: bool,
 }
 
-/// What a node's clock being ahead of ours means.
+/// The conclusion from a node's clock that has advanced further than this client's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClockCheck {
     Inconclusive,
-    /// A quorum of clocks has moved on, so this process was paused.
+    /// The clocks of a quorum have advanced further than this client's, so this process was paused.
     Paused,
 }
 
 impl Node {
-    /// Whether it is known to refuse commands that need memory. Extensions need none, and succeed regardless.
+    /// Whether the node is known to refuse commands that need memory. Extensions need no memory, so they succeed even
+    /// then.
     fn is_out_of_memory(&self, now: Instant) -> bool {
         self.error.as_ref().is_some_and(|(why, since)| {
             why.kind() == FaultKind::OutOfMemory && now.since(*since) < OUT_OF_MEMORY_FOR
         })
     }
 
-    /// Whether `fault` rules out a retry. A node that has served this client before may accept its next password. An
-    /// address that leads to a replica may be in the middle of a failover, which a process that has just started cannot
-    /// know.
+    /// Whether `fault` makes a retry pointless. Two normally permanent faults are retried. After an authentication
+    /// error from a node that has served this client before, the password may be in rotation. A node that answers as a
+    /// replica may be in the middle of a failover, even if this client has never seen it as a primary.
     fn rejects_permanently(&self, fault: &Fault) -> bool {
         match fault.kind() {
             FaultKind::ReadOnly => false,
@@ -118,7 +122,7 @@ impl Node {
     }
 }
 
-/// Which nodes can be asked, and whose answers count.
+/// Which nodes can be sent requests, and whose replies count towards a quorum.
 impl Nodes {
     pub(super) fn new(config: &EngineConfig, quorum: Quorum, now: Instant) -> Self {
         let node = |_| Node {
@@ -204,7 +208,8 @@ impl Nodes {
         let connecting = self.select(|node| matches!(node.link, ConnectionState::Connecting(_)));
         let candidates = ready.or(connecting);
         let standing = |node| self.roster.standing(node, now);
-        // A node that has never answered may have a vote, and may show that all the others have one.
+        // A node that has never answered may turn out to have a vote. Its answer may also confirm that the whole set of
+        // nodes is new, which gives the other nodes their votes.
         let is_unknown = connecting
             .iter()
             .any(|node| standing(node) == Standing::Unread);
@@ -218,8 +223,8 @@ impl Nodes {
         }
     }
 
-    /// Whether the start-up is over. Once a quorum has connected, the other nodes get as long again, so that
-    /// the first locks do not rest on a bare quorum (P1).
+    /// Whether the start-up is over. Once a quorum has connected, the client waits for the other nodes for as long as
+    /// the quorum took to connect. The first locks are then held on more nodes than the bare minimum (P1).
     fn is_started(&mut self, now: Instant) -> bool {
         let Some(since) = self.starting_since else {
             return true;
@@ -255,8 +260,9 @@ impl Nodes {
         self.select(rejects).len() > self.quorum.spare()
     }
 
-    /// Whether a quorum is out of reach because of nodes that have been replicas, or have rejected this client, since
-    /// it started. A caller who gives up then is told to correct the settings, and not to try again.
+    /// Whether a quorum is out of reach because too many nodes reject this client permanently, or have been replicas
+    /// ever since the client started. A caller that gives up then gets an error that asks for corrected settings
+    /// instead of a retry.
     pub(super) fn is_misconfigured(&self) -> bool {
         let rejects = |node: &Node| {
             let is_replica = |why: &Fault| why.kind() == FaultKind::ReadOnly && why.is_permanent();
@@ -266,12 +272,12 @@ impl Nodes {
         self.select(rejects).len() > self.quorum.spare()
     }
 
-    /// Whether it is pointless to wait until a node accepts what it has refused with `fault`.
+    /// Whether `node` will keep failing requests with `fault`, so that a retry is pointless.
     pub(super) fn rejects_permanently(&self, node: usize, fault: &Fault) -> bool {
         self.nodes[node].rejects_permanently(fault)
     }
 
-    /// Why a node is not sent requests, if it is not.
+    /// Returns the reason why `node` is not sent requests, or `None` if the node is usable.
     pub(super) fn skip_reason(&self, node: usize, now: Instant) -> Option<Fault> {
         if let Standing::Twin { .. } = self.roster.standing(node, now) {
             return Some(self.no_vote_reason(node, now));
@@ -309,7 +315,7 @@ impl Nodes {
         }
     }
 
-    /// Why a node waits for its vote, in the words of errors, `status` and `check`.
+    /// Why a node's grants do not count yet, as text for errors and for the `status` and `check` commands.
     fn pending_vote(&self, node: usize, now: Instant) -> Option<PendingVote> {
         let nodes = self.quorum.nodes();
         let why = match self.roster.why_young(node, now)? {
@@ -328,7 +334,8 @@ impl Nodes {
         })
     }
 
-    /// Writes the founding record of a new set (P27). It goes ahead of the first grant on each connection, so
+    /// Writes the founding record, which lists the nodes that this client has accepted as a new set, so that other
+    /// clients can count their votes at once (P27). The record is sent ahead of the first grant on each connection, so
     /// every node that holds a key of this client also has the record.
     pub(super) fn record_founders(&mut self, outbox: &mut Outbox) {
         let Some(record) = self.roster.take_record() else {
@@ -337,7 +344,7 @@ impl Nodes {
         let op = Op::RecordFounders {
             markers: record.markers,
             complete: record.complete,
-            // By then every founder has its vote because of its age.
+            // After the restart delay every listed node is old enough to vote without the record.
             ttl_millis: self.restart_delay.as_millis() as u64,
         };
         let id = outbox.new_id(LockId::NONE);
@@ -351,8 +358,9 @@ impl Nodes {
         if let ConnectionState::Connecting(_) | ConnectionState::Down(_) = link {
             self.roster.forget_provisional(node, now);
         }
-        // A client that has only inspected locks so far writes the nodes' markers before its first round. The nodes are
-        // connected, so it waits briefly for all of them, as at the start-up.
+        // A connected node returns to this state when a client that has only inspected locks is about to take its first
+        // one, and must first write the node's restart marker. As at start-up, the first round waits briefly for all
+        // nodes to become ready.
         if let ConnectionState::Connecting(None) = link {
             self.starting_since = Some(now);
             self.starting_until = Some(now.after(self.node_timeout / 2));
@@ -364,9 +372,9 @@ impl Nodes {
         node.link = link;
     }
 
-    /// A connection is ready. Returns whether the node has lost its data since the last one.
+    /// Records that a connection is ready. Returns whether the node has lost its data since the previous connection.
     ///
-    /// The age of its data counts from `received`, which may be well after the start of the turn.
+    /// The age of the node's data is counted from `received`, which may be well after `now`, the start of the turn.
     pub(super) fn on_connected(
         &mut self,
         index: usize,
@@ -406,7 +414,7 @@ impl Nodes {
         lost_data
     }
 
-    /// An attempt to connect has failed. Returns whether this begins an outage.
+    /// Records a failed attempt to connect. Returns whether this failure begins an outage.
     pub(super) fn on_connect_failed(
         &mut self,
         index: usize,
@@ -417,7 +425,8 @@ impl Nodes {
         let node = &mut self.nodes[index];
         let is_new = !matches!(node.link, ConnectionState::Down(_));
         let began = if is_new { now } else { node.since };
-        // A flapping node is not logged each time. If it then stays down, a later attempt logs it.
+        // A flapping node is not logged each time it goes down. If the node then stays down, a later failed attempt
+        // logs the outage.
         let is_flapping = node.connected_at.is_some_and(|it| began.since(it) < FLAP)
             && node.warned_at.is_some_and(|it| now.since(it) < WARN_EVERY);
         if !node.outage_logged && !is_flapping {
@@ -427,7 +436,7 @@ impl Nodes {
         is_new
     }
 
-    /// Tracks whether a node answers its requests with errors. Returns whether that has changed.
+    /// Tracks whether a node answers requests with errors. Returns `true` if this reply starts or ends a run of errors.
     pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, now: Instant) -> bool {
         let node = &mut self.nodes[node];
         let had_error = node.error.is_some();
@@ -445,11 +454,13 @@ impl Nodes {
                 }
             }
             Reply::Admin(reply) if matches!(&**reply, Ok(AdminReply::Server(it)) if it.grants()) => {
-                // The probe of `check` uses one key, so it says nothing of the slots of others.
+                // The trial grant of `check` has succeeded, which clears the node's error. A wrong-slot error stays,
+                // because the trial uses one key and other keys may be in other slots.
                 node.error
                     .take_if(|(why, _)| why.kind() != FaultKind::WrongSlot);
             }
-            // These succeed on a node that would refuse a grant, or were never sent.
+            // These replies do not clear the node's error: either the request also succeeds on a node that would refuse
+            // a grant, or it was never sent.
             Reply::Renewed | Reply::Absent if node.is_out_of_memory(now) => {}
             Reply::Released { .. } | Reply::Raised(_) | Reply::Admin(_) => {}
             Reply::NotSent(_) | Reply::Done => {}
@@ -458,12 +469,13 @@ impl Nodes {
         had_error != node.error.is_some()
     }
 
-    /// Takes a node's vote away for the restart delay (P10).
+    /// Stops counting a node's grants for the restart delay, because the node has lost its data (P10).
     pub(super) fn suspend(&mut self, node: usize, now: Instant) {
         self.roster.suspend(node, Reason::LostData, now);
     }
 
-    /// Records a reading of a node's clock. Returns whether it has advanced further than ours can explain.
+    /// Records a reading of a node's clock. Returns whether that clock has advanced further than this client's clock
+    /// can explain.
     pub(super) fn is_clock_ahead(
         &mut self,
         node: usize,
@@ -474,7 +486,8 @@ impl Nodes {
         self.pace.is_ahead(node, time, sent, received)
     }
 
-    /// Decides what it means that a node's clock, read by a request sent at `sent`, is ahead (P5).
+    /// Decides whether this process was paused, given that a node's clock is ahead of this client's (P5). `sent` is the
+    /// time of the request that read the node's clock.
     pub(super) fn on_clock_ahead(
         &mut self,
         node: usize,
@@ -483,7 +496,8 @@ impl Nodes {
         now: Instant,
     ) -> ClockCheck {
         if !holds_locks && self.pace.due() == Instant::FAR {
-            // No lease spans the gap, so there is no need to wait for the other nodes to confirm it.
+            // The client holds no lease that a pause could have ended, so it need not wait for the other nodes to
+            // confirm the jump.
             self.pace.forget_before(sent);
         } else if self.pace.is_local_pause(node, now) {
             return ClockCheck::Paused;
@@ -491,7 +505,8 @@ impl Nodes {
         ClockCheck::Inconclusive
     }
 
-    /// Suspends the nodes whose clocks were set forward. Keys expired early there, and may have been granted again.
+    /// Takes the vote from each node whose clock was set forward. Keys expired early on such a node, so it may grant a
+    /// lock that is still held.
     pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
         for node in self.pace.take_jumped(now).iter() {
             self.roster.suspend(node, Reason::ClockSet, now);
@@ -508,7 +523,7 @@ impl Nodes {
         std::mem::replace(&mut self.last_voters, voters) != voters
     }
 
-    /// When the passing of time alone next changes something.
+    /// The next time at which a node's vote, a clock check or the start-up wait changes without any event.
     pub(super) fn next_change(&self) -> Option<Instant> {
         let started = self.starting_until.unwrap_or(Instant::FAR);
         let next = self.roster.next_change().min(self.pace.due()).min(started);
@@ -549,7 +564,7 @@ impl Nodes {
         }
     }
 
-    /// A node's state, and since when it has had it.
+    /// Returns a node's state, and the time at which the node entered that state.
     fn state(&self, index: usize, now: Instant) -> (NodeState, Instant) {
         let node = &self.nodes[index];
         let failed = |why: &Fault| match why.is_permanent() {

@@ -1,4 +1,4 @@
-//! What leaves the engine: requests for the nodes, events for the log, and metrics.
+//! The engine's output: requests for the nodes, events for the log, and metrics.
 
 use std::collections::VecDeque;
 

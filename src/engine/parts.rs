@@ -26,7 +26,7 @@ pub(crate) struct Random {
 pub(crate) enum Due {
     /// A caller's deadline.
     Waiter(WaiterId),
-    /// The next thing that is due in a lock's record.
+    /// The next timed step of a lock, such as a retry, a round's timeout or an extension.
     Lock(LockId),
 }
 
@@ -44,9 +44,10 @@ pub(crate) struct Parts {
     pub(super) scheduler: Scheduler,
     pub(super) timers: Timers<Due>,
     pub(super) outbox: Outbox,
-    /// The usual duration of a round. Delays between contenders are multiples of it.
+    /// The usual duration of a round. The random delays that keep contenders apart are multiples of this duration.
     pub(super) rtt: RttEstimator,
-    /// The owner token of this client's writer intents (P20), created on first use.
+    /// The owner token of this client's writer intents, with which a waiting writer blocks new readers (P20). It is
+    /// created on first use.
     pub(super) intent_owner: Option<OwnerToken>,
     /// The number of leases that the client holds.
     pub(super) leases: usize,

@@ -1,4 +1,4 @@
-//! State that the callers of one client share when each of them accepts any lock of a pool (P22).
+//! State that the callers of one client share when each caller wants any one lock out of a pool (P22).
 
 use std::any::Any;
 use std::sync::atomic::{AtomicIsize, Ordering};
@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::hash::FastMap;
 
-/// How many more locks a group of requests is to be granted. Callers may be slow to pick up a grant, so the
-/// engine counts it here at once, and skips the group's other requests while the demand is met.
+/// The number of locks that a group of requests still needs. A caller may be slow to pick up its grant, so the engine
+/// decrements the count as soon as it grants a lock. While the count is zero or less, the engine skips the group's
+/// other requests.
 pub(crate) struct Demand {
     missing: AtomicIsize,
     /// The number of locks that the group asks for.
@@ -30,8 +31,8 @@ impl Demand {
         self.missing.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// A lock was granted, or a caller left without one. Both may happen for the same caller, and then the
-    /// count is negative until the next caller takes that grant.
+    /// Decrements the demand, because a lock was granted or a caller left without one. If a caller leaves just after
+    /// its lock was granted, both are counted, and the count is negative until the next caller takes over that grant.
     pub(crate) fn remove(&self) {
         self.missing.fetch_sub(1, Ordering::SeqCst);
     }
@@ -41,14 +42,15 @@ impl Demand {
     }
 }
 
-/// Values that callers find by a key, each for as long as one of them uses it. Only callers take the mutex.
+/// A map of values that callers share by key. A value lives for as long as some caller uses it. Only callers take the
+/// mutex, so the engine never waits for it.
 #[derive(Default)]
 pub(super) struct Registry(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
     by_key: FastMap<u64, Weak<dyn Any + Send + Sync>>,
-    /// The size at which unused entries are removed next.
+    /// When the map reaches this size, its unused entries are removed.
     prune_at: usize,
 }
 

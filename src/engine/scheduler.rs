@@ -1,9 +1,9 @@
 //! Limits how much work is in flight at the nodes.
 //!
-//! A node answers in order, so whatever queues inside a server delays everything behind it, including the
-//! extension of a held lock. The scheduler therefore keeps no more in flight than the nodes answer well within
-//! the node timeout, and starts waiting work by priority: extensions, then releases, then rounds. That also
-//! keeps the requests about one lock in order (P2), since its release goes before its next round.
+//! A node answers in order, so a backlog inside a server delays every later request, including the extension of a held
+//! lock. The scheduler therefore keeps only as many jobs in flight as the nodes can answer well within the node
+//! timeout. It starts waiting jobs by priority: extensions, then releases, then rounds. These priorities also keep the
+//! requests about one lock in order (P2), since a lock's release is sent before its next round.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -14,7 +14,7 @@ use super::nodes::Capability;
 use crate::clock::Instant;
 use crate::hash::FastSet;
 
-/// Work that a lock waits to send.
+/// Work for one lock that waits for capacity at the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Extension(LockId),
@@ -37,7 +37,7 @@ pub(crate) struct Scheduler {
 const MIN_WINDOW: f32 = 32.0;
 const MAX_WINDOW: f32 = 1024.0;
 
-/// Up to this many abandoned rounds are not worth a sweep.
+/// `prune` tolerates this many abandoned rounds before it sweeps the queue.
 const PRUNE_SLACK: usize = 256;
 
 impl Default for Scheduler {
@@ -86,7 +86,7 @@ impl Scheduler {
         job
     }
 
-    /// Takes the next release, even if the window is full.
+    /// Takes the next release even if `window` is full, as long as fewer than `MAX_WINDOW` jobs are in flight.
     pub(super) fn next_release(&mut self) -> Option<LockId> {
         if self.in_flight as f32 >= MAX_WINDOW {
             return None;
@@ -110,7 +110,8 @@ impl Scheduler {
         self.rounds.iter().copied()
     }
 
-    /// A job was decided after `took`, out of a time limit of `budget`.
+    /// Ends a job and adapts the window to its latency. The job was decided after `took`, and its time limit was
+    /// `budget`.
     pub(super) fn finished(&mut self, took: Duration, budget: Duration) {
         let full = self.in_flight as f32 >= self.window / 2.0;
         if took > budget / 2 {
@@ -127,7 +128,7 @@ impl Scheduler {
         self.in_flight
     }
 
-    /// A job turned out to be unnecessary, and nothing was sent.
+    /// Ends a job that turned out to be unnecessary, so that nothing was sent for it.
     pub(super) fn skipped(&mut self) {
         debug_assert!(self.in_flight > 0, "a job ends once");
         self.in_flight = self.in_flight.saturating_sub(1);

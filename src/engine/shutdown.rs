@@ -6,7 +6,7 @@ use super::wake::answer;
 
 #[derive(Default)]
 pub(crate) struct Shutdown {
-    /// The callers of `close`. The client is closing if there is one.
+    /// The reply channels of the callers of `close`. The client is closing if this list is not empty.
     replies: Vec<oneshot::Sender<usize>>,
     /// The number of releases that some node has yet to answer.
     pending: usize,
@@ -43,7 +43,8 @@ impl Shutdown {
 }
 
 impl Drop for Shutdown {
-    /// `close` returns when the engine is dropped, which the driver does after everything has been sent.
+    /// Answers the callers of `close`. The driver drops the engine only after it has sent all requests, so `close` does
+    /// not return earlier.
     fn drop(&mut self) {
         for reply in self.replies.drain(..) {
             answer(reply, self.unconfirmed);

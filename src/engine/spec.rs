@@ -13,7 +13,7 @@ use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing};
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
     pub(crate) key: Arc<[u8]>,
-    /// The resource name if the key had to escape it, and empty otherwise.
+    /// The resource name if it contains characters that are escaped in the key, and empty otherwise.
     unescaped: ThinVec<u8>,
     pub(crate) terms: Arc<Terms>,
     /// The number of the key's fencing register.
@@ -47,16 +47,16 @@ impl Spec {
     }
 }
 
-/// The terms of a lock. Locks without settings of their own share those of their client.
+/// The timing and retry settings of a lock. A lock without settings of its own shares the client's `Terms`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Terms {
     pub(crate) timing: Timing,
     pub(crate) retry: Retry,
     /// The interval of automatic extensions, or `None` if the holder extends manually.
     pub(crate) extend_every: Option<Duration>,
-    /// The longest time that one holder may have it.
+    /// The longest time for which one holder may keep the lock.
     pub(crate) max_hold: Option<Duration>,
-    /// The limits of handovers inside the client.
+    /// The limits on handing the lock from one caller of this client to the next without releasing it.
     pub(crate) cohort: Cohort,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct LockTable {
     hasher: RandomState,
 }
 
-/// A record that is lent out for one state transition.
+/// A record that is borrowed for one state transition.
 pub(super) struct Lent<'a> {
     pub(super) record: &'a mut LockRecord,
     /// For a reader's record, the main record of the same lock, if there is one.
@@ -71,7 +71,7 @@ impl LockTable {
         id
     }
 
-    /// Adds a record for one reader. It is found by its id only.
+    /// Adds a record for one reader. A reader's record can be found by its id, but not by its key.
     pub(super) fn insert_reader(&mut self, key: Arc<[u8]>) -> LockId {
         let mut record = LockRecord::new(key);
         record.is_reader = true;
@@ -83,8 +83,9 @@ impl LockTable {
         LockId(self.records.insert(record) as u32)
     }
 
-    /// Turns the main record in which `hold` has its lease into a reader's record, and returns the new main
-    /// record that takes over its waiters. The lease cannot move instead, since its id is in the guard.
+    /// Turns the main record that has the lease of `hold` into a reader's record. The waiters move to a new main
+    /// record, whose id is returned. Moving the lease instead is not possible, because the guard stores the id of the
+    /// lease's record.
     ///
     /// Returns `None` if the hold has ended or is already shared.
     pub(super) fn split_off_reader(
@@ -120,16 +121,16 @@ impl LockTable {
         }
     }
 
-    /// Whether a timer that was set for `at` is still the one that the record waits for.
+    /// Whether the record's current timer is set for `at`. A timer for any other time is obsolete.
     pub(super) fn has_timer(&self, id: LockId, at: Instant) -> bool {
         self.get(id).is_some_and(|record| record.timer == at)
     }
 
-    /// Whether a lease with this owner token is held or being attached, apart from the record that is about to
-    /// ask for it.
+    /// Whether this client already holds, or is attaching, a lease with this owner token. The record that is about to
+    /// attach the lease is not counted.
     pub(super) fn has_owner(&self, owner: OwnerToken) -> bool {
-        // An exclusive ticket asks in the main record, so only a reader's record can have its lease: after a
-        // downgrade that the ticket does not know of.
+        // An exclusive ticket is attached in the main record, so its lease can only be in a reader's record. That
+        // happens if the holder downgraded after it issued the ticket.
         let candidates = self.records.iter().map(|(_, record)| record);
         let mut candidates = candidates.filter(|record| owner.is_shared() || record.is_reader);
         candidates.any(|record| record.has_owner(owner))

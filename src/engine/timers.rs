@@ -5,8 +5,8 @@ use std::collections::BinaryHeap;
 
 use crate::clock::Instant;
 
-/// A heap of timers. A timer cannot be cancelled: its handler checks whether anything is due, which it must do
-/// anyway, and [`Timers::prune`] drops the obsolete ones.
+/// A heap of timers. A timer cannot be cancelled. Instead its handler checks whether there is still work to do, which
+/// the handler must do anyway, and [`Timers::prune`] drops obsolete timers.
 #[derive(Debug)]
 pub(crate) struct Timers<K> {
     heap: BinaryHeap<Reverse<(Instant, K)>>,
@@ -35,7 +35,7 @@ impl<K: Ord> Timers<K> {
         self.heap.peek().map(|Reverse((moment, _))| *moment)
     }
 
-    /// Takes the earliest timer if it is due.
+    /// Takes the earliest timer if it has expired.
     pub(super) fn due(&mut self, now: Instant) -> Option<(Instant, K)> {
         if self.next()? > now {
             return None;
@@ -45,9 +45,9 @@ impl<K: Ord> Timers<K> {
 
     /// Drops the timers that are not `alive`. `keys` is the number of keys that can have a timer.
     ///
-    /// The head of the heap is always cleaned, so that the thread is not woken for nothing. The rest is swept
-    /// only when the heap has grown by a quarter beyond the number of keys, and beyond what the last sweep
-    /// kept, which makes the cost per timer constant.
+    /// Obsolete timers at the head of the heap are always dropped, so that the thread is not woken needlessly. The
+    /// whole heap is swept only when it is a quarter larger than both the number of keys and the number of timers that
+    /// the last sweep kept. This makes the amortised cost per timer constant.
     pub(super) fn prune(&mut self, keys: usize, alive: impl Fn(Instant, &K) -> bool) {
         self.kept = self.kept.min(self.heap.len());
         let expected = keys.max(self.kept);
@@ -64,7 +64,7 @@ impl<K: Ord> Timers<K> {
     }
 }
 
-/// Up to this many obsolete timers are not worth a sweep.
+/// `prune` tolerates this many obsolete timers before it sweeps the heap.
 const PRUNE_SLACK: usize = 256;
 
 #[cfg(test)]

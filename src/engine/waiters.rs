@@ -13,16 +13,16 @@ use crate::quorum::{Acquisition, Failed, Next, Wait};
 
 /// One pending call of `acquire`.
 pub(crate) struct Waiter {
-    /// The record in whose queue it waits.
+    /// The record in whose queue the caller waits.
     lock: LockId,
     previous: Option<WaiterId>,
     next: Option<WaiterId>,
     pub(super) spec: Spec,
     pub(super) kind: AcquireKind,
     pub(super) entered: Instant,
-    /// When its wait ends. It is still given the result of a round that is in flight by then.
+    /// When the caller's wait ends. If a round is in flight at that time, the caller still gets the round's result.
     pub(super) deadline: Instant,
-    /// When it is answered at the latest, even if no round has ended by then.
+    /// The latest time at which the caller is answered, even if no round has ended by then.
     pub(super) answer_by: Instant,
     acquisition: Acquisition,
     pub(super) handle: WeakHandle,
@@ -69,12 +69,14 @@ impl Waiter {
         self.acquisition.rounds()
     }
 
-    /// Whether it may wait for a notification. A single try may not, nor a caller with `retry.attempts`.
+    /// Whether the caller may wait for a notification. This is false once its deadline has passed, and so for a single
+    /// try. It is also false for a caller that limits `retry.attempts`.
     pub(super) fn is_patient(&self, now: Instant) -> bool {
         now < self.deadline && self.spec.terms.retry.attempts.is_none()
     }
 
-    /// How many locks it would take in place of this one, including this one.
+    /// The number of locks of which the caller would accept any one. It is 1 unless the caller asks for a lock of a
+    /// pool.
     pub(super) fn choices(&self) -> u32 {
         match &self.kind {
             AcquireKind::Any(demand) => demand.choices(),
@@ -82,12 +84,12 @@ impl Waiter {
         }
     }
 
-    /// Whether it attaches an existing lease instead of asking for a new one.
+    /// Whether the caller attaches an existing lease with a ticket instead of asking for a new lease.
     pub(super) fn has_ticket(&self) -> bool {
         self.kind.adopts().is_some()
     }
 
-    /// The owner token of the lease that it attaches.
+    /// The owner token of the lease that the caller attaches, if the caller has a ticket.
     pub(super) fn ticket_owner(&self) -> Option<OwnerToken> {
         let owner = self.kind.adopts()?.owner;
         Some(if self.spec.shared {
@@ -131,7 +133,7 @@ impl Waiters {
     }
 }
 
-/// A waiter that is in no queue: it has just arrived, or moves between two records.
+/// A waiter that is in no queue, because it has just arrived or is moving between two records.
 pub(crate) struct Unqueued {
     pub(super) id: WaiterId,
     pub(super) waiter: Box<Waiter>,
@@ -196,7 +198,7 @@ impl WaitQueue {
         Some(Unqueued { id, waiter })
     }
 
-    /// Tells all waiters that this queue now belongs to the record `lock`.
+    /// Points every waiter of this queue to the record `lock`, which has taken over the queue.
     pub(super) fn move_to(&self, lock: LockId, waiters: &mut Waiters) {
         let mut next = self.first;
         while let Some(id) = next {

@@ -4,7 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tokio::sync::oneshot;
 
-/// Sends a caller its reply. If the caller is gone the value is dropped, which releases a lock in it.
+/// Sends a caller its reply. If the caller is gone, the value is dropped, and any lock that the value contains is
+/// released.
 pub(super) fn answer<T>(reply: oneshot::Sender<T>, value: T) {
     waking(|| drop(reply.send(value)));
 }

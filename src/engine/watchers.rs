@@ -1,6 +1,7 @@
 //! Callers that follow a key without acquiring it (P36, P37).
 //!
-//! They have no record and no place in any wait queue. The engine only tells them when to read again.
+//! A watcher has no lock record and no place in a wait queue. The engine only notifies the watcher that it should read
+//! the key again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use super::parts::Parts;
 use crate::proto::{Event, Op};
 use crate::quorum::NodeSet;
 
-/// The map is ordered so that a simulation is repeatable.
+/// The watchers of each key. The map is ordered so that a simulation is repeatable.
 #[derive(Default)]
 pub(super) struct Watchers(BTreeMap<Arc<[u8]>, Watched>);
 
@@ -50,7 +51,7 @@ impl Watchers {
             return;
         }
         match event {
-            // A change may have happened before the subscription began, so that is signalled too.
+            // A new subscription also wakes the watchers, because the key may have changed before it began.
             Event::Subscribed(key) | Event::Notification { key, .. } => {
                 if let Some(watched) = self.0.get_mut(key) {
                     watched.subscribed.insert(node);

@@ -23,7 +23,7 @@ use crate::proto::{FaultKind, Reply};
 use crate::quorum::{Shortfall, Wait};
 
 impl LockContext<'_> {
-    /// Queues a new caller, and starts to serve it if it is the first.
+    /// Queues a new caller, and starts to serve it if no other caller is ahead.
     pub(in crate::engine) fn acquire(&mut self, mut acquire: Acquire, now: Instant) {
         self.catch_up(now);
         let (id, wait, shared) = (acquire.id, acquire.wait, acquire.spec.shared);
@@ -83,16 +83,16 @@ impl LockContext<'_> {
         self.waiting().is_some_and(|it| it.has_rivals())
     }
 
-    /// The lock may be free, so the first caller asks for it. If other clients are known to wait, it first
-    /// yields to them for a random time.
+    /// Schedules a round for the first caller, because the lock may be free. If other clients are known to wait for the
+    /// lock, the round is delayed by a random time to give them a chance.
     pub(in crate::engine) fn serve_next(&mut self, now: Instant) {
         let (rtt, jitter) = (self.parts.rtt.mean(), self.parts.jitter());
         self.dismiss_served(now);
         let Some(first) = self.first_waiter() else {
             return self.on_queue_empty(now);
         };
-        // Readers need not yield, since a waiting writer blocks them anyway (P20). Overdue callers wait for the next
-        // round's result, and cannot wait much longer.
+        // Readers need not yield, since a waiting writer blocks them anyway (P20). The client does not yield either
+        // while a caller is past its deadline, because that caller is waiting for the next round's result.
         let deadline = first.deadline;
         let can_yield = now < deadline && !first.spec.shared && self.record.overdue.is_empty();
         let longest = self.parts.config.node_timeout;
@@ -103,7 +103,8 @@ impl LockContext<'_> {
         }
     }
 
-    /// Dismisses callers at the head of the queue who wanted any one of several locks and have received another.
+    /// Dismisses the callers at the head of the queue that wanted any one of several locks and have been granted a
+    /// different one.
     pub(super) fn dismiss_served(&mut self, now: Instant) {
         while self
             .first_waiter()
@@ -229,7 +230,7 @@ impl LockContext<'_> {
         self.parts.outbox.count(Meter::Round(Ended::Granted));
         self.dismiss_served(now);
         let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {
-            // The caller has left, and the next one, if any, wants the lock on other terms.
+            // The caller that started the round has left, and the next caller, if any, wants the lock on other terms.
             self.roll_back(&round, now);
             return self.serve_next(now);
         };
@@ -260,7 +261,8 @@ impl LockContext<'_> {
             return broken("a lease is delivered to the first caller");
         };
         let Some(handle) = waiter.handle.upgrade() else {
-            // The client has been dropped and will release what it holds, but a ticket's lease is not its own.
+            // The client has been dropped, and will release all of its leases. A lease that was attached with a ticket
+            // must survive for the ticket's holder, so it is detached first.
             if waiter.has_ticket() {
                 self.detach(now);
             }
@@ -289,7 +291,7 @@ impl LockContext<'_> {
         answer(waiter.reply, Ok(Box::new(won)));
     }
 
-    /// The caller has dropped its future. A round that nobody else waits for is rolled back.
+    /// Removes a caller that has dropped its future. If no other caller waits, the round in flight is rolled back.
     pub(in crate::engine) fn cancel(&mut self, id: WaiterId, now: Instant) {
         let Some(waiter) = self.remove_waiter(id, now) else {
             return broken("a pending waiter is in its lock's queue");

@@ -22,7 +22,8 @@ use crate::error::Loss;
 use crate::quorum::Timing;
 
 impl LockContext<'_> {
-    /// Does what is due for the lease, if the lock is held: ends it at its deadline, or schedules an extension.
+    /// If the lock is held, ends the lease when its deadline has passed, or schedules an extension when it is time for
+    /// one.
     pub(super) fn poll_lease(&mut self, now: Instant) {
         if let Some(loss) = (self.record.lease_mut()).and_then(|lease| lease.poll(self.parts, now))
         {
@@ -30,7 +31,7 @@ impl LockContext<'_> {
         }
     }
 
-    /// The holder asks for an extension, with another TTL if `timing` is given.
+    /// Queues an extension that the holder has requested, with another TTL if `timing` is given.
     pub(in crate::engine) fn extend(
         &mut self,
         timing: Option<Timing>,
@@ -45,7 +46,7 @@ impl LockContext<'_> {
         self.poll_lease(now);
     }
 
-    /// Sends an extension that the scheduler has let through.
+    /// Sends an extension, once the scheduler has capacity for it.
     pub(in crate::engine) fn start_extension(&mut self, now: Instant) {
         // The lease may have run out while the extension waited for capacity or for a quorum (P5).
         let now = self.parts.latest(now);
@@ -57,7 +58,7 @@ impl LockContext<'_> {
         }
     }
 
-    /// `node` hangs, so the extension in flight is decided without it.
+    /// Decides the extension in flight without `node`, which has stopped answering.
     pub(in crate::engine) fn on_node_silent(&mut self, node: usize, now: Instant) {
         if let Some(lease) = self.record.lease_mut() {
             lease.on_node_silent(node);
@@ -80,7 +81,8 @@ impl LockContext<'_> {
             }
         }
         if let Some((reply, result)) = extended.reply {
-            // This may have been the extension of a downgrade, which lets waiting readers in.
+            // If the holder has downgraded, this extension may be the one that made the lock shared on the nodes.
+            // Waiting clients are woken, because their readers can then acquire the lock.
             if self.record.is_reader
                 && (self.record.lease()).is_some_and(|it| !it.hold().spec().shared)
             {
@@ -90,7 +92,7 @@ impl LockContext<'_> {
         }
     }
 
-    /// The holder wants to be woken when no more than `before` is left of the validity.
+    /// Arranges to wake the holder when the lease's remaining validity has fallen to `before`.
     pub(in crate::engine) fn warn(
         &mut self,
         before: Duration,
@@ -104,7 +106,7 @@ impl LockContext<'_> {
         self.poll_lease(now);
     }
 
-    /// The lock's set is complete, so the lease takes on the set's fencing token and terms (P16, P17).
+    /// Gives the lease the fencing token and terms of its lock set, once all locks of the set are held (P16, P17).
     pub(in crate::engine) fn join_set(&mut self, join: Join, now: Instant) {
         let Some(lease) = self.record.lease_mut() else {
             return broken("only a held lock joins a set");
@@ -119,14 +121,15 @@ impl LockContext<'_> {
         }
     }
 
-    /// The lease has ended before its holder released it. No node has to confirm that (P8).
+    /// Ends a lease that was lost before its holder released it. The holder is notified at once, without waiting for
+    /// any node (P8).
     pub(in crate::engine) fn lose(&mut self, loss: Loss, now: Instant) {
         let Some(lease) = self.record.lease() else {
             return broken("only a held lock is lost");
         };
         let hold = lease.hold();
         hold.end(loss);
-        // The guard may have found another reason first.
+        // The guard may have ended the hold first, with another reason. The first reason is the one to report.
         let loss = hold.loss().unwrap_or(loss);
         let resource = hold.spec().resource().into();
         self.parts.outbox.log(LogEvent::Lost { resource, loss });

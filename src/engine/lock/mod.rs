@@ -46,17 +46,19 @@ use shared::RefusedReader;
 pub(super) struct LockContext<'a> {
     id: LockId,
     record: &'a mut LockRecord,
-    /// For a reader's record, the lock's main record if there is one. It has the lock's [`Waiting`].
+    /// For a reader's record, the lock's main record if there is one. Only the main record stores the lock's
+    /// [`Waiting`].
     main: Option<&'a mut LockRecord>,
     parts: &'a mut Parts,
     follow_up: Option<FollowUp>,
 }
 
-/// The rest of a transition, which the engine runs in another record of the same lock. Only readers need this.
+/// The remainder of a transition, which the engine runs on another record of the same lock. Only shared locks need
+/// follow-ups, because only they have several records.
 pub(super) enum FollowUp {
     /// Give this reader a record of its own, and start its round there.
     StartReader(Unqueued),
-    /// A reader's round has ended, so the callers behind it in the main record may go on.
+    /// A reader's round has ended, so the main record can serve its next caller.
     ResumeQueue,
     /// Put a refused reader back into the main record's queue.
     Requeue(RefusedReader),
@@ -73,7 +75,7 @@ impl<'a> LockContext<'a> {
         }
     }
 
-    /// Ends the loan, and sets the record's timer. Returns the follow-up, and whether the record can be removed.
+    /// Ends the transition, and sets the record's timer. Returns the follow-up, and whether the record can be removed.
     pub(super) fn finish(self) -> (Option<FollowUp>, bool) {
         let due = self.record.next_due();
         if due < self.record.timer {
@@ -112,14 +114,14 @@ impl<'a> LockContext<'a> {
             },
             _ => {}
         }
-        // It answers a release, or a request whose round or lease is over.
+        // The reply belongs to a release, or to a round or lease that has already ended.
         if let Reply::Granted { .. } = reply {
             self.parts.outbox.count(Meter::LateGrant);
         }
         self.on_release_reply(node, id, &reply, now);
     }
 
-    /// The record's timer has fired. Timers cannot be cancelled, so it may be that nothing is due.
+    /// Handles the record's timer. Timers cannot be cancelled, so there may be nothing to do.
     pub(super) fn on_timer(&mut self, now: Instant) {
         self.record.timer = Instant::FAR;
         match self.record.state {
@@ -139,7 +141,7 @@ impl<'a> LockContext<'a> {
         self.parts.waiters.get(self.record.queue.first()?)
     }
 
-    /// The lock's main record. A reader may have none.
+    /// The lock's main record. Returns `None` for a reader's record whose main record has been removed.
     fn main_record(&mut self) -> Option<&mut LockRecord> {
         match self.record.is_reader {
             true => self.main.as_deref_mut(),

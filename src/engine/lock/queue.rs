@@ -5,8 +5,8 @@
 //!                                           └─► Request::Leave, when the last caller has gone
 //! ```
 //!
-//! The queue only decides when a client asks and whether a node holds the lock back for another one. The lock
-//! itself is granted by an ordinary round, so a queue that is wrong or lost costs order and nothing else.
+//! The nodes' queue only decides when a client starts a round, and whether a node reserves the lock for another client.
+//! The lock itself is granted by an ordinary round, so a wrong or lost queue affects fairness but never safety.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::proto::queue::{Place, QueueMessage, QueueOp};
 use crate::proto::{Notification, Op, Reply, RequestId};
 use crate::quorum::{NodeSet, Shortfall, check_interval};
 
-/// A caller with less of its wait left does not give way to a queue, whose first client may have died.
+/// A caller yields to the clients in the nodes' queue only if it can wait at least this long. The first client of the
+/// queue may have died, and a caller with a shorter wait could time out behind it.
 const MIN_WAIT_TO_YIELD: Duration = Duration::from_secs(1);
 
 /// Requests.
@@ -59,7 +60,7 @@ impl LockContext<'_> {
         }
     }
 
-    /// Wakes waiting clients after the lock has become free or shared by other means than a release.
+    /// Wakes waiting clients when the lock has become free or shared without a release that would have notified them.
     pub(super) fn wake_queue(&mut self, nodes: NodeSet) {
         if self.parts.inbox.is_some() {
             self.send_queue_op(nodes, QueueOp::Leave { client: None });
@@ -75,10 +76,11 @@ impl LockContext<'_> {
 
 /// Rounds that go through the queue.
 impl LockContext<'_> {
-    /// Whether the first caller can wait in the queue. If it `may_wait`, this opens the client's own channel.
+    /// Whether the first caller can wait in the nodes' queue. If `may_wait` is set, this also subscribes to the
+    /// client's own channel, on which the nodes announce its turn.
     pub(super) fn queue_access(&mut self, may_wait: bool, now: Instant) -> QueueAccess {
         let parts = &mut *self.parts;
-        // Ranks need the nodes' time.
+        // The queue is ordered by the nodes' time, so a client cannot enter it without an estimate of that time.
         let may_wait = may_wait && rank_time(parts, now).is_some();
         let Some(inbox) = parts.inbox.as_mut().filter(|_| may_wait) else {
             return QueueAccess::None;
@@ -90,14 +92,14 @@ impl LockContext<'_> {
         }
     }
 
-    /// Whether the first caller would rather enter the queue than overtake the clients in it.
+    /// Whether the first caller's round should yield to the clients in the nodes' queue instead of overtaking them.
     pub(super) fn yields_to_queue(&mut self, now: Instant) -> bool {
         self.parts.inbox.is_some()
             && (self.first_waiter()).is_some_and(|it| it.is_patient(now.after(MIN_WAIT_TO_YIELD)))
             && self.waiting().is_none_or(|it| !it.is_queue_denied())
     }
 
-    /// The place that the first caller's round claims, if it goes through the queue.
+    /// The place in the nodes' queue that the first caller's round requests, or `None` if the round bypasses the queue.
     pub(super) fn place_for_round(&mut self, now: Instant) -> Option<Place> {
         let (parts, first) = (&*self.parts, self.record.queue.first()?);
         let main = self.main.as_deref_mut().unwrap_or(self.record);
@@ -121,7 +123,7 @@ impl LockContext<'_> {
         }
     }
 
-    /// Sees every reply about the lock.
+    /// Passes every reply about the lock to the lock's waiting state, including replies to rounds that have ended.
     pub(super) fn track_reply(&mut self, node: usize, id: RequestId, reply: &Reply, now: Instant) {
         let is_stray = matches!(reply, Reply::Queued { .. })
             && self.record.round().is_none_or(|round| round.id() != id);
@@ -130,7 +132,8 @@ impl LockContext<'_> {
         });
     }
 
-    /// Prepares the rollback of a failed round, so that the client keeps its place if others were merely faster.
+    /// Restores the client's place in the nodes' queue if its round failed only because other clients were faster. This
+    /// must be sent before the round's rollback, which would pass the turn on.
     pub(super) fn keep_place(&mut self, round: &PendingRound, why: Shortfall, now: Instant) {
         if let (Some(place), Some(waiting)) = (round.place(), self.waiting())
             && waiting.on_ranked_round_failed(why, round.queued_on(), now)
@@ -141,13 +144,14 @@ impl LockContext<'_> {
     }
 }
 
-/// The nodes' time at `at`, for a rank. A single store that tells no time orders its queue itself.
+/// Converts `at` to the nodes' time, by which the queue is ordered. A single store that does not report its time orders
+/// the queue itself, so the result is 0 for such a store.
 fn rank_time(parts: &Parts, at: Instant) -> Option<u64> {
     let unordered = (parts.quorum.nodes() == 1).then_some(0);
     parts.proposals.node_micros(at).or(unordered)
 }
 
-/// Messages from the nodes. They always go to the main record.
+/// Messages from the nodes, which are always handled in the lock's main record.
 impl LockContext<'_> {
     pub(in crate::engine) fn on_queue_message(
         &mut self,
@@ -161,7 +165,8 @@ impl LockContext<'_> {
                 waiting.on_queue_message(node, message, (sleeper, is_held), env)
             });
         } else if matches!(message, QueueMessage::Turn { .. }) && !is_held {
-            // The node has missed that this client left, so the turn is passed on.
+            // This client no longer waits for the lock, but the node still had it in the queue. Leaving the queue
+            // passes the turn to the next client.
             self.send_requests(&[Request::Leave(NodeSet::from_iter([node]))], now);
         }
     }
@@ -183,7 +188,8 @@ impl LockContext<'_> {
         });
     }
 
-    /// A quorum of nodes has confirmed the client's own channel anew.
+    /// Checks the client's place in the nodes' queue after a quorum has confirmed a new subscription to the client's
+    /// own channel. The client may have missed its turn while it was not subscribed.
     pub(in crate::engine) fn check_place(&mut self, now: Instant) {
         self.deliver_message(now, |waiting, sleeper, _| waiting.on_inbox_renewed(sleeper));
     }

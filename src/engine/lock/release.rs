@@ -21,7 +21,8 @@ use crate::error::Loss;
 use crate::proto::{Reply, RequestId};
 
 impl LockContext<'_> {
-    /// The holder is done. `reply` is given the outcome, if the holder waits for it.
+    /// Hands the lock to the next caller, or else releases it on the nodes. The outcome is sent to `reply`, if there is
+    /// one.
     pub(in crate::engine) fn release(&mut self, reply: Option<ReleaseReply>, now: Instant) {
         if !self.hand_over(now) {
             self.release_keys(Loss::Released, reply, now);
@@ -30,8 +31,8 @@ impl LockContext<'_> {
         }
     }
 
-    /// Hands the lease to the next caller of this client without asking the nodes (P12). Returns `false` if it
-    /// must be released instead.
+    /// Hands the lease to the next caller of this client without contacting the nodes (P12). Returns `false` if the
+    /// lease must be released instead.
     fn hand_over(&mut self, now: Instant) -> bool {
         let now = self.parts.latest(now);
         self.dismiss_served(now);
@@ -71,7 +72,8 @@ impl LockContext<'_> {
         self.serve_next(now);
     }
 
-    /// Deletes the keys that a round may have set. This bypasses the scheduler, because rivals wait for it.
+    /// Deletes the keys that a round may have set. The rollback bypasses the scheduler, because those keys block other
+    /// clients.
     pub(super) fn roll_back(&mut self, round: &PendingRound, now: Instant) {
         if let Some(rollback) = PendingRelease::of_round(round, self.parts.quorum, now) {
             self.push_release(rollback);
@@ -115,7 +117,7 @@ impl LockContext<'_> {
         if releases[index].on_reply(node, reply, has_vote, self.parts, now) {
             releases.remove(index);
             if releases.is_empty() {
-                // Free the memory, since the lock may be awaited or held for long.
+                // Free the allocation, since the record may live for a long time while the lock is awaited or held.
                 *releases = ThinVec::new();
             }
         }
@@ -131,7 +133,8 @@ impl LockContext<'_> {
         }
     }
 
-    /// The client is closing and has refused all waiters. Whatever the lock has on the nodes is removed.
+    /// Removes this lock's keys, writer intent and queue entry from the nodes. It is called when the client closes,
+    /// after all waiters have been refused.
     pub(in crate::engine) fn close(&mut self, now: Instant) {
         if let Some(round) = self.end_round(now) {
             self.roll_back(&round, now);

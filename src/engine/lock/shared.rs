@@ -7,9 +7,10 @@
 //!                                                      └────► Held
 //! ```
 //!
-//! Readers and writers wait in the one queue of the main record. A reader at its head moves to a record of its
-//! own, so that others can ask and hold beside it. After a refusal only one reader asks again, on behalf of
-//! all. The main record never has a shared lease, and shared leases are never handed over.
+//! Readers and writers wait in the same queue, which is in the lock's main record. A reader at the head of the queue
+//! moves to a record of its own, so that other readers can acquire and hold the lock at the same time. After a refusal
+//! only one reader retries, and the others wait for its result. The main record never has a shared lease, and shared
+//! leases are never handed over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use crate::engine::waiting::Sleep;
 use crate::proto::{Op, OwnerToken};
 use crate::quorum::{Contested, Failed, Next};
 
-/// A reader on its way back to the main record.
+/// A reader whose round was refused, while it moves back to the queue of the main record.
 pub(in crate::engine) struct RefusedReader {
     reader: Unqueued,
     refusal: Refusal,
@@ -40,7 +41,8 @@ impl LockContext<'_> {
         self.first_waiter().is_some_and(|first| first.spec.shared)
     }
 
-    /// Whether a new reader may ask at once: it is first in the queue, and no round was refused lately.
+    /// Whether a new reader may start a round at once, which requires that it is first in the queue and that the record
+    /// has no refusal from an earlier round.
     pub(super) fn may_join_readers(&self, reader: WaiterId) -> bool {
         self.record.queue.first() == Some(reader) && self.record.refusal.is_none()
     }
@@ -50,14 +52,15 @@ impl LockContext<'_> {
         self.record.queue.remove(first, &mut self.parts.waiters)
     }
 
-    /// Takes the first caller, a reader, out of the main record, so that its round starts in its own.
+    /// Moves the first caller, a reader, from the main record to a record of its own, where its round starts.
     pub(super) fn start_reader(&mut self, now: Instant) {
         let Some(reader) = self.pop_first() else {
             return broken("a round starts for the first caller");
         };
         let was_refused = self.record.refusal.take().is_some();
-        // A writer that set an intent has left, or is behind this reader. A reader with a ticket has only
-        // overtaken it, and is no new reader.
+        // If a writer of this client has blocked new readers with an intent, that writer has left or is queued behind
+        // this reader, so the intent is cleared. A reader with a ticket is the exception: it has overtaken the writer
+        // only to attach an existing lease.
         if !reader.waiter.has_ticket() {
             self.clear_writer_intent(now);
         }
@@ -67,7 +70,8 @@ impl LockContext<'_> {
         if !was_refused && self.is_first_a_reader() {
             self.schedule_round(now);
         } else {
-            // The next caller waits for the reader's result, but no longer than a round, as the reader may leave.
+            // The next caller waits for the result of the reader's round. The wait is limited to the duration of a
+            // round, because the reader may be cancelled.
             self.sleep_until(now.after(reader.waiter.spec.terms.timing.node_timeout()));
         }
         self.follow_with(FollowUp::StartReader(reader));
@@ -79,9 +83,10 @@ impl LockContext<'_> {
         self.record.state = State::Ready;
     }
 
-    /// A round has ended without a refusal, so the callers who waited for its result go on.
+    /// Serves the callers that waited for the result of a round, after that round has ended without a refusal.
     pub(in crate::engine) fn resume_queue(&mut self, now: Instant) {
-        // Callers who wait for a turn go on as well, if the reader has used up the client's place.
+        // Callers that wait for a release normally keep waiting. They are resumed too if the reader's grant has
+        // consumed the client's place in the nodes' queue, since no turn would be announced.
         let lost_place = self.waiting().is_some_and(|it| it.has_lost_place());
         let state = self.main_record().map(|main| &main.state);
         if !matches!(state, Some(State::Waiting(sleep)) if !sleep.listens || lost_place) {
@@ -125,7 +130,8 @@ impl LockContext<'_> {
             self.enqueue(reader, Position::Front);
             return self.on_refused(refusal, contest, now);
         }
-        // Another caller is being served, so all that matters now is whether the reader gives up.
+        // Another caller is being served, so the reader cannot retry yet. It only remains to decide whether the reader
+        // gives up.
         let failed = Failed {
             why: refusal.why(),
             contest,
@@ -144,8 +150,8 @@ impl LockContext<'_> {
         }
     }
 
-    /// The holder becomes a reader from this moment, whatever the nodes answer to the extension that tells
-    /// them (P19).
+    /// Downgrades the holder to a reader, and sends an extension to inform the nodes. The holder is a reader from this
+    /// call on, regardless of the nodes' replies (P19).
     pub(in crate::engine) fn downgrade(&mut self, reply: ExtendReply, now: Instant) {
         if let Some(lease) = self.record.lease_mut() {
             lease.share();
@@ -156,13 +162,13 @@ impl LockContext<'_> {
 
 /// Writer intents: a waiting writer blocks new readers (P20).
 impl LockContext<'_> {
-    /// Blocks new readers until the first caller's next round, which starts at `until` or earlier.
+    /// Blocks new readers until the waiting writer's next round, which starts at `until` or earlier.
     pub(super) fn send_writer_intent(&mut self, until: Instant, now: Instant) {
         let parts = &mut *self.parts;
         if parts.intent_owner.is_none() {
             parts.intent_owner = (parts.random.owner)().map(OwnerToken::into_writer_intent);
         }
-        // Without randomness there is no intent, which only costs fairness.
+        // Without random bytes for its owner token, no intent is sent. That affects fairness but not safety.
         let Some(owner) = parts.intent_owner else {
             return;
         };
@@ -186,8 +192,8 @@ impl LockContext<'_> {
         self.with_waiting(now, |waiting, env| waiting.clear_intent(true, env));
     }
 
-    /// A caller has left the queue. If it was waiting for readers and the next one is a reader, that one need
-    /// not wait.
+    /// Called after a caller has left the queue. If that caller was a writer that waited for readers, and the next
+    /// caller is a reader, the reader's wait ends at once.
     pub(super) fn unblock_next_reader(&mut self, now: Instant) {
         let record = &*self.record;
         let waited_for_readers = record.waiting.as_ref().is_some_and(|it| it.has_intent())

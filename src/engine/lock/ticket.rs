@@ -19,7 +19,8 @@ use crate::error::Loss;
 use crate::proto::OwnerToken;
 
 impl LockContext<'_> {
-    /// Gives the holder the secret of its lease. With `detach`, the keys are left for the holder of the ticket.
+    /// Gives the holder the secret of its lease, from which a ticket is made. With `detach`, the hold ends and the keys
+    /// stay on the nodes, so that the ticket can attach the lease later.
     pub(in crate::engine) fn issue_ticket(
         &mut self,
         detach: bool,
@@ -31,7 +32,7 @@ impl LockContext<'_> {
         };
         let (secret, is_valid) = (lease.secret(), lease.hold().valid_until().is_some());
         if detach && (reply.is_closed() || !is_valid) {
-            // Nobody will be able to attach the lease, so it is released after all.
+            // The caller has left or the lease has ended, so no ticket will attach it. Release it instead.
             drop_reply(reply);
             return self.release_keys(Loss::Released, None, now);
         }
@@ -50,15 +51,16 @@ impl LockContext<'_> {
         self.serve_next(now);
     }
 
-    /// Detaches a lease whose caller left before it arrived. It belongs to another holder of the ticket.
+    /// Detaches a lease that was attached for a caller that stopped waiting before it received the guard. The lease
+    /// must not be released, because the ticket may be used again.
     pub(super) fn detach_if_abandoned(&mut self, now: Instant) {
         if self.record.lease().is_some_and(Lease::is_abandoned) {
             self.detach(now);
         }
     }
 
-    /// A caller with a ticket goes before all others. A single try that it overtakes is still answered after
-    /// the next round.
+    /// Queues a caller with a ticket ahead of all other callers. If the caller that was first is past its deadline, as
+    /// a single try is, it is marked overdue so that it is still answered after the next round.
     pub(super) fn enqueue_ticket(&mut self, waiter: Unqueued, now: Instant) {
         if self
             .first_waiter()
@@ -69,7 +71,8 @@ impl LockContext<'_> {
         self.enqueue(waiter, Position::Front);
     }
 
-    /// The lease of `owner` could not be attached. That concerns only the callers with its ticket.
+    /// Refuses the callers whose ticket names the lease of `owner`, which could not be attached. The other callers keep
+    /// waiting.
     pub(super) fn on_ticket_refused(&mut self, owner: OwnerToken, refusal: Refusal, now: Instant) {
         let waiters = &self.parts.waiters;
         let ticket = |id| Some(waiters.get(id)?.kind.adopts()?.owner);

@@ -1,4 +1,4 @@
-//! Waiting for a lock that a round could not get (P12).
+//! Waiting for a lock after a round has failed to acquire it (P12).
 //!
 //! ```text
 //!   on_round_failed ─► on_refused ─► Waiting ─┬─► a round at once
@@ -21,7 +21,7 @@ use crate::quorum::{Contested, Failed, Shortfall};
 
 /// From a failed round to the next one.
 impl LockContext<'_> {
-    /// The round can no longer succeed, so the keys that it has set are rolled back (P3).
+    /// Handles a round that can no longer succeed: rolls back the keys that it has set (P3), and decides how to go on.
     pub(super) fn on_round_failed(&mut self, why: Shortfall, now: Instant) {
         let Some(round) = self.end_round(now) else {
             return broken("only a round in flight fails");
@@ -37,8 +37,9 @@ impl LockContext<'_> {
         if round.attaches() {
             return self.on_ticket_refused(round.owner(), refusal, now);
         }
-        // The refusal says nothing to a caller with a ticket who arrived during the round, nor to a reader if
-        // another reader of this client has been admitted since the round began.
+        // Two kinds of caller retry at once, because the refusal does not apply to them. One is a caller with a ticket
+        // that arrived during the round. The other is a reader, if another reader of this client has been granted the
+        // lock since the round began.
         let is_stale = contended && self.reader_admitted_after(round.started());
         let retries = |first: &Waiter| first.has_ticket() || is_stale && first.is_patient(now);
         if self.first_waiter().is_some_and(retries) {
@@ -47,7 +48,8 @@ impl LockContext<'_> {
         self.on_refused(refusal, contended.then(|| round.contest()), now);
     }
 
-    /// No quorum is available, so callers who do not wait for one are refused without a round.
+    /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to
+    /// return.
     pub(in crate::engine) fn fail_impatient(&mut self, now: Instant) {
         if !matches!(self.record.state, State::Ready) {
             return;
@@ -75,8 +77,9 @@ impl LockContext<'_> {
         }
         let refused = refusal.summary(contest);
         self.record.refusal = Some(Box::new(refusal));
-        // If readers hold the lock, an overdue reader may still get it, so overdue callers are answered only
-        // once it is clear that a writer goes on waiting ahead of them.
+        // Overdue callers, whose deadline passed during the round, are normally refused here. But if readers hold the
+        // lock, an overdue reader may still get it. In that case they are refused only once it is clear that a writer
+        // keeps waiting ahead of them.
         if !refused.by_readers {
             self.answer_overdue(now);
         }
@@ -94,7 +97,8 @@ impl LockContext<'_> {
         self.on_queue_empty(now);
     }
 
-    /// Asks the lock's [`Waiting`] what the first caller does after a refusal. Returns `None` if it gives up.
+    /// Lets the lock's [`Waiting`] decide what the first caller does after a refusal. Returns `None` if the caller
+    /// gives up.
     fn next_step(&mut self, first: WaiterId, refused: Refused, now: Instant) -> Option<Step> {
         let is_patient = self.parts.waiters.get(first)?.is_patient(now);
         let access = self.queue_access(is_patient && refused.contest.is_some(), now);
@@ -106,7 +110,7 @@ impl LockContext<'_> {
         let choices = waiter.choices();
         let decide = |failed: &Failed, jitter| waiter.on_round_failed(failed, jitter, now);
         let step = waiting.on_refused(refused, access, choices, decide, &mut env);
-        // A refused try leaves nothing to remember.
+        // If the waiting state was created only for a refused single try, it is not worth keeping.
         if is_new && !waiting.is_needed() {
             *slot = None;
         }
@@ -122,7 +126,7 @@ impl LockContext<'_> {
         }
     }
 
-    /// Waits for the next round without reacting to a release.
+    /// Delays the next round until `until`. A release of the lock does not end the delay.
     pub(super) fn sleep_until(&mut self, until: Instant) {
         self.record.state = State::Waiting(Sleep::delay(until));
     }
@@ -138,8 +142,8 @@ impl LockContext<'_> {
 
 /// Callers who leave without the lock.
 impl LockContext<'_> {
-    /// A caller's deadline has passed. It is answered from what the client knows, or after one more round if
-    /// that knowledge is missing or stale.
+    /// Handles a caller whose deadline has passed. The caller is refused at once if the client knows why the lock is
+    /// unavailable. If that knowledge is missing or stale, the caller gets the result of one more round.
     pub(in crate::engine) fn on_deadline(&mut self, id: WaiterId, now: Instant) {
         let Some(waiter) = self.parts.waiters.get(id) else {
             return broken("only a pending waiter has a deadline");
@@ -157,12 +161,13 @@ impl LockContext<'_> {
             State::Acquiring(ref round) if round.expires() <= limit.max(now) => {
                 self.record.overdue.push(id);
             }
-            // The round began late, and may outlast the caller's limit.
+            // The round began late and may end after `limit`, so a timer ensures that the caller is answered by then.
             State::Acquiring(_) if now < limit => {
                 self.record.overdue.push(id);
                 self.parts.timers.set(limit, Due::Waiter(id));
             }
-            // If the wait is over as well, the process was paused.
+            // The caller gets one more round if the last refusal is missing or stale, or if the sleep has already
+            // ended. The latter means that the process was paused before it could retry.
             State::Waiting(sleep) if is_stale || sleep.until <= now => {
                 self.record.overdue.push(id);
                 let limit = limit.max(now.after(config.node_timeout));
@@ -193,7 +198,8 @@ impl LockContext<'_> {
         }
     }
 
-    /// Refuses a caller, unless it has been answered, with the best explanation that the client has.
+    /// Refuses a caller with the best explanation that the client has. Does nothing if the caller has already been
+    /// answered.
     pub(super) fn give_up(&mut self, id: WaiterId, now: Instant) {
         if let Some(waiter) = self.parts.waiters.get(id) {
             let refusal = self.explain(waiter.has_ticket(), now);
@@ -212,7 +218,8 @@ impl LockContext<'_> {
                 }
             });
         }
-        // An earlier refusal says nothing about a ticket, and nothing once the nodes are unreachable.
+        // An earlier refusal does not explain the failure of a caller with a ticket, and it is out of date once no
+        // quorum is reachable.
         let still_applies = !has_ticket && nodes.capability(now).grant;
         match self.record.refusal.as_deref() {
             Some(refusal) if still_applies || refusal.at() == now => refusal.clone(),
@@ -225,7 +232,7 @@ impl LockContext<'_> {
             return broken("a caller is refused once");
         };
         if waiter.kind.is_served() {
-            // The caller has received another lock of its choice, so this is no failure.
+            // The caller wanted any one of several locks and was granted another, so no failure is counted.
             self.parts.outbox.count(Meter::GaveUp(Ended::Cancelled));
         } else if !waiter.has_ticket() {
             self.parts.outbox.count(Meter::Answered {
@@ -238,7 +245,7 @@ impl LockContext<'_> {
         answer(waiter.reply, Err(error));
     }
 
-    /// Takes a caller out of the queue, and stops waiting if it was the last.
+    /// Takes a caller out of the queue. If no caller is left, the client stops waiting for the lock.
     pub(super) fn remove_waiter(&mut self, id: WaiterId, now: Instant) -> Option<Box<Waiter>> {
         let removed = self.record.queue.remove(id, &mut self.parts.waiters)?;
         if self.record.queue.first().is_some() {
@@ -250,7 +257,8 @@ impl LockContext<'_> {
         Some(removed.waiter)
     }
 
-    /// No caller wants the lock any more. A reader's record ignores this, since others may wait in the main one.
+    /// Stops waiting for the lock, because the record's queue is empty. This does nothing in a reader's record, since
+    /// other callers may still wait in the main record.
     pub(super) fn on_queue_empty(&mut self, now: Instant) {
         if !self.record.is_reader {
             self.with_waiting(now, Waiting::on_callers_gone);

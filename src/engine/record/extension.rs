@@ -13,9 +13,10 @@ use crate::quorum::{Extension, NodeSet, Outcome, Presence, Quorum, Renewal, Timi
 pub(super) struct PendingExtension {
     id: RequestId,
     votes: Extension,
-    /// Until when a key lasts that this extension has renewed.
+    /// The time until which a key is valid if this extension has renewed it.
     until: Instant,
-    /// The nodes that have not lost their data since it began. A key that is missing there was deleted.
+    /// The nodes that have not lost their data since the extension began. If the key is missing on such a node, it was
+    /// deleted.
     intact: NodeSet,
     /// The nodes that have not answered.
     silent: NodeSet,
@@ -90,8 +91,8 @@ impl PendingExtension {
         parts.outbox.count(Meter::NodeAnswered { node, after });
     }
 
-    /// Stops waiting for a node that hangs, so that the extension can end and be retried. A late reply still
-    /// tells where the key is.
+    /// Stops waiting for a node that hangs, so that the extension can end and be retried. If the node replies later,
+    /// its reply still updates the record of which nodes have the key.
     pub(super) fn on_node_silent(&mut self, node: usize) {
         self.votes.vote(node, Renewal::Failed);
     }
@@ -127,7 +128,7 @@ impl PendingExtension {
         self.decided
     }
 
-    /// Whether it is decided and no reply is outstanding.
+    /// Whether the extension is decided and no reply is outstanding.
     pub(super) fn is_complete(&self) -> bool {
         self.decided && self.silent.is_empty()
     }

@@ -1,7 +1,7 @@
 //! Raising a held lock's fencing register to the token of its set (P16).
 //!
-//! All locks of a set share the largest token that any of them was granted. The registers of the others must
-//! store it first, because the next holder of any one of them needs a larger token.
+//! All locks of a set share the largest fencing token that any of them was granted. Before the set may use that token,
+//! the register of each other lock must store it, so that the next holder of that lock gets a larger token.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub(super) struct PendingJoin {
     id: RequestId,
     /// The number that each register must reach.
     target: u64,
-    /// The nodes that stored it while the key there was ours.
+    /// The nodes whose register reached `target` while this client owned the lock's key there.
     stored: NodeSet,
     silent: NodeSet,
     join: Join,
@@ -38,9 +38,9 @@ impl PendingJoin {
         parts: &mut Parts,
         now: Instant,
     ) -> Box<Self> {
-        // A token far ahead of a node's clock would break the order of tokens if that node lost its data. That risk
-        // already exists if another register stores the token, so the raise is allowed then. Stores without a clock
-        // lose no data.
+        // A node's register is not raised to a token far ahead of the node's clock, because tokens could then go
+        // backwards if the node lost its data. There are two exceptions. If some register already stores such a token,
+        // the raise adds no risk. A store that reports no clock does not lose data, and has no limit.
         let voters = parts.nodes.voters(now);
         let is_safe = |&node: &usize| {
             let limit = parts.proposals.limit(node, now);

@@ -28,38 +28,40 @@ use crate::quorum::{
     BLOCK, Cause, FencingToken, NodeSet, Outcome, Presence, Schedule, Step, Timing, block_end,
 };
 
-/// A client with this many leases spreads their first extensions over time.
+/// Once a client holds this many leases, the first extension of each new lease is brought forward by a varying time, so
+/// that the extensions do not all start at once.
 const SPREAD_FROM: usize = 64;
 
 type RequestedExtensions = VecDeque<(Option<Timing>, ExtendReply)>;
 
 pub(crate) struct Lease {
-    /// The request that granted it.
+    /// The id of the request that granted the lease.
     grant: RequestId,
     owner: OwnerToken,
-    /// The current holder's fencing token, or zero without fencing. Successive holders use the numbers of the
-    /// grant's block in order (P9).
+    /// The current holder's fencing token, or zero without fencing. A grant owns a block of consecutive tokens, and the
+    /// successive holders of the lease use them in order (P9).
     token: u64,
-    /// What the current holder's guard sees.
+    /// The state that is shared with the current holder's guard.
     hold: Arc<Hold>,
     /// The number of earlier holders.
     holder: u32,
-    /// When the current holder received it.
+    /// When the current holder received the lease.
     held_since: Instant,
     schedule: Schedule,
-    /// Where the key is known to be.
+    /// Which nodes are known to have the key.
     presence: Presence,
     /// When the key will have expired on all nodes, unless it is extended.
     keys_expire: Instant,
-    /// The start of the round that granted it, from which validity is measured (P4).
+    /// The start of the round that granted the lease, from which validity is measured (P4).
     started: Instant,
-    /// The nodes that have not answered that round yet.
+    /// The nodes that have not yet answered the round that granted the lease.
     silent: NodeSet,
-    /// Whether it was attached with a ticket. The rest of its block of tokens is then unknown.
+    /// Whether the lease was attached with a ticket. The client then does not know which tokens of the grant's block
+    /// are unused, so it cannot hand the lease over.
     attached: bool,
     extension: Option<Box<PendingExtension>>,
-    /// Extensions that the holder has requested and that have not started, each with its TTL if it names one.
-    /// Boxed because most leases have none.
+    /// The extensions that the holder has requested and that have not started, each with an optional TTL. The queue is
+    /// boxed because most leases have no such requests.
     requested: Option<Box<RequestedExtensions>>,
     /// Callers to wake when the validity falls to a threshold, sorted by threshold.
     warnings: ThinVec<(Duration, oneshot::Sender<()>)>,
@@ -75,10 +77,10 @@ pub(crate) enum LeaseRequest {
 
 /// How an extension has ended.
 pub(crate) struct Extended {
-    /// The loss of the lock that it has revealed, if any.
+    /// The loss of the lock that the extension has revealed, if any.
     pub(crate) loss: Option<Loss>,
-    /// The holder's reply, if it asked for the extension. It must be sent after the loss has been recorded, so
-    /// that the guard agrees with it.
+    /// The reply channel and the result for the holder, if the holder requested the extension. The result must be sent
+    /// after the loss has been recorded, so that the guard reports the same loss.
     pub(crate) reply: Option<(ExtendReply, Result<(), ExtendError>)>,
 }
 
@@ -97,7 +99,8 @@ impl Lease {
         let terms = &spec.terms;
         let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
         if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_FROM) {
-            // Leases that were acquired together have consecutive ids, which swapping the bytes scatters.
+            // The round's id serves as a random number. Leases that were acquired together have consecutive ids, so the
+            // bytes are swapped to spread the values.
             schedule.bring_forward(fraction(every / 2, round.id().swap_bytes()), every);
         }
         let voters = parts.nodes.voters_since(started, now);
@@ -151,7 +154,7 @@ impl Lease {
         }
     }
 
-    /// Handles a reply to the round that arrives after its quorum.
+    /// Handles a node's reply that arrives after the round has already reached its quorum.
     pub(crate) fn on_late_vote(
         &mut self,
         node: usize,
@@ -171,8 +174,8 @@ impl Lease {
         self.report_margin(parts, now);
     }
 
-    /// Once all nodes have answered the round, reports how many healthy nodes there are beyond the quorum.
-    /// Sets of one or two nodes never have any.
+    /// Once all nodes have answered the round, reports how many healthy nodes there are beyond the quorum. Nothing is
+    /// reported for one or two configured nodes, where the quorum needs every node.
     fn report_margin(&self, parts: &mut Parts, now: Instant) {
         if parts.quorum.spare() > 0 && self.silent.is_empty() {
             let margin = (parts.nodes.healthy(now)).saturating_sub(parts.quorum.needed());
@@ -216,8 +219,8 @@ impl Lease {
         }
     }
 
-    /// Whether it was attached for a caller who left before it arrived. That caller's `Detach` command may
-    /// still be queued behind another `Acquire` with the same ticket.
+    /// Whether the lease was attached for a caller that stopped waiting before it received the guard. The engine checks
+    /// this because that caller's `Detach` command may be queued behind another `Acquire` with the same ticket.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.hold.loss() == Some(Loss::Detached)
     }
@@ -240,7 +243,7 @@ impl Lease {
         self.presence.is_known(node)
     }
 
-    /// The last number of the token's block, or `None` without fencing.
+    /// The last number in the block of fencing tokens that the lease owns, or `None` without fencing.
     fn block_end(&self) -> Option<u64> {
         (self.token > 0).then(|| block_end(self.token))
     }
@@ -248,14 +251,15 @@ impl Lease {
 
 /// Validity and extension.
 impl Lease {
-    /// When [`Lease::poll`] has something to do.
+    /// When [`Lease::poll`] must be called next.
     pub(crate) fn next_due(&self) -> Instant {
         let warning = (self.warnings.last()).map(|(before, _)| self.deadline().before(*before));
         self.schedule.due().min(warning.unwrap_or(Instant::FAR))
     }
 
-    /// Sends the warnings that are due, and schedules an extension if one is. Returns the loss if the lease has
-    /// run out, which is checked before anything is extended (P5).
+    /// Wakes the callers whose expiry warning threshold has been reached, and schedules an extension if it is time for
+    /// one. If the lease has run out, this returns the loss and schedules nothing, so an expired lease is never
+    /// extended (P5).
     pub(crate) fn poll(&mut self, parts: &mut Parts, now: Instant) -> Option<Loss> {
         let left = self.deadline().since(now);
         while self
@@ -279,7 +283,7 @@ impl Lease {
         None
     }
 
-    /// Wakes `reply` once no more than `before` is left of the validity, or the lease has ended.
+    /// Wakes the receiver of `reply` once the remaining validity has fallen to `before`, or the lease has ended.
     pub(crate) fn add_warning(&mut self, before: Duration, reply: oneshot::Sender<()>) {
         if self.warnings.len() == self.warnings.capacity() {
             // Drop the warnings of callers who have left. Doubling the capacity keeps this amortised.
@@ -295,7 +299,7 @@ impl Lease {
         self.schedule.begin();
     }
 
-    /// Queues an extension that the holder has asked for. They run one after another.
+    /// Queues an extension that the holder has requested. Requested extensions run one after another.
     pub(crate) fn request_extension(&mut self, timing: Option<Timing>, reply: ExtendReply) {
         (self.requested.get_or_insert_default()).push_back((timing, reply));
     }
@@ -322,8 +326,8 @@ impl Lease {
         self.extension.as_ref().is_some_and(|it| !it.is_decided())
     }
 
-    /// Sends the scheduled extension to all usable nodes. Returns `false` if none is scheduled: the job was
-    /// for an earlier lease with the same lock id.
+    /// Sends the scheduled extension to all usable nodes. Returns `false` if this lease has no extension scheduled,
+    /// which means that the scheduler's job was queued for an earlier lease with the same lock id.
     pub(crate) fn start_extension(&mut self, parts: &mut Parts, now: Instant) -> bool {
         if !self.schedule.extending() || self.is_extending() {
             return false;
@@ -332,7 +336,8 @@ impl Lease {
             .and_then(|it| it.pop_front())
             .unzip();
         let terms = &self.hold.spec().terms;
-        // A shorter TTL could run out before the next automatic extension.
+        // With automatic extension, a requested TTL below the lock's own TTL is ignored, because it could run out
+        // before the next automatic extension.
         let lasts = |it: &Timing| terms.extend_every.is_none() || it.ttl() >= terms.timing.ttl();
         let timing = timing.flatten().filter(lasts).unwrap_or(terms.timing);
         let (id, quorum) = (parts.outbox.new_id(LockId::of(self.grant)), parts.quorum);
@@ -375,7 +380,7 @@ impl Lease {
         self.drop_complete_extension();
     }
 
-    /// Frees the memory of a finished extension, since the lease may be held for long.
+    /// Frees the memory of a finished extension, since the lease may be held for a long time.
     fn drop_complete_extension(&mut self) {
         self.extension.take_if(|extension| extension.is_complete());
     }
@@ -403,7 +408,8 @@ impl Lease {
         };
         let ended = self.hold.loss();
         let (meter, loss) = match outcome {
-            // A dropped guard has also ended its hold, but that is no loss: its release is on the way.
+            // The hold may have ended during the extension. If the holder ended it by dropping its guard, no loss is
+            // reported, and the release command will follow.
             Outcome::Renewed { .. } => (Meter::Renewed { left }, ended.filter(|it| !it.is_own())),
             Outcome::Deleted => (Meter::ExtensionLost, Some(Loss::Deleted)),
             Outcome::Taken => (Meter::ExtensionLost, Some(Loss::Taken)),
@@ -435,12 +441,12 @@ impl Lease {
         }
     }
 
-    /// `node` is down, and will not answer what it was asked.
+    /// Stops expecting replies from `node`, which is down.
     pub(crate) fn on_node_down(&mut self, node: usize) {
         self.presence.heard(node);
     }
 
-    /// `node` has lost its keys or is a new process, so its earlier confirmations mean nothing.
+    /// Forgets that `node` has confirmed the key, because the node has lost its data or has restarted.
     pub(crate) fn on_data_loss(&mut self, node: usize) {
         self.presence.forget(node);
         if let Some(extension) = &mut self.extension {
@@ -448,7 +454,8 @@ impl Lease {
         }
     }
 
-    /// No quorum answers any more, so requested extensions cannot start.
+    /// Fails the requested extensions, which cannot start while no quorum answers. If an extension is in flight, they
+    /// wait for its outcome.
     pub(crate) fn on_quorum_lost(&mut self) {
         if !self.is_extending() {
             self.fail_requested(ExtendError::Unconfirmed);
@@ -456,14 +463,15 @@ impl Lease {
     }
 }
 
-/// Changing holders, and the end.
+/// Changing the holder, and ending the lease.
 impl Lease {
-    /// Makes the holder a reader. The nodes learn of it with the next extension (P19).
+    /// Makes the holder a reader. The nodes learn of the downgrade with the next extension (P19).
     pub(crate) fn share(&mut self) {
         self.owner = self.owner.sharing();
     }
 
-    /// Takes on the fencing token of a complete set, and raises the registers if it is in another block (P16).
+    /// Gives the lease the fencing token of its lock set. If that token lies beyond the lease's own block of tokens,
+    /// the lock's registers must first be raised to it (P16).
     pub(crate) fn start_join(&mut self, join: Join, parts: &mut Parts, now: Instant) -> JoinStep {
         let (id, before) = (
             parts.outbox.new_id(LockId::of(self.grant)),
@@ -501,13 +509,15 @@ impl Lease {
         let step = join.step(parts.quorum, parts.nodes.voters(now));
         match step {
             JoinStep::Joined => self.finish_join(join.into_join(), parts, now),
-            // A failed join is dropped with the lease, which tells its caller.
+            // A failed join is stored too. Releasing the lease then drops the join's reply channel, which signals the
+            // failure to the caller.
             JoinStep::Pending | JoinStep::Failed => self.join = Some(join),
         }
         step
     }
 
-    /// Makes the set the holder. If it has gone meanwhile, the dropped claim releases the lock.
+    /// Makes the lock set the holder of the lease. If the set's caller has stopped waiting, the claim is dropped, which
+    /// releases the lock.
     fn finish_join(&mut self, join: Join, parts: &Parts, now: Instant) {
         self.replace_holder(join.spec, parts, now);
         if let Some(handle) = join.handle.upgrade() {
@@ -515,7 +525,7 @@ impl Lease {
         }
     }
 
-    /// Whether the lease may go to a caller with `next` without asking the nodes (P12).
+    /// Whether the lease may be handed over, without contacting the nodes, to a caller whose settings are `next` (P12).
     pub(crate) fn can_hand_over(&self, next: &Spec, now: Instant) -> bool {
         let (ours, theirs) = (&self.hold.spec().terms, &next.terms);
         ours.timing == theirs.timing
@@ -525,9 +535,10 @@ impl Lease {
             && self.holder < ours.cohort.max_handoffs
             && now < self.started.after(ours.cohort.max_time)
             && !self.attached
-            // The holder may have extended it for longer than the next one asked for.
+            // A manual extension may have made the keys last longer than the TTL that the next holder asked for.
             && self.keys_expire <= theirs.timing.gone(now)
-            // Each holder needs a number of the grant's block, and the last number is for readers.
+            // Each holder needs its own fencing token from the grant's block, whose last number is reserved for
+            // readers.
             && (self.token == 0 || !(self.token + 1).is_multiple_of(BLOCK))
             && self.schedule.is_sound(now, &ours.timing)
     }
@@ -568,7 +579,7 @@ impl Lease {
         parts.outbox.count(Meter::Released { held, lost });
     }
 
-    /// Answers everything that the holder still waits for, because its hold has ended.
+    /// Answers the holder's pending expiry warnings and extension requests, because its hold has ended.
     fn answer_holder(&mut self, why: Loss) {
         for (_, reply) in std::mem::take(&mut self.warnings) {
             answer(reply, ());

@@ -28,8 +28,8 @@ pub(super) use round::{Decision, PendingRound};
 
 /// What a client knows about one lock that it wants or holds.
 ///
-/// Each lock has one *main* record, where all of its callers wait. A reader gets a record of its own while it
-/// asks and holds, so that several readers can do so at once (P18).
+/// Each lock has one *main* record, where all of its callers wait. A reader gets a record of its own while it acquires
+/// and holds the lock, so that several readers can do so at once (P18).
 pub(crate) struct LockRecord {
     pub(super) key: Arc<[u8]>,
     /// Whether this is one reader's record instead of the main one.
@@ -41,7 +41,8 @@ pub(crate) struct LockRecord {
     pub(super) overdue: ThinVec<WaiterId>,
     /// Releases that wait to be sent or to be answered.
     pub(super) releases: ThinVec<PendingRelease>,
-    /// How the client waits among other clients. Only a main record has it, and only while the lock is contended.
+    /// The state of the client's wait for other clients to release the lock. It is set only in a main record, and only
+    /// while the lock is contended.
     pub(super) waiting: Option<Box<Waiting>>,
     /// Why the last round failed.
     pub(super) refusal: Option<Box<Refusal>>,
@@ -88,7 +89,8 @@ impl LockRecord {
         state.min(expires.unwrap_or(Instant::FAR))
     }
 
-    /// Whether the record can be removed. Its [`Waiting`] must expire first, which ends the subscription.
+    /// Whether the record can be removed. A record with a [`Waiting`] stays until that state expires, because its
+    /// expiry ends the subscription to the lock.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.state, State::Free) && self.releases.is_empty() && self.waiting.is_none()
     }
@@ -160,14 +162,15 @@ impl LockRecord {
         }
     }
 
-    /// The connection to `node` has ended, so no notifications come from there until the next one.
+    /// Records that the connection to `node` has ended. The node sends no notifications until the client has
+    /// reconnected.
     pub(super) fn on_disconnect(&mut self, node: usize) {
         if let Some(waiting) = &mut self.waiting {
             waiting.on_disconnect(node);
         }
     }
 
-    /// `node` cannot be reached, and will not answer what it was asked.
+    /// Records that `node` cannot be reached, so its outstanding replies will never arrive.
     pub(super) fn on_node_down(&mut self, node: usize) {
         self.on_disconnect(node);
         if let Some(lease) = self.lease_mut() {

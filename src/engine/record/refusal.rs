@@ -12,7 +12,7 @@ use crate::quorum::{Contested, Quorum, Shortfall};
 #[derive(Clone)]
 pub(crate) struct Refusal {
     why: Shortfall,
-    /// What each node said, in the order of the node list.
+    /// Each node's reply, in the order of the node list.
     votes: Box<[Vote]>,
     at: Instant,
     queued: Queued,
@@ -35,7 +35,7 @@ impl Refusal {
         }
     }
 
-    /// The refusal for a caller who cannot even ask, because too few nodes are usable.
+    /// The refusal for a caller whose round cannot even start, because too few nodes are usable.
     pub(crate) fn no_quorum(nodes: &mut Nodes, now: Instant) -> Self {
         let voters = nodes.voters(now);
         let why = match nodes.is_rejected() {
@@ -53,7 +53,7 @@ impl Refusal {
         Refusal { queued, ..self }
     }
 
-    /// What decides how the caller waits.
+    /// The facts about this refusal that determine how the caller waits.
     pub(crate) fn summary(&self, contest: Option<Contested>) -> Refused {
         Refused {
             why: self.why,
@@ -105,8 +105,9 @@ impl Refusal {
     }
 }
 
-/// A node that is still making its first connection has not failed. It is reported as timed out only if the
-/// caller has run out of time for lack of its answer.
+/// Rewrites the votes of nodes that are still making their first connection as "not waited for", since those nodes have
+/// not failed. Such a node stays reported as timed out only if the quorum was unavailable and the other nodes' failures
+/// do not explain that.
 fn excuse_connecting(why: Shortfall, votes: &mut [Vote]) {
     if votes.iter().all(|vote| vote.fault().is_none()) {
         return;

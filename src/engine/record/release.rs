@@ -12,7 +12,7 @@ use crate::proto::{Op, OwnerToken, Reply, RequestId};
 use crate::quorum::{NodeSet, Quorum};
 
 pub(crate) struct PendingRelease {
-    /// `None` until it is sent.
+    /// The request id, or `None` until the release is sent.
     id: Option<RequestId>,
     owner: OwnerToken,
     ends_lease: bool,
@@ -24,10 +24,12 @@ pub(crate) struct PendingRelease {
     deleted: NodeSet,
     /// The nodes that had no key of ours.
     absent: NodeSet,
-    /// Those of `absent` that could have voted for another client during our lease (P10).
+    /// The nodes in `absent` that lacked the key while the lease was valid and while their grants counted (P10). They
+    /// could have granted the lock to another client.
     lost_on: NodeSet,
     failed: NodeSet,
-    /// When it began to occupy a slot of the scheduler, until it is decided. A rollback takes no slot.
+    /// When the release began to occupy a slot of the scheduler. It is `None` once the outcome is decided, and for a
+    /// rollback, which takes no slot.
     job: Option<Instant>,
     reply: Option<ReleaseReply>,
     /// Why the lock was lost before it was released, if it was.
@@ -53,7 +55,7 @@ impl PendingRelease {
         }
     }
 
-    /// The release of a lease that has ended. `loss` is why the holder had lost it before, if it had.
+    /// The release of a lease that has ended. If the lock was lost before the release, `loss` is the reason.
     pub(crate) fn of_lease(
         lease: &super::Lease,
         loss: Option<Loss>,
@@ -61,7 +63,7 @@ impl PendingRelease {
         parts: &Parts,
         now: Instant,
     ) -> Self {
-        // A node without a connection is left out only if it was never asked for this lease.
+        // The release goes to every connected node, and to each disconnected node that may have the key.
         let targets = lease.touched_nodes().or(parts.nodes.connected());
         let owner = lease.secret().owner;
         PendingRelease {
@@ -84,7 +86,7 @@ impl PendingRelease {
         })
     }
 
-    /// Whether it ends a lease, as opposed to rolling back a round.
+    /// Whether this release ends a lease, as opposed to rolling back a round.
     pub(crate) fn ends_lease(&self) -> bool {
         self.ends_lease
     }
@@ -102,8 +104,8 @@ impl PendingRelease {
         parts.outbox.send_all(self.targets, id, &release);
     }
 
-    /// Counts a node's reply, and answers the caller as soon as the outcome is certain. Returns whether all
-    /// nodes have now answered. `has_vote` is about that node.
+    /// Counts a node's reply, and answers the caller as soon as the outcome is certain. `has_vote` says whether the
+    /// grants of `node` count towards a quorum. Returns whether all nodes have answered.
     pub(crate) fn on_reply(
         &mut self,
         node: usize,
@@ -130,8 +132,8 @@ impl PendingRelease {
         } else {
             self.confirmed()
         };
-        // The outcome is certain when a quorum has released the lock, when so many keys were missing that we
-        // had no quorum, or when so many nodes have failed that neither can be established.
+        // The outcome is certain in three cases: a quorum has released the lock; so many keys were missing that the
+        // lock had already been lost; or so many nodes have failed that no quorum can confirm the release.
         let is_certain = quorum.reached_by(released)
             || self.lost_on.len() > quorum.spare()
             || self.failed.len() > quorum.spare()

@@ -28,38 +28,42 @@ pub(crate) struct PendingRound {
     owner: OwnerToken,
     spec: Spec,
     tally: Round,
-    /// Whether the round attaches an existing lease. Its keys were there before, so it never rolls back.
+    /// Whether the round attaches an existing lease with a ticket. The lease's keys existed before the round, so such a
+    /// round is never rolled back.
     attaches: bool,
-    /// What each node said, for the caller's error.
+    /// Each node's reply, for the caller's error.
     reported: SmallVec<[Option<ReportedVote>; 5]>,
-    /// Which rivals the refusals name.
+    /// The other contenders that the nodes have named in their refusals.
     contest: Contest,
     retries: u32,
     /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote (P34).
     is_try: bool,
-    /// Finds the fencing token. `None` without fencing, and when a lease is attached.
+    /// The state of the agreement on a fencing token. `None` without fencing, and when a lease is attached.
     fence: Option<Fence>,
-    /// Verifies the fencing token of an attached lease, if it has one that is not verified yet.
+    /// The check of a ticket's fencing token. `None` unless the round attaches a lease whose token is not verified yet.
     ticket: Option<TicketCheck>,
     /// The proposed fencing token, or the token of the lease that is attached.
     proposal: u64,
     /// The requests that raise fencing registers in a second round trip.
     raises: SmallVec<[RequestId; 1]>,
-    /// Whether a round without a place gives way to the clients in a store's queue.
+    /// Whether the store should refuse this round while other clients wait in its queue. It applies only if `place` is
+    /// `None`.
     yields: bool,
-    /// The place that the round claims in the nodes' queue (P32), and the nodes that have kept it there.
+    /// The place that the round requests in the nodes' queue (P32). `queued_on` has the nodes that refused the round
+    /// and queued the client.
     place: Option<Place>,
     queued_on: NodeSet,
-    /// Whether one of those nodes has said that the holder will not wake the queue.
+    /// Whether a node that queued the client has reported that the holder's release will not notify the queue.
     must_watch: bool,
-    /// The fewest clients that one of those nodes has ahead of this one.
+    /// The smallest number of clients ahead of this client that any node has reported.
     ahead: u32,
 }
 
 /// The result of a round so far.
 pub(crate) enum Decision {
     Pending,
-    /// `token` is the last number of the block that the grant owns, or the token of an attached lease.
+    /// The lock is granted. `token` is the last number in the grant's block of fencing tokens, or the token of an
+    /// attached lease.
     Granted {
         deadline: Instant,
         token: u64,
@@ -138,7 +142,8 @@ impl PendingRound {
         }
     }
 
-    /// Asks a node for its register, if a ticket's token is to be verified.
+    /// Reads a node's fencing register, if the round has to verify a ticket's token. A raise to zero changes nothing,
+    /// and returns the register's value.
     fn read_register(&mut self, node: usize, parts: &mut Parts) {
         if self.ticket.is_none() {
             return;
@@ -155,7 +160,7 @@ impl PendingRound {
         parts.outbox.send(node, self.raises[0], read);
     }
 
-    /// Fails the round without asking, as if every node had refused.
+    /// Fails the round without sending any request, as if every node had refused.
     pub(crate) fn refuse(&mut self, quorum: Quorum) {
         for node in quorum.all().iter() {
             self.tally.not_sent(node, Vote::Refused);
@@ -174,7 +179,8 @@ impl PendingRound {
                 token: None,
             }
         } else {
-            // Zero lets the node choose, if our proposal is too far ahead of its clock.
+            // If the proposed token is too far ahead of this node's clock, send zero, which lets the node choose the
+            // token.
             let fits = parts.proposals.may_send(node, self.proposal, now);
             let proposal = if fits { self.proposal } else { 0 };
             let (slot, proposal) = (self.spec.register, self.fence.is_some().then_some(proposal));
@@ -203,8 +209,8 @@ impl PendingRound {
         parts.outbox.send(node, self.id, op);
     }
 
-    /// Asks one node again, in the form whose refusal names the holder. Returns `false` if it is too late for
-    /// that, or the node is unusable.
+    /// Sends the request to one node again, marked as contended so that a refusal names the holder. Returns `false` if
+    /// the round has expired or the node is unusable.
     fn request_again(&self, node: usize, parts: &mut Parts, now: Instant) -> bool {
         let possible = parts.nodes.skip_reason(node, now).is_none() && now < self.expires();
         if possible {
@@ -331,7 +337,8 @@ impl PendingRound {
             Verdict::Failed(Shortfall::Contended) if self.retry_split(parts, now) => {
                 Decision::Pending
             }
-            // A ticket's lease is lost only if too many nodes say that they do not have it.
+            // When a lease is attached, refusals prove it lost only if the remaining nodes are no quorum. With fewer
+            // refusals the lease may still exist, so the failure counts as an outage.
             Verdict::Failed(Shortfall::Contended)
                 if self.attaches && self.tally.refused().len() <= parts.quorum.spare() =>
             {
@@ -341,7 +348,8 @@ impl PendingRound {
         }
     }
 
-    /// A quorum has granted the lock. It is ours once a quorum has also stored one fencing token.
+    /// Decides a round that a quorum has granted. With fencing, the round succeeds only once a quorum has also stored
+    /// the same fencing token, which may take a second round trip.
     fn agree_on_token(
         &mut self,
         voters: NodeSet,
@@ -377,7 +385,8 @@ impl PendingRound {
         }
     }
 
-    /// Decides a granted round that has no token to agree on. A ticket's token must pass its check.
+    /// Decides a granted round that needs no new fencing token, because fencing is off or a lease is attached. An
+    /// unverified token from a ticket must first pass its check against the registers.
     fn accept_proposal(&mut self, deadline: Instant, quorum: Quorum, now: Instant) -> Decision {
         let (fault, why) = match self
             .ticket
@@ -407,8 +416,8 @@ impl PendingRound {
         Decision::Failed(why)
     }
 
-    /// After a split vote, one contender keeps its nodes and asks the others again, while its rivals roll back.
-    /// Returns whether this round does so.
+    /// Tries to resolve a split vote. One contender keeps its grants and repeats its request to the nodes that refused
+    /// it, while the other contenders roll back. Returns whether this round has repeated any request.
     fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
         let granted = self.tally.granted();
         if self.attaches || !self.contest.persists(granted, self.retries, self.is_try) {
@@ -454,8 +463,8 @@ impl PendingRound {
         .with_queued(queued)
     }
 
-    /// Whether `waiter` asks for exactly what this round was started for. The caller who started it may have
-    /// left since.
+    /// Whether this round's grant can go to `waiter`, which must want the same ticket, sharing mode and terms. The
+    /// check is needed because the caller that started the round may have left.
     pub(crate) fn suits(&self, waiter: &Waiter) -> bool {
         let ticket = waiter.kind.adopts().map(|secret| secret.owner);
         ticket == self.attaches.then_some(self.owner)
@@ -463,14 +472,15 @@ impl PendingRound {
             && waiter.spec.terms == self.spec.terms
     }
 
-    /// The round's duration, if it was a single round trip. Any time beyond the node timeout was a pause of
-    /// this process, and says nothing about the network.
+    /// The round's duration as a sample of the round-trip time, or `None` if the round repeated requests after a split
+    /// vote. The sample is capped at the node timeout, because any longer time was a pause of this process and not
+    /// network latency.
     pub(crate) fn rtt_sample(&self, now: Instant) -> Option<Duration> {
         let elapsed = now.since(self.started());
         (self.retries == 0).then(|| elapsed.min(self.spec.terms.timing.node_timeout()))
     }
 
-    /// Whether a rival has a quorum, or the vote is split.
+    /// Classifies a contended round: either another client has a quorum, or the vote is split.
     pub(crate) fn contest(&self) -> Contested {
         let granted = self.tally.granted();
         match self.contest.standing(granted) {
@@ -496,7 +506,7 @@ impl PendingRound {
         self.queued_on
     }
 
-    /// The name under which notifications refer to this round's keys.
+    /// The id by which notifications refer to this round's keys.
     pub(crate) fn contender_id(&self) -> ContenderId {
         contender_id(self.owner, &self.spec)
     }
@@ -534,7 +544,7 @@ impl PendingRound {
     }
 }
 
-/// Other clients see all readers of a lock as one holder.
+/// The id under which other clients see a round. All readers of a lock share one id.
 fn contender_id(owner: OwnerToken, spec: &Spec) -> ContenderId {
     match spec.shared {
         true => Owner::Readers.contender(),

@@ -4,7 +4,8 @@
 //! would accept it and then refuse every later holder. A granted token is stored on a quorum (P9), so among
 //! any quorum of nodes that have the lease, at least one register has reached it.
 //!
-//! This bound is for tickets without a record. `api/ticket_record.rs` compares the others exactly.
+//! This check is only an upper bound, and is used for tickets whose token is not stored in a ticket record on the
+//! nodes. Where such a record exists, `api/ticket_record.rs` compares the token with it exactly.
 
 use crate::proto::Reply;
 use crate::quorum::{NodeSet, Quorum};
@@ -12,12 +13,12 @@ use crate::quorum::{NodeSet, Quorum};
 #[derive(Default)]
 pub(super) struct TicketCheck {
     is_confirmed: bool,
-    /// The nodes that have the lease, and a register below the token.
+    /// The nodes that have the lease, but whose register is below the ticket's token.
     below: NodeSet,
 }
 
 impl TicketCheck {
-    /// Takes a node's reply to a raise that changes nothing, and so only reads its register.
+    /// Records the value of a node's register. The value comes in the reply to a raise to zero, which changes nothing.
     pub(super) fn on_register(&mut self, node: usize, reply: &Reply, token: u64) {
         match reply {
             Reply::Raised(Some(register)) if *register >= token => self.is_confirmed = true,
@@ -26,7 +27,7 @@ impl TicketCheck {
         }
     }
 
-    /// Whether the token can have been granted. `None` while the replies leave that open.
+    /// Whether the token can have been granted, or `None` if more replies are needed to decide.
     pub(super) fn verdict(&self, quorum: Quorum) -> Option<bool> {
         (self.is_confirmed || quorum.reached_by(self.below)).then_some(self.is_confirmed)
     }

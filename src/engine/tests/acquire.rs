@@ -35,7 +35,8 @@ fn refused_try_reports_contention_and_rolls_back() {
     let requests = scene.requests();
     scene.answer(&requests[..1], took);
     scene.answer(&requests[1..], held_by_another);
-    // A refusal of the plain commands does not name the holder, so both nodes are asked again with the script.
+    // The first request uses plain Redis commands, whose refusal does not name the holder. So the engine asks both
+    // refusing nodes again, with the script that does.
     let again = scene.requests();
     assert_eq!(kinds(&again), "GG");
     scene.answer(&again, held_by_another);
@@ -57,7 +58,7 @@ fn first_round_waits_for_the_connections() {
     assert!(outcome.try_recv().is_err());
     scene.connect(0);
     scene.connect(2);
-    // The third node gets as long again as the quorum took to connect.
+    // The quorum took 900 ms to connect, so the engine waits another 900 ms for the third node.
     scene.after(ms(899));
     assert_eq!(kinds(&scene.requests()), "");
     scene.after(ms(1));
@@ -199,7 +200,7 @@ fn round_wins_when_a_granting_node_gains_its_vote() {
     let mut scene = Scene::new();
     scene.guard();
     for node in 0..3 {
-        // The restart delay is five seconds, so node 1 gains its vote in 10 ms.
+        // The restart delay is five seconds and the data of node 1 is 4,990 ms old, so its grants count in 10 ms.
         let age = if node == 1 { 4990 } else { 1_000_000 };
         let identity = NodeIdentity {
             run_id: Some(format!("server {node}").into()),

@@ -29,8 +29,8 @@ fn descheduled_thread_is_not_taken_for_a_pause() {
     assert_eq!(won.claim.hold.loss(), None);
 }
 
-/// The virtual machine was paused for an hour that no local clock counted, and the nodes restarted meanwhile. Their new
-/// processes use the same clocks as the old ones.
+/// The virtual machine is paused for an hour that no local clock counts, and two nodes restart meanwhile. Their clocks
+/// are unaffected by the restart, so the client must still detect the pause and report the lease as lost.
 #[test]
 fn pause_is_detected_across_node_restarts() {
     let mut scene = Scene::new();
@@ -86,8 +86,8 @@ fn pause_reported_by_old_request_ends_newer_lease() {
     let round = scene.requests();
     scene.answer(&round, took);
     let late = outcome.try_recv().unwrap().unwrap();
-    // Five seconds pass unnoticed. The first node is asked for its time after the pause. The second was asked before
-    // the grant, and its reply arrives late.
+    // The client is paused for five seconds that its own clock does not count. Node 0 is asked for its time after the
+    // pause. The request to node 1 was sent before the second lock was granted, and its reply arrives late.
     scene.after(ms(10));
     let (sent, time) = (scene.now(), Duration::from_secs(1_006));
     scene.event(0, Event::Time { sent, time });
@@ -100,14 +100,15 @@ fn pause_is_detected_from_readings_before_the_grant() {
     let mut scene = Scene::new();
     scene.after(ms(50));
     let won = scene.held();
-    // Five seconds pass unnoticed.
+    // The client is paused for about five seconds that its own clock does not count.
     scene.after(ms(100));
     let (sent, time) = (scene.now(), Duration::from_secs(1_005));
     (0..2).for_each(|node| scene.event(node, Event::Time { sent, time }));
     assert_eq!(won.claim.hold.loss(), Some(Loss::Frozen));
 }
 
-/// The second node's connection was dead, and had to be replaced first.
+/// The second node reports its time 150 ms after the first, as when its connection had to be replaced. The two readings
+/// must still be recognised as one pause, which ends the lease.
 #[test]
 fn pause_is_detected_when_one_node_reports_late() {
     let mut scene = Scene::new();
@@ -127,7 +128,7 @@ fn pause_without_leases_costs_no_node_its_vote() {
     let (sent, time) = (scene.now(), Duration::from_secs(1_100));
     (0..2).for_each(|node| scene.event(node, Event::Time { sent, time }));
     let won = scene.held();
-    // The third node reports the same jump late.
+    // The third node reports the same clock jump only after a lock has been acquired. The lock must stay held.
     scene.event(2, Event::Time { sent, time });
     scene.after(ms(100));
     assert_eq!(won.claim.hold.loss(), None);
@@ -150,7 +151,8 @@ fn lease_expired_in_a_pause_blocks_no_caller() {
     assert!(outcome.try_recv().unwrap().is_ok());
 }
 
-/// The slowest node reports the pause after the others, which must not look like a jump of its own clock.
+/// Two nodes reveal a pause of the client, and the third reports the same time later. The late report must not be taken
+/// for a jump of that node's own clock.
 #[test]
 fn late_report_of_a_pause_costs_no_vote() {
     let mut scene = Scene::new();
@@ -170,7 +172,8 @@ fn late_report_of_a_pause_costs_no_vote() {
     assert!(!log_events.any(|event| matches!(event, LogEvent::ClockSet { .. })));
 }
 
-/// The last lease is released between the time readings of two nodes.
+/// After a pause, the client releases its last lease between the time readings of the first and the second node. No
+/// node's clock may be reported as set forward.
 #[test]
 fn pause_that_ends_the_last_lease_costs_no_node_its_vote() {
     let mut scene = Scene::new();

@@ -20,7 +20,7 @@ fn lease_expires_when_extensions_find_no_quorum() {
         ms(699),
         "the old deadline stands"
     );
-    // The extension is retried until that deadline.
+    // The failed extension is retried until the lease's unchanged deadline.
     scene.after(ms(20));
     assert_eq!(kinds(&scene.requests()), "EEE");
     scene.after(ms(679));
@@ -136,8 +136,8 @@ fn retry_is_not_delayed_by_a_slow_rollback() {
     let (_, _outcome) = scene.acquire_on(terms, Wait::Forever);
     let requests = scene.requests();
     scene.answer(&requests, held_for(ms(700)));
-    // The round's rollback stays unanswered, as from a slow node. The client subscribes so that the holder learns of
-    // this waiter.
+    // The rollback (L) stays unanswered, as on a slow node. The client also subscribes (S), so that the holder learns
+    // that another client waits.
     assert_eq!(kinds(&scene.requests()), "LSSS");
     assert_eq!(scene.engine.next_timeout(), Some(scene.now().after(ms(20))));
     scene.after(ms(20));
@@ -170,7 +170,8 @@ fn extension_after_loss_keeps_the_loss_reason() {
     assert_eq!(outcome.try_recv().err(), Some(gone));
 }
 
-/// The guard reads the clock itself, so it need not wait for the engine's next turn.
+/// The clock passes the deadline while the engine does not run. The guard reads the clock itself, and must report
+/// `MaxHold` or `Expired` as the terms require.
 #[test]
 fn guard_reports_the_right_loss_before_the_engine_does() {
     for (max_hold, loss) in [(Some(ms(100)), Loss::MaxHold), (None, Loss::Expired)] {
@@ -215,7 +216,8 @@ fn lease_survives_restart_of_a_quorum() {
     assert_eq!(won.claim.hold.remaining(), ms(999));
 }
 
-/// The thread is paused after it reads the clock, and then learns that a node is responsive again (P5, P7).
+/// An extension waits for a quorum. The thread reads the clock, is paused until the lease has expired, and then learns
+/// that a node answers again. It must release the keys instead of sending the extension (P5, P7).
 #[test]
 fn queued_extension_is_not_sent_after_expiry() {
     let mut scene = Scene::new();
@@ -302,7 +304,8 @@ fn hold_expires_without_the_engine_running() {
     assert_eq!(won.claim.hold.loss(), Some(Loss::Expired));
 }
 
-/// A manual extension with a short TTL must still last until the next automatic one, which follows the lock's own TTL.
+/// The holder repeatedly requests an extension with a TTL shorter than the interval of automatic extensions. The lease
+/// must still last until the next automatic extension.
 #[test]
 fn short_manual_extension_keeps_the_lease() {
     let mut scene = Scene::new();

@@ -58,7 +58,7 @@ pub(super) fn terms() -> Terms {
 }
 
 impl Scene {
-    /// An engine whose nodes are connected and have their votes.
+    /// An engine whose nodes are all connected and count towards a quorum.
     fn new() -> Self {
         let mut scene = Scene::unconnected();
         (0..3).for_each(|node| scene.connect(node));
@@ -206,7 +206,8 @@ fn took(_: usize, op: &Op) -> Reply {
             deleted: true,
             listeners: 0,
         },
-        // A ticket reads the register, which has reached the token of every ticket in these tests.
+        // A raise to zero reads the register to verify a ticket. 1024 is at least the token of every ticket in these
+        // tests.
         Op::Raise { to: 0, .. } => Reply::Raised(Some(1024)),
         Op::Raise { to, .. } => Reply::Raised(Some(*to)),
         _ => Reply::Done,
@@ -280,7 +281,8 @@ impl Scene {
         outcome
     }
 
-    /// Refuses a waiting caller's rounds until it is subscribed and only waits for a release. Takes 100 ms.
+    /// Refuses a waiting caller's rounds until the client is subscribed and only waits for a release. Advances the
+    /// clock by 100 ms.
     fn wait_for_the_holder(&mut self) {
         for _ in 0..5 {
             let requests = self.requests();

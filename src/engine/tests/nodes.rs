@@ -71,7 +71,8 @@ fn flapping_node_is_logged_once_it_stays_down() {
     assert_eq!(look(&mut scene), 2);
 }
 
-/// An extension needs no memory, so its success says nothing about the node's health.
+/// A node refuses a grant as out of memory, and then renews another lock. An extension needs no memory, so the node
+/// must still be reported as out of memory.
 #[test]
 fn extension_does_not_clear_out_of_memory_state() {
     let mut scene = Scene::new();

@@ -434,7 +434,7 @@ impl Play {
         }
     }
 
-    /// Restores all nodes and releases all locks, for long enough that all pending work ends.
+    /// Restores all nodes, releases all locks, and runs the engine until all pending work has had time to end.
     fn finish(&mut self) {
         for _ in 0..800 {
             for index in 0..3 {

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A client that has released a lock never sees it as still held (P2).
+/// A lock is released and its state is queried in the same turn. The releases must be sent first, so that the query
+/// does not report the lock as held (P2).
 #[test]
 fn admin_query_follows_earlier_releases() {
     let mut scene = Scene::new();
@@ -97,7 +98,8 @@ fn release_is_confirmed_only_by_a_quorum() {
     }
 }
 
-/// The thread is paused between reading the clock and reading the nodes' replies.
+/// The thread is paused between reading the clock and reading the replies to an extension, and the lease expires
+/// meanwhile. The late replies must not revive the lease, so it must not be handed to the next caller.
 #[test]
 fn no_handover_of_lease_renewed_after_expiry() {
     let mut scene = Scene::new();
@@ -173,7 +175,8 @@ fn release_by_former_holder_is_ignored() {
     assert_eq!(kinds(&scene.requests()), "");
 }
 
-/// The keys have expired by the time the release arrives, so their absence is no sign of a deletion.
+/// The release reaches the nodes after the lease has expired, and finds no keys. That is no sign of a deletion, so the
+/// release must succeed.
 #[test]
 fn release_answered_after_expiry_reports_no_loss() {
     let mut scene = Scene::new();

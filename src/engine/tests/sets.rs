@@ -3,7 +3,7 @@
 use super::*;
 use crate::quorum::BLOCK;
 
-/// Joins a set whose token exceeds the lock's own by `more`.
+/// Makes the held lock join a lock set whose fencing token exceeds the lock's own token by `more`.
 fn join(scene: &mut Scene, won: Acquired, more: u64) -> oneshot::Receiver<Claim> {
     let token = FencingToken::from_u64(u64::from(won.claim.token) + more);
     let spec = won.claim.hold.spec().clone();
@@ -88,7 +88,8 @@ fn join_fails_when_the_lease_expires() {
     );
 }
 
-/// A token so far ahead of the nodes' clocks would break the order of tokens after a loss of data (P9).
+/// The set's token is 31 seconds ahead of the nodes' clocks. Storing it could make tokens go backwards after a node
+/// loses its data (P9), so the join must fail and release the lock.
 #[test]
 fn join_refuses_token_far_ahead_of_node_time() {
     let mut scene = Scene::new();

@@ -87,7 +87,8 @@ fn writer_intent_is_cleared_on_grant_or_timeout() {
     let mut scene = Scene::new();
     let waits = |scene: &mut Scene, wait| {
         let outcome = scene.acquire(wait);
-        // The intent lasts until the key expires, plus one node timeout.
+        // The intent must last 751 ms: until the writer's next round, just after the readers' key expires in 700 ms,
+        // plus the node timeout of 50 ms.
         let lasting = |it: &&(usize, Request)| {
             matches!(
                 it.1.op,
@@ -205,8 +206,8 @@ fn refused_by_one(node: usize, op: &Op) -> Reply {
     }
 }
 
-/// Answers requests with `reply` and advances time, until a request of the kind `seen` appears. Returns that last batch
-/// unanswered.
+/// Answers requests with `reply` and advances the clock, until a batch contains a request of the kind `seen`. Returns
+/// that batch unanswered.
 fn until(scene: &mut Scene, reply: fn(usize, &Op) -> Reply, seen: char) -> Vec<(usize, Request)> {
     for _ in 0..9 {
         let requests = scene.requests();
@@ -270,7 +271,8 @@ fn shared_try_during_a_round_gets_no_stale_refusal() {
     scene.after(ms(701));
     let look = scene.requests();
     assert_eq!(kinds(&look), "GGG");
-    // The lock is free by now, and the replies are in flight.
+    // The first reader's round is in flight and will be granted. A try that arrives now must wait for that result, and
+    // not fail with the earlier refusal.
     let mut second = scene.share(Wait::For(ms(0)));
     scene.turn();
     let early = second.try_recv();
@@ -353,7 +355,8 @@ fn writer_intent_lasts_while_its_caller_waits() {
     assert!(kinds(&scene.requests()).contains("VVV"));
 }
 
-/// A refused reader returns to the queue behind the writer that has set the intent.
+/// A reader's round fails, and the reader is queued again behind a writer that has blocked new readers with an intent.
+/// When the writer is cancelled, the intent must be cleared before the reader's next round.
 #[test]
 fn writer_intent_ends_after_the_round_of_a_later_reader() {
     let mut scene = Scene::new();
@@ -466,7 +469,8 @@ fn subscription_expires_despite_concurrent_release() {
     assert_eq!(requests.iter().filter(ends).count(), 3);
 }
 
-/// The lock's main record stays for as long as other clients listen, so it must not collect answered callers.
+/// The lock's main record is kept for as long as other clients are subscribed. Shared tries that have been answered
+/// must not accumulate in its `overdue` list meanwhile.
 #[test]
 fn answered_shared_tries_leave_no_overdue_entries() {
     let mut scene = Scene::new();

@@ -132,7 +132,7 @@ fn abandoned_lease_can_be_attached_again_at_once() {
         scene.turn();
         let round = scene.requests();
         drop(first);
-        // The next caller asks before the engine learns that the first one has left.
+        // The next caller's command is queued before the engine learns that the first caller has left.
         let mut next = take_over(&mut scene);
         scene.answer(&round, took);
         scene.turn();
@@ -172,7 +172,7 @@ fn ticket_is_not_refused_by_another_callers_round() {
     let (_, mut taken_over) = scene.enter(terms(), Wait::For(ms(0)), Some(secret));
     scene.turn();
     scene.answer(&round, held_by_another);
-    // The nodes name the holder only when they are asked again with the script.
+    // The first refusals do not name the holder, so the engine repeats the request with the script that does.
     let by_script = scene.requests();
     scene.answer(&by_script, held_by_another);
     let requests = scene.requests();

@@ -74,7 +74,8 @@ fn deadline_after_a_pause_gets_one_more_round() {
     outcome.try_recv().unwrap().expect("the lock, free by now");
 }
 
-/// The client has been notified of the release, and is yielding to other clients when the deadline passes.
+/// The client has been notified of a release, and is yielding to other clients when the caller's deadline passes. The
+/// caller must get one more round, which acquires the lock.
 #[test]
 fn deadline_right_after_a_release_gets_one_more_round() {
     let mut scene = Scene::new();
@@ -95,7 +96,8 @@ fn deadline_right_after_a_release_gets_one_more_round() {
     outcome.try_recv().unwrap().expect("the lock, free by now");
 }
 
-/// A caller that can join the queue later yields to waiting clients. A plain single try does not.
+/// Another client is known to wait. A try with `Wait::InTurn`, whose caller can queue later, must be refused without a
+/// request. A plain single try must still start a round.
 #[test]
 fn in_turn_try_is_skipped_when_others_wait() {
     let mut scene = Scene::new();
@@ -108,7 +110,8 @@ fn in_turn_try_is_skipped_when_others_wait() {
     assert_eq!(kinds(&scene.requests()), "GGG");
 }
 
-/// A caller that yields has asked no node, so its refusal says nothing about the lock.
+/// A `Wait::InTurn` caller is refused without any request to the nodes. That refusal says nothing about the lock, so
+/// the next caller must still get a round at its deadline.
 #[test]
 fn yielded_turn_is_not_a_refusal_for_other_callers() {
     let mut scene = Scene::new();
@@ -120,7 +123,8 @@ fn yielded_turn_is_not_a_refusal_for_other_callers() {
     assert_eq!(kinds(&scene.requests()), "GGG");
 }
 
-/// Yielding does not count as an attempt.
+/// Another client is known to wait. A caller with limited `retry.attempts` must also delay its first round, since
+/// yielding does not count as an attempt.
 #[test]
 fn caller_with_limited_attempts_still_yields() {
     let mut scene = Scene::new();
@@ -133,7 +137,8 @@ fn caller_with_limited_attempts_still_yields() {
     assert_eq!(kinds(&scene.requests()), "GGG");
 }
 
-/// The node that answers last may have no connection to the other waiter, and then reports no listeners.
+/// Two nodes report a waiting client in their replies to a release. The last node reports none, as when that client is
+/// not connected to it. The next caller must still yield.
 #[test]
 fn node_without_listeners_does_not_hide_rivals() {
     let mut scene = Scene::new();
@@ -148,8 +153,9 @@ fn node_without_listeners_does_not_hide_rivals() {
     assert_eq!(kinds(&scene.requests()), "");
 }
 
-/// After a password change, the new password may reach the client late. After a failover, a name may lead to the
-/// replica for a while, and even a client that has just started must outlast that.
+/// All nodes reject the client while a caller waits. After an authentication error the caller must keep waiting only if
+/// the nodes have served the client before, since a new password may reach the client late. After a read-only error it
+/// must always keep waiting, since a host name may lead to a replica during a failover.
 #[test]
 fn waiter_outlasts_rejection_by_nodes_that_served_before() {
     for kind in [FaultKind::ReadOnly, FaultKind::Auth] {

@@ -6,9 +6,10 @@
 //! | subscribed to the lock | without a queue, or first in the queue behind a holder that will not wake it | a release |
 //! | polling | if no quorum can notify, and with `retry.attempts` | a backoff |
 //!
-//! [`Waiting`] chooses the way. It is told of refusals, messages and lost connections, and answers with the next
-//! [`Step`] and the [`Request`]s to send. Every sleep also has an end, which covers lost messages and a holder whose
-//! keys expire. Messages only decide when the client asks: the lock itself is granted by an ordinary round.
+//! [`Waiting`] chooses among these ways. Its inputs are refusals, messages and lost connections, and its outputs are
+//! the next [`Step`] and the [`Request`]s to send. Every sleep also has a time limit, in case a message is lost or the
+//! holder's keys expire without a release. Messages only decide when the client starts a round: the lock itself is
+//! granted by an ordinary round.
 //!
 //! The type reads no clock and sends nothing, so `model.rs` can search every order of its inputs.
 
@@ -31,21 +32,22 @@ mod rivals;
 use place::QueuePlace;
 use rivals::Rivals;
 
-/// How long the state, and the subscription, are kept after the last caller needed them. Clients that take
-/// turns thus do not subscribe again for each turn.
+/// How long the waiting state and its subscription are kept after the last caller needed them. A client that takes the
+/// lock repeatedly thus does not have to subscribe again each time.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// How often the clients behind the first one check the lock, in case all that are ahead have stopped. The Redis
-/// scripts have the same number.
+/// How often a client that is not first in the queue checks the lock, in case all clients ahead of it have stopped. The
+/// Redis scripts use the same interval.
 const BACKUP_CHECK: Duration = Duration::from_secs(2);
 
-/// The largest multiple of [`BACKUP_CHECK`] for which a waiter for a pool leaves one lock unchecked.
+/// A caller that waits for any lock of a pool checks each lock at least once in this many [`BACKUP_CHECK`] intervals.
 const MAX_POOL_BACKOFF: u32 = 15;
 
-/// How long a client with `ahead` others before it may leave one of a pool's `choices` locks unchecked.
+/// The interval between checks of one lock, for a client that waits for any of `choices` locks and has `ahead` other
+/// clients before it in that lock's queue.
 ///
-/// It waits in the queue of each lock, so its checks would grow with the size of the pool. They only matter once all
-/// clients ahead have stopped, which gets less likely with each of them.
+/// The client waits in the queue of every lock of the pool, so at a fixed interval the number of checks would grow with
+/// the pool. The checks matter only if all clients ahead have stopped, which is less likely the more of them there are.
 pub(crate) fn pool_check_interval(ahead: u32, choices: u32) -> Duration {
     match ahead.min(choices).min(MAX_POOL_BACKOFF) {
         0 | 1 => Duration::ZERO,
@@ -62,13 +64,13 @@ pub(crate) struct Waiting {
     is_subscribed: bool,
     notifications: Notifications,
     rivals: Rivals,
-    /// The name under which notifications refer to this client's last round.
+    /// The id by which notifications refer to this client's last round.
     own_id: ContenderId,
     /// Whether this client has set a writer intent, which blocks new readers (P20).
     has_intent: bool,
     /// When a reader of this client was last granted the lock.
     reader_admitted: Instant,
-    /// Since when no caller has needed this, or [`Instant::FAR`] while one does.
+    /// The time since which no caller has needed this state, or [`Instant::FAR`] while a caller needs it.
     idle_since: Instant,
 }
 
@@ -85,18 +87,18 @@ pub(crate) enum Step {
 pub(crate) struct Sleep {
     /// When the next round starts at the latest.
     pub(crate) until: Instant,
-    /// Whether the caller waits for a release, as opposed to a delay that a release does not end.
+    /// Whether a release of the lock ends the sleep early. If `false`, the sleep is a plain delay.
     pub(crate) listens: bool,
 }
 
-/// A request that the engine must send about the lock: to all nodes, unless it names some.
+/// A request about the lock that the engine must send. It goes to all nodes unless the variant lists the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Request {
     Subscribe,
     Unsubscribe,
-    /// Block new readers until the round that starts at this time.
+    /// Block new readers until the waiting writer's next round, which starts at this time.
     SetIntent(Instant),
-    /// Admit readers again, and with `notify` wake those that were blocked.
+    /// Admit new readers again. With `notify`, also wake the readers that were blocked.
     ClearIntent {
         notify: bool,
     },
@@ -128,7 +130,7 @@ impl<'a> Env<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct Refused {
     pub(crate) why: Shortfall,
-    /// How the votes were spread, if other clients were in the way.
+    /// Whether another client has a quorum or the vote was split. `None` if the round did not fail from contention.
     pub(crate) contest: Option<Contested>,
     pub(crate) queued: Queued,
     /// Whether readers held the lock on some node.
@@ -139,9 +141,10 @@ pub(crate) struct Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Queued {
     No,
-    /// At least this many clients are ahead on every node that has queued it.
+    /// The client is queued, with at least this many clients ahead of it on every node that has queued it.
     Behind(u32),
-    /// It is first, and the holder will not wake the queue, so the client must subscribe to the lock (P33).
+    /// The client is first in the queue, but the holder's release will not notify the queue. The client must therefore
+    /// subscribe to the lock (P33).
     Watching,
 }
 
@@ -150,7 +153,7 @@ pub(crate) enum Queued {
 pub(crate) enum QueueAccess {
     /// The nodes keep no queue, or the caller does not wait for notifications.
     None,
-    /// It can, but no quorum delivers this client's messages at present.
+    /// The caller can enter the queue, but the client's own channel is not subscribed on a quorum at present.
     Deaf,
     Live,
 }
@@ -158,14 +161,14 @@ pub(crate) enum QueueAccess {
 /// The way in which the first caller waits after a refusal.
 #[derive(Clone, Copy)]
 enum Way {
-    /// Its next round enters the queue.
+    /// The caller's next round enters the nodes' queue.
     EnterQueue,
     InQueue {
         ahead: u32,
     },
-    /// It is first in the queue, and listens on the lock's own channel as well.
+    /// The client is first in the queue, and also subscribes to the lock's own channel.
     InQueueSubscribed,
-    /// It listens on the lock's own channel, and polls for as long as no quorum has confirmed that.
+    /// The client subscribes to the lock's own channel, and polls until a quorum has confirmed the subscription.
     Subscribed,
 }
 
@@ -185,12 +188,12 @@ impl Waiting {
         })
     }
 
-    /// Whether the client may have an entry or a reservation on the nodes.
+    /// Whether the nodes may have this client in the lock's queue, or have reserved the lock for it.
     fn has_place(&self) -> bool {
         self.queue.has_place()
     }
 
-    /// Whether callers are meant to wait in the queue, but the client has no place there.
+    /// Whether the client uses the nodes' queue for this lock, but currently has no place in it.
     pub(crate) fn has_lost_place(&self) -> bool {
         self.queue.is_used() && !self.has_place()
     }
@@ -220,7 +223,8 @@ impl Waiting {
 
 /// Rounds.
 impl Waiting {
-    /// How long a new caller leaves a lock that may be free to the clients outside the queue, if there are any.
+    /// How long a new caller delays its round, so that clients that wait outside the nodes' queue can take the lock
+    /// first. Returns `None` if no such clients are known.
     pub(crate) fn yield_for(
         &mut self,
         rtt: Duration,
@@ -234,15 +238,17 @@ impl Waiting {
         })
     }
 
-    /// A round starts, which uses up the notifications so far. Returns whether the lock is contended.
+    /// Records the start of a round, and discards the notifications received before it. Returns whether the lock is
+    /// known to be contended.
     pub(crate) fn on_round_start(&mut self, name: ContenderId) -> bool {
         self.notifications.begin();
         self.own_id = name;
         self.is_subscribed || self.has_rivals() || self.queue.is_used()
     }
 
-    /// The rank that the round of a caller who has waited since `entered` claims, if it goes through the queue.
-    /// A single try does not queue, but the last round of a caller who has waited keeps its place.
+    /// Returns the rank, which is the sort key in the nodes' queue, for the round of a caller that has waited since
+    /// `entered`. Returns `None` if the round bypasses the queue. A single try does not enter the queue, but a caller
+    /// that is already queued keeps its place for the last round at its deadline.
     pub(crate) fn rank_for_round(
         &mut self,
         entered: Instant,
@@ -257,12 +263,13 @@ impl Waiting {
         self.queue.rank(entered, is_reader, rtt, node_micros)
     }
 
-    /// A round with a rank was sent to `asked`.
+    /// Records that a round that goes through the nodes' queue was sent to the nodes in `asked`.
     pub(crate) fn on_round_sent(&mut self, round: RequestId, asked: NodeSet) {
         self.queue.on_round_sent(round, asked);
     }
 
-    /// `node` has answered the request `id`. `is_stray` says that it has queued the client for a round that is over.
+    /// Records that `node` has answered the request `id`. `is_stray` means that the node queued the client for a round
+    /// that has already ended. If the client no longer wants a place, that queue entry is removed.
     pub(crate) fn on_reply(
         &mut self,
         node: usize,
@@ -276,13 +283,13 @@ impl Waiting {
         }
     }
 
-    /// `node` has refused the current round. That is newer than its notifications so far.
+    /// Records that `node` has refused the current round. The refusal supersedes the node's earlier notifications.
     pub(crate) fn on_node_refused(&mut self, node: usize) {
         self.notifications.refused(node);
     }
 
-    /// A round has won. `queued_on` is `None` if it had no rank, and otherwise has the nodes that refused it and
-    /// so still have the client in their queue.
+    /// Records that a round was granted. `queued_on` is `None` if the round bypassed the nodes' queue. Otherwise it has
+    /// the nodes that refused the round and so still have the client in their queue.
     pub(crate) fn on_granted(
         &mut self,
         queued_on: Option<NodeSet>,
@@ -293,21 +300,23 @@ impl Waiting {
         if is_reader {
             self.reader_admitted = env.now;
         } else {
-            // The other callers now wait for a local holder, and need no notifications for that.
+            // The client's other callers wait for a holder in this client from here on, so they need no notifications
+            // from the nodes.
             self.idle_since = env.now;
             self.clear_intent(false, env);
         }
         let Some(queued_on) = queued_on else {
             return self.leave_queue(env);
         };
-        // Other callers of this client may wait beside a reader.
+        // While a reader holds the lock, other callers of this client may still need the nodes' queue, so it stays in
+        // use.
         self.queue.on_granted(had_to_wait || is_reader);
         env.requests.push(Request::Leave(queued_on));
         self.unsubscribe(env);
     }
 
-    /// A round with a rank has failed. Returns whether its rollback must restore the client's place, which is so if
-    /// other clients were merely faster.
+    /// Handles the failure of a round that went through the nodes' queue. Returns whether the rollback must restore the
+    /// client's place, which it must if the round failed only because other clients were faster.
     ///
     /// After any other failure the client goes to the back, and its rollback passes the turn on. Otherwise a
     /// client that cannot complete a round would block the queue.
@@ -327,8 +336,9 @@ impl Waiting {
         self.has_place()
     }
 
-    /// Chooses how the first caller waits after a refusal. It would take any of `choices` locks. `decide` counts the
-    /// refusal for that caller, and applies its retry settings. Returns `None` if the caller gives up.
+    /// Chooses how the first caller waits after a refusal, or returns `None` if the caller gives up. `choices` is the
+    /// number of locks of which the caller would accept any one. `decide` counts the refusal for the caller, and
+    /// applies its retry settings.
     pub(crate) fn on_refused(
         &mut self,
         refused: Refused,
@@ -351,7 +361,9 @@ impl Waiting {
             freed: self.was_released(),
             rtt: env.rtt,
         };
-        // A writer intent lasts until the next round, and must not outlast a dead writer for long.
+        // A caller that waits for a pool checks each lock less often, unless readers refused it. Such a writer sets an
+        // intent that blocks new readers until its next round, and a long interval would block them for long after the
+        // writer has died.
         let not_before = match way {
             Way::InQueue { ahead } if !refused.by_readers => {
                 env.now.after(pool_check_interval(ahead, choices))
@@ -360,7 +372,7 @@ impl Waiting {
         };
         let sleep = match decide(&failed, (env.jitter)()) {
             Next::GiveUp => return None,
-            // The lock may be released before the client can hear of it, so it tries once more.
+            // The lock may be released before the client is subscribed or queued, so the caller retries at once.
             Next::Listen => None,
             Next::Await(until) => Some(self.await_release(until.max(not_before))),
             Next::RetryAt(until) => Some(Sleep::delay(until)),
@@ -374,11 +386,11 @@ impl Waiting {
         match way {
             Way::InQueue { .. } => self.unsubscribe(env),
             Way::InQueueSubscribed => self.subscribe(env),
-            // A caller who polls subscribes as well, because a holder only yields to clients that have.
+            // A caller that polls subscribes too, because a holder yields the lock only to subscribed clients.
             Way::Subscribed if is_held => self.subscribe(env),
             Way::Subscribed | Way::EnterQueue => {}
         }
-        // Messages may have arrived during the round.
+        // Queue messages that arrived during the round may shorten or end the sleep.
         Some(sleep.map_or(Step::Ask, |sleep| self.follow_messages(sleep, env.now)))
     }
 
@@ -406,13 +418,13 @@ impl Waiting {
 #[derive(Clone, Copy)]
 pub(crate) struct Sleeper {
     pub(crate) sleep: Sleep,
-    /// Its TTL, if it has been refused and may wait for a notification.
+    /// The caller's TTL, if the caller has been refused at least once and may wait for a notification.
     pub(crate) patient_ttl: Option<Duration>,
 }
 
-/// Messages. Each method returns the sleeper's next step, or `None` if that stays as it is.
+/// Messages from the nodes. Each method returns the sleeping caller's next step, or `None` if nothing changes.
 impl Waiting {
-    /// A message on the client's own channel. `is_held` says that this client holds the lock.
+    /// Handles a message on the client's own channel. `is_held` says whether this client holds the lock.
     pub(crate) fn on_queue_message(
         &mut self,
         node: usize,
@@ -442,7 +454,7 @@ impl Waiting {
         Some(self.follow_messages(sleeper?.sleep, env.now))
     }
 
-    /// Ends or shortens a sleep if the queue's messages call for that.
+    /// Ends or shortens a sleep if the queue messages received so far require an earlier round.
     fn follow_messages(&self, sleep: Sleep, now: Instant) -> Step {
         match self.queue.wake_at() {
             wake_at if wake_at <= now => Step::Ask,
@@ -478,7 +490,8 @@ impl Waiting {
                 self.rivals.set(self.without_us(node, listeners));
                 None
             }
-            // Notifications of our own grant may arrive late, when it is another client's turn.
+            // Ignore notifications about this client's own grant. They may arrive late, when another client already has
+            // the turn.
             Notification::Taken { contender, .. } if contender == self.own_id => None,
             Notification::Taken { contender, left } => {
                 self.notifications.taken(node, contender, left)
@@ -487,7 +500,7 @@ impl Waiting {
         self.follow_hint(hint, sleeper, env)
     }
 
-    /// Reacts to what a quorum of nodes has reported.
+    /// Reacts to a `hint`, which says that a quorum of nodes has reported the lock as released or as taken.
     fn follow_hint(
         &mut self,
         hint: Option<Hint>,
@@ -497,8 +510,8 @@ impl Waiting {
         let (now, rtt, jitter) = (env.now, env.rtt, (env.jitter)());
         let Sleeper { sleep, patient_ttl } = sleeper?;
         match (hint?, sleep.listens, self.has_place()) {
-            // Only the first client of the queue listens here. It does not yield, since the holder was outside the
-            // queue and the next turn is the queue's (P33).
+            // A queued client is subscribed to the lock only if it is first in the queue. It starts its round without a
+            // delay: the last holder was a client outside the queue, so the next turn belongs to the queue (P33).
             (Hint::Freed, true, true) => Some(Step::Ask),
             (Hint::Freed, true, false) => {
                 let until = now.after(self.rivals.delay(rtt, jitter));
@@ -521,7 +534,8 @@ impl Waiting {
         self.notifications.cut(node);
     }
 
-    /// The client's own channel works again. Meanwhile it may have missed messages, or lost its place.
+    /// Called when the client's own channel is subscribed again. A queued client starts a round, because it may have
+    /// missed messages or lost its place while it was not subscribed.
     pub(crate) fn on_inbox_renewed(&self, sleeper: Option<Sleeper>) -> Option<Step> {
         (sleeper.is_some() && self.has_place()).then_some(Step::Ask)
     }
@@ -548,7 +562,7 @@ impl Waiting {
 
 /// Releases, and the end of waiting.
 impl Waiting {
-    /// This client's lease has ended, so its next writer waits behind all clients that wait now.
+    /// Records that this client's lease has ended. Its next writer queues behind all clients that are already waiting.
     pub(crate) fn on_lease_ended(&mut self, now: Instant) {
         self.restart_linger(now);
         self.queue.go_to_back(now);
@@ -560,7 +574,7 @@ impl Waiting {
         self.restart_linger(now);
     }
 
-    /// The last caller has left.
+    /// Stops waiting, because the client's last caller for this lock has left.
     pub(crate) fn on_callers_gone(&mut self, env: &mut Env<'_>) {
         if self.is_needed() {
             self.idle_since = env.now;
@@ -568,7 +582,7 @@ impl Waiting {
         self.withdraw(env);
     }
 
-    /// Removes what would be in other clients' way: the writer intent and the place in the queue.
+    /// Removes the client's writer intent and its place in the nodes' queue, both of which would delay other clients.
     pub(crate) fn withdraw(&mut self, env: &mut Env<'_>) {
         self.clear_intent(true, env);
         self.leave_queue(env);
@@ -596,8 +610,9 @@ impl Waiting {
         self.idle_since.after(LINGER)
     }
 
-    /// Ends a subscription that no caller has needed for a while. Returns whether the state can be dropped: a
-    /// holder still has to remember that it has rivals.
+    /// Ends a subscription that no caller has needed for a while. Returns whether the whole state can be dropped. The
+    /// state is kept while this client holds the lock and knows of other waiting clients, so that it yields to them
+    /// after its release.
     pub(crate) fn on_timer(&mut self, is_held: bool, env: &mut Env<'_>) -> bool {
         if env.now < self.expires() {
             return false;

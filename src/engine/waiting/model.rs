@@ -1,9 +1,10 @@
 //! A model of waiting, which checks that a free lock with a live waiter is always taken within a bounded time.
 //!
 //! Clients run the real [`Waiting`] and [`Acquisition`] against one node that keeps the contract of
-//! [`queue`](crate::proto::queue). The search tries every order of their messages, timers and faults. From each
-//! state that it reaches, the world then runs on without further faults, and every client that is left must get the
-//! lock without a long idle time. The periodic check is 10 s here, so it cannot hide a missed wake-up.
+//! [`queue`](crate::proto::queue). The search tries every order of their messages, timers and faults. From each state
+//! that it reaches, the model then runs on without further faults. Every remaining client must get the lock, and the
+//! lock must never stay free for longer than the scenario's limit. The periodic check is 10 s here, so it cannot hide a
+//! missed wake-up.
 
 use std::collections::VecDeque;
 
@@ -26,7 +27,7 @@ const RETRY: Retry = Retry {
 struct Scenario {
     /// For each client, whether it uses the queue. The first client holds the lock at the start.
     queues: &'static [bool],
-    /// The fault that may strike once.
+    /// The kind of fault to inject, at most once in each run.
     fault: fn(usize) -> Event,
     /// The longest time for which the lock may be idle while a live client waits.
     limit: Duration,
@@ -104,9 +105,10 @@ enum Lock {
 struct Client {
     waiting: Waiting,
     phase: Phase,
-    /// Its position in the order of arrival, which stands for the time in its rank.
+    /// The client's position in the order of arrival. The model uses it in place of a time to order the queue.
     arrival: u64,
-    /// `None` until it opens its own channel, and then whether the node has confirmed that.
+    /// `None` until the client subscribes to its own channel. After that, whether the node has confirmed the
+    /// subscription.
     inbox: Option<bool>,
     sent: VecDeque<ToNode>,
     unread: VecDeque<ToClient>,
@@ -125,7 +127,7 @@ struct Model {
     wakes_left: u8,
 }
 
-/// The node.
+/// The simulated node.
 impl Model {
     fn serve(&mut self, me: usize, scenario: &Scenario) {
         if matches!(self.lock, Lock::Reserved(_, until) if until <= self.now) {
@@ -240,7 +242,7 @@ impl Model {
     }
 }
 
-/// The engine's role, for a client with one caller.
+/// A stand-in for the engine, which drives the waiting state of a client with one caller.
 impl Client {
     fn run(
         &mut self,
@@ -499,7 +501,7 @@ impl World for Model {
     }
 }
 
-/// A missed turn, the check of the next client, and a few delays of polling.
+/// The default limit on idle time. It allows for one missed turn, the next client's check, and a few polling delays.
 const SHORT: Duration = TURN.saturating_mul(3);
 
 fn scenario(queues: &'static [bool], fault: fn(usize) -> Event) -> Scenario {
@@ -535,7 +537,8 @@ fn free_lock_is_taken_soon_after_a_cancel_or_reconnect() {
 fn free_lock_is_taken_despite_a_paused_waiter() {
     assert_holds(scenario(ALL_QUEUE, Event::Pause));
     assert_holds(scenario(NONE_QUEUES, Event::Pause));
-    // A release outside the queue wakes only the first waiter, so the others rely on their backup check.
+    // A holder outside the queue wakes only the first waiter when it releases. If that waiter is paused, the other
+    // waiters find the free lock only at their periodic backup check.
     for queues in [HOLDER_OUTSIDE, WAITER_OUTSIDE] {
         let limit = BACKUP_CHECK + SHORT;
         let paused = scenario(queues, Event::Pause);

@@ -10,21 +10,22 @@ use crate::quorum::{NodeSet, Quorum};
 #[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct QueuePlace {
     state: State,
-    /// A writer's wait counts from this time at the earliest, which is the client's last release. So a client
-    /// with many callers goes to the back after each turn.
+    /// The time of the client's last release. A writer is queued as if it had begun to wait no earlier than this, so a
+    /// client with many callers goes to the back of the queue after each turn.
     not_before: Instant,
-    /// The last round, and the nodes that have not answered it. Their messages until they do are out of date.
+    /// The id of the last round. `unanswered` has the nodes that have not answered that round yet. A message from such
+    /// a node was sent before the node saw the round, so it is out of date.
     round: RequestId,
     unanswered: NodeSet,
 }
 
 #[derive(Clone, Copy, Hash)]
 enum State {
-    /// Rounds use the cheaper plain grant.
+    /// The client does not use the queue for this lock, so its rounds send the cheaper plain grant.
     Unused,
-    /// The next round of a caller who can wait enters the queue.
+    /// The client is not in the queue, but enters it with the next round of a caller that can wait.
     Outside,
-    /// The client may have an entry or a reservation on the nodes.
+    /// The nodes may have the client in the queue, or have reserved the lock for it.
     Entered(Entry),
     /// The nodes do not let this client use the queue.
     Denied,
@@ -32,12 +33,12 @@ enum State {
 
 #[derive(Clone, Copy, Hash)]
 struct Entry {
-    /// When the wait began, by this client's clock and by the nodes'.
+    /// When the wait began, by this client's clock. `node_micros` is the same moment by the nodes' clocks.
     since: Instant,
     node_micros: u64,
     /// The nodes that have announced the client's turn since its last round.
     turns: NodeSet,
-    /// When the messages since then call for the next round.
+    /// When the next round should start, according to the messages received since the last round.
     wake_at: Instant,
 }
 
@@ -64,7 +65,7 @@ impl QueuePlace {
         matches!(self.state, State::Entered(_))
     }
 
-    /// Makes the following rounds go through the queue. Returns `false` if the nodes have denied that.
+    /// Makes the following rounds go through the queue. Returns `false` if the nodes do not let this client use it.
     pub(super) fn start_using(&mut self) -> bool {
         if let State::Unused = self.state {
             self.state = State::Outside;
@@ -72,13 +73,14 @@ impl QueuePlace {
         self.is_used()
     }
 
-    /// The nodes have refused a round with a rank, but have not queued the client.
+    /// Stops using the queue, because the nodes refused a round that asked for a place and did not queue the client.
     pub(super) fn on_denied(&mut self) {
         self.state = State::Denied;
     }
 
-    /// The rank for the next round of a caller who has waited since `entered`. Its time stays the same from
-    /// round to round, although the estimate of the nodes' time changes. The round uses up the messages so far.
+    /// Returns the rank, which is the sort key in the queue, for the next round of a caller that has waited since
+    /// `entered`. The time in the rank is computed once and reused, so the client keeps its place although its estimate
+    /// of the nodes' time changes. The messages received so far are discarded.
     pub(super) fn rank(
         &mut self,
         entered: Instant,
@@ -86,7 +88,8 @@ impl QueuePlace {
         rtt: Duration,
         node_micros: impl FnOnce(Instant) -> Option<u64>,
     ) -> Option<u64> {
-        // Readers hold the lock together, so one reader's turn does not send the client's others to the back.
+        // Readers can hold the lock together, so one reader's turn does not send the client's other readers to the back
+        // of the queue.
         let since = match is_reader {
             true => entered,
             false => entered.max(self.not_before),
@@ -113,13 +116,13 @@ impl QueuePlace {
         had_place
     }
 
-    /// The client's next writer waits behind all clients that wait now.
+    /// Makes the client's next writer queue behind all clients that are already waiting.
     pub(super) fn go_to_back(&mut self, now: Instant) {
         self.not_before = now;
     }
 
-    /// A round with a rank has won, which uses up the place. If the caller never had to wait, the lock is no longer
-    /// contended, and later rounds skip the queue.
+    /// Records that a round through the queue was granted, which consumes the client's place. If the caller never had
+    /// to wait, the lock is no longer contended, and later rounds bypass the queue.
     pub(super) fn on_granted(&mut self, had_to_wait: bool) {
         if self.is_used() {
             self.state = match had_to_wait {
@@ -144,7 +147,8 @@ impl QueuePlace {
         self.unanswered.contains(node)
     }
 
-    /// Counts a message. `yield_for` is the delay that a turn leaves to clients outside the queue.
+    /// Uses a message from `node` to bring the next round forward. `yield_for` is how long the client waits after its
+    /// turn is announced, to give clients outside the queue a chance.
     pub(super) fn on_message(
         &mut self,
         node: usize,
@@ -160,8 +164,9 @@ impl QueuePlace {
             QueueMessage::Next => TURN + rtt,
             QueueMessage::Turn { .. } | QueueMessage::Forced => {
                 entry.turns.insert(node);
-                // The other nodes normally follow within a round trip. If their queues differ, the client must
-                // still ask, since the turn has taken it out of this node's queue.
+                // If no quorum has announced the turn yet, wait briefly, since the other nodes normally follow within a
+                // round trip. If their queues differ they never will, but the client must still start a round, because
+                // this node removed it from the queue when it announced the turn.
                 match quorum.reached_by(entry.turns) {
                     true => yield_for,
                     false => yield_for + (rtt * 4).min(TURN / 2).max(rtt),
@@ -171,7 +176,7 @@ impl QueuePlace {
         entry.wake_at = entry.wake_at.min(now.after(delay));
     }
 
-    /// When the messages so far call for the next round.
+    /// When the next round should start, according to the messages received so far.
     pub(super) fn wake_at(&self) -> Instant {
         match self.state {
             State::Entered(entry) => entry.wake_at,

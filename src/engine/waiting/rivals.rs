@@ -8,14 +8,15 @@ use crate::quorum::backoff::fraction;
 
 #[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Rivals {
-    /// Their number, as the nodes last reported it.
+    /// The number of rivals, as the nodes last reported it.
     count: u32,
-    /// The release whose replies reported that number.
+    /// The id of the release whose replies reported `count`.
     reported_by: RequestId,
-    /// How long this client last yielded the lock to its rivals, and when that gap ended.
+    /// The length of the last gap, a longer delay in which this client left the lock to its rivals. `gap_end` is when
+    /// that gap ended.
     gap: Duration,
     gap_end: Instant,
-    /// How often another client has won since this one last held the lock.
+    /// How often another client has won the lock since this client last held it.
     losses: u32,
 }
 
@@ -38,8 +39,8 @@ impl Rivals {
         self.count = count;
     }
 
-    /// Records the number of rivals from a node's reply to our `release`. Not every node knows all of them, so the
-    /// largest number for one release counts.
+    /// Records the number of rivals from a node's reply to this client's `release`. A node may not know of every rival,
+    /// so the largest number among the replies to one release is kept.
     pub(super) fn report(&mut self, release: RequestId, count: u32) {
         self.count = match std::mem::replace(&mut self.reported_by, release) == release {
             true => self.count.max(count),
@@ -47,7 +48,7 @@ impl Rivals {
         };
     }
 
-    /// Another client holds the lock, so the last gap was long enough.
+    /// Resets the gap. Another client has taken the lock, so this client has yielded for long enough.
     pub(super) fn on_rival_holds(&mut self) {
         self.gap = Duration::ZERO;
     }
@@ -67,9 +68,9 @@ impl Rivals {
 
     /// How long a caller yields to the rivals before it tries a lock that has been free for `free_for`.
     ///
-    /// Rivals learn of a release later than the client that made it, and distant ones would never be in time. So while
-    /// no other client gets the lock, the gap doubles periodically, up to `longest`. Gaps take at most a fifth of the
-    /// time.
+    /// Rivals learn of a release later than the client that released, so a distant rival would always lose the race.
+    /// This client therefore periodically waits for a longer gap. The gap doubles each time, up to `longest`, until
+    /// another client gets the lock. Gaps take at most a fifth of the time.
     pub(super) fn yield_for(
         &mut self,
         free_for: Duration,
@@ -91,8 +92,9 @@ impl Rivals {
 /// The window over which contenders spread their tries: one round trip for each of them, and at least two. A
 /// client that has lost often draws from a shorter window, so it is served eventually.
 ///
-/// The number of contenders comes from the nodes. Subscribers that never ask would keep everybody else from a
-/// free lock, so the window has an upper bound, which is above what real crowds need.
+/// The nodes report the number of subscribers, which may include connections that never try to acquire the lock. Many
+/// such subscribers would make real contenders leave a free lock unused for a long time. So the window has an upper
+/// bound, which is higher than real contention needs.
 fn contention_window(others: u32, losses: u32, rtt: Duration) -> Duration {
     let all = others.saturating_add(1).max(2);
     let aged = u64::from(all) * u64::from(all) / (u64::from(all) + u64::from(losses));
@@ -100,7 +102,8 @@ fn contention_window(others: u32, losses: u32, rtt: Duration) -> Duration {
     window.min(MAX_WINDOW.max(rtt * MAX_WINDOW_ROUNDS))
 }
 
-/// The bound is the time after which notifications are taken for lost, unless this many rounds take longer.
+/// The upper bound of the window, which equals the time after which a notification is assumed lost. If
+/// `MAX_WINDOW_ROUNDS` rounds take longer than this, their duration is the bound instead.
 const MAX_WINDOW: Duration = Duration::from_secs(2);
 const MAX_WINDOW_ROUNDS: u32 = 64;
 
