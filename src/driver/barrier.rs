@@ -1,7 +1,7 @@
 //! Keeps a program from exiting before its releases are sent.
 //!
-//! Dropping a guard only queues its release, and the client's thread dies with the process. So two
-//! moments wait for that thread, for a bounded time:
+//! Dropping a guard only queues its release, and the client's thread dies with the process. So the program waits for
+//! that thread, for a bounded time, at two points:
 //!
 //! - the drop of the client's last handle;
 //! - the exit of the main thread, if it has dropped a guard. This covers a client in a `static`, which is
@@ -14,19 +14,20 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-/// The longest wait for releases. They take microseconds, or one round trip if there are many, unless a node hangs
-/// or the machine is busy.
+/// The longest wait for releases to be sent. Sending normally takes microseconds, or one round trip if there are many
+/// releases. It takes longer only if a node hangs or the machine is busy.
 const RELEASE_WAIT: Duration = Duration::from_millis(500);
 
-/// Dropping it ends one wait.
+/// The sender of a channel on which a thread blocks. Dropping the sender unblocks that thread.
 type Waiter = blocking::Sender<()>;
 
 thread_local! {
-    /// Whether this is the thread of a client.
+    /// Whether the current thread is the driver thread of a client.
     pub(super) static IS_DRIVER: Cell<bool> = const { Cell::new(false) };
 
-    /// `None` on threads other than the main one, because they may exit often and the client's thread outlives them.
-    /// Also `None` on Windows, which terminates the client's thread before it runs this destructor.
+    /// The destructor of this value waits for releases when the main thread exits. It is `None` on other threads,
+    /// because they may exit often and the client's thread outlives them. It is also `None` on Windows, which
+    /// terminates the client's thread before it runs the destructor.
     static AT_EXIT: Option<AtExit> =
         (cfg!(unix) && std::thread::current().name() == Some("main")).then(AtExit::default);
 }
@@ -48,15 +49,15 @@ pub(super) fn new() -> (ReleaseBarrier, Waiters) {
     (barrier, waiters)
 }
 
-/// The callers' side. It is dropped with the client's last handle.
+/// The callers' side of the barrier. It is dropped with the client's last handle.
 pub(super) struct ReleaseBarrier {
-    /// It disconnects when no handle is left and all releases are sent.
+    /// This channel disconnects once no handle is left and all releases have been sent.
     sent: Mutex<blocking::Receiver<()>>,
     requests: Arc<Requests>,
 }
 
 impl ReleaseBarrier {
-    /// Makes the current thread wait at its exit, if it is the main one.
+    /// If the current thread is the main thread, makes it wait for this client's releases when it exits.
     pub(super) fn on_guard_dropped(&self) {
         let _ = AT_EXIT.try_with(|at_exit| at_exit.iter().for_each(|it| it.add(&self.requests)));
     }
@@ -74,21 +75,22 @@ impl Drop for ReleaseBarrier {
     }
 }
 
-/// The channel on which the exiting main thread asks to be told when the releases are sent.
+/// The channel on which the exiting main thread asks the driver to unblock it once the releases have been sent.
 struct Requests {
     sender: mpsc::UnboundedSender<Waiter>,
     process: u32,
 }
 
 impl Requests {
-    /// A forked child inherits the channel, but not the thread that reads it.
+    /// Returns `false` in a forked child, which inherits the channel but not the thread that reads it.
     fn is_of_this_process(&self) -> bool {
         self.process == std::process::id()
     }
 }
 
 impl Drop for Requests {
-    /// Closing the channel wakes the driver, through a descriptor that a forked child may have reused.
+    /// In a forked child, leaks the sender instead of dropping it. Closing the channel would wake the driver through a
+    /// file descriptor that the child may have reused.
     fn drop(&mut self) {
         if !self.is_of_this_process() {
             let (unused, _) = mpsc::unbounded_channel();
@@ -97,7 +99,7 @@ impl Drop for Requests {
     }
 }
 
-/// The clients of which this thread has dropped a guard.
+/// The clients whose guards this thread has dropped. Dropping the list waits for their releases to be sent.
 #[derive(Default)]
 struct AtExit(RefCell<Vec<Weak<Requests>>>);
 
@@ -123,7 +125,7 @@ impl Drop for AtExit {
     }
 }
 
-/// The driver's side.
+/// The driver's side of the barrier.
 pub(super) struct Waiters {
     last_handle: Option<Waiter>,
     requests: mpsc::UnboundedReceiver<Waiter>,
@@ -131,7 +133,7 @@ pub(super) struct Waiters {
 }
 
 impl Waiters {
-    /// For a client without a barrier.
+    /// Creates the driver's side for a client that has no barrier, so that no thread ever waits on it.
     #[cfg(feature = "test-util")]
     pub(super) fn none() -> Self {
         Waiters {
@@ -141,8 +143,8 @@ impl Waiters {
         }
     }
 
-    /// Ends the waits that are due. `all_sent` tells whether every release that callers have queued so far
-    /// has been sent.
+    /// Unblocks the waiting threads if their releases have been sent. `all_sent` returns whether every release that
+    /// callers have queued so far has been sent.
     pub(super) fn poll(
         &mut self,
         has_handles: bool,
@@ -179,8 +181,9 @@ mod tests {
         }
     }
 
-    /// This happens when a set over two clients is lost: one client's thread releases the other's part, and may
-    /// hold its last handle.
+    /// A waker drops another client's barrier on a driver thread, and the drop must not block. This happens when a lock
+    /// set that spans two clients is lost: one client's thread releases the other client's lock, and may drop that
+    /// client's last handle.
     #[test]
     fn driver_thread_never_waits_for_another_client() {
         let (other, _never_polled) = new();

@@ -18,11 +18,11 @@ use crate::net::socket::Socket;
 use crate::proto::{Credentials, Fault, FaultKind, HostPort};
 use crate::store::{Address, StoreEvent, Worker};
 
-/// Where a node is.
+/// The server behind a node, and how to reach it.
 #[derive(Clone)]
 pub(crate) enum Peer {
     Redis(Target, Endpoint),
-    /// A Sentinel service or a cluster slot, whose server is the one that its witnesses name.
+    /// A Sentinel service or a cluster slot. Its current primary is found by asking the sentinels or cluster members.
     Discovered(Arc<Discovery>),
     /// A store other than Redis, which connects on a thread of its own. The duration is the default TTL.
     Store(Target, Address, Duration),
@@ -36,8 +36,8 @@ pub(super) struct NodeTransport {
     state: State,
     /// Whether written bytes may still be buffered.
     unflushed: bool,
-    /// A failed write. It is reported after the remaining input was read, since the server may have said why it
-    /// closed.
+    /// The error of a failed write. It is reported only after the remaining input has been read, since the server may
+    /// have sent its reason for closing the connection.
     write_fault: Option<Fault>,
     attempts: Arc<DialAttempts>,
     /// Finds out which process a fresh connection to the node's address reaches (P31).
@@ -58,10 +58,11 @@ enum State {
     Store(Worker),
 }
 
-/// The most attempts that may run at once, since one that blocks indefinitely keeps its thread.
+/// The most connection attempts that may run at once. An attempt that blocks indefinitely occupies a thread, so their
+/// number must be limited.
 pub(super) const MAX_ATTEMPTS: usize = 4;
 
-/// The most reads in a row. Then the other nodes and the engine have their turn.
+/// The most consecutive reads from one socket, so that a busy node cannot starve the other nodes and the engine.
 const MAX_READS: usize = 16;
 
 impl NodeTransport {
@@ -78,7 +79,7 @@ impl NodeTransport {
         }
     }
 
-    /// Passes what has arrived to the connection. Returns `true` if there may be more.
+    /// Passes the input that has arrived to the connection. Returns `true` if there may be more input.
     pub(super) fn receive(
         &mut self,
         node: &mut Connection,
@@ -106,7 +107,7 @@ impl NodeTransport {
         (self.state, self.probe) = (State::Closed, None);
     }
 
-    /// Whether a node with witnesses has lost its connection, which may mean a failover.
+    /// Whether a Sentinel or cluster node has lost its connection since the last call, which may indicate a failover.
     pub(super) fn take_lost_primary(&mut self) -> bool {
         std::mem::take(&mut self.ended) && matches!(self.peer, Peer::Discovered(_))
     }
@@ -218,8 +219,8 @@ impl NodeTransport {
         let dial = |(target, endpoint)| {
             let (reactor, attempts) = (Handle::current(), Arc::clone(&self.attempts));
             let dialling = dial(target, endpoint, within, reactor, attempts);
-            // This times out just before the connection does, because only the attempt knows which stage it
-            // reached.
+            // The attempt times out just before the `Connection` would, because only the attempt can report the stage
+            // at which it was stuck.
             State::Dialling(dialling, now.after(within - within / 64))
         };
         match &self.peer {
@@ -241,7 +242,7 @@ impl NodeTransport {
         }
     }
 
-    /// When [`NodeTransport::receive`] must be called although nothing wakes the thread.
+    /// When [`NodeTransport::receive`] must be called even if no I/O event wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match &self.state {
             State::Closed | State::Store(_) => None,
@@ -261,7 +262,7 @@ fn receive_from_store(
     now: Instant,
     context: &mut Context<'_>,
 ) -> Result<bool, Fault> {
-    /// The most events in a row, after which the engine has its turn.
+    /// The most events to handle in one call, so that a busy store cannot starve the engine.
     const MAX_EVENTS: usize = 256;
     for _ in 0..MAX_EVENTS {
         match worker.poll_event(context) {
@@ -276,7 +277,7 @@ fn receive_from_store(
     Ok(true)
 }
 
-/// Writes what waits to be sent, as far as the socket takes it.
+/// Writes as many of the connection's outgoing bytes as the socket accepts.
 fn write(
     socket: &mut dyn Socket,
     node: &mut Connection,
@@ -311,7 +312,8 @@ mod tests {
 
     use super::*;
 
-    /// The password never arrives, as when its file is a named pipe.
+    /// Reading the password blocks, as when its file is a named pipe. Once `MAX_ATTEMPTS` connection attempts are
+    /// blocked, a further attempt must fail instead of starting another thread.
     #[tokio::test]
     async fn blocked_attempts_use_a_bounded_number_of_threads() {
         let (end, wait) = mpsc::channel::<()>();

@@ -35,7 +35,7 @@ impl Logs {
         if matches!(event, LogEvent::Extended { .. })
             && listens_to_more.contains(&LevelFilter::current())
         {
-            // The subscriber would filter it out, and it could displace a warning in the queue.
+            // The subscriber would discard this debug event, which could meanwhile displace a warning in the queue.
             return;
         }
         let names = &self.names;

@@ -71,8 +71,8 @@ impl Drop for Reporter {
     }
 }
 
-/// Drops the events that a slow recorder has not taken, except their effect on gauges, which would otherwise stay
-/// wrong permanently.
+/// Drops the events that a slow recorder has not taken, but keeps their net effect on the gauges. Without it the gauges
+/// would stay wrong permanently.
 fn condense(counted: &mut Vec<Meter>) {
     let (mut waiters, mut held, mut states) = (0, 0, FastMap::default());
     for meter in counted.drain(..) {
@@ -93,7 +93,8 @@ fn condense(counted: &mut Vec<Meter>) {
     counted.extend(states.into_values());
 }
 
-/// The recorder's thread holds this lock only to swap the buffer.
+/// Locks the queue. The recorder's thread holds the mutex only to swap the buffer, so the client's thread never waits
+/// for the recorder.
 fn lock(counted: &Mutex<Vec<Meter>>) -> MutexGuard<'_, Vec<Meter>> {
     counted.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -103,7 +104,8 @@ fn run(names: Arc<[Arc<str>]>, counted: &Arc<Mutex<Vec<Meter>>>) {
     let mut series = AllSeries::new(names);
     let mut batch = Vec::new();
     loop {
-        // This is read before the swap, so that the last events are not missed.
+        // Check for the client's end before the swap. Otherwise events that are queued between the two steps would be
+        // lost.
         let is_over = Arc::strong_count(counted) == 1;
         std::mem::swap(&mut batch, &mut *lock(counted));
         if !batch.is_empty() {
@@ -186,8 +188,8 @@ struct AllSeries {
 }
 
 impl AllSeries {
-    /// Registers all known series at zero, since Prometheus sees no increase in a counter that first appears at
-    /// one.
+    /// Registers all known series with the value zero, because Prometheus sees no increase in a counter whose first
+    /// sample is 1.
     fn new(names: Arc<[Arc<str>]>) -> Self {
         let nodes = names.len();
         let mut all = AllSeries {

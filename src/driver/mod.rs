@@ -58,8 +58,7 @@ pub(crate) struct Setup {
     pub(crate) random: Random,
 }
 
-/// Starts the thread of a client. It ends when the client is closed, or when the last handle is
-/// gone.
+/// Starts the thread of a client. The thread ends when the client is closed, or when its last handle is dropped.
 ///
 /// # Errors
 /// The operating system refuses a thread or an event queue.
@@ -101,15 +100,15 @@ struct Driver {
     spin: SpinPolicy,
     /// Whether the client is closed, or has no handles and no work left.
     ended: bool,
-    /// Threads that wait until the releases are sent.
+    /// The threads that are blocked until the releases have been sent.
     waiters: Waiters,
     links: Vec<NodeTransport>,
-    /// `None` if every node has a fixed address.
+    /// The tasks that ask sentinels and cluster members for the primaries. `None` if every node has a fixed address.
     witnesses: Option<Witnesses>,
     timer: Timer,
-    /// When the next timeout is due.
+    /// The time of the next timeout.
     due: Option<Instant>,
-    /// The time of a turn that was put off in order to poll the operating system first.
+    /// The clock reading of a turn that was postponed so that the runtime could poll the sockets first.
     deferred_now: Option<Instant>,
     logs: Logs,
     #[cfg(feature = "metrics")]
@@ -119,7 +118,8 @@ struct Driver {
 /// The most commands that are taken from the queue at once.
 const MAX_COMMANDS: usize = 1024;
 
-/// The longest time between two reads of the sockets, even if calls that need no node keep arriving.
+/// The longest time between two reads of the sockets, even if callers keep sending commands that need no request to a
+/// node.
 const MAX_WORK: Duration = Duration::from_micros(250);
 
 impl Driver {
@@ -168,7 +168,8 @@ impl Driver {
         }
     }
 
-    /// One turn: reads the sockets, runs the hub, and writes its output. It is ready when the client has ended.
+    /// Runs one turn: reads the sockets, runs the hub, and writes the hub's output. Returns `Ready` when the client has
+    /// ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.ended {
             return self.drain_commands(context);
@@ -221,8 +222,9 @@ impl Driver {
         }
     }
 
-    /// Runs the hub, and again for commands that arrived meanwhile, so that one write carries all requests. While
-    /// no reply is outstanding, it may spin for the next command. Returns the time of the last turn.
+    /// Runs the hub, and runs it again for commands that arrive meanwhile, so that one write carries all requests.
+    /// While no reply is outstanding, this may spin briefly for the next command. Returns the time of the hub's last
+    /// turn.
     fn work(&mut self, mut now: Instant) -> Instant {
         // Spinning needs real time, since a test's clock may stand still.
         let real = || Clock::Boot.now();
@@ -236,7 +238,7 @@ impl Driver {
             self.take_commands(&mut noop_context());
             if self.hub.is_called() {
                 let later = self.clock.now();
-                // If a timeout is due, the sockets are read first, since the reply may be there.
+                // If a timeout has expired, read the sockets first, since the awaited reply may have arrived.
                 if self.hub.next_timeout().is_some_and(|due| due <= later) {
                     break;
                 }
@@ -254,11 +256,12 @@ impl Driver {
         now
     }
 
-    /// Takes the queued commands, and then reads the clock, so that a turn's time is never before one of its
-    /// calls.
+    /// Takes the queued commands and then reads the clock, so that the turn's time is never earlier than the time at
+    /// which one of its commands was sent.
     ///
-    /// Returns `None` if a timeout is due. If the process was paused, replies may have arrived before that timeout, so
-    /// the operating system is polled first. The next call then returns the time.
+    /// Returns `None` if a timeout has expired. If the process was paused, replies may have arrived before that
+    /// timeout, so the runtime must poll the sockets first. The next call then returns the time that this call has
+    /// read.
     fn begin_turn(&mut self) -> Option<Instant> {
         if let Some(now) = self.deferred_now.take() {
             return Some(now);
@@ -272,8 +275,8 @@ impl Driver {
         Some(now)
     }
 
-    /// Drains the queue after the client has ended. A command may still be on its way in, and its caller would
-    /// wait forever if the queue were dropped first.
+    /// Drains the command queue after the client has ended. A caller may be in the middle of sending a command, and
+    /// would wait forever for its reply if the queue were dropped first.
     fn drain_commands(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.commands.close();
         while ready!(self.commands.poll_recv(context)).is_some() {}

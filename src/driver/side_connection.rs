@@ -1,4 +1,5 @@
-//! A connection to Redis that carries no lock and sends one command at a time.
+//! An auxiliary connection to Redis, for queries about the topology. It carries no lock requests, and sends one command
+//! at a time.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -15,8 +16,8 @@ use crate::net::socket::Socket;
 use crate::proto::{Fault, FaultKind};
 use crate::store::redis::{Replies, witness};
 
-/// The timeout for connecting and for each command. It is generous because a late reply is harmless: the validity of a
-/// witness's answer counts from the moment when the query was sent.
+/// The timeout for connecting and for each command. It is generous because a late reply is harmless: the answer of a
+/// sentinel or cluster member is trusted for a fixed time from when the query was sent.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The size limit of a reply. The largest is the slot map of a fragmented cluster.
@@ -109,7 +110,8 @@ impl SideConnection {
     }
 }
 
-/// The `INFO` of the server that a fresh connection to `server` reaches (P31).
+/// Opens a fresh connection to `server` and returns the reply to `INFO`, which shows whether the address still leads to
+/// the same primary (P31).
 pub(super) async fn probe(
     server: (Target, Endpoint),
     attempts: Arc<DialAttempts>,

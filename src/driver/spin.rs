@@ -1,18 +1,20 @@
 //! Whether the client's thread spins for the next call, or goes to sleep.
 //!
-//! To sleep and be woken takes some 20 µs. That matters where calls follow each other closely: in a loop over
-//! short tasks, or while a lock is handed from task to task. Elsewhere spinning only wastes processor time. So
-//! the thread spins only if the last call came soon after the work before it, and at most once for each call.
+//! Sleeping and being woken takes about 20 µs. That delay matters where calls follow each other closely: in a loop over
+//! short tasks, or while a lock is handed from task to task. Elsewhere spinning only wastes processor time. So the
+//! thread spins only if the last call arrived soon after the thread had finished its previous work, and it spins at
+//! most once for each call.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// Long enough for a task to wake up and call again.
+/// How long the thread spins. This is long enough for a caller's task to wake up and make its next call.
 const SPIN: Duration = Duration::from_micros(40);
 
-/// A call within this time counts as quick. It is longer than [`SPIN`], because a sleeping thread notices a call
-/// late. The price: a caller whose pauses lie between the two costs one useless spin for each call.
+/// A call that arrives within this time of the previous work makes the thread spin for the next call. It is longer than
+/// [`SPIN`], because a sleeping thread notices a call late. As a result, a caller whose pauses are between the two
+/// durations causes one useless spin for each call.
 const QUICK_CALL: Duration = Duration::from_micros(120);
 
 pub(super) struct SpinPolicy {
@@ -56,7 +58,8 @@ mod tests {
         Instant::from_nanos(micros * 1_000)
     }
 
-    /// A call comes `gap` µs after earlier work. Its nodes have answered at 2,000 µs.
+    /// A policy that saw work end at 1,000 µs, a call arrive `gap` µs later, and the work for that call end at 2,000
+    /// µs.
     fn after_a_call(cores: usize, gap: u64) -> SpinPolicy {
         let mut policy = SpinPolicy::new(cores);
         policy.on_work_done(at(1_000));

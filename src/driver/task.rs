@@ -15,11 +15,13 @@ use super::spin::SpinPolicy;
 use super::{Driver, Setup};
 use crate::engine::Handle;
 
-/// Spawns the client on `runtime`. It ends as a client's thread does, or with the runtime.
+/// Spawns the client as a task on `runtime`. The task ends when the client is closed, when its last handle is dropped,
+/// or when the runtime shuts down.
 pub(crate) fn spawn(setup: Setup, runtime: &runtime::Handle) -> Handle {
     let (sender, commands) = mpsc::unbounded_channel();
     runtime.spawn(async move {
-        // Callers share the task's thread, so they must not block for it, and spinning for them is useless.
+        // Callers may share this task's thread. So they must not block on the exit barrier, and spinning for their next
+        // call would be useless.
         let waiters = Waiters::none();
         let mut driver = Driver::new(setup, commands, waiters);
         driver.spin = SpinPolicy::new(1);

@@ -1,7 +1,7 @@
 //! Wakes the client's thread at a deadline of its clock.
 //!
-//! On Linux it is a timerfd of the boot-time clock, which fires on resume if the deadline passed during a suspend.
-//! tokio's timers do not count that time.
+//! On Linux the timer is a timerfd of the boot-time clock, which fires on resume if the deadline passed during a
+//! suspend. tokio's timers do not count the time spent in a suspend.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,7 +25,7 @@ enum Kind {
     #[cfg(target_os = "linux")]
     Timerfd(tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>),
     Sleep(Pin<Box<Sleep>>),
-    /// The next move of a test's clock.
+    /// A future that completes when a test next moves its manual clock.
     Manual(BoxFuture<'static, watch::Receiver<()>>),
 }
 
@@ -51,9 +51,10 @@ impl Timer {
         }
     }
 
-    /// Ready once `next` has passed; otherwise the task is woken then.
+    /// Returns `Ready` once `next` has passed. Otherwise it arranges for the task to be woken at that time.
     ///
-    /// An earlier deadline stays armed. The needless wake-up is cheaper than a system call for every command.
+    /// If an earlier deadline is already armed, it stays armed. The needless wake-up is cheaper than a system call for
+    /// every command.
     pub(super) fn poll(&mut self, next: Option<Instant>, context: &mut Context<'_>) -> Poll<()> {
         if let Some(next) = next.filter(|&next| self.armed.is_none_or(|armed| next < armed)) {
             self.armed = Some(next);
@@ -141,8 +142,8 @@ mod linux {
     pub(super) fn create() -> io::Result<AsyncFd<OwnedFd>> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
-        // Deprecated for types that may close their descriptor while it is polled. An `OwnedFd`
-        // does not; its successor is `unsafe`, which this crate forbids.
+        // `AsyncFd::new` is deprecated because some types may close their descriptor while it is polled, which an
+        // `OwnedFd` never does. The replacement is an `unsafe` function, and this crate forbids `unsafe`.
         #[allow(deprecated)]
         AsyncFd::new(timer)
     }
@@ -161,7 +162,7 @@ mod linux {
     fn spec(nanos: u64) -> Timespec {
         Timespec {
             tv_sec: i64::try_from(nanos / 1_000_000_000).unwrap_or(i64::MAX),
-            // Below 10^9, so it fits.
+            // The remainder is below 10^9, so the cast cannot overflow.
             tv_nsec: (nanos % 1_000_000_000) as _,
         }
     }

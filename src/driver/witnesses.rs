@@ -1,7 +1,8 @@
 //! Asks sentinels and cluster members which servers are the primaries (P28).
 //!
-//! Each witness has one task on the client's thread and one connection, shared by all nodes that name it.
-//! The tasks only collect answers. What follows from them is decided in `connection`.
+//! These sentinels and cluster members are called witnesses. Each witness has one task on the client's thread and one
+//! connection, which all nodes that list the witness share. The tasks only collect answers. The `connection` module
+//! decides which primary to trust.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,10 +25,11 @@ use crate::store::redis::Keyspace;
 mod redial;
 mod session;
 
-/// The pause between two questions. An idle client keeps asking, so that its next lock need not wait.
+/// The interval at which a witness is queried. An idle client keeps querying, so that its next lock need not wait for
+/// an answer.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// The shortest pause, when a node has lost its connection.
+/// The shortest interval between queries, which applies when a node has lost its connection.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 
 /// The additional pause after a witness has rejected this client. It doubles with each refused login, because
@@ -35,16 +37,17 @@ const MIN_PAUSE: Duration = Duration::from_millis(50);
 const REJECTED_PAUSE: Duration = Duration::from_secs(1);
 const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
 
-/// What the tasks need to know of their client.
+/// The state of the client that the witnesses' tasks need.
 #[derive(Default)]
 struct ClientState {
     holds_a_lock: AtomicBool,
-    /// The server of each node whose connection was ready at the last reply about it, by the node's index.
+    /// For each node index, the primary to which the node had a ready connection when the last witness reply about it
+    /// arrived.
     connected_primaries: Mutex<HashMap<usize, HostPort>>,
 }
 
 impl ClientState {
-    /// Only the client's thread takes this lock, so it never waits.
+    /// Locks the map. Only the client's thread takes this mutex, so the call never blocks.
     fn connected_primaries(&self) -> MutexGuard<'_, HashMap<usize, HostPort>> {
         (self.connected_primaries.lock()).unwrap_or_else(PoisonError::into_inner)
     }
@@ -59,11 +62,12 @@ pub(super) struct Witnesses {
 }
 
 impl Witnesses {
-    /// Starts asking about `nodes`, each given with its index. `None` if there are none.
+    /// Starts the tasks that ask for the primaries of `nodes`, each of which is given with its index. Returns `None` if
+    /// there is no witness to ask.
     pub(super) fn start(nodes: &[(usize, &Discovery, &Keyspace)], clock: &Clock) -> Option<Self> {
         let (sender, replies) = mpsc::channel(64);
         let (mut wakers, client) = (Vec::new(), Arc::<ClientState>::default());
-        // The slots of one URL are next to each other.
+        // The nodes that are slots of the same cluster are adjacent in `nodes`, and share their witnesses.
         for group in nodes.chunk_by(|one, other| one.1.is_same_cluster(other.1)) {
             let discovery = group[0].1;
             for (index, address) in discovery.witnesses.iter().enumerate() {
@@ -91,7 +95,7 @@ impl Witnesses {
         })
     }
 
-    /// Tells the tasks what has changed in a turn of the hub.
+    /// Lets the tasks know whether the client holds a lock, after a turn of the hub.
     pub(super) fn update(&self, hub: &Hub) {
         (self.client.holds_a_lock).store(hub.holds_a_lock(), Relaxed);
     }
@@ -114,7 +118,7 @@ impl Witnesses {
         }
     }
 
-    /// Asks again without the usual pause, because a failover may have happened.
+    /// Makes every task query its witness without the usual pause, because a failover may have happened.
     pub(super) fn ask_now(&self) {
         self.wakers.iter().for_each(|waker| waker.notify_one());
     }
@@ -122,24 +126,25 @@ impl Witnesses {
 
 /// The task of one witness.
 struct Witness {
-    /// Its place in the URL.
+    /// The position of the witness in the URL's list of addresses.
     index: usize,
     server: Arc<Server>,
-    /// The nodes that it is asked about, each with its index.
+    /// The nodes whose primaries this witness is asked for, each with its index.
     nodes: Arc<[(usize, Keyspace)]>,
     session: Option<Session>,
-    /// A second connection that is being opened. It may replace a session whose answers are useless.
+    /// A second connection that is being opened. It may replace a session that does not name the primaries to which the
+    /// client is connected.
     replacement: Option<JoinHandle<Result<Replacement, Fault>>>,
     redial: Redial,
     client: Arc<ClientState>,
     clock: Clock,
     /// Ends the pause between two rounds of questions.
     waker: Arc<Notify>,
-    /// How many logins it has refused since it last answered.
+    /// How many logins the witness has refused since it last answered.
     refusals: u32,
 }
 
-/// A new session, and for how many nodes it has named a primary.
+/// A new session, with the number of nodes for which it has named a primary.
 struct Replacement {
     session: Session,
     named: usize,
@@ -148,7 +153,7 @@ struct Replacement {
 impl Witness {
     async fn run(mut self, replies: mpsc::Sender<(usize, WitnessReply)>) {
         loop {
-            // After a failure the other nodes are not asked about, as each would take the same timeout.
+            // After a failure the queries for the remaining nodes are skipped, as each would run into the same timeout.
             let mut failed = self.connect().await.err();
             let mut answers = Vec::with_capacity(self.nodes.len());
             for (node, keyspace) in self.nodes.iter() {
@@ -190,8 +195,9 @@ impl Witness {
         }
     }
 
-    /// Drops the connection, and pauses if the witness has rejected this client. A node that is down does not
-    /// shorten that pause. A held lock does, since it may depend on this witness.
+    /// Drops the connection, and pauses if the witness has rejected this client. A node that loses its connection does
+    /// not shorten the pause. The pause does end early while the client holds a lock, whose extension may depend on
+    /// this witness.
     async fn on_failure(&mut self, fault: &Fault) {
         self.session = None;
         if let Some(replacement) = self.replacement.take() {
@@ -221,8 +227,8 @@ impl Witness {
         Ok(())
     }
 
-    /// Dials the witness's address again if [`Redial`] says so. The present session stays in use meanwhile: it may
-    /// still be needed for other nodes, and the server may accept no new connection.
+    /// Opens a second connection to the witness's address if [`Redial`] decides to. The current session stays in use
+    /// meanwhile, because other nodes may still need it and the server may refuse new connections.
     fn redial_if_useless(&mut self, answers: &[Option<HostPort>]) {
         if self.session.is_none() || self.replacement.is_some() {
             return;
@@ -249,7 +255,8 @@ impl Witness {
         }));
     }
 
-    /// Switches to the second connection if it is ready, and names at least the `named` primaries of the first.
+    /// Switches to the second connection if it is ready and has named at least as many primaries as the current
+    /// session, which named `named`.
     async fn adopt_replacement(&mut self, named: usize) {
         let Some(finished) = self.replacement.take_if(|it| it.is_finished()) else {
             return;

@@ -1,20 +1,21 @@
-//! When the address of a witness is dialled again although its connection works.
+//! Decides when to reconnect to a witness (a sentinel or cluster member) although its connection still works.
 //!
-//! An address may be a load balancer or a DNS name. The server that it led to can be removed from its cluster, or be
-//! cut off, and go on answering, while a new connection would reach a healthy one. Such a server cannot be recognised
-//! by any one error. So an answer is useful only if it names the server to which the node is connected, and a witness
-//! with any other answer is dialled again, at growing intervals.
+//! An address may be a load balancer or a DNS name. The server behind an existing connection may have been removed from
+//! its cluster or cut off from it, and still answer, while a new connection would reach a healthy server. No single
+//! error identifies such a stale server. So an answer counts as useful only if it names the primary to which the node
+//! is connected. A witness that gives any other answer is dialled again, at growing intervals.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
 use crate::proto::HostPort;
 
-/// Just under the time between two rounds of questions. One useless round is normal, since a node connects only
-/// after it. After two, a new connection can still answer before the last useful answer expires.
+/// The pause before the first redial, just under the interval between two rounds of queries. One round of useless
+/// answers is normal, since a node connects to its primary only after a witness has named it. Redialling after the
+/// second round lets a new connection answer before the last useful answer expires.
 const FIRST_PAUSE: Duration = Duration::from_millis(400);
 
-/// Bounds the connections that all clients together make while a shard is down.
+/// The longest pause between redials. It limits the rate of new connections from all clients while a shard is down.
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Default)]
@@ -28,13 +29,14 @@ pub(super) struct Redial {
 #[derive(Debug)]
 struct Streak {
     answers: Vec<Option<HostPort>>,
-    /// The first of these rounds, or the last redial.
+    /// The time of the streak's first round, or of the last redial if there was one.
     since: Instant,
     pause: Duration,
 }
 
 impl Redial {
-    /// Takes in one round, with the primary that the witness has named for each node. Returns whether to dial now.
+    /// Records one round of queries, and returns whether to redial. `answers` has the primary that the witness named
+    /// for each node, and `useful` counts the answers that match the node's current connection.
     pub(super) fn is_due(
         &mut self,
         answers: &[Option<HostPort>],
@@ -52,7 +54,8 @@ impl Redial {
             since: now,
             pause: FIRST_PAUSE,
         });
-        // A witness without any useful answer is as good as down, and a held lock may depend on it.
+        // A witness without any useful answer is effectively down. If the client holds a lock, whose extension may
+        // depend on this witness, the redials do not back off.
         let pause = match useful == 0 && holds_a_lock {
             true => FIRST_PAUSE,
             false => streak.pause,
@@ -64,7 +67,7 @@ impl Redial {
         true
     }
 
-    /// Prevents redials before `until`, because the witness has rejected the last one.
+    /// Prevents redials before `until`, because the witness has rejected the last new connection.
     pub(super) fn postpone(&mut self, until: Instant) {
         self.not_before = Some(until);
     }
@@ -85,7 +88,8 @@ mod tests {
         Instant::from_nanos(0).after(Duration::from_millis(500) * round)
     }
 
-    /// The rounds, half a second apart, after which the witness is dialled again.
+    /// Feeds `redial` the same answers in each of `rounds`, half a second apart, and returns the rounds that cause a
+    /// redial.
     fn redials(
         redial: &mut Redial,
         rounds: Range<u32>,

@@ -15,16 +15,17 @@ use crate::proto::{Fault, HostPort, Locator};
 use crate::store::redis::Keyspace;
 use crate::store::redis::witness::{self, SlotOwner};
 
-/// How long a member that has just answered may take to answer under another address. An address that it no longer has
-/// often drops packets.
+/// The timeout for checking that another address leads to the same cluster member. It is short because the member has
+/// just answered, and an address that it no longer has often drops packets silently.
 const VERIFY_WITHIN: Duration = Duration::from_secs(1);
 
-/// A witness as the URL lists it.
+/// A sentinel or cluster member, at the address that the URL lists.
 pub(super) struct Server {
     discovery: Discovery,
     address: HostPort,
     attempts: Arc<DialAttempts>,
-    /// Attempts share late name lookups, so those to other addresses than the URL's are kept apart.
+    /// The connection attempts to addresses other than the one in the URL. They are kept apart from `attempts`, because
+    /// attempts in one group share the results of slow name lookups.
     verification_attempts: Arc<DialAttempts>,
 }
 
@@ -38,12 +39,14 @@ impl Server {
         }
     }
 
-    /// The address under which this member names itself, given its `entry` in its own slot map.
+    /// Finds the address to report when this cluster member is itself the primary. `entry` is the member's entry in its
+    /// own slot map.
     ///
-    /// That entry usually has the address that the other members use, also where the URL has a host name or a load
-    /// balancer. But a member that restarts under a new IP address keeps the old one there, while the others learn the
-    /// new one. So an address counts only if it leads to this member: first the entry's, then the `peer` that the
-    /// session has reached, then the URL's. It is always one address, so that no witness is part of two majorities.
+    /// That entry usually has the address that the other members use, even if the URL has a host name or a load
+    /// balancer. But a member that restarts under a new IP address keeps the old address in its own map, while the
+    /// other members learn the new one. So an address is used only if it leads to this member. The candidates are, in
+    /// order, the entry's address, the `peer` that the session has reached, and the URL's address. Only one address is
+    /// reported, so that no witness counts towards two different majorities.
     async fn find_own_address(
         &self,
         entry: &SlotOwner,
@@ -74,7 +77,7 @@ impl Server {
         listed.clone()
     }
 
-    /// The entry of the member at `address`, if it answers and owns `slot`.
+    /// The slot map entry of the member at `address`, if that member answers and owns `slot`.
     async fn owner_at(
         &self,
         address: &HostPort,
@@ -96,9 +99,10 @@ impl Server {
 pub(super) struct Session {
     server: Arc<Server>,
     connection: SideConnection,
-    /// The address under which this member names itself.
+    /// The address to report when this cluster member is itself the primary, once it is known.
     own_address: Option<HostPort>,
-    /// Whether this sentinel has refused `SENTINEL MASTER`. Each further refusal would be an entry in its ACL log.
+    /// Whether this sentinel has refused `SENTINEL MASTER`. If so, the command is not sent again, because each refusal
+    /// adds an entry to the sentinel's ACL log.
     refuses_reports: bool,
 }
 
@@ -137,7 +141,8 @@ impl Session {
         }
     }
 
-    /// Asks what the witness has on record about `primary`. Only a sentinel has any, and it may refuse to say.
+    /// Asks a sentinel for its history of `primary`. Returns `None` for a cluster member, which keeps no such history,
+    /// and for a sentinel that refuses the command.
     ///
     /// # Errors
     /// The connection is broken.
