@@ -11,7 +11,7 @@ use super::{Fault, KeyState, OwnerToken, StoreFinding, WitnessState};
 pub(crate) enum AdminOp {
     /// Read the state of each key. The reply is [`AdminReply::Keys`], in the same order.
     Read(Vec<Vec<u8>>),
-    /// Like [`AdminOp::Read`] for one key, and make sure that its next release notifies subscribers.
+    /// Like [`AdminOp::Read`] for one key, but also ensures that the lock's next release notifies subscribers.
     ReadAndNotify(Vec<u8>),
     /// Read the record with this key, linearizably. The reply is [`AdminReply::Record`].
     ReadRecord(Vec<u8>),
@@ -23,7 +23,8 @@ pub(crate) enum AdminOp {
         start: Vec<u8>,
         from: Option<Vec<u8>>,
     },
-    /// Like [`AdminOp::List`] for the keys of done marks, as [`AdminReply::MarkKeys`].
+    /// Like [`AdminOp::List`], but for the keys of done marks, which record a job's last run. The reply is
+    /// [`AdminReply::MarkKeys`].
     ListMarks {
         start: Vec<u8>,
         from: Option<Vec<u8>>,
@@ -42,8 +43,8 @@ pub(crate) enum AdminOp {
         /// Whether the lock also expires after `lasts`.
         leave: bool,
     },
-    /// Describe the server, and test whether it would grant a lock, using this otherwise unused key. The reply
-    /// is [`AdminReply::Server`].
+    /// Describe the server, and test whether it would grant a lock by a trial grant on this otherwise unused key. The
+    /// reply is [`AdminReply::Server`].
     Inspect(Vec<u8>),
     /// Count the clients in the queue of the lock with this key (P32). The reply is [`AdminReply::Count`]. Only
     /// Redis nodes are asked.
@@ -53,7 +54,7 @@ pub(crate) enum AdminOp {
 }
 
 impl AdminOp {
-    /// The keys of the locks whose expiry it may bring forward.
+    /// The keys of the locks that this operation may cause to expire sooner.
     pub(crate) fn shortened_locks(&self) -> Vec<Arc<[u8]>> {
         match self {
             AdminOp::Label {
@@ -87,17 +88,17 @@ pub(crate) enum AdminReply {
         /// The cursor for the next page, or `None` after the last one.
         next: Option<Vec<u8>>,
     },
-    /// A page of keys, which may include others than those of done marks.
+    /// A page of keys from a listing of jobs' done marks. The page may also contain keys that are not done marks.
     MarkKeys {
         keys: Vec<Vec<u8>>,
         next: Option<Vec<u8>>,
     },
-    /// Whether it was done for every lock.
+    /// Whether the operation succeeded for every lock that it concerns.
     Done(bool),
-    /// `None` if the key is absent or holds something else.
+    /// The record, or `None` if the key is absent or holds something other than a record.
     Record(Option<Record>),
     Server(Box<ServerInfo>),
-    /// Since 1970; `None` from a store that tells no time.
+    /// The server's time since the Unix epoch, or `None` if the store does not report its time.
     Time(Option<Duration>),
 }
 
@@ -131,7 +132,7 @@ pub(crate) struct ServerInfo {
     pub(crate) primary: Option<String>,
     pub(crate) witnesses: Vec<WitnessState>,
     pub(crate) missing_permissions: Vec<String>,
-    /// Why it would grant no lock.
+    /// The fault that keeps the server from granting locks, if there is one.
     pub(crate) fault: Option<Fault>,
     /// Whether a trial grant was attempted.
     pub(crate) tried: bool,

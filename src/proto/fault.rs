@@ -43,17 +43,17 @@ pub enum FaultKind {
     WrongSlot,
     /// The reply is not valid in the store's protocol, or does not have the expected shape.
     Protocol,
-    /// Another error reply of the server.
+    /// The server replied with an error that no other kind covers.
     ServerError,
-    /// The node granted, but its fencing register could not be raised: the key was gone by then,
-    /// or the node's clock is behind the others' by more than `max_ttl`.
+    /// The node granted the lock, but could not store its fencing token. Either the lock's key was gone by then, or the
+    /// node's clock is more than `max_ttl` behind the other nodes' clocks.
     Register,
     /// More requests wait for the node than its queue holds.
     Overloaded,
-    /// The node restarted or lost its data so recently that its vote does not count yet. This also applies to a node of
-    /// a new set, until enough nodes have answered to confirm that the set is new.
+    /// The node restarted or lost its data so recently that its grants do not count towards a quorum yet. This also
+    /// applies to the nodes of a new deployment, until enough of them have answered to confirm that all are new.
     Restarting,
-    /// The node is the same server as an earlier one of the list.
+    /// The node is the same server as an earlier node in the list.
     Duplicate,
     /// The store is not set up for locks. For example, a database lacks the lock table, or the ZooKeeper servers limit
     /// sessions to less than the lock's TTL.
@@ -148,7 +148,8 @@ pub struct Fault {
     detail: Option<Arc<str>>,
     /// Whether the fault is transient although its kind is permanent.
     passes: bool,
-    /// Whether it hit the first request after an idle time, so that a new connection may well work.
+    /// Whether the fault hit the first request after an idle period. The old connection may just have gone stale, so a
+    /// new one is likely to work.
     after_idle: bool,
 }
 
@@ -165,12 +166,13 @@ impl Fault {
         }
     }
 
-    /// The state of a node whose first connection is still being made.
+    /// The fault that is reported for a node whose first connection is still being made.
     pub(crate) fn not_connected_yet() -> Self {
         Fault::new(FaultKind::Timeout, "no connection yet")
     }
 
-    /// Names the step that failed, if the error is unknown. The other kinds explain themselves.
+    /// Adds the name of the failed step to the detail of a `ServerError`. The other kinds are specific enough without
+    /// it.
     pub(crate) fn during(self, step: &str) -> Self {
         match (self.kind, &self.detail) {
             (FaultKind::ServerError, Some(detail)) => {
@@ -207,12 +209,12 @@ impl Fault {
         self.kind
     }
 
-    /// Whether the node sent no reply at all. The request may still have reached it.
+    /// Whether the node sent no reply at all. The request may still have reached the node.
     pub(crate) fn is_silence(&self) -> bool {
         matches!(self.kind, FaultKind::ConnectionLost | FaultKind::Timeout)
     }
 
-    /// What the server or the system said, if it said anything. Never a secret.
+    /// The message of the server or the operating system, if there is one. It never contains a secret.
     #[must_use]
     pub fn detail(&self) -> Option<&str> {
         self.detail.as_deref()

@@ -1,14 +1,14 @@
-//! What a store itself has to report to `check`.
+//! Store-specific findings for the `check` command.
 
 use std::fmt;
 
-/// Something that only the store can judge. `check` reports it as a finding about that node.
+/// A problem or remark that only the store's own code can detect. `check` reports it as a finding about that node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoreFinding {
     pub(crate) severity: Severity,
-    /// What was seen, and what follows from it.
+    /// The observation, and its consequence for locks.
     pub(crate) measured: String,
-    /// What to do, in the store's own terms.
+    /// The action that an operator should take, in the store's own terms.
     pub(crate) remedy: String,
 }
 

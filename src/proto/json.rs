@@ -11,14 +11,14 @@ pub(crate) fn millis<S: Serializer>(span: &Option<Duration>, to: S) -> Result<S:
     span.map(|span| span.as_millis() as u64).serialize(to)
 }
 
-/// `{"fault": …}`
+/// Serializes a fault as `{"fault": …}`.
 pub(crate) fn failed<S: Serializer>(fault: &Fault, to: S) -> Result<S::Ok, S::Error> {
     let mut out = to.serialize_struct("Failed", 1)?;
     out.serialize_field("fault", fault)?;
     out.end()
 }
 
-/// `{"kind": "Timeout", "text": "timed out (no answer for 80 ms)"}`
+/// Serializes as `{"kind": "Timeout", "text": "timed out (no answer for 80 ms)"}`.
 impl Serialize for Fault {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mut out = to.serialize_struct("Fault", 2)?;

@@ -1,8 +1,8 @@
 //! Names of keys (P13).
 //!
-//! A lock's key is `<prefix>{<resource>}`. In both parts `{`, `}` and `%` are written as `%7B`,
-//! `%7D` and `%25`, so that the braces are the only ones: whatever a name contains, different
-//! names have different keys, and all keys of one lock lie in one cluster slot.
+//! A lock's key is `<prefix>{<resource>}`. In the prefix and the resource, `{`, `}` and `%` are written as `%7B`, `%7D`
+//! and `%25`, so the key contains only one pair of braces. Therefore different names always have different keys, and
+//! all keys of one lock lie in one cluster slot.
 
 /// The longest name of a resource, in bytes.
 pub(crate) const LONGEST_RESOURCE: usize = 64 * 1024;

@@ -69,7 +69,8 @@ impl KeyState {
                 left,
             },
             Owner::Reservation => KeyState::Reserved { left },
-            // An intent has a key of its own, so here this is a holder whose random token begins like one.
+            // A writer intent is stored under a different key. A value in the lock's key that decodes as an intent is
+            // therefore a holder's random token, which happens to have the same prefix.
             owner @ (Owner::Holder(_) | Owner::WriterIntent) => KeyState::Lock {
                 owner: OwnerId(owner.contender()),
                 left,
@@ -78,7 +79,7 @@ impl KeyState {
         }
     }
 
-    /// Whether the node has said that the lock has no holder there.
+    /// Whether the node has reported that no client holds the lock on that node.
     pub(crate) fn is_vacant(&self) -> bool {
         matches!(self, KeyState::Absent | KeyState::Reserved { .. })
     }
@@ -99,7 +100,7 @@ impl KeyState {
 pub struct OwnerId(pub(crate) u32);
 
 impl OwnerId {
-    /// Stands for all readers of a lock.
+    /// The id that represents all readers of a lock.
     pub(crate) const SHARED: OwnerId = OwnerId(0);
 }
 

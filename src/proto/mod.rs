@@ -57,52 +57,53 @@ pub(crate) struct Request {
     pub(crate) op: Op,
 }
 
-/// An operation on one node. `key` is the lock's key. `owner` is the token that the key holds while the lock is
-/// ours, or our entry in the set of readers (P18).
+/// An operation on one node. `key` is the lock's key. `owner` is this client's owner token, which is stored in the key
+/// for an exclusive lock, and in the set of readers for a shared lock (P18).
 #[derive(Clone, Debug)]
 pub(crate) enum Op {
-    /// Set the key where it is absent.
+    /// Set the lock's key if it is absent.
     Grant {
         key: Arc<[u8]>,
         owner: OwnerToken,
         ttl_millis: u64,
-        /// The key's slot, which selects its register. It is computed once for all nodes.
+        /// The key's cluster slot, which selects the fencing register. It is computed once for all nodes.
         slot: u16,
-        /// The fencing token to store (P9): a multiple of the block size, 128, or zero
-        /// for the next one that the node itself finds. `None` without fencing.
+        /// The fencing token to store, a multiple of the block size 128 (P9). Zero lets the node choose the next token.
+        /// `None` without fencing.
         proposal: Option<u64>,
-        /// Whether other clients may want the lock. Redis then uses a script, which notifies them and whose
-        /// refusal names the holder and its remaining time. Other stores record that a client waits.
+        /// Whether other clients may want the lock. Redis then uses a script, which notifies those clients of a grant,
+        /// and names the holder and its remaining time in a refusal. Other stores record that a client waits.
         contended: bool,
-        /// Whether a store that keeps a queue refuses the grant while other clients wait in it. Redis reserves the
-        /// lock instead.
+        /// Whether the store should refuse the grant while other clients wait in its queue. Redis ignores this, because
+        /// it reserves a released lock for the next client instead.
         #[cfg_attr(
             not(any(feature = "etcd", feature = "postgres", feature = "zookeeper")),
             allow(dead_code)
         )]
         yields: bool,
     },
-    /// Raise the register to at least `to`, if the key is ours (P9). With `past`, raise it to a value that it has
-    /// never had.
+    /// Raise the fencing register to at least `to`, if `owner` holds the lock's key (P9). With `past`, raise it even if
+    /// it has already reached `to`, so that it gets a value that it has never had.
     Raise {
         key: Arc<[u8]>,
         owner: OwnerToken,
         to: u64,
         past: bool,
     },
-    /// Give the key a later expiry, if it is ours (P7). If we held it exclusively and `owner` is now a reader,
-    /// other readers may join from then on (P19).
+    /// Give the key a later expiry, if `owner` holds it (P7). If the lock was held exclusively and `owner` is marked as
+    /// a reader, the lock is downgraded and other readers may acquire it too (P19).
     Extend {
         key: Arc<[u8]>,
         owner: OwnerToken,
         ttl_millis: u64,
-        /// Set the key again where it is absent.
+        /// Whether to set the key again if it is absent.
         restore: bool,
-        /// The last number of the holder's block: the register is raised to it where the key is set
-        /// again. `None` without fencing.
+        /// The last number in the holder's block of fencing tokens. A node that restores the key also raises its
+        /// register to this number. `None` without fencing.
         token: Option<u64>,
     },
-    /// Delete the key where it is ours (P6). Useless after `until`: the key has expired by then.
+    /// Delete the key if `owner` holds it (P6). The key has expired by `until`, so the release need not be sent after
+    /// that time.
     Release {
         key: Arc<[u8]>,
         owner: OwnerToken,
@@ -127,8 +128,9 @@ pub(crate) enum Op {
     Subscribe { key: Arc<[u8]> },
     /// End [`Op::Subscribe`].
     Unsubscribe { key: Arc<[u8]> },
-    /// Store the founding record of a new set for `ttl_millis` (P27). An incomplete record never replaces
-    /// another one. The answer is [`Reply::Done`].
+    /// Store the founding record, which lists the `markers` of the nodes that were accepted as a new set, for
+    /// `ttl_millis` (P27). A record that does not list every node never replaces another record. The reply is
+    /// [`Reply::Done`].
     RecordFounders {
         markers: Arc<[Arc<str>]>,
         complete: bool,
@@ -139,7 +141,7 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    /// The key of the lock that it concerns, if it concerns one.
+    /// The key of the lock that the operation concerns, if there is one.
     pub(crate) fn key(&self) -> Option<&Arc<[u8]>> {
         match self {
             Op::Grant { key, .. }
@@ -155,7 +157,7 @@ impl Op {
         }
     }
 
-    /// The TTL that it asks for, if it is a grant.
+    /// The requested TTL, if the operation is a grant.
     pub(crate) fn grant_ttl_millis(&self) -> Option<u64> {
         match self {
             Op::Grant { ttl_millis, .. }
@@ -190,11 +192,12 @@ impl Op {
 /// What a node answers.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reply {
-    /// The key is set. The register now stores `stored`, and was below that while the key was ours. `None` means that
-    /// fencing is off, or that the register was not below the proposal and must be raised.
+    /// The key is set. `stored` is the new value of the fencing register, which rose to it while this client held the
+    /// key. `None` means that fencing is off, or that the register had already reached the proposal and must be raised
+    /// by a further request.
     Granted { stored: Option<u64> },
-    /// Another owner has the key. After plain commands the remaining time is unknown, and the contender is
-    /// known only with fencing.
+    /// Another owner has the key. If Redis was sent plain commands instead of the script, `left` is unknown, and
+    /// `contender` is known only with fencing.
     Held {
         contender: Option<Owner>,
         left: Option<Duration>,
@@ -202,23 +205,23 @@ pub(crate) enum Reply {
     /// As [`Reply::Held`], and the client has a place in the lock's queue (P32).
     Queued {
         contender: Option<Owner>,
-        /// When the client should check again if it hears nothing.
+        /// The time after which the client should check the lock again if it receives no message.
         left: Option<Duration>,
-        /// Whether the holder will not wake the queue, so that the client must subscribe to the lock (P33).
+        /// Whether the holder's release will not notify the queue, so that the client must subscribe to the lock (P33).
         watch: bool,
-        /// How many clients are ahead of this one, at least.
+        /// A lower bound on the number of clients ahead of this client in the queue.
         ahead: u32,
     },
-    /// The register now stores this number; `None`: the key is not ours any more.
+    /// The value of the fencing register after the raise, or `None` if this client no longer holds the lock's key.
     Raised(Option<u64>),
     /// The key is ours, with its new expiry.
     Renewed,
     /// The key was absent and is set again.
     Restored,
-    /// The key was absent, and was left so.
+    /// The key was absent, and was not restored.
     Absent,
-    /// The key is gone or belongs to another owner. `deleted` says whether it was ours, and `listeners` how many
-    /// connections are subscribed to it.
+    /// The key no longer belongs to this client. `deleted` says whether this release deleted it, as opposed to finding
+    /// it absent or owned by another client. `listeners` is the number of connections that are subscribed to the lock.
     Released { deleted: bool, listeners: u32 },
     /// The reply to an operation that has no result, such as a subscription.
     Done,
@@ -226,8 +229,9 @@ pub(crate) enum Reply {
     Admin(Box<Result<AdminReply, Fault>>),
     /// The request was not sent, and never will be.
     NotSent(Fault),
-    /// The outcome is unknown: the operation may have been carried out, or may yet be. Unless the fault is
-    /// permanent, a failed release is sent again until it succeeds or its key has expired, without another reply.
+    /// The outcome is unknown: the operation may have been carried out, or may be carried out later. Unless the fault
+    /// is permanent, a failed release is sent again until it succeeds or its key has expired. Those retries produce no
+    /// further reply.
     Failed(Fault),
 }
 
@@ -276,13 +280,14 @@ impl Notification {
 pub(crate) enum Event {
     /// The reply to one request.
     Reply { id: RequestId, reply: Reply },
-    /// The connection is ready, and the server has identified itself. [`Event::Time`] follows. After
-    /// [`Event::Wiped`] this comes again on the same connection.
+    /// The connection is ready, and the server has identified itself. [`Event::Time`] follows. After [`Event::Wiped`],
+    /// this event is repeated on the same connection.
     Ready(NodeIdentity),
-    /// The last identity was provisional, and the server is being given its marker. [`Event::Ready`] follows.
+    /// The client is writing the server's restart marker, which it had left unwritten while it only inspected locks.
+    /// [`Event::Ready`] follows with the final identity.
     Identifying,
-    /// The node's clock showed `time` (since 1970) at some moment between `sent` and now. Comes before
-    /// the answers that were given together with it.
+    /// The node's clock showed `time` (since the Unix epoch) at some moment between `sent` and now. This event precedes
+    /// the replies that arrived together with the clock reading.
     Time { sent: Instant, time: Duration },
     /// Notifications for the key arrive from now on, for as long as this connection lasts.
     Subscribed(Arc<[u8]>),
@@ -296,7 +301,8 @@ pub(crate) enum Event {
         key: Vec<u8>,
         message: queue::QueueMessage,
     },
-    /// The node has lost its data under a live connection. This precedes the replies that were given after the loss.
+    /// The node has lost its data while the connection stayed open. This event precedes the replies that the node sent
+    /// after the loss.
     Wiped,
     /// Requests have had no answer for longer than the node timeout: new ones are refused at once,
     /// until [`Event::Responsive`], [`Event::Disconnected`] or [`Event::Down`].
@@ -315,33 +321,37 @@ pub(crate) enum Event {
 pub(crate) struct NodeIdentity {
     /// Random for each process of a server; `None` where `INFO` is forbidden.
     pub(crate) run_id: Option<Arc<str>>,
-    /// When the node's data was first known to be there, under this `run_id`, by the node's clock.
-    /// Another value than before means that data was lost or exchanged meanwhile.
+    /// The earliest time, by the node's clock, at which the node is known to have had its current data under this
+    /// `run_id`. If the value differs from that of the previous connection, the data was lost or replaced meanwhile.
     pub(crate) since: Duration,
-    /// How long ago that was. Never more than the age of the data.
+    /// The time that has passed since `since`. It is never more than the true age of the data.
     pub(crate) data_age: Duration,
-    /// How long ago the set of nodes was founded, as far as this node's data tells.
+    /// How long ago the set of nodes was first used, according to this node's data.
     pub(crate) founded: Duration,
-    /// The text of the node's marker. Empty for a store that keeps none.
+    /// The text of the node's marker, a key that records since when the node has had its data. It is empty for a store
+    /// that keeps no marker.
     pub(crate) marker: Arc<str>,
     /// Whether the marker has yet to be written, because this client has only inspected locks so far.
     pub(crate) is_provisional: bool,
     /// Why the node may have missed a lease before `since`.
     pub(crate) reason: Reason,
     pub(crate) first_sight: FirstSight,
-    /// The markers that the node's founding record lists (P27).
+    /// The markers of the nodes that were accepted together as a new set, as listed in this node's founding
+    /// record (P27).
     pub(crate) founders: Vec<Arc<str>>,
-    /// Whether the server has replicas or was one, so that another server may take its place (P31).
+    /// Whether the server has replicas or was itself a replica, so that a failover may put another server at its
+    /// address (P31).
     pub(crate) replicated: bool,
 }
 
 /// The replies to a batch.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchReply {
-    /// What the store's clock showed before it did anything for this batch, since 1970. `None` where
-    /// it tells no time.
+    /// The store's time since the Unix epoch, read before it executed any operation of this batch. `None` if the store
+    /// does not report its time.
     pub(crate) time: Option<Duration>,
-    /// One for each operation, in their order. [`Reply::Done`] to a subscription means that it is active.
+    /// One reply for each operation, in the order of the batch. [`Reply::Done`] for a subscription means that the
+    /// subscription is active.
     pub(crate) replies: Vec<Reply>,
 }
 

@@ -5,16 +5,16 @@ use std::sync::OnceLock;
 
 use super::ContenderId;
 
-/// 20 random bytes, written as 40 hexadecimal digits. Fresh for every round (P1), so that a late
-/// message of an old round can never be taken for the present one.
+/// 20 random bytes, written as 40 hexadecimal digits. Every round has a fresh token (P1), so that a late message from
+/// an old round can never be mistaken for one from the current round.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct OwnerToken {
     bytes: [u8; 20],
-    /// Whether its owner is a reader (P18).
+    /// Whether the token's owner is a reader (P18).
     shared: bool,
 }
 
-/// What an owner token that a node has stored stands for.
+/// The meaning of an owner token that is stored on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     /// An exclusive holder, or a round that is trying to become one.
@@ -28,7 +28,7 @@ pub(crate) enum Owner {
 }
 
 impl Owner {
-    /// The id under which it competes in a split vote.
+    /// The id under which this owner competes in a split vote.
     pub(crate) fn contender(self) -> ContenderId {
         match self {
             Owner::Holder(id) => id,
@@ -38,18 +38,20 @@ impl Owner {
     }
 }
 
-/// How writer intents and reservations begin. The scripts have the same digits.
+/// The prefixes that mark an owner token as a writer intent or as a reservation for a queued client. The Redis scripts
+/// use the same digits.
 const WRITER_INTENT: [u8; 4] = [0xff; 4];
 const RESERVATION: [u8; 11] = [0xff; 11];
 
 /// The first four bytes that all owner tokens of a lock set have in common.
 pub(crate) type Head = OnceLock<[u8; 4]>;
 
-/// The scripts know this as the digits `51e0e1`.
+/// Bytes 4 to 6 of the token of a holder whose release notifies the lock's queue. The Redis scripts check for the same
+/// digits, `51e0e1`.
 const WAKES_QUEUE: [u8; 3] = [0x51, 0xe0, 0xe1];
 
 impl OwnerToken {
-    /// The length of its text.
+    /// The length of a token in hexadecimal digits.
     pub(crate) const DIGITS: usize = 40;
 
     /// The value of the key while readers hold the lock.
@@ -60,7 +62,8 @@ impl OwnerToken {
         OwnerToken { bytes, shared }
     }
 
-    /// Returns the token with its first bytes replaced by `head`. The first token of a set defines them.
+    /// Returns the token with its first four bytes replaced by `head`. If `head` is still empty, it is set from this
+    /// token, so the first token of a lock set defines the prefix for all others.
     pub(crate) fn beginning(mut self, head: &Head) -> Self {
         if let Some((own, _)) = self.bytes.split_first_chunk_mut() {
             *own = *head.get_or_init(|| *own);
@@ -68,13 +71,13 @@ impl OwnerToken {
         self
     }
 
-    /// Returns the token with the beginning that marks a writer intent.
+    /// Returns the token with the prefix that marks a writer intent.
     pub(crate) fn into_writer_intent(self) -> Self {
         self.beginning(&Head::from(WRITER_INTENT))
     }
 
-    /// The token that `text` spells; `None` where it is anything else, which means that the key
-    /// is no lock of ours.
+    /// Parses a token from 40 lowercase hexadecimal digits. Returns `None` for any other text, which means that the key
+    /// is not a lock of this library.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -89,13 +92,14 @@ impl OwnerToken {
         Some(OwnerToken::new(bytes))
     }
 
-    /// Returns the same token for a reader.
+    /// Returns the same token, marked as belonging to a reader.
     pub(crate) fn sharing(self) -> Self {
         let shared = true;
         OwnerToken { shared, ..self }
     }
 
-    /// The same token, marked as that of a client whose release wakes the lock's queue (P33).
+    /// Returns the token with a mark which shows other clients that this holder's release notifies the lock's
+    /// queue (P33).
     pub(crate) fn waking_queue(mut self) -> Self {
         self.bytes[4..7].copy_from_slice(&WAKES_QUEUE);
         self
@@ -105,7 +109,7 @@ impl OwnerToken {
         self.bytes[4..7] == WAKES_QUEUE
     }
 
-    /// What this token stands for, as a value that a node has stored.
+    /// Interprets this token as a value that was read from a node.
     pub(crate) fn decode(&self) -> Owner {
         if self.is(&Self::SHARED) {
             Owner::Readers
@@ -145,7 +149,7 @@ impl OwnerToken {
         for (pair, byte) in text.chunks_exact_mut(2).zip(self.bytes) {
             pair.copy_from_slice(&[byte >> 4, byte & 15]);
         }
-        // Without a table, so that the processor converts many digits at once.
+        // Arithmetic instead of a lookup table lets the compiler vectorise this loop.
         for digit in &mut text {
             *digit += if *digit < 10 { b'0' } else { b'a' - 10 };
         }

@@ -4,25 +4,29 @@ use std::time::Duration;
 
 use super::OwnerToken;
 
-/// How long a released lock stays reserved for a nearby client whose turn it is. The scripts have the same number.
+/// The length of a turn: how long a released lock stays reserved for the next client, if that client has low latency.
+/// The Redis scripts use the same duration.
 pub(crate) const TURN: Duration = Duration::from_millis(100);
 
-/// A distant client's turn is a multiple of [`TURN`], up to this one. The cap bounds what its pause costs the others.
+/// The turn of a client with high latency lasts up to this many times [`TURN`]. The cap limits how long the other
+/// clients are delayed if that client is paused.
 const MAX_TURNS: u64 = 16;
 
 /// Identifies a client in queues. It is random except for the prefix that [`client_id`] sets.
 pub(crate) type ClientId = u64;
 
-/// Makes an id from a random number. Its first four digits tell the scripts that this client's ranks state the length
-/// of its turn, which those of version 0.1.1 do not.
+/// Makes a client id from a random number. The id starts with the digits `7e1a`, from which the Redis scripts know that
+/// this client encodes the length of its turn in its ranks. Clients of version 0.1.1 do not encode it.
 pub(crate) fn client_id(random: u64) -> ClientId {
     0x7e1a << 48 | random >> 16
 }
 
-/// A rank: twice the start of the wait, in microseconds by the nodes' clocks, plus one for a reader.
+/// Computes a rank, the sort key of a client in a lock's queue. It is twice the time at which the wait began, in
+/// microseconds by the nodes' clocks, plus one for a reader.
 ///
-/// The last four bits of that time are replaced by the number of further [`TURN`]s that two round trips fill. So the
-/// length of the turn reaches the release without another key, and clients that ignore it still agree on the order.
+/// The lowest four bits of that time are replaced by the number of extra [`TURN`]s that the client needs for two round
+/// trips. The release script thus learns the length of the turn without reading another key, and clients that ignore
+/// these bits still agree on the order.
 pub(crate) fn rank(node_micros: u64, rtt: Duration, is_reader: bool) -> u64 {
     let further = (2 * rtt.as_millis() / TURN.as_millis()).min(u128::from(MAX_TURNS - 1)) as u64;
     2 * (node_micros - node_micros % MAX_TURNS + further) + u64::from(is_reader)
@@ -34,7 +38,7 @@ pub(crate) struct Place {
     pub(crate) client: ClientId,
     /// See [`rank`].
     pub(crate) rank: u64,
-    /// How long the queue must last, so that it outlives the client's next check.
+    /// How long the nodes must keep the queue, so that it does not expire before the client's next check of the lock.
     pub(crate) keep_millis: u64,
 }
 
@@ -61,21 +65,22 @@ pub(crate) enum QueueOp {
         proposal: Option<u64>,
         place: Place,
     },
-    /// Undo such a grant, and restore the client's place without waking anybody.
+    /// Undo a grant that was made through the queue, and restore the client's place without waking any other client.
     Requeue { owner: OwnerToken, place: Place },
     /// Remove a client, if one is given, and wake the clients that can take the lock now.
     Leave { client: Option<ClientId> },
 }
 
-/// What a node tells a waiting client about a lock.
+/// A message from a node to a client that waits for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueMessage {
-    /// It is this client's turn. The lock is reserved for it, unless `listeners` other clients, which are not in
-    /// the queue, wait for it too (P33).
+    /// It is this client's turn. `listeners` is the number of clients that wait for the lock outside the queue. The
+    /// lock is reserved for this client only if there are none (P33).
     Turn { listeners: u32 },
     /// This client is now the first in the queue, and should check the lock after [`TURN`].
     Next,
-    /// The lock was freed by an operator, or by a user who may not read the queue. This goes to all clients.
+    /// The lock was freed by an operator, or by a Redis user without permission to read the queue. This message is sent
+    /// to all clients.
     Forced,
 }
 
@@ -95,12 +100,14 @@ impl QueueMessage {
     }
 }
 
-/// The channel on which a client receives its [`QueueMessage`]s. It is also the client's member in queues.
+/// The channel on which a client receives its [`QueueMessage`]s. The channel's name also identifies the client in each
+/// queue.
 pub(crate) fn client_channel(prefix: &[u8], client: ClientId) -> Vec<u8> {
     [prefix, format!("client:{client:016x}").as_bytes()].concat()
 }
 
-/// The channel for [`QueueMessage::Forced`]. An operator's user need not have the permission to read queues.
+/// The channel for [`QueueMessage::Forced`], to which all queueing clients subscribe. It exists because an operator's
+/// Redis user may lack the permission to read a queue and find the next client.
 pub(crate) fn all_clients_channel(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"clients"].concat()
 }

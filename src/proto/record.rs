@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::OwnerToken;
 
-/// What follows a lock's key in [`done_key`].
+/// The suffix that [`done_key`] appends to a lock's key.
 pub(crate) const DONE: &[u8] = b":done";
 const LEADER: &[u8] = b":leader";
 const TICKET: &[u8] = b":ticket";
@@ -25,7 +25,8 @@ pub(crate) fn leader_key(lock: &[u8]) -> Vec<u8> {
     [lock, LEADER].concat()
 }
 
-/// The key of the record of a detached lease's fencing token. With `owner`, each lease has a key of its own.
+/// The key of the record that stores the fencing token of a detached lease. If `owner` is given, the key includes a
+/// part of that token, so that each lease has its own key.
 pub(crate) fn ticket_key(lock: &[u8], owner: Option<&OwnerToken>) -> Vec<u8> {
     let owner = owner.map(|owner| format!(":{:016x}", owner.tail()));
     [lock, TICKET, owner.unwrap_or_default().as_bytes()].concat()
@@ -37,7 +38,8 @@ pub(crate) fn lock_of_ticket(key: &[u8]) -> Option<&[u8]> {
     key.strip_suffix(TICKET)
 }
 
-/// Whether a subscription to `key` is a watcher's. It reports every write, and is not a waiter.
+/// Whether `key` is the key of a leader record. A subscription to such a key belongs to a watcher: it is notified of
+/// every write, and does not count as a waiter for the lock.
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
 pub(crate) fn is_leader_key(key: &[u8]) -> bool {
     key.ends_with(LEADER)
@@ -74,17 +76,17 @@ impl Record {
 
 /// Stores a record if `lock` belongs to `owner` and the stored version is not larger.
 ///
-/// The reply says whether the lock was the owner's. Subscribers of `key` are notified either way, so
-/// that a leader can still announce its departure after its release.
+/// The reply says whether `owner` held the lock. Subscribers of `key` are notified either way, so that a leader can
+/// still announce its departure after it has released the lock.
 #[derive(Debug)]
 pub(crate) struct RecordWrite {
     pub(crate) lock: Arc<[u8]>,
     pub(crate) owner: OwnerToken,
     pub(crate) key: Vec<u8>,
     pub(crate) record: Record,
-    /// `None` keeps the record permanently. Otherwise it stays for this long, or as long as the lock
-    /// in stores that can tie it to the lock's lease. A done mark always outlasts its lock, and ZooKeeper
-    /// keeps it until it is deleted.
+    /// How long the record is kept, or `None` to keep it permanently. A store that can tie the record to the lock's
+    /// lease keeps it for as long as the lock instead. The exception is a job's done mark, which always outlasts its
+    /// lock, and which ZooKeeper keeps until it is deleted.
     pub(crate) lasts: Option<Duration>,
 }
 

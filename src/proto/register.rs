@@ -1,4 +1,4 @@
-//! Where the fencing registers are (P9).
+//! The keys of the fencing registers, the counters from which fencing tokens are drawn (P9).
 //!
 //! There is one register for each of the 16,384 slots of a Redis Cluster, `<prefix>{<tag>}:t`. A lock uses the register
 //! of its own slot, so both keys are on one server, and the number of registers is bounded. The tag of a slot is the
@@ -11,7 +11,8 @@ const SLOTS: usize = 16_384;
 
 /// The key of the register for the lock with this key.
 pub(crate) fn register_key(prefix: &[u8], lock_key: &[u8]) -> Vec<u8> {
-    // On a cluster the prefix has a hash tag of its own, and the register still follows from the lock's name.
+    // On a cluster the prefix contains a hash tag, which would give all locks the same slot. The prefix is stripped so
+    // that the register still depends on the lock's name.
     let untagged = lock_key
         .strip_prefix(prefix)
         .filter(|_| prefix.contains(&b'{'));
@@ -29,7 +30,7 @@ pub(crate) fn register_of(prefix: &[u8], slot: u16) -> SmallVec<[u8; 32]> {
     key
 }
 
-/// The smallest number that is a hash tag of `slot`.
+/// The smallest number whose decimal digits hash to `slot`.
 #[inline]
 pub(crate) fn tag_of_slot(slot: u16) -> u32 {
     tags()[usize::from(slot)]
@@ -51,22 +52,24 @@ pub(crate) fn tag(key: &[u8]) -> &[u8] {
     tag.unwrap_or(key)
 }
 
-/// The smallest number in each slot. The table is built on first use, which [`prepare_registers`] brings forward.
+/// For each slot, the smallest number that hashes to it. The table is built on first use, or earlier by
+/// [`prepare_registers`].
 fn tags() -> &'static [u32] {
     static TAGS: OnceBox<Vec<u32>> = OnceBox::new();
     TAGS.get_or_init(|| Box::new(find_tags()))
 }
 
-/// Builds the table of tags now, so that no round has to.
+/// Builds the table of tags in advance, so that the first round does not spend time on it.
 pub(crate) fn prepare_registers() {
     tags();
 }
 
-/// Every slot has a number below this.
+/// For every slot, some number below this limit hashes to it.
 const TAG_LIMIT: usize = 109_758;
 
-/// The checksum of a number is one step from that of the number without its last digit. The loops are plain, so
-/// that this takes about a millisecond even in a debug build.
+/// Finds the smallest number that hashes to each slot. A number's checksum is computed in one CRC step from the
+/// checksum of the number without its last digit. The code avoids iterators, so that it takes about a millisecond even
+/// in a debug build.
 fn find_tags() -> Vec<u32> {
     let (mut checksums, mut tags) = (vec![0; TAG_LIMIT], vec![u32::MAX; SLOTS]);
     let (checksums, slots) = (&mut checksums[..], &mut tags[..]);
@@ -117,12 +120,12 @@ const fn table() -> [u16; 256] {
     table
 }
 
-/// The key of the founding record (P27).
+/// The key of the founding record, which lists the nodes that were accepted together as a new set (P27).
 pub(crate) fn founders_key(prefix: &[u8]) -> Vec<u8> {
     beside_marker(prefix, b"founders")
 }
 
-/// The key that says where the marker was written (P10).
+/// The key that describes the server on which the node's restart marker was written (P10).
 pub(crate) fn origin_key(prefix: &[u8]) -> Vec<u8> {
     beside_marker(prefix, b"origin")
 }
@@ -132,7 +135,7 @@ pub(crate) fn epoch_key(prefix: &[u8]) -> Vec<u8> {
     beside_marker(prefix, b"epoch")
 }
 
-/// A key in the slot of the marker, so that one script may use both.
+/// A key in the same cluster slot as the node's restart marker, so that one script may access both keys.
 fn beside_marker(prefix: &[u8], name: &[u8]) -> Vec<u8> {
     let register = register_key(prefix, &[prefix, b"since"].concat());
     [register.strip_suffix(b"t").unwrap_or(&register), name].concat()
@@ -176,7 +179,7 @@ mod tests {
         assert!(smallest.into_iter().eq(tags().iter().copied().map(Some)));
     }
 
-    /// The names are part of the stored format, which other releases rely on.
+    /// Register names are part of the stored format, which other releases rely on, so this name must never change.
     #[test]
     fn register_names_are_stable() {
         assert_eq!(register_key(b"p:", b"p:{foo}"), b"p:{43681}:t");

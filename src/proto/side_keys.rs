@@ -5,7 +5,7 @@ pub(crate) fn readers_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":readers"].concat()
 }
 
-/// What follows a lock's key in [`queue_key`].
+/// The suffix that [`queue_key`] appends to a lock's key.
 pub(crate) const QUEUE_SUFFIX: &[u8] = b":queue";
 
 /// The key of the sorted set of clients that wait for the lock (P32).
@@ -13,7 +13,7 @@ pub(crate) fn queue_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, QUEUE_SUFFIX].concat()
 }
 
-/// The key of the label: `<owner token> <text>`.
+/// The key of the lock's label, whose value is `<owner token> <text>`.
 pub(crate) fn label_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":label"].concat()
 }
@@ -23,7 +23,7 @@ pub(crate) fn writer_intent_key(lock_key: &[u8]) -> Vec<u8> {
     [lock_key, b":wish"].concat()
 }
 
-/// The text of a label, `<owner token> <text>`, if it is this owner's.
+/// Extracts the text from a stored label, `<owner token> <text>`. Returns `None` if the label belongs to another owner.
 pub(crate) fn label_of(owner: &[u8], label: &[u8]) -> Option<String> {
     let text = label.strip_prefix(owner)?.strip_prefix(b" ")?;
     Some(String::from_utf8_lossy(text).into_owned())

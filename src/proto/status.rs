@@ -136,20 +136,21 @@ pub struct NodeStatus {
     pub(crate) name: Arc<str>,
     pub(crate) state: NodeState,
     pub(crate) since: Duration,
-    /// Set while it is [`NodeState::Restarting`].
+    /// Why the node's grants do not count yet. It is set only while the node is [`NodeState::Restarting`].
     pub(crate) no_vote: Option<PendingVote>,
 }
 
-/// Why a node waits for its vote (P10).
+/// Why a node must wait before its grants count towards a quorum (P10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingVote {
     pub(crate) why: Arc<str>,
-    /// Whether the node has its new marker. If not, the wait may begin only when a client asks for a lock.
+    /// Whether the marker that starts the node's restart delay has been written. If not, the delay may begin only when
+    /// a client next asks for a lock.
     pub(crate) has_begun: bool,
 }
 
 impl PendingVote {
-    /// The fault of a node that has its vote in `left`.
+    /// The fault to report for a node whose grants will count after the time `left`.
     pub(crate) fn fault(&self, left: Duration) -> Fault {
         let detail = match self.has_begun {
             true => format!("{}; has a vote in {left:.1?}", self.why),

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::Fault;
 use crate::clock::Instant;
 
-/// How long a witness's reply counts, from the moment when it was asked (P28).
+/// How long the primary that a witness (a sentinel or cluster member) has named is trusted, counted from when the query
+/// was sent (P28).
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 
 /// The suffix of the fault's detail for a slot that is being migrated.
@@ -16,7 +17,7 @@ pub(crate) const MIGRATING: &str = "is being migrated";
 /// The prefix of the fault's detail for a replica that reports its primary.
 pub(crate) const REPLICA_OF: &str = "a replica of ";
 
-/// What the witnesses of a node are asked about.
+/// Identifies the primary that a node's sentinels or cluster members are asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Locator {
     /// The primary that the sentinels monitor under this name.
@@ -41,33 +42,34 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// What one sentinel has on record about the primary that it names.
+/// One sentinel's history of the primary that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SentinelReport {
-    /// For how long it has named that server as a primary without a break, at least.
+    /// A lower bound on how long the sentinel has named this server as the primary without interruption.
     pub(crate) tenure: Duration,
-    /// Its `config-epoch` for the service.
+    /// The sentinel's `config-epoch` for the service.
     pub(crate) failovers: u64,
-    /// The process that it last saw at the address.
+    /// The `run_id` of the process that the sentinel last saw at the primary's address.
     pub(crate) run_id: Option<Arc<str>>,
 }
 
-/// One witness's answer to the question which server is a node's primary.
+/// The answer of one witness (a sentinel or cluster member) when it is asked for a node's primary.
 #[derive(Clone, Debug)]
 pub(crate) struct WitnessReply {
-    /// Its place in the node's URL.
+    /// The position of the witness in the URL's list of addresses.
     pub(crate) witness: usize,
-    /// A moment before the question was sent.
+    /// A clock reading from just before the query was sent.
     pub(crate) asked: Instant,
     pub(crate) primary: Result<HostPort, Fault>,
-    /// `None` from a cluster member, and from a sentinel that does not say.
+    /// The sentinel's history of the primary. `None` from a cluster member, and from a sentinel that does not report
+    /// it.
     pub(crate) report: Option<SentinelReport>,
 }
 
-/// What a witness said last, for `check`.
+/// The last answer of a sentinel or cluster member, for the `check` command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct WitnessState {
     pub(crate) name: Arc<str>,
-    /// `None` before its first reply.
+    /// The primary that the witness named, or the fault of the query. `None` before the witness's first reply.
     pub(crate) primary: Option<Result<HostPort, Fault>>,
 }

@@ -1,4 +1,5 @@
-//! What a connection hands to its channel, and gets back with the reply or when the connection ends.
+//! The units of work that a connection passes to its store's channel. The channel returns each unit with its reply, or
+//! when the connection ends.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub(crate) enum Work {
 }
 
 impl Work {
-    /// The key of the lock that it concerns, if it concerns one.
+    /// The key of the lock that this work concerns, if there is one.
     pub(crate) fn key(&self) -> Option<&Arc<[u8]>> {
         match self {
             Work::Request(_, op) => op.key(),
@@ -30,11 +31,12 @@ impl Work {
 /// A release that the node is not yet known to have carried out.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PendingRelease {
-    /// The request that still waits for a reply. Only the first outcome is reported.
+    /// The id of the engine's request, or `None` once the engine has its reply. Only the first attempt's outcome is
+    /// reported.
     pub(crate) id: Option<RequestId>,
     pub(crate) key: Arc<[u8]>,
     pub(crate) owner: OwnerToken,
-    /// The key has expired by then, so the release can be dropped.
+    /// The time by which the key has expired, after which the release can be dropped.
     pub(crate) until: Instant,
     /// Whether an earlier attempt found no key of this owner.
     pub(crate) found_nothing: bool,
