@@ -19,12 +19,12 @@ use crate::clock::Instant;
 /// How long an acquisition may go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Wait {
-    /// No longer than this.
+    /// Wait for the lock for at most this long.
     For(Duration),
-    /// Until it has the lock.
+    /// Wait until the lock is granted.
     Forever,
-    /// One try, which is skipped if other clients are known to wait. It is for a caller that can join the wait
-    /// queue afterwards, and so must not overtake them.
+    /// Try once, but skip the try if other clients are known to be waiting. A caller that may join the wait queue
+    /// afterwards uses this, so that its first try does not overtake those clients.
     InTurn,
 }
 
@@ -32,7 +32,7 @@ pub(crate) enum Wait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Failed {
     pub(crate) why: Shortfall,
-    /// How a contended round ended.
+    /// Whether a rival held the lock or the vote was split, if the round was contended.
     pub(crate) contest: Option<Contested>,
     /// The client has subscribed to the lock's notifications.
     pub(crate) subscribed: bool,
@@ -61,9 +61,9 @@ pub(crate) enum Next {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acquisition {
     rounds: u32,
-    /// How many rounds were followed by a delay of `retry.*`.
+    /// How many backoff delays from the `retry.*` settings have been used. Each one doubles the next.
     delays: u32,
-    /// Rounds in a row in which nobody had a quorum.
+    /// The number of split votes (rounds in which no contender had a quorum) since the lock was last seen held.
     splits: u32,
 }
 
@@ -80,10 +80,10 @@ impl Acquisition {
         self.rounds
     }
 
-    /// A round has failed. `random` is one uniform draw over all of `u64`.
+    /// Decides the next step after a failed round. `random` is one uniform draw over all of `u64`.
     ///
-    /// Where the number of rounds is limited, they are spread over time by `retry.delay`, whichever client
-    /// holds the lock.
+    /// If `retry.attempts` limits the number of rounds, the next round always follows after a backoff delay, and does
+    /// not wait for a release notification.
     pub(crate) fn failed(
         &mut self,
         now: Instant,
@@ -122,8 +122,8 @@ impl Acquisition {
         }
     }
 
-    /// The loser of a split vote picks one of `rivals + 1` slots of two round trips each. The number of slots
-    /// doubles with each further split.
+    /// Returns the random delay after a split vote. The delay is drawn from a window of two round trips per contender
+    /// (`rivals + 1`). The window doubles with each further split, up to `MAX_DELAY_RTTS` round trips.
     fn after_split(&mut self, rivals: u32, rtt: Duration, random: u64) -> Duration {
         let turns = rivals.saturating_add(1).saturating_mul(2);
         let turns = turns.saturating_mul(1u32.checked_shl(self.splits).unwrap_or(u32::MAX));
@@ -132,13 +132,14 @@ impl Acquisition {
     }
 }
 
-/// The longest time between two checks of a waiter.
+/// The longest time that a waiter lets pass before it checks the lock again.
 pub(crate) fn check_interval(ttl: Duration) -> Duration {
     POLL.max(ttl / 3)
 }
 
-/// When to check a held lock again if no notification arrives. An expiry publishes nothing, so this is when the
-/// holder's keys have expired on a quorum.
+/// Returns when to check a held lock again if no notification arrives. Nodes send no notification when a key expires,
+/// so the check comes just after the holder's keys have expired on a quorum (`free` from now), or after the check
+/// interval if that is sooner.
 pub(crate) fn next_check(
     now: Instant,
     free: Option<Duration>,

@@ -30,8 +30,8 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    /// The next delay, after `earlier` delays: each is twice as long as the last, up to the limit. `random` is
-    /// one uniform draw over all of `u64`.
+    /// Returns the next delay, given that `earlier` delays came before it. Before jitter, each delay is twice as long
+    /// as the previous one, up to `max_delay`. `random` is one uniform draw over all of `u64`.
     pub(super) fn backoff(&self, earlier: u32, random: u64) -> Duration {
         let factor = 1u32.checked_shl(earlier).unwrap_or(u32::MAX);
         let whole = self.delay.saturating_mul(factor).min(self.max_delay);
@@ -43,7 +43,7 @@ impl Retry {
     }
 }
 
-/// `random / 2^64` of `whole`, in whole nanoseconds.
+/// Scales `whole` by `random / 2^64`, rounded down to a nanosecond.
 pub(crate) fn fraction(whole: Duration, random: u64) -> Duration {
     let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
     // A product of two 64-bit numbers, shifted by 64, fits 64 bits.

@@ -1,18 +1,19 @@
 //! Detects pauses of this process and jumps of a node's clock, by comparing the two clocks (P5).
 //!
-//! No local clock counts the time for which a virtual machine is paused, and none notices that a node's clock
-//! is set. The node's time, which comes back with a reply, shows both. Between two replies it cannot advance by
-//! more than the time from sending the first request to receiving the second reply, plus the drift allowance.
+//! No local clock counts the time for which a virtual machine is paused, and no local clock shows that a node's clock
+//! was changed. Both events show in the node's time, which comes back with a reply. Between two replies, the node's
+//! time should advance by at most the local time from sending the first request to receiving the second reply, plus the
+//! drift allowance.
 //!
 //! ```text
 //!   us     sent ───────────────────────────────► received      at most this long
 //!   node       then ─────────────────► now                      moved this far
 //! ```
 //!
-//! If a quorum of nodes is ahead of that bound, this process was paused, and its leases are lost. If fewer are,
-//! their clocks were set forward. Their keys may have expired early, so they lose their votes as after a
-//! restart. The same applies when another process or machine answers for a node, since its clock now expires
-//! the keys.
+//! If a quorum of nodes is ahead of that bound, this process was paused, and its leases are lost. If fewer nodes are
+//! ahead, their clocks were set forward. Their keys may have expired early, so they lose their votes as after a
+//! restart. The same applies when another process or machine takes over a node's address, because the new server's
+//! clock then decides when the keys expire.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ struct Baseline {
     node_time: Duration,
 }
 
-/// The last known time of each node, and which of them were ahead.
+/// Tracks the last known time of each node, and which nodes' clocks have recently jumped ahead.
 #[derive(Clone, Debug)]
 pub(crate) struct ClockMonitor {
     quorum: Quorum,
@@ -37,7 +38,8 @@ pub(crate) struct ClockMonitor {
     /// How long a node's jump is remembered.
     memory: Duration,
     ahead_until: Vec<Instant>,
-    /// The nodes whose jump is not explained yet. It is decided at `due`.
+    /// The nodes that have reported a jump whose cause is still undecided. Unless a quorum reports a jump by `due`,
+    /// their clocks are judged to have been set forward.
     open: NodeSet,
     due: Instant,
 }
@@ -56,8 +58,9 @@ impl ClockMonitor {
         }
     }
 
-    /// `node` was sent a request at `sent`, and its reply with its time arrived at `received`. Returns whether
-    /// it is further ahead than the local clock allows. Each jump is reported once.
+    /// Compares `node_time` with the node's baseline, and returns whether the node's clock has advanced further than
+    /// the local clock allows. The time comes from the reply to a request that was sent at `sent` and answered at
+    /// `received`. Each jump is reported once.
     pub(crate) fn is_ahead(
         &mut self,
         node: usize,
@@ -70,15 +73,16 @@ impl ClockMonitor {
         };
         let answer = Baseline { sent, node_time };
         let before = *slot.get_or_insert(answer);
-        // Requests of several leases overlap.
+        // Requests for different leases overlap, so this request may be older than the baseline.
         if before.sent > sent {
             return false;
         }
         let moved = node_time.saturating_sub(before.node_time);
         let (passed, between) = (received.since(before.sent), sent.since(before.sent));
         let ahead = moved > self.at_most(passed);
-        // A slow reply cannot reveal a pause shorter than its own delay, and as a baseline it would hide that
-        // pause permanently. So the previous baseline is kept until drift may have made it equally imprecise.
+        // A slow reply cannot reveal a pause that is shorter than the reply's own delay. If that reply became the
+        // baseline, later replies could not reveal the pause either. So the old baseline is kept until the drift
+        // allowance since then covers the uncertainty of the new reply.
         if ahead || moved <= self.at_most(between) {
             self.baselines[node] = Some(answer);
         }
@@ -99,8 +103,9 @@ impl ClockMonitor {
         }
     }
 
-    /// Records that `node` is ahead at `now`. Returns whether a quorum was ahead recently, which means that
-    /// this process was paused. A node that had to reconnect reports it later than the others.
+    /// Records that the clock of `node` was found ahead at `now`. Returns whether a quorum of nodes was found ahead
+    /// recently, which means that this process was paused. Jumps are remembered for a while, because a node that had to
+    /// reconnect reports its jump later than the other nodes.
     pub(crate) fn is_local_pause(&mut self, node: usize, now: Instant) -> bool {
         if let Some(until) = self.ahead_until.get_mut(node) {
             *until = now.after(self.memory);
@@ -108,7 +113,8 @@ impl ClockMonitor {
         let ahead = self.ahead_until.iter().filter(|until| **until > now);
         if ahead.count() >= self.quorum.needed() {
             for (until, baseline) in self.ahead_until.iter_mut().zip(&mut self.baselines) {
-                // The other nodes may report the same pause later, when it no longer matters.
+                // Drop the baselines of the nodes that have not reported this pause yet, so that they do not report it
+                // later as a new jump.
                 baseline.take_if(|_| *until <= now);
                 *until = now;
             }
@@ -120,8 +126,8 @@ impl ClockMonitor {
         false
     }
 
-    /// Takes the nodes whose clocks are judged by `now` to have been set forward, because too few were ahead
-    /// for a local pause.
+    /// Removes and returns the nodes whose clocks are judged to have been set forward. These nodes reported a jump, and
+    /// no quorum confirmed it as a local pause in time.
     pub(crate) fn take_jumped(&mut self, now: Instant) -> NodeSet {
         if self.due > now {
             return NodeSet::EMPTY;

@@ -15,12 +15,12 @@ use super::nodes::{NodeSet, Quorum};
 /// Identifies a contender by the first four bytes of its owner token.
 pub(crate) type ContenderId = u32;
 
-/// How often the contender with the most nodes asks the others again.
+/// How many times the contender with the most grants repeats its request to the nodes that refused it.
 pub(super) const MAX_RETRIES: u32 = 4;
 
-/// How often a single try asks the other nodes again. The round's time limit usually ends the try first. This limit
-/// bounds the cost on a fast network when the other keys are never rolled back, and ends the try under a test's stopped
-/// clock.
+/// How many times a single try repeats its request to the nodes that refused it. The round's time limit usually ends
+/// the try first. This limit bounds the cost on a fast network when the rivals never roll back their keys, and it ends
+/// the try when a test has stopped the clock.
 const MAX_TRY_RETRIES: u32 = 512;
 
 /// How the votes of a contended round are spread.
@@ -28,8 +28,8 @@ const MAX_TRY_RETRIES: u32 = 512;
 pub(crate) enum Contested {
     /// Another client has a quorum. Unless it extends its lease, a quorum of keys has expired after `free`.
     Held { free: Option<Duration> },
-    /// No contender has a quorum, and `rivals` others were seen. `first` means that none has more nodes than
-    /// this client, and that it wins any tie.
+    /// No contender has a quorum, and `rivals` other contenders were seen. `first` is true if this client has the most
+    /// nodes. A tie goes to the contender with the larger id.
     Split { rivals: u32, first: bool },
 }
 
@@ -98,7 +98,7 @@ impl Contest {
         }
     }
 
-    /// When the first of the keys that have refused the round expires.
+    /// The time until the first of the rivals' keys expires.
     pub(crate) fn earliest_expiry(&self) -> Option<Duration> {
         self.refusals
             .iter()
@@ -107,11 +107,13 @@ impl Contest {
             .min()
     }
 
-    /// Whether a round that has failed `retries` times keeps its grants and asks the other nodes again.
+    /// Whether a round that has failed `retries` times keeps its grants and repeats its request to the nodes that
+    /// refused.
     ///
-    /// The contender with the most nodes does so a few times (P12). That may end without a winner, which only
-    /// delays a caller that waits. A single try has no next round, so it also persists while it outranks every
-    /// contender that it sees (P34). Ranks never change, so the highest try only ever yields to a winner.
+    /// After a split vote, the contender with the most nodes retries a few times (P12). The retries may end without a
+    /// winner, which only delays a caller that can wait for another round. A single try has no next round, so it also
+    /// retries while its id is larger than that of every rival it sees (P34). Ids never change during a round, so the
+    /// try with the largest id yields only to a contender that has won a quorum.
     pub(crate) fn persists(&self, granted: NodeSet, retries: u32, is_try: bool) -> bool {
         let Contested::Split { first, .. } = self.standing(granted) else {
             return false;
@@ -123,7 +125,8 @@ impl Contest {
         first && retries < MAX_RETRIES || is_try && outranks_all && retries < MAX_TRY_RETRIES
     }
 
-    /// The time until a quorum of nodes is free, given that `ours` of them are already.
+    /// The time until this client could have a quorum, given that it has `ours` nodes already and that the rivals' keys
+    /// expire after the times in `left`.
     fn free(&self, ours: usize, left: impl Iterator<Item = Option<Duration>>) -> Option<Duration> {
         let mut left: SmallVec<[Duration; 5]> = left.flatten().collect();
         left.sort_unstable();
@@ -193,13 +196,15 @@ mod tests {
         );
         assert_eq!(standing(&[0], &[(2, 7), (3, 7), (4, 9)]), split(2, false));
         assert_eq!(standing(&[], &[(2, 7), (3, 8)]), split(2, false));
-        // If two contenders have the same id, neither is first. Otherwise both would keep their grants.
+        // If two contenders tie and have the same id, neither counts as first, so that they do not both keep their
+        // grants.
         assert_eq!(standing(&[0, 1], &[(2, ME), (3, ME)]), split(1, false));
     }
 
     #[test]
     fn exactly_one_contender_is_first() {
-        // Every way to give five nodes to three contenders none of whom has a quorum.
+        // Enumerate every way to divide five nodes among three contenders, and skip those in which a contender has a
+        // quorum.
         for code in 0..3u32.pow(5) {
             let owner = |node: u32| code / 3u32.pow(node) % 3;
             let nodes = |of: u32| (0..5).filter(|&node| owner(node) == of).count();

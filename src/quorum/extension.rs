@@ -3,21 +3,21 @@
 use super::{NodeSet, Quorum, Timing};
 use crate::clock::Instant;
 
-/// What one node says to an extension.
+/// One node's reply to an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
-    /// The key is ours and has the new expiry; or it was absent and is set again.
+    /// The key is ours and has the new expiry, or it was absent and has been set again.
     Renewed,
     /// The key was missing at the previous extension, and is set again. This counts as a renewal, and also as
     /// evidence of a deletion if other keys are missing now.
     Restored,
-    /// The key is set on a node that has no vote, and where it was not ours without a gap (P10). Another client
-    /// may hold a grant from before that node lost its data.
+    /// The key is set, but the reply does not count: the node has no vote, and the key has not been ours there
+    /// continuously (P10). Another client may hold a grant from before that node lost its data.
     Uncounted,
-    /// Another owner's token is there.
+    /// The key holds another owner's token.
     Taken,
-    /// Another owner's token is on a node that has no vote. That is usually a round which will be rolled back, but
-    /// a client that sees the votes differently may hold the lock.
+    /// The key holds another owner's token, on a node that has no vote. Usually the token is from a failed round and
+    /// will be rolled back. But the other client may count this node's vote, and so may hold the lock.
     TakenWithoutVote,
     /// The node has acknowledged our token since it last started, and has no key now.
     Deleted,
@@ -28,11 +28,11 @@ pub(crate) enum Renewal {
 /// The result of an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Not decided; the present deadline stands.
+    /// Not decided yet. The current deadline still applies.
     Open,
-    /// A quorum extended it inside the present validity.
+    /// A quorum extended the lease before its current deadline.
     Renewed { deadline: Instant },
-    /// No quorum answered in time. The present deadline stands.
+    /// No quorum answered in time. The current deadline still applies.
     Unknown,
     /// The key was deleted on so many nodes that no quorum holds it.
     Deleted,
@@ -73,7 +73,7 @@ impl Extension {
         }
     }
 
-    /// When its clock started.
+    /// When the extension began. The new validity counts from this time.
     pub(crate) fn started(&self) -> Instant {
         self.started
     }
@@ -110,8 +110,9 @@ impl Extension {
         present.or(self.deleted).or(self.failed)
     }
 
-    /// The outcome at `now`, for a lease that is valid until `present`. No reply counts after that, because a
-    /// node under the restart guard may have set the key again while another holder has the other nodes.
+    /// The outcome at `now`, for a lease that is valid until `present`. No reply counts after that deadline. By then
+    /// another client may have the lock on the other nodes, even though a recently restarted node has set our key
+    /// again.
     pub(crate) fn outcome(&self, now: Instant, present: Instant) -> Outcome {
         let spare = self.quorum.spare();
         if now >= present {
@@ -221,7 +222,7 @@ mod tests {
     #[test]
     fn another_owner_on_two_of_five_is_not_a_loss() {
         assert_eq!(outcome(&[Taken; 2], 301), Outcome::Open);
-        // A quorum is out of reach, and so is a deletion.
+        // With three failures, no reply of the last node can complete a quorum or prove a loss.
         assert_eq!(outcome(&[Taken, Failed, Failed], 301), Outcome::Open);
         let votes = [Taken, Failed, Failed, Failed];
         assert_eq!(outcome(&votes, 301), Outcome::Unknown);

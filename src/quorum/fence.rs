@@ -7,19 +7,21 @@
 //!                                                    └─► Impossible
 //! ```
 //!
-//! The client proposes a number. Each node that sets the key stores the proposal in the lock's register, if it is
-//! larger than the current value. **T is the token if each node of a quorum had, while the key there was ours, at some
-//! moment a register below T and at some moment one of at least T.** If a quorum accepts the proposal, it becomes the
-//! token in one round trip. Otherwise the client raises registers with a script that first checks the key's owner, and
-//! keeps reading late grants meanwhile.
+//! The client proposes a number. Each node that sets the key stores the proposal in the lock's register (a counter that
+//! only grows), if the proposal is larger than the current value. **T is the token if, on each node of a quorum, the
+//! register went from below T to at least T while the key there was ours.** If a quorum accepts the proposal, the
+//! proposal becomes the token in one round trip. Otherwise the client raises the registers with a script that first
+//! checks the key's owner, and keeps reading late grants meanwhile.
 //!
-//! **Theorem.** As long as registers do not go back, and whatever clocks and messages do: tokens never
-//! repeat, and of two holders the later one has the larger token. Two quorums share a node k; let A be
-//! the one that owned k first. Its register was at least T(A) while A owned it, and so ever since. It
-//! was below T(B) at some moment while B owned it, which is later. So T(A) < T(B).
+//! **Theorem.** If registers never decrease, then tokens never repeat, and the later of two holders has the larger
+//! token. This holds for any behaviour of clocks and messages. Proof: the quorums of two holders share a node k. Let A
+//! be the holder that owned the key on k first, and B the other holder. The register of k was at least T(A) while A
+//! owned the key, and has been ever since. It was below T(B) at some later moment, while B owned the key. So T(A) <
+//! T(B).
 //!
-//! All numbers are multiples of [`BLOCK`]: the grant with the token T owns T − 127 … T. The last one belongs to
-//! a shared holder (P21). The others go to the successive holders of an exclusive lease within the client.
+//! All register values are multiples of [`BLOCK`]: the grant with the token T owns the numbers T − 127 … T. The number
+//! T itself is for a shared holder (P21). The lower numbers go to the successive holders of an exclusive lease within
+//! the client.
 
 use smallvec::SmallVec;
 
@@ -29,7 +31,8 @@ mod token;
 
 pub use token::FencingToken;
 
-/// How many numbers a grant owns. Part of the wire format: clients with different blocks overlap.
+/// How many token values a grant owns. This is part of the wire format, because clients with different block sizes
+/// would hand out overlapping tokens.
 pub(crate) const BLOCK: u64 = 128;
 
 /// The last number of the block that `token` is in.
@@ -50,7 +53,7 @@ struct Known {
     below: u64,
     /// The register was at least this value at some moment.
     stored: u64,
-    /// The largest raise that was asked for.
+    /// The largest value that the node was asked to raise the register to.
     asked: u64,
 }
 
@@ -59,16 +62,16 @@ struct Known {
 pub(crate) enum Agreement {
     /// A quorum has stored this value, so it is the grant's token.
     Token(u64),
-    /// The registers of `nodes` must be raised to `to`. With `past`, each must also rise above its current value. This
-    /// raise has not been requested before.
+    /// The client must send a new request that raises the registers of `nodes` to `to`. If `past` is set, each register
+    /// must also rise above its current value.
     Raise { to: u64, past: bool, nodes: NodeSet },
     /// Not decided.
     Open,
-    /// No answer that may still come can make a token.
+    /// No outstanding reply can lead to a token that a quorum has stored.
     Impossible,
 }
 
-/// The registers of one round.
+/// Tracks the nodes' fencing registers during one round, and decides the round's token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Fence {
     quorum: Quorum,
@@ -131,13 +134,13 @@ impl Fence {
         }
     }
 
-    /// A raise of `node` was not sent, or has no useful answer.
+    /// Records that a raise was not sent to `node`, or that the raise failed.
     pub(crate) fn unraised(&mut self, node: usize) {
         self.too_low.remove(node);
         self.raise_failed.insert(node);
     }
 
-    /// The nodes that were asked for a raise and have not answered.
+    /// The nodes that were sent a raise and have not answered it.
     pub(crate) fn raising(&self) -> NodeSet {
         let raising = self.select(self.granting(), |known| known.stored < known.asked);
         raising
@@ -145,8 +148,8 @@ impl Fence {
             .minus(self.raise_failed)
     }
 
-    /// Decides the next step. Only the grants of `counted` have a vote, and those of `awaited` may still arrive
-    /// or gain one.
+    /// Decides the next step. Only grants from the nodes in `counted` count towards a quorum. `awaited` holds the nodes
+    /// that may count later, because their grant may still arrive or they may still gain a vote.
     pub(crate) fn decide(&mut self, counted: NodeSet, awaited: NodeSet) -> Agreement {
         let nodes = self.too_low.minus(self.asked);
         if !nodes.is_empty() {
@@ -195,7 +198,7 @@ impl Fence {
         }
     }
 
-    /// The nodes whose grant stands, and whose register we know.
+    /// The nodes on which the key is still ours, and whose register value is known.
     fn granting(&self) -> NodeSet {
         self.select(self.quorum.all(), |_| true).minus(self.gone)
     }
@@ -216,8 +219,8 @@ impl Fence {
         self.select(able, |known| known.below <= to && to <= known.stored)
     }
 
-    /// The nodes in `able` that count towards the token `to`, or would after a raise. One register that is far ahead
-    /// must not drag the others along.
+    /// The nodes in `able` that count towards the token `to`, or would count after a raise. A node that is more than
+    /// `reach` below `to` is left out, so that one register far ahead does not pull the other registers up.
     fn usable(&self, able: NodeSet, to: u64) -> NodeSet {
         let raisable = able.minus(self.raise_failed);
         let near = |known: &Known| known.below <= to && to - known.below <= self.reach;
@@ -231,7 +234,7 @@ impl Fence {
 }
 
 impl Known {
-    /// The register went up to `number`, which it never had before.
+    /// The state of a register that has just risen to `number` from a lower value.
     fn at(number: u64) -> Self {
         Known {
             below: number,

@@ -1,11 +1,11 @@
-//! Sets of nodes, and how many of them decide.
+//! Sets of nodes, and the size of a quorum.
 
 use std::fmt;
 
 /// The most nodes one client may be given.
 pub(crate) const MAX_NODES: usize = 32;
 
-/// A set of nodes by their place in the list of the configuration.
+/// A set of nodes, each identified by its index in the configured list.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) struct NodeSet(u32);
 
@@ -48,12 +48,12 @@ impl NodeSet {
         NodeSet(self.0 | other.0)
     }
 
-    /// In `self`, not in `other`.
+    /// The nodes that are in `self` but not in `other`.
     pub(crate) fn minus(self, other: NodeSet) -> Self {
         NodeSet(self.0 & !other.0)
     }
 
-    /// The nodes in it, lowest first.
+    /// Iterates over the node indices in ascending order.
     pub(crate) fn iter(mut self) -> impl Iterator<Item = usize> {
         std::iter::from_fn(move || {
             let lowest = (!self.is_empty()).then_some(self.0.trailing_zeros() as usize)?;
@@ -75,8 +75,8 @@ impl fmt::Debug for NodeSet {
     }
 }
 
-/// N configured nodes, of which ⌊N/2⌋ + 1 decide. The quorum is never derived from the reachable nodes, because
-/// each half of a partitioned network would then find its own majority.
+/// The majority rule: ⌊N/2⌋ + 1 of the N configured nodes form a quorum. The quorum is never derived from the reachable
+/// nodes, because each half of a partitioned network would then find its own majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quorum {
     nodes: usize,
@@ -94,12 +94,12 @@ impl Quorum {
         self.nodes
     }
 
-    /// How many must agree.
+    /// The number of nodes in a quorum.
     pub(crate) fn needed(self) -> usize {
         self.nodes / 2 + 1
     }
 
-    /// How many may be missing.
+    /// How many nodes may fail while the remaining nodes still form a quorum.
     pub(crate) fn spare(self) -> usize {
         self.nodes - self.needed()
     }
@@ -109,7 +109,7 @@ impl Quorum {
         NodeSet::first(self.nodes)
     }
 
-    /// Whether `set` is enough.
+    /// Whether `set` has enough nodes for a quorum.
     pub(crate) fn reached_by(self, set: NodeSet) -> bool {
         set.len() >= self.needed()
     }

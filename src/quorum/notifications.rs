@@ -4,9 +4,9 @@
 //!   freed(node) × quorum ─► Hint::Freed     taken(node, rival) × quorum ─► Hint::Taken
 //! ```
 //!
-//! A notification is a hint and never a vote. A node sends its notifications in order, over the connection that
-//! also carries its replies, so a refusal makes all earlier notifications stale. A missed notification costs a
-//! wait until the holder's keys expire.
+//! A notification only suggests when to try again, and never counts towards a grant. A node sends its notifications in
+//! order, over the connection that also carries its replies, so a refusal makes all earlier notifications of that node
+//! stale. If a notification is missed, the waiter is delayed at most until the holder's keys expire.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ impl Notifications {
         }
     }
 
-    /// Whether a quorum sends notifications. Otherwise it is pointless to wait for them.
+    /// Whether a quorum of nodes has confirmed the subscription. With fewer nodes, notifications can never add up to a
+    /// hint.
     pub(crate) fn is_live(&self) -> bool {
         self.quorum.reached_by(self.live)
     }
@@ -66,8 +67,8 @@ impl Notifications {
         self.due
     }
 
-    /// `node` has confirmed the subscription. A release may have been missed before that, so this counts as
-    /// one.
+    /// Records that `node` has confirmed the subscription. The client may have missed a release before it subscribed,
+    /// so the confirmation is treated as a release notification.
     pub(crate) fn confirmed(&mut self, node: usize) -> Option<Hint> {
         self.live.insert(node);
         self.freed(node)
@@ -78,14 +79,15 @@ impl Notifications {
         self.live.remove(node);
     }
 
-    /// An attempt begins, which consumes all earlier notifications.
+    /// Discards all earlier notifications, because a new attempt begins.
     pub(crate) fn begin(&mut self) {
         self.freed = NodeSet::EMPTY;
         self.taken.clear();
         self.due = false;
     }
 
-    /// `node` has refused, which is newer than any of its notifications so far.
+    /// Records that `node` has refused a request. The refusal is newer than any release that the node has reported, so
+    /// that release no longer counts.
     pub(crate) fn refused(&mut self, node: usize) {
         self.freed.remove(node);
     }
@@ -102,7 +104,7 @@ impl Notifications {
         Some(Hint::Freed)
     }
 
-    /// A key was set on `node` by `rival`, for `left`.
+    /// Records that `contender` has set the key on `node`, with the TTL `left`.
     pub(crate) fn taken(
         &mut self,
         node: usize,
@@ -115,7 +117,7 @@ impl Notifications {
         let theirs = self.taken.iter().filter(|&&(_, of, _)| of == contender);
         let mut lefts: SmallVec<[Duration; 5]> = theirs.map(|&(.., left)| left).collect();
         lefts.sort_unstable();
-        // The keys expire one by one, and the lock is free once a quorum of them has.
+        // The keys expire one by one, and the lock is free once a quorum of the keys has expired.
         let left = *lefts.get(self.quorum.needed().checked_sub(1)?)?;
         self.due = false;
         Some(Hint::Taken { left })

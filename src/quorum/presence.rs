@@ -1,15 +1,15 @@
 //! Where the key of a held lease is known to be, and where it may be set again (P7).
 //!
-//! If a node has acknowledged the key since it last started and has none now, the key was deleted or evicted.
-//! On a few nodes that is damage, which the next extension repairs. On so many that the others are no quorum,
-//! the lock was revoked on purpose, and the key must not be set again.
+//! If a node has acknowledged the key since it last started and no longer has it, the key was deleted or evicted. If
+//! that happens on only a few nodes, the next extension restores the key. If it happens on so many nodes that the
+//! remaining nodes are not a quorum, the lock counts as revoked on purpose, and the key must not be set again.
 //!
-//! That evidence may be spread over several extensions. So a missing key is restored only when the nodes that
-//! miss it, together with those that have not replied yet, are too few for a deletion.
+//! The evidence of a deletion may arrive over several extensions. So a missing key is restored only if a deletion is
+//! ruled out, even when every node that has not replied yet turns out to lack the key too.
 //!
-//! A key that is restored on a node that lost its data counts for an extension only if it was ours there
-//! before, without a gap. Otherwise the node may have granted it to another client before it restarted. That
-//! vote still counts in an open round, which wins as soon as one of our other keys expires.
+//! A key that is restored on a node that lost its data counts for an extension only if the key was continuously ours
+//! there until the loss. Otherwise the node may have granted the lock to another client before it restarted. That grant
+//! still counts in the other client's open round, which wins as soon as one of our other keys expires.
 
 use smallvec::SmallVec;
 
@@ -28,7 +28,8 @@ pub(crate) struct Presence {
     silent: NodeSet,
     /// The nodes that were ever sent a request, and so may have the key.
     touched: NodeSet,
-    /// For each node, until when the key is ours without a gap since that node's vote counted.
+    /// For each node, the time until which the key is known to be continuously ours, starting from a reply that the
+    /// node sent while it had a vote.
     ours_until: SmallVec<[Instant; 5]>,
 }
 
@@ -61,7 +62,7 @@ impl Presence {
         }
     }
 
-    /// `node` is asked for an extension.
+    /// Records that an extension request was sent to `node`.
     pub(crate) fn asked(&mut self, node: usize) {
         self.silent.insert(node);
         self.touched.insert(node);
@@ -77,7 +78,7 @@ impl Presence {
         self.touched
     }
 
-    /// `node` has replied, or is down and never will. A closed connection alone means neither.
+    /// Records that `node` has replied, or is down and will never reply. A closed connection alone proves neither.
     pub(crate) fn heard(&mut self, node: usize) {
         self.silent.remove(node);
     }
@@ -88,8 +89,9 @@ impl Presence {
         self.missing.remove(node);
     }
 
-    /// The key was found or restored on `node` in the turn that began at `now`, and lasts until `until`.
-    /// Returns whether it counts, which it does if the node has a vote or the key was ours there without a gap.
+    /// Records that a reply, handled at `now`, shows our key on `node`, where it lasts until `until`. Returns whether
+    /// the reply counts towards the quorum. It counts if the node has a vote, or if the key has been continuously ours
+    /// there.
     pub(crate) fn stands(
         &mut self,
         node: usize,
@@ -107,8 +109,9 @@ impl Presence {
         counts
     }
 
-    /// The key is missing on `node`. If the node has a vote, only this key was removed, and another client may
-    /// have been granted it since. If not, the node lost all its data, and no grant since then counts.
+    /// Records that the key is missing on `node`. If the node has a vote, it has kept its other data, and may have
+    /// granted the lock to another client since, so our continuous ownership ends. If the node has no vote, it lost all
+    /// its data, and no grant that it has made since then counts.
     pub(crate) fn missed(&mut self, node: usize, votes: bool) {
         if self.acknowledged.contains(node) {
             self.missing.insert(node);
@@ -135,13 +138,13 @@ impl Presence {
         self.acknowledged.contains(node) && !self.missing.contains(node)
     }
 
-    /// Whether `node` had the key once, and lacked it in its latest reply.
+    /// Whether `node` acknowledged the key earlier, but did not have it in its latest reply.
     pub(crate) fn is_missing(&self, node: usize) -> bool {
         self.missing.contains(node)
     }
 
-    /// `node` has lost its data, which voids its earlier replies. It stays true that the key was ours until
-    /// then.
+    /// Forgets the earlier replies of `node`, which has lost its data. `ours_until` is kept, because the key was still
+    /// continuously ours up to the loss.
     pub(crate) fn forget(&mut self, node: usize) {
         self.acknowledged.remove(node);
         self.missing.remove(node);

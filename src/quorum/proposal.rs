@@ -15,7 +15,7 @@ use super::Quorum;
 use super::fence::{BLOCK, LARGEST, SECOND};
 use crate::clock::Instant;
 
-/// How many registers a set of nodes has: one for each slot of a Redis Cluster.
+/// The number of fencing registers on a node: one for each slot of a Redis Cluster.
 pub(crate) const REGISTERS: usize = 16_384;
 
 /// Bounds on the offset of a node's clock: node time minus boot time, in nanoseconds.
@@ -29,7 +29,7 @@ struct Offset {
 /// The drift that is assumed while a reading ages: one part in 5,000.
 const ASSUMED_DRIFT: u64 = 5_000;
 
-/// The numbers that one client proposes.
+/// Chooses the fencing tokens that one client proposes, from its estimates of the nodes' clocks.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     offsets: Vec<Option<Offset>>,
@@ -51,7 +51,7 @@ impl Proposals {
         }
     }
 
-    /// The clock of `node` showed `time` at some moment between `sent` and `received`.
+    /// Records that the clock of `node` showed `time` at some moment between `sent` and `received`.
     pub(crate) fn read(&mut self, node: usize, time: Duration, sent: Instant, received: Instant) {
         let time = signed(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
         let mut new = Offset {
@@ -108,8 +108,8 @@ impl Proposals {
         offsets
     }
 
-    /// Whether the clocks that are still unknown could move the median by more than a proposal may be ahead.
-    /// A minority of the nodes may then be deciding it.
+    /// Whether the nodes whose clocks are still unknown could move the median by more than `max_ahead`. If so, the
+    /// current median may come from a minority of wrong clocks.
     pub(crate) fn is_disputed(&self) -> bool {
         if !self.offsets.iter().any(Option::is_none) {
             return false;
@@ -126,7 +126,8 @@ impl Proposals {
     /// The nodes' median time in microseconds, which orders the waiting clients (P32). `None` before any node has
     /// reported its time.
     pub(crate) fn node_micros(&self, at: Instant) -> Option<u64> {
-        // Twice this must be exact as a score, which a clock after the year 2112 would not be.
+        // The queue stores twice this value as a sorted-set score. The cap keeps that score exact even if a clock is
+        // past the year 2112.
         Some((self.node_nanos(at)?.max(0) as u64 / 1_000).min(LARGEST / 2 - 1))
     }
 
@@ -139,14 +140,15 @@ impl Proposals {
         }
     }
 
-    /// Whether some register is known to store at least `number`, so that storing it in another does no new
-    /// harm.
+    /// Whether some register is known to store at least `number`. If so, storing `number` in another register does not
+    /// push tokens further ahead than they already are.
     pub(crate) fn has_seen(&self, number: u64) -> bool {
         number <= self.seen
     }
 
-    /// Whether `node` may be sent `proposal`. Tokens keep growing after a loss of data only because the node's clock
-    /// has passed all earlier ones, so a proposal must not be far ahead of that clock.
+    /// Whether `proposal` may be sent to `node`. When a node loses its registers, tokens keep growing only because the
+    /// node's clock has passed all earlier tokens by the time it votes again. So a proposal must not be far ahead of
+    /// that clock.
     pub(crate) fn may_send(&self, node: usize, proposal: u64, now: Instant) -> bool {
         let limit = self.limit(node, now);
         limit.is_some_and(|limit| proposal <= limit)
@@ -176,7 +178,7 @@ impl Offset {
     }
 }
 
-/// Converts to signed nanoseconds, which reach until the year 2262.
+/// Converts to signed nanoseconds, saturating. An `i64` holds times up to the year 2262.
 fn signed(nanos: u64) -> i64 {
     i64::try_from(nanos).unwrap_or(i64::MAX)
 }
@@ -184,7 +186,7 @@ fn signed(nanos: u64) -> i64 {
 /// Converts a time since 1970 to a token value, rounded down to a whole block.
 fn number(nanos: i64) -> u64 {
     let nanos = u128::from(u64::try_from(nanos).unwrap_or(0));
-    // Below 2^63 × 2^20 ÷ 10^9, so it fits.
+    // The result is below 2^63 × 2^20 ÷ 10^9, so it fits in a `u64`.
     let number = (nanos * u128::from(SECOND) / 1_000_000_000) as u64;
     number / BLOCK * BLOCK
 }

@@ -1,11 +1,12 @@
 //! Decides which nodes have a vote: the restart guard (P10) and independence (P11).
 //!
-//! A node that restarts without its data may grant a lock that is still held. So it has no vote until every lease that
-//! it may have forgotten has ended, which is `restart_delay` after its data began. Two addresses of one server share
-//! one vote.
+//! A node that restarts without its data may grant a lock that is still held. So the node has no vote until every lease
+//! that it may have forgotten has ended, which is `restart_delay` after its current data began. Two addresses of one
+//! server share one vote.
 //!
-//! A new set of nodes has forgotten nothing, but only a client that reaches (nearly) all of them can tell.
-//! That client lists their markers in a founding record, which later clients rely on (P27).
+//! A new set of nodes has forgotten nothing and need not wait, but only a client that reaches (nearly) all nodes can
+//! tell that the set is new. That client writes a founding record, which lists each node's marker (the key that
+//! identifies the node's current data). Later clients let the listed nodes, the founders, vote at once (P27).
 //!
 //! ```text
 //!  read(node, Reading) ─┐                       ┌─► counted(now): the set with a vote
@@ -24,47 +25,48 @@ use crate::clock::Instant;
 #[cfg_attr(test, derive(Hash))]
 #[non_exhaustive]
 pub enum RestartGuard {
-    /// Not before `restart_delay` has passed, unless all nodes are new. With a single node it
-    /// has its vote at once: a server that lost its data has lost its locks, and waiting would
-    /// not bring them back.
+    /// A node votes only after `restart_delay` has passed, unless all nodes are new. If only one node is configured, it
+    /// votes at once: a server that lost its data has lost its locks, and waiting would not bring them back.
     #[default]
     Auto,
-    /// Never before `restart_delay` has passed.
+    /// A node votes only after `restart_delay` has passed, even if all nodes are new.
     Strict,
-    /// At once. A node that came back empty may then grant what it has granted before.
+    /// A node votes at once. A node that restarted without its data may then grant a lock that is still held.
     Off,
 }
 
 /// The identity that a node reports on a new connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reading {
-    /// Random for each process of a server; `None` where `INFO` is forbidden.
+    /// A random id of the server's process, or `None` if the user may not run `INFO`.
     pub(crate) run_id: Option<Arc<str>>,
-    /// When its data began, by its own clock. Another value than before means that data was lost
-    /// or exchanged meanwhile.
+    /// When the node's current data began, by the node's clock. A change of this value means that the data was lost or
+    /// replaced.
     pub(crate) since: Duration,
-    /// How long ago that was, at least.
+    /// A lower bound on the time that has passed since `since`.
     pub(crate) data_age: Duration,
-    /// How long ago the set of nodes was founded, as far as this node's data tells.
+    /// How long ago the set of nodes was first used, according to this node's data.
     pub(crate) founded: Duration,
-    /// Identifies its present data among all nodes. Empty for a store that keeps no marker.
+    /// The node's marker, which identifies its current data among all nodes. Empty for a store that keeps no marker.
     pub(crate) marker: Arc<str>,
-    /// The markers in its founding record. Empty if it has none.
+    /// The markers in the node's founding record, which lists the original members of the set. Empty if the node has no
+    /// such record.
     pub(crate) founders: Vec<Arc<str>>,
-    /// Why it may have missed a lease before `since`.
+    /// Why the node may have missed a lease before `since`.
     pub(crate) reason: Reason,
     pub(crate) first_sight: FirstSight,
     /// Whether the marker has yet to be written. The next reading may then differ although nothing was lost.
     pub(crate) is_provisional: bool,
 }
 
-/// A founding record that is to be written (P27).
+/// A founding record that the client must write. It lists the markers of the nodes that were accepted as a new set, so
+/// that later clients let those nodes vote at once (P27).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FoundingRecord {
     /// The nodes that were accepted as a new set. Each of them gets the record.
     pub(crate) nodes: NodeSet,
     pub(crate) markers: Arc<[Arc<str>]>,
-    /// Whether it lists every configured node. Only then may it replace an earlier record.
+    /// Whether the record lists every configured node. Only a complete record may replace an earlier record.
     pub(crate) complete: bool,
 }
 
@@ -73,14 +75,15 @@ pub(crate) struct FoundingRecord {
 pub(crate) enum NewSet {
     /// `restart_guard = "strict"` makes no exception for a new set.
     Strict,
-    /// Too few nodes have answered to rule out that the others remember a lease.
+    /// Too few nodes have answered. The silent nodes might still store a lease, which would show that the set is not
+    /// new.
     Unconfirmed { answered: usize, needed: usize },
 }
 
 /// Why a node waits for its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoVote {
-    /// Nothing suggests that it has lost data, but its set is not known to be new.
+    /// Nothing suggests that the node has lost data, but its set has not been accepted as new.
     NewSet(NewSet),
     MayHaveMissed(Reason),
 }
@@ -88,13 +91,14 @@ pub(crate) enum NoVote {
 /// Whether a node has a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Nothing has been read of it yet.
+    /// The client has not read the node's identity yet.
     Unread,
-    /// It has one.
+    /// The node has a vote.
     Counts,
-    /// Its data is younger than `restart_delay`, or its clock was set.
+    /// The node has no vote before `until`, because its data is younger than `restart_delay` or its clock was set
+    /// forward.
     Young { until: Instant },
-    /// It is the same server as an earlier node of the list.
+    /// The node is the same server as the node `of`, which comes earlier in the configured list.
     Twin { of: usize },
 }
 
@@ -104,22 +108,22 @@ pub(crate) enum Standing {
 struct Entry {
     run_id: Option<Arc<str>>,
     since: Duration,
-    /// When every lease that it may have forgotten has ended.
+    /// The time by which every lease that the node may have forgotten has ended.
     safe_from: Instant,
     /// Since when the node has had a vote despite `safe_from`, because it belongs to a new set.
     new_from: Option<Instant>,
     /// `restart_delay` after the set was founded, according to this node's data.
     new_until: Instant,
-    /// It was seen to restart, or to lose or exchange its data.
+    /// This client has seen the node restart, or seen its data lost or replaced.
     changed: bool,
-    /// Its data is as old as its set: it has forgotten nothing.
+    /// The node's data is as old as its set, so the node has forgotten nothing.
     whole: bool,
     reason: Reason,
     is_provisional: bool,
-    /// Whether it had no marker when this client read it, and when that was.
+    /// Set if the node had no marker when this client read it: what the client found, and when.
     unmarked: Option<(FirstSight, Instant)>,
     marker: Arc<str>,
-    /// The markers in its founding record.
+    /// The markers that the node's founding record lists as the original members of the set.
     founders: Vec<Arc<str>>,
 }
 
@@ -137,7 +141,7 @@ const SPARE: Duration = Duration::from_secs(1);
 /// `restart_delay` if that is longer.
 const FOUNDING: Duration = Duration::from_secs(2);
 
-/// The vote rules over all nodes of one client.
+/// Tracks which of a client's nodes have a vote.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Roster {
@@ -177,7 +181,8 @@ impl Roster {
         };
         let young_until = now.after(self.delay.saturating_sub(age));
         let entry = Entry {
-            // The decision for the same process and data is kept, even if the node's clock has changed.
+            // If the process and its data are unchanged, keep the earlier decision, even if the node's clock has been
+            // changed since.
             safe_from: known
                 .filter(same)
                 .map_or(young_until, |entry| entry.safe_from),
@@ -214,7 +219,8 @@ impl Roster {
         changed
     }
 
-    /// Forgets a reading that the next one need not agree with. That the node has lost data is never forgotten.
+    /// Forgets the reading of `node` if it was taken before the marker was written, because the next reading may differ
+    /// although nothing was lost. The entry is kept if the node was seen to lose data.
     pub(crate) fn forget_provisional(&mut self, node: usize, now: Instant) {
         let slot = self.entries.get_mut(node);
         if slot.is_some_and(|it| {
@@ -225,8 +231,8 @@ impl Roster {
         }
     }
 
-    /// Takes the vote from `node` for `restart_delay`. It has lost its data under a live connection, or its clock was
-    /// set forward, so it might grant a lock that is held.
+    /// Takes away the vote of `node` for `restart_delay`. The node has lost its data while connected, or its clock was
+    /// set forward, so it might grant a lock that is still held.
     pub(crate) fn suspend(&mut self, node: usize, reason: Reason, now: Instant) {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
             entry.safe_from = entry.safe_from.max(now.after(self.delay));
@@ -243,8 +249,9 @@ impl Roster {
         self.counted
     }
 
-    /// The voting nodes whose reply to a request from `asked` counts. A node is left out if its vote began long after
-    /// the request, because it may have lost its data again since it replied.
+    /// The voting nodes whose reply counts, for a request that was sent at `asked`. A node is left out if its vote
+    /// began more than `SPARE` after the request, because it may then have replied while a lease that it had forgotten
+    /// was still valid, or have lost its data again since it replied.
     pub(crate) fn counted_for(&mut self, asked: Instant, now: Instant) -> NodeSet {
         let latest = Some(asked.after(SPARE));
         let counted = self.counted(now).iter();
@@ -253,12 +260,12 @@ impl Roster {
         counted.filter(began).collect()
     }
 
-    /// When a node gains its vote by the passing of time.
+    /// The next time at which a waiting node gains its vote.
     pub(crate) fn next_change(&self) -> Instant {
         self.next_change
     }
 
-    /// Why `node` has a vote or none.
+    /// Whether `node` has a vote at `now`, and if not, why.
     pub(crate) fn standing(&self, node: usize, now: Instant) -> Standing {
         let Some(Some(entry)) = self.entries.get(node) else {
             return Standing::Unread;
@@ -287,12 +294,12 @@ impl Roster {
         )
     }
 
-    /// Whether the wait of `node` begins only when a client writes its marker.
+    /// Whether `node` still lacks its marker. Its `restart_delay` starts only when a client writes the marker.
     pub(crate) fn awaits_marker(&self, node: usize) -> bool {
         matches!(self.entries.get(node), Some(Some(entry)) if entry.is_provisional)
     }
 
-    /// Why `node` waits, if nothing suggests that it has lost data: its whole set looks new.
+    /// Why `node` has no vote although it and its whole set look new. `None` if the node may have lost data.
     fn new_set(&self, node: usize, now: Instant) -> Option<NewSet> {
         let entry = self.entries.get(node)?.as_ref()?;
         if !self.looks_new(now) || !self.may_be_founder(entry, now) {
@@ -332,7 +339,7 @@ impl Roster {
         self.entries.iter().flatten()
     }
 
-    /// The earlier node that is the same server.
+    /// The index of an earlier node in the list that is the same server as `node`, if there is one.
     fn twin(&self, node: usize, entry: &Entry) -> Option<usize> {
         let run_id = entry.run_id.as_ref()?;
         let same = |other: &Option<Entry>| {
@@ -342,8 +349,9 @@ impl Roster {
         self.entries[..node].iter().position(same)
     }
 
-    /// Takes back votes that were given to a new set, if the first answer of `node` shows that they were
-    /// given in error: either `node` is older than that set, or its record lists other data.
+    /// Withdraws votes that nodes got as members of a new set, if the first reply of `node` shows that they were not
+    /// new. That is the case if `node` is older than those nodes, or if its founding record lists other markers than
+    /// theirs.
     fn withdraw_disproved_votes(&mut self, node: usize, now: Instant) {
         let Some(late) = &self.entries[node] else {
             return;
@@ -357,10 +365,11 @@ impl Roster {
         }
     }
 
-    /// `auto`: a node that a founding record lists has lost nothing since its set was accepted as new, so
-    /// it counts however many other nodes are silent (P27).
+    /// Under `restart_guard = "auto"`, gives a vote to each node whose current marker is in a founding record. Such a
+    /// node has lost nothing since its set was accepted as new, so it votes however many other nodes are silent (P27).
     fn accept_founders(&mut self, now: Instant) {
-        // This client knew a founder with other data, so the writer of the record took a used set for new.
+        // If a record lists a node that this client has seen with different data, the record's writer mistook a used
+        // set for a new one. Then no record is trusted.
         if (self.known()).any(|entry| entry.changed && self.is_listed(entry)) {
             return;
         }
@@ -370,9 +379,9 @@ impl Roster {
         self.accept(self.select(founder), now);
     }
 
-    /// `auto`: an entirely new set votes at once, so that its first user does not wait. A set is new if all its nodes
-    /// were founded at about the same time, and this client has known none of them with other data. In a set of five or
-    /// more, one node may be missing if it has never answered.
+    /// Under `restart_guard = "auto"`, lets an entirely new set vote at once, so that its first user does not wait. A
+    /// set is new if all its nodes were first used at about the same time, and this client has seen none of them with
+    /// different data. In a set of five or more, one node may be missing if it has never answered.
     fn accept_new_set(&mut self, now: Instant) {
         if self.known().count() >= self.needed_to_found() && self.looks_new(now) {
             let founders = self.select(|entry| self.may_be_founder(entry, now));
@@ -381,8 +390,10 @@ impl Roster {
         }
     }
 
-    /// `auto`: every lease needs a marker on a quorum. If a quorum has provably never had one, no lease exists, so a
-    /// node that had no marker at the same moment has missed nothing, whatever has happened to its server.
+    /// Under `restart_guard = "auto"`, lets a set vote at once if it has provably never been used. A lease can be
+    /// granted only by a quorum of nodes that have a marker. So if a quorum has never had a marker, no lease exists.
+    /// Another node that had no marker at the same moment has then missed no lease, whatever has happened to its
+    /// server.
     fn accept_unused_set(&mut self, now: Instant) {
         let sight = |entry: &Entry| {
             let (sight, at) = entry.unmarked.filter(|_| !entry.changed)?;
@@ -412,12 +423,13 @@ impl Roster {
         self.quorum.all().iter().filter(fits).collect()
     }
 
-    /// How many nodes must have answered before a set without a record is accepted as new.
+    /// How many nodes must have answered before a set without a founding record is accepted as new.
     fn needed_to_found(&self) -> usize {
         self.quorum.nodes() - usize::from(self.quorum.nodes() >= 5)
     }
 
-    /// Whether every node that has answered is young, and none was known with other data.
+    /// Whether every node that has answered dates the set's first use to less than `restart_delay` ago, and this client
+    /// has seen none of them with different data.
     fn looks_new(&self, now: Instant) -> bool {
         (self.known()).all(|entry| now < entry.new_until && !entry.changed)
     }
@@ -431,21 +443,22 @@ impl Roster {
             && !self.is_excluded_by_record(entry)
     }
 
-    /// Whether the record of any node lists the present data of this one.
+    /// Whether the founding record of any node lists the current marker of `entry`.
     fn is_listed(&self, entry: &Entry) -> bool {
         (self.known()).any(|other| other.founders.contains(&entry.marker))
     }
 
-    /// Whether the node may be a founder that has lost its data: no record lists it, and some listed marker
-    /// belongs to none of the nodes that have answered.
+    /// Whether the node may be an original member of the set that has since lost its data. That is possible if no
+    /// founding record lists its current marker, and some listed marker belongs to none of the nodes that have
+    /// answered.
     fn is_excluded_by_record(&self, entry: &Entry) -> bool {
         let mut founders = self.known().flat_map(|other| &other.founders);
         !self.is_listed(entry)
             && founders.any(|founder| self.known().all(|other| other.marker != *founder))
     }
 
-    /// Whether `older` shows that the set was in use before the data of `entry` began. The founders of one
-    /// set do not disprove each other.
+    /// Whether the node `older` shows that the set was in use before the data of `entry` began. Always false for two
+    /// nodes that one founding record lists together.
     fn predates(&self, older: &Entry, entry: &Entry, now: Instant) -> bool {
         let latest = match older.new_until <= now {
             true => now,

@@ -6,21 +6,21 @@
 //!                                               └─────► Failed(Shortfall), then rollback_nodes() is released
 //! ```
 //!
-//! A round is decided as soon as its result is certain: at the quorum-th counted grant, or when the grants can
-//! no longer reach a quorum. If some nodes reject the client, it goes on until it is certain whether too many
-//! do. In no other case does it wait for a slow or dead node.
+//! A round is decided as soon as its result is certain: when a quorum of voting nodes has granted, or when the grants
+//! can no longer reach a quorum. If some nodes reject the client permanently, the round continues until it is clear
+//! whether so many do that a retry is pointless. In no other case does a round wait for a slow or dead node.
 
 use super::nodes::{NodeSet, Quorum};
 use super::timing::Timing;
 use crate::clock::Instant;
 
-/// What one node says in one round.
+/// One node's reply in one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Vote {
     /// The key is set, with our owner token.
     Granted,
-    /// Another owner's token is there. This is the only vote that means "held". For a ticket it means that the
-    /// key is no longer the ticket's.
+    /// The key holds another owner's token. This is the only vote that means "held". When a ticket is being attached,
+    /// it means that the key no longer holds the ticket's owner token.
     Refused,
     /// A transient failure: the node hangs, is down, is loading or restarts.
     Failed,
@@ -48,7 +48,7 @@ pub(crate) enum Verdict {
     Open,
     /// A quorum of counted nodes granted, and validity is left until `deadline`.
     Granted { deadline: Instant },
-    /// It cannot succeed any more.
+    /// The round can no longer succeed.
     Failed(Shortfall),
 }
 
@@ -95,7 +95,7 @@ impl Round {
         self.started.after(self.timing.node_timeout())
     }
 
-    /// The request was sent to `node`, which may set the key from now on, whatever it replies.
+    /// Records that the request was sent to `node`. From now on the node may have the key, whatever it replies.
     pub(crate) fn sent(&mut self, node: usize) {
         self.sent.insert(node);
     }
@@ -119,15 +119,15 @@ impl Round {
         self.vote(node, vote);
     }
 
-    /// `node` has refused, and is asked once more.
+    /// Records that the request is being repeated to `node`, which had refused it.
     pub(crate) fn ask_again(&mut self, node: usize) {
         self.refused.remove(node);
         self.asked_again.insert(node);
         self.sent.insert(node);
     }
 
-    /// The nodes that have refused, and have yet to answer a repeated request. If the round ends first, their
-    /// refusal stands: the request may have been sent just before the end.
+    /// The nodes that have refused, and have yet to answer a repeated request. If the round ends first, they count as
+    /// having refused and not as having failed, because the request may have been sent just before the end.
     pub(crate) fn retrying(&self) -> NodeSet {
         self.asked_again.minus(self.answered())
     }
@@ -188,8 +188,9 @@ impl Round {
         Verdict::Failed(self.shortfall(silent))
     }
 
-    /// Whether some nodes reject this client, and the pending ones could make them too many. A new client may
-    /// hear of a contender first, and must not mistake a rejection for contention, which is worth a retry.
+    /// Whether some nodes have rejected this client permanently, and the nodes in `waiting` could still bring the
+    /// rejections to the point where no quorum is possible. The round then stays open. Otherwise a new client that
+    /// receives a refusal first would report contention and retry, although it can never succeed.
     fn may_be_rejected(&self, waiting: NodeSet) -> bool {
         let spare = self.quorum.spare();
         let certain = self.rejected.len() > spare;

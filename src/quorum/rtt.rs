@@ -9,7 +9,8 @@ pub(crate) struct RttEstimator {
     last: Duration,
 }
 
-/// Shorter delays gain nothing, because thread scheduling alone varies by this much.
+/// The lower bound of the estimate. Shorter delays would not separate contenders, because thread scheduling alone
+/// varies by this much.
 const MIN_RTT: Duration = Duration::from_micros(200);
 
 /// Each sample contributes one part in this many to the mean.
@@ -36,8 +37,8 @@ impl RttEstimator {
         self.mean.max(MIN_RTT)
     }
 
-    /// An estimate for uses in which too low a value is worse than too high a one. The mean of a new client needs a
-    /// dozen rounds to reach a long round trip.
+    /// The larger of the mean and the latest sample, for uses in which an underestimate is worse than an overestimate.
+    /// On a slow network, the mean of a new client needs a dozen rounds to catch up.
     pub(crate) fn cautious(self) -> Duration {
         self.mean().max(self.last)
     }

@@ -7,8 +7,8 @@
 //!                └─────────────────────────────────────────────────┘
 //! ```
 //!
-//! The deadline only moves while it has not passed, and only to a later moment. An extension that
-//! fails changes nothing: the old deadline stays in force, and another one is tried until then.
+//! The deadline moves only while it has not passed, and only to a later moment. A failed extension changes nothing: the
+//! old deadline still applies, and the extension is retried until that deadline.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ use crate::clock::Instant;
 /// Limits on handing a lease over within its client before it is released on the nodes (P12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cohort {
-    /// How many times.
+    /// The most handovers of one lease.
     pub(crate) max_handoffs: u32,
-    /// How long after the grant at the latest.
+    /// The time after the grant from which the lease is no longer handed over.
     pub(crate) max_time: Duration,
 }
 
@@ -38,13 +38,13 @@ pub(crate) enum Cause {
 pub(crate) enum Step {
     /// Ask all nodes for an extension.
     Extend,
-    /// Nothing is due before this moment.
+    /// There is nothing to do before this time.
     Sleep(Instant),
-    /// Tell the holder, release everywhere.
+    /// The lease is over: notify the holder, and release the key on all nodes.
     Lost(Cause),
 }
 
-/// A lease that is held.
+/// The deadline of a held lease, and the time of its next extension.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Schedule {
@@ -56,8 +56,8 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// A lease granted by a round that began at `started`, good until `deadline`, extended after
-    /// each `extend_every` and held no longer than `max_hold`.
+    /// The schedule of a lease that a round beginning at `started` has granted until `deadline`. The lease is extended
+    /// every `extend_every`, and held for at most `max_hold`.
     pub(crate) fn granted(
         started: Instant,
         deadline: Instant,
@@ -93,13 +93,13 @@ impl Schedule {
         }
     }
 
-    /// Whether an extension is on its way.
+    /// Whether an extension is queued or in flight.
     pub(crate) fn extending(&self) -> bool {
         self.next == Instant::FAR
     }
 
-    /// What is due at `now`. The comparison with the deadline comes first, always (P5): a task
-    /// that wakes after it must not send an extension.
+    /// Returns the action to take at `now`. The deadline is always checked first, because a task that wakes after the
+    /// deadline must not send an extension (P5).
     pub(crate) fn step(&self, now: Instant) -> Step {
         if now >= self.deadline {
             let over = self.deadline >= self.hold_until;
@@ -123,9 +123,9 @@ impl Schedule {
         }
     }
 
-    /// The extension that began at `started` has succeeded at `now`: the lease is good until
-    /// `deadline`, and the next one is due `extend_every` after this one began. `false` if it came
-    /// too late, and nothing has changed.
+    /// Records that the extension that began at `started` has succeeded at `now`. The lease is then valid until
+    /// `deadline`, and the next extension is scheduled `extend_every` after `started`. Returns `false`, and keeps the
+    /// old deadline, if that deadline had already passed.
     pub(crate) fn renewed(
         &mut self,
         now: Instant,
@@ -159,7 +159,8 @@ impl Schedule {
         self.deadline = self.deadline.min(self.hold_until);
     }
 
-    /// The extension found no quorum. The next one is tried after `pause`, or manually.
+    /// Records that the extension reached no quorum. It is retried after `pause`, or only on the holder's request if
+    /// `pause` is `None`.
     pub(crate) fn unknown(&mut self, now: Instant, pause: Option<Duration>) {
         self.next = pause.map_or(self.deadline, |pause| now.after(pause));
     }
@@ -168,7 +169,7 @@ impl Schedule {
 /// The time reserved for a timer to fire and for the holder to wake up.
 const LEAD: Duration = Duration::from_millis(1);
 
-/// When the extension after the one that began at `started` is due.
+/// The time of the next extension, if the previous grant or extension began at `started`.
 fn due(started: Instant, every: Duration) -> Instant {
     started.after(every).floor(tick(every))
 }
@@ -185,7 +186,7 @@ mod tests {
     use crate::quorum::tests::{at, ms};
     use proptest::prelude::*;
 
-    /// Granted at 0, good until 900, extended every 300.
+    /// A lease that is granted at 0 ms, valid until 900 ms, and extended every 300 ms.
     fn lease(max_hold: Option<u64>) -> Schedule {
         Schedule::granted(at(0), at(901), Some(ms(300)), max_hold.map(ms))
     }

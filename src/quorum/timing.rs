@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// A billion: the unit of [`Drift::factor`], so that no floating point takes part.
+/// The denominator of [`Drift::factor`], which is stored as an integer to keep floating point out of the arithmetic.
 const BILLION: u128 = 1_000_000_000;
 
 /// How far the clocks of nodes and holder may diverge over one TTL.
@@ -26,19 +26,20 @@ pub(crate) struct Drift {
 }
 
 impl Drift {
-    /// A factor of 0.01 is 1 %. Rounded up to a billionth, against the holder.
+    /// A `factor` of 0.01 means 1 %. It is rounded up to a billionth, so rounding can only shorten a lease.
     ///
-    /// `None` unless the factor is a number in 0 ..= 1.
+    /// Returns `None` unless `factor` is a number from 0 to 1.
     pub(crate) fn new(factor: f64, margin: Duration) -> Option<Self> {
         if !(0.0..=1.0).contains(&factor) {
             return None;
         }
-        // In 0 ..= 10^9, so the cast is exact.
+        // The value is a whole number from 0 to 10^9, so the cast is exact.
         let factor = (factor * 1e9).ceil() as u32;
         Some(Drift { factor, margin })
     }
 
-    /// ⌈TTL × factor⌉ + margin, in nanoseconds; rounded up, against the holder.
+    /// The drift allowance for `ttl`: TTL × factor, rounded up to a nanosecond, plus the margin. Rounding up can only
+    /// shorten a lease.
     pub(crate) fn allowance(&self, ttl: Duration) -> Duration {
         let share = (ttl.as_nanos() * u128::from(self.factor)).div_ceil(BILLION);
         let share = u64::try_from(share).map_or(Duration::MAX, Duration::from_nanos);
@@ -49,17 +50,17 @@ impl Drift {
 /// Why the times of a lock are inconsistent. The caller knows which settings they came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimingError {
-    /// The TTL is zero, no whole number of milliseconds, or over what a node can store.
+    /// The TTL is zero, is not a whole number of milliseconds, or exceeds `Timing::LONGEST_TTL`.
     Ttl,
     /// Nothing is left of the TTL after the drift allowance.
     NoValidity { allowance: Duration },
-    /// The node timeout is zero, or not shorter than the validity of an instant grant.
+    /// The node timeout is zero, or is not shorter than the TTL minus the drift allowance.
     NodeTimeout { validity: Duration },
     /// No grant can ever have `min_validity` left.
     MinValidity { validity: Duration },
 }
 
-/// The times of one lock, checked against each other once.
+/// The TTL, drift allowance, node timeout and minimum validity of one lock, validated against each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Timing {
@@ -106,7 +107,7 @@ impl Timing {
         })
     }
 
-    /// How long the key lives on a node: what goes out as `PX`.
+    /// How long the key lives on a node. This is the `PX` argument of the request.
     pub(crate) fn ttl(&self) -> Duration {
         self.ttl
     }
@@ -126,7 +127,7 @@ impl Timing {
         self.min_validity
     }
 
-    /// The whole validity that a grant or an extension gives, if it took no time.
+    /// The TTL minus the drift allowance, which is the validity of a grant or extension that takes no time.
     pub(crate) fn whole(&self) -> Duration {
         self.ttl.saturating_sub(self.allowance)
     }
@@ -234,7 +235,8 @@ mod tests {
     }
 
     proptest! {
-        /// P4 over all sizes: never more than TTL − elapsed − allowance, no wrap, no panic.
+        /// For any inputs, the validity is at most TTL − elapsed − allowance (P4), and the arithmetic neither wraps nor
+        /// panics.
         #[test]
         fn validity_is_never_too_long(
             ttl in 1..=10u64 * 365 * 24 * 3_600_000,
@@ -248,7 +250,8 @@ mod tests {
             let ttl = Duration::from_millis(ttl);
             let drift = Drift::new(factor, Duration::from_nanos(margin)).unwrap();
             let times = Timing::new(ttl, drift, Duration::from_nanos(node), Duration::from_nanos(min));
-            // Half of all draws have no validity at all; those must be refused, not wrapped.
+            // In many draws the allowance uses up the whole TTL. `Timing::new` must refuse those draws instead of
+            // wrapping.
             let exact = ttl.as_nanos() as i128 - drift.allowance(ttl).as_nanos() as i128;
             prop_assert!(exact > 0 || times.is_err());
             if let Ok(timing) = times {
@@ -262,7 +265,7 @@ mod tests {
             }
         }
 
-        /// The allowance covers the exact share, at every TTL.
+        /// For any TTL and factor, the allowance is at least the exact product of the two, and at most the TTL.
         #[test]
         fn allowance_is_never_rounded_down(ttl in 1..=u64::MAX, factor in 0u32..=1_000_000_000) {
             let drift = Drift { factor, margin: Duration::ZERO };

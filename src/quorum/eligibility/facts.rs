@@ -1,4 +1,5 @@
-//! The inputs of the rule: what a server reports, what is stored on it, and what its witnesses say.
+//! The inputs of the rule that decides when a server may vote: what the server reports, what clients have stored on it,
+//! and what its witnesses (sentinels or cluster members) report about it.
 //!
 //! All times are milliseconds since 1970 on the server's clock. `None` means "unknown", which is never evidence.
 
@@ -12,22 +13,24 @@ pub(crate) type Millis = u64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     pub(crate) now: Millis,
-    /// Whether it says that it is a replica, in `INFO` or in `HELLO`.
+    /// Whether the server reports the replica role, in `INFO` or in `HELLO`.
     pub(crate) is_replica: bool,
-    /// `None` where `INFO` is forbidden.
+    /// `None` if the user may not run `INFO`.
     pub(crate) process: Option<Process>,
     pub(crate) stored: Stored,
 }
 
-/// What `INFO` says of the server's process.
+/// The server's process, as `INFO` describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Process {
     pub(crate) run_id: Arc<str>,
-    /// The difference of two whole seconds, so it is off by up to a second either way.
+    /// The server computes its uptime from two timestamps in whole seconds, so the value can be off by up to a second
+    /// either way.
     pub(crate) uptime_secs: Option<u64>,
     /// Changes with every promotion, and also when the replication backlog is created or freed.
     pub(crate) replication_id: Arc<str>,
-    /// Whether it has a second replication id. A promotion sets that, and a change of the backlog clears it.
+    /// Whether the server has a second replication id. A promotion sets that id, and creating or freeing the
+    /// replication backlog clears it.
     pub(crate) promoted: bool,
     pub(crate) has_replicas: bool,
     /// `None` if the server has no command statistics.
@@ -37,14 +40,14 @@ pub(crate) struct Process {
 /// What the server's statistics show of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct History {
-    /// The commands that changed its role, plus the bytes that it received from a primary. The number stands still
-    /// while the process is a primary.
+    /// The number of commands that changed the server's role, plus the bytes that it received from a primary. The sum
+    /// does not change while the process is a primary.
     pub(crate) replica_activity: u64,
-    /// It has run `FLUSHALL`, `FLUSHDB` or `SWAPDB`.
+    /// The process has run `FLUSHALL`, `FLUSHDB` or `SWAPDB`.
     pub(crate) flushed: bool,
-    /// It was assigned cluster slots that had no owner, instead of reading its slots from `nodes.conf`.
+    /// The process was assigned cluster slots that had no owner, instead of reading its slots from `nodes.conf`.
     pub(crate) slots_assigned: bool,
-    /// It has taken part in a slot migration.
+    /// The process has taken part in a slot migration.
     pub(crate) slots_moved: bool,
 }
 
@@ -56,23 +59,27 @@ pub(crate) struct Stored {
     pub(crate) epoch: Option<Epoch>,
 }
 
-/// Says since when the server knows every lease. Clients of all versions read and write it.
+/// A key on the server that records the time since which the server has not missed or forgotten any lease. Clients of
+/// all versions read and write this key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Marker {
     /// The `run_id` of the server when the marker was written. Empty if the writing client could not read it.
     pub(crate) run_id: Arc<str>,
     pub(crate) since: Millis,
-    /// When the set of nodes was founded. A node can only be a founder if this is not before `since` (P27).
+    /// When the set of nodes was first used. The node can be one of the set's original members only if its data is at
+    /// least that old, that is, if `founded` is not before `since` (P27).
     pub(crate) founded: Millis,
 }
 
-/// Says where a marker was written, on a server that another can replace. Clients with different permissions each
-/// add what they know. That costs no vote, because only the marker is compared under a live connection.
+/// A key that records where the marker was written. It is stored only on a server that another server can replace.
+/// Clients with different permissions each add the fields that they can read. Such an update does not cost the node its
+/// vote, because connected clients watch only the marker for changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
-    /// The `since` of the marker that it describes. Versions before 0.1.2 renew a marker without its origin.
+    /// The `since` of the marker that this origin describes. It can differ from the stored marker's, because versions
+    /// before 0.1.2 renew a marker without updating the origin.
     pub(crate) since: Millis,
-    /// The server's address, as its witnesses name it.
+    /// The server's address, as the sentinels or cluster members report it.
     pub(crate) address: Option<Arc<str>>,
     /// The sentinels' count of failovers.
     pub(crate) failovers: Option<u64>,
@@ -87,14 +94,15 @@ pub(crate) struct Term {
     pub(crate) replica_activity: Option<u64>,
 }
 
-/// What version 0.1.1 stores instead of an [`Origin`]. It renews the marker when it finds another value than its own.
+/// The key that version 0.1.1 stores instead of an [`Origin`]. A client of that version renews the marker if the stored
+/// epoch differs from the epoch that it computes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Epoch {
     /// From a client with `INFO`: the server had no second replication id.
     NotPromoted,
     /// From a client with `INFO`: the replication id after the promotion.
     Promoted(Arc<str>),
-    /// From a client without `INFO`: the address that the witnesses named.
+    /// From a client without `INFO`: the address that the sentinels or cluster members reported.
     Address(Arc<str>),
 }
 
@@ -104,33 +112,34 @@ pub(crate) enum Location {
     /// At a configured address, which may have led to another server a moment ago.
     #[default]
     Fixed,
-    /// A majority of the listed cluster members names this address.
+    /// A majority of the configured cluster members reports this address as the slot's primary.
     Slot(Arc<str>),
-    /// A majority of the listed sentinels names this address.
+    /// A majority of the configured sentinels reports this address as the service's primary.
     Service(Arc<str>, SentinelReports),
 }
 
-/// What the sentinels that name a server have on record about it. They may refuse to say.
+/// Details about a primary, from the sentinels that report it as the primary. A field is unknown if the sentinels
+/// refuse the query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SentinelReports {
-    /// For how long a majority has named it as a primary without a break, at least.
+    /// A lower bound on how long a majority of the sentinels has continuously reported this server as the primary.
     pub(crate) majority_tenure: Option<Duration>,
-    /// The longest such time of any sentinel.
+    /// The longest time for which any one sentinel has continuously reported this server as the primary.
     pub(crate) longest_tenure: Duration,
     /// The highest `config-epoch`, which is zero until the first failover and grows with each.
     pub(crate) failovers: Option<u64>,
-    /// The process that they last saw at the address, if they agree. It can be ten seconds out of date.
+    /// The `run_id` that the sentinels last saw at the address, if they agree. It can be ten seconds out of date.
     pub(crate) run_id: Option<Arc<str>>,
 }
 
 impl Process {
-    /// The second in which the process started, as its first and its last moment.
+    /// The earliest and the latest time at which the process can have started. The two are one second apart.
     pub(super) fn started(&self, now: Millis) -> Option<(Millis, Millis)> {
         let first = (now / 1000).saturating_sub(self.uptime_secs?) * 1000;
         Some((first, first.saturating_add(1000)))
     }
 
-    /// Whether it is known to have been a primary from its start.
+    /// Whether the process is known to have been a primary since it started.
     pub(super) fn was_never_a_replica(&self) -> bool {
         !self.promoted && self.history.is_some_and(|it| it.replica_activity == 0)
     }
@@ -152,7 +161,7 @@ impl Process {
 }
 
 impl Facts {
-    /// Whether the server has replicas or was one, so that another server may take its place.
+    /// Whether the server has replicas or was promoted from a replica. In both cases another server may take its place.
     pub(crate) fn is_replicated(&self) -> bool {
         (self.process.as_ref()).is_some_and(|it| it.promoted || it.has_replicas)
     }

@@ -1,8 +1,9 @@
 //! When a server may vote (P10).
 //!
-//! The rule answers one question: when could a lease that this server does not know have been granted under this
-//! node's name, at the latest? The answer is the `since` of the server's marker, and the server votes
-//! `restart_delay` after it. Without evidence the answer is "now".
+//! A server may have missed or forgotten a lease that was granted for its node, through a restart or a failover. The
+//! rule computes the latest time at which such a lease can have been granted. That time is stored on the server, as the
+//! `since` of a key called the marker, and the server gets its vote `restart_delay` later. Without evidence for an
+//! earlier time, the answer is "now".
 //!
 //! ```text
 //!   observe.lua ─► Facts ─┐               ┌─► the marker and a Reason ─► Roster: counts the delay
@@ -16,8 +17,9 @@
 //! | uptime | [`Case::dated_by_uptime`] | when the server started |
 //! | first use | [`Case::is_first_use`] | no lease exists, if the other nodes are new too (P27) |
 //!
-//! A new marker costs the node its vote on every connected client. So a marker that is continuous is never
-//! rewritten, whatever a client's version or permissions.
+//! When the marker changes, every connected client takes the node's vote away. So a marker is never rewritten while it
+//! is continuous (written on this server, which has been the primary ever since), whatever a client's version or
+//! permissions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,20 +33,20 @@ mod facts;
 /// Why a server may have missed a lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Reason {
-    /// It had no marker, or lost it.
+    /// The server had no marker key: it is new, or has lost its data.
     #[default]
     NoData,
-    /// This client has known it with other data.
+    /// This client has seen the server before, with different data.
     LostData,
-    /// It had no marker, although its process has been running for a long time.
+    /// The server had no marker key, although its process has been running for a long time.
     Emptied,
-    /// It had no marker, and may have been a replica that missed the marker together with the locks.
+    /// The server had no marker key, and may be a promoted replica that received neither the marker nor the locks.
     PromotedWithoutData,
-    /// Its marker was from another process.
+    /// The server's marker key was written under another process.
     Restarted,
-    /// It has taken over from another server.
+    /// The server has taken over as the primary from another server.
     NewPrimary,
-    /// Its clock was set forward, so keys expired early.
+    /// The server's clock was set forward, so keys expired early.
     ClockSet,
 }
 
@@ -68,36 +70,37 @@ impl Reason {
     }
 }
 
-/// What a client found on a server before it wrote anything.
+/// Whether a server had a marker key when the client first read it, before the client wrote anything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum FirstSight {
     #[default]
     Marked,
     /// The server had no marker, which it may have lost.
     Unmarked,
-    /// The server had no marker, and the evidence of first use shows that it never had one.
+    /// The server had no marker, and its history shows that it never had one.
     Unused,
 }
 
-/// The rule's result for a server.
+/// Whether a server can have a vote, and from when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Eligibility {
-    /// It has no vote for as long as it is a replica, whether or not it accepts writes.
+    /// The server has no vote for as long as it is a replica, whether or not it accepts writes.
     Replica,
     Primary(Decision),
 }
 
-/// The rule's result for a primary.
+/// The keys that a primary must store, which determine when it gets its vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Decision {
     /// The marker that the server has, or must be given before it grants a lock.
     pub(crate) marker: Marker,
     pub(crate) origin: Option<Origin>,
     pub(crate) epoch: Option<Epoch>,
-    /// Whether the marker calls the server new, although that has not been shown. It then waits like any other.
+    /// Whether the marker claims that the server is new, although no evidence supports the claim. The server then waits
+    /// for its vote like a server that lost its data.
     pub(crate) is_falsely_new: bool,
     pub(crate) first_sight: FirstSight,
-    /// Why it waits, while `marker.since` is recent.
+    /// The reason to report while the server waits for its vote, which it does while `marker.since` is recent.
     pub(crate) reason: Reason,
 }
 
@@ -107,14 +110,15 @@ impl Decision {
         stored.marker.as_ref() == Some(&self.marker)
     }
 
-    /// Whether there is nothing to write.
+    /// Whether the server already stores the marker, the origin and the epoch, so that nothing needs to be written.
     pub(crate) fn is_stored(&self, stored: &Stored) -> bool {
         self.marker_is_stored(stored) && self.origin == stored.origin && self.epoch == stored.epoch
     }
 }
 
-/// Decides since when a server knows every lease. With `expects_marker` a missing marker is always a loss that has
-/// happened just now: the client has seen one on this node before, or `restart_guard` is `strict`.
+/// Decides the time since which a server has not missed any lease. If `expects_marker` is set, a missing marker always
+/// counts as a data loss that has just happened. The caller sets it if the client has seen a marker on this node
+/// before, or if `restart_guard` is `strict`.
 pub(crate) fn decide(facts: &Facts, location: &Location, expects_marker: bool) -> Eligibility {
     if facts.is_replica {
         return Eligibility::Replica;
@@ -140,11 +144,12 @@ pub(crate) fn decide(facts: &Facts, location: &Location, expects_marker: bool) -
     })
 }
 
-/// A server may start this much later than its sentinels, and still count as part of the same new set-up. One of
-/// the two seconds is the rounding of the uptime.
+/// A server may start this much later than its sentinels, and still count as part of the same new deployment. One of
+/// the two seconds allows for the rounding of the uptime.
 const STARTED_TOGETHER: Duration = Duration::from_secs(2);
 
-/// A marker that is written within this time of the server's start is put down to that start, in messages.
+/// If a marker was first written within this time of the server's start, messages name that start as the reason why the
+/// server had no marker.
 const RECENT_START: Millis = 60_000;
 
 struct Case<'a> {
@@ -163,7 +168,8 @@ impl Case<'_> {
             Some(process) => {
                 self.is_same_process(marker, process) && self.is_same_term(marker, process)
             }
-            // Without `INFO` only the witnesses tell servers apart. At a fixed address nothing does.
+            // Without `INFO`, only the reports of sentinels or cluster members can tell two servers apart. A fixed
+            // address has no such reports, so its marker is trusted.
             None if *self.location == Location::Fixed => true,
             None => self.is_same_place(marker) || self.is_signed_as_sentinels_say(marker),
         }
@@ -173,8 +179,8 @@ impl Case<'_> {
         if let Some(term) = self.term_of(marker) {
             return term.run_id == process.run_id;
         }
-        // A client without `INFO` cannot name the process. Its marker is this process's if it was written at this
-        // address while the process ran.
+        // A client without `INFO` cannot record the `run_id`. A marker from such a client belongs to this process if it
+        // was written at this address while the process was running.
         let was_running = (process.started(self.facts.now)).is_some_and(|it| it.0 <= marker.since);
         let was_here = match self.location {
             Location::Fixed => marker.run_id.is_empty(),
@@ -183,11 +189,13 @@ impl Case<'_> {
         marker.run_id == process.run_id || was_running && was_here
     }
 
-    /// Whether the process has not been promoted since. A demoted primary gets its own marker back by replication.
+    /// Whether the process has not been promoted since the marker was written. The `run_id` does not show this: a
+    /// primary that is demoted and promoted again gets its own marker back by replication.
     fn is_same_term(&self, marker: &Marker, process: &Process) -> bool {
         if let Some(term) = self.term_of(marker) {
-            // A change of the backlog gives a new id and clears the second one, which could hide a promotion. The
-            // statistics would still show that.
+            // Creating or freeing the replication backlog also changes the replication id, and it clears the second id,
+            // which could hide a promotion. A promotion would still show in the statistics, so a new id is harmless if
+            // the replica activity is unchanged.
             let activity = process.history.map(|it| it.replica_activity);
             let only_backlog = !process.promoted && activity == term.replica_activity;
             return term.replication_id == process.replication_id || only_backlog;
@@ -201,13 +209,14 @@ impl Case<'_> {
         }
     }
 
-    /// Whether the marker was written at the address that the witnesses name, with no failover since.
+    /// Whether the marker was written at the address that the sentinels or cluster members now report, with no failover
+    /// since.
     fn is_same_place(&self, marker: &Marker) -> bool {
         let address = self.location.address();
         match (self.origin_of(marker), &self.facts.stored.epoch) {
             (None, Some(Epoch::Address(recorded))) => Some(recorded) == address,
-            // A client of version 0.1.1 may have renewed the marker since. What the origin says of the address
-            // still holds.
+            // The origin is used even if it describes an earlier marker. A client of version 0.1.1 may have renewed the
+            // marker without updating the origin, and the address in the origin is then still valid.
             _ => {
                 let origin = self.facts.stored.origin.as_ref();
                 let recorded = origin.and_then(|it| it.address.as_ref());
@@ -222,7 +231,8 @@ impl Case<'_> {
         (recorded.zip(self.location.failovers())).is_some_and(|(then, now)| now > then)
     }
 
-    /// Whether a client of version 0.1.1 with `INFO` wrote the marker, under the process that the sentinels know.
+    /// Whether the marker has no origin and carries the `run_id` that the sentinels report. A client of version 0.1.1
+    /// with `INFO` writes such markers.
     fn is_signed_as_sentinels_say(&self, marker: &Marker) -> bool {
         self.origin_of(marker).is_none() && self.sentinels_run_id() == Some(&marker.run_id)
     }
@@ -240,12 +250,14 @@ impl Case<'_> {
     }
 }
 
-/// Dating the event that broke the continuity.
+/// Dating: estimates when the server last may have missed a lease, if its marker is missing or not continuous.
 impl Case<'_> {
-    /// Replaces a marker that another process, or another term of this one, has left.
+    /// Returns the replacement for a marker that was written under another process, or before this process was last
+    /// promoted.
     fn renewed(&self, old: &Marker) -> Marker {
         let now = self.facts.now;
-        // A primary that was demoted and promoted by hand has lost data at a time that no witness knows.
+        // If the marker is this process's own and the sentinels have counted no failover, the server was demoted and
+        // promoted by hand. No sentinel or cluster member knows when that happened, so the loss is dated now.
         let is_own = (self.facts.process.as_ref()).is_some_and(|it| self.is_same_process(old, it));
         let dated = match is_own && !self.has_failed_over() {
             true => None,
@@ -254,7 +266,8 @@ impl Case<'_> {
                 self.dated_by_uptime().filter(|_| restarted_in_place)
             }),
         };
-        // Every client must see a change, and the server must not pass for a founder of its set.
+        // The new `since` must be later than the old `since`, so that every client sees a change. It must also be later
+        // than `founded`, so that the server is not taken for an original member of its set.
         let after_old = old.since.max(old.founded).saturating_add(2);
         let latest_founding = match self.location {
             Location::Fixed => now,
@@ -267,10 +280,12 @@ impl Case<'_> {
         }
     }
 
-    /// The marker of a server that has none: it is new, or has lost its data, or never received any.
+    /// Returns the marker for a server that has none. Such a server is new, has lost its data, or never received any
+    /// data from its primary.
     fn first_marker(&self, expects_marker: bool) -> Marker {
         let now = self.facts.now;
-        // A flush leaves no trace but in the statistics, and those do not say when it happened.
+        // A flush shows only in the command statistics, which do not say when it happened. So the loss can be dated
+        // only if the statistics rule out a flush.
         let history = self.facts.process.as_ref().and_then(|it| it.history);
         let is_datable = !expects_marker && history.is_some_and(|it| !it.flushed);
         let dated = self.dated_by_sentinels().or_else(|| {
@@ -279,7 +294,8 @@ impl Case<'_> {
         });
         let since = dated.filter(|_| is_datable).map_or(now, |it| it.min(now));
         let (since, founded) = match self.location {
-            // Nothing at a fixed address tells a first start from a restart, so there the other nodes decide (P27).
+            // At a fixed address, a first start looks the same as a restart without data. The roster decides between
+            // the two by comparing this marker with those of the other nodes (P27).
             Location::Fixed => (now, now),
             _ if is_datable && self.is_first_use() => (since.min(now.saturating_sub(1)), now),
             _ => (since, since.saturating_sub(1)),
@@ -291,8 +307,9 @@ impl Case<'_> {
         }
     }
 
-    /// Tenure: any other majority shares a sentinel with the one that names this server, so no other server has
-    /// granted a lease since. This server may have granted some before its last start.
+    /// Dates the marker by how long a majority of the sentinels has reported this server as the primary. Any two
+    /// majorities share a sentinel, so no other server has granted a lease in that time. This server itself may have
+    /// granted leases before its last start and forgotten them, so the result is never before that start.
     fn dated_by_sentinels(&self) -> Option<Millis> {
         let tenure = self.location.sentinels()?.majority_tenure?;
         let named = (self.facts.now).saturating_sub(tenure.as_millis() as Millis);
@@ -302,21 +319,24 @@ impl Case<'_> {
         }
     }
 
-    /// Uptime: witnesses name another server only after a promotion or a slot migration. So a process that was
-    /// never a replica has held its place since it started, if the caller can rule out a migration.
+    /// Dates the marker by the start of the process. Sentinels and cluster members switch to another server only after
+    /// a promotion or a slot migration. So a process that was never a replica has been the primary since it started.
+    /// The caller must rule out a slot migration.
     fn dated_by_uptime(&self) -> Option<Millis> {
         let process = self.facts.process.as_ref()?;
         let started = process.started(self.facts.now)?.1;
         (*self.location != Location::Fixed && process.was_never_a_replica()).then_some(started)
     }
 
-    /// Version 0.1.1 takes every server without a marker for new, unless it was promoted. Behind witnesses, only its
-    /// markers have `since` equal to `founded`.
+    /// Whether the marker claims without evidence that the server is new. Version 0.1.1 treats every server without a
+    /// marker as new, unless the server was promoted. With Sentinel or Cluster, only that version writes a marker whose
+    /// `since` equals `founded`, so such a marker is checked against the evidence of first use.
     fn is_falsely_new(&self, marker: &Marker) -> bool {
         *self.location != Location::Fixed && marker.since == marker.founded && !self.is_first_use()
     }
 
-    /// First use: the witnesses have never named another process than this one, and it has discarded no data.
+    /// Whether the server is provably in use for the first time: the sentinels or cluster members have never reported
+    /// any other process as the primary, and this process has discarded no data.
     fn is_first_use(&self) -> bool {
         let is_untouched =
             |it: &&Process| it.was_never_a_replica() && it.history.is_some_and(|it| !it.flushed);
@@ -343,14 +363,15 @@ impl Case<'_> {
 
 /// The keys that are stored beside the marker, and the reason that is reported.
 impl Case<'_> {
-    /// The process to name in a new marker. Older clients with `INFO` renew a marker that does not name theirs, so
-    /// a client without `INFO` takes the sentinels' word.
+    /// The `run_id` to store in a new marker. Older clients with `INFO` renew a marker whose `run_id` is not the
+    /// server's. To avoid that renewal, a client without `INFO` stores the `run_id` that the sentinels report.
     fn signature(&self) -> Option<Arc<str>> {
         let own = self.facts.process.as_ref().map(|it| &it.run_id);
         own.or_else(|| self.sentinels_run_id()).cloned()
     }
 
-    /// Adds what this client knows to the origin. A server that nothing can replace needs none.
+    /// Returns the origin to store, with the fields that this client can read added to it. A server at a fixed address
+    /// without replication needs no origin, because no other server can replace it.
     fn origin(&self, marker: &Marker, is_kept: bool) -> Option<Origin> {
         let stored = &self.facts.stored.origin;
         if *self.location == Location::Fixed && !self.facts.is_replicated() && stored.is_none() {
@@ -366,8 +387,8 @@ impl Case<'_> {
         })
     }
 
-    /// Keeps the epoch such that the clients which wrote it see no reason to renew the marker. They fill in a
-    /// missing epoch without doing so.
+    /// Returns the epoch to store, chosen so that clients of version 0.1.1 accept the marker and do not renew it.
+    /// `None` is also safe, because those clients fill in a missing epoch without renewing the marker.
     fn epoch(&self, is_kept: bool) -> Option<Epoch> {
         let stored = self.facts.stored.epoch.as_ref()?;
         match (stored, &self.facts.process) {
@@ -379,7 +400,8 @@ impl Case<'_> {
         }
     }
 
-    /// Derives the reason from the marker, so that later clients give the same one as the client that wrote it.
+    /// Derives the reason for the wait from the marker, so that later clients report the same reason as the client that
+    /// wrote the marker.
     fn reason(&self, marker: &Marker) -> Reason {
         let process = self.facts.process.as_ref();
         let may_have_taken_over = match process {

@@ -11,9 +11,8 @@ use super::BLOCK;
 /// from writing then. The resource can: it keeps the highest token that it has seen, and refuses writes with a
 /// smaller one.
 ///
-/// Of two holders of one resource, the later one has the larger token. Only shared holders may
-/// have the same one. Tokens have gaps, and those of two resources say nothing about each other. An
-/// extension keeps the token.
+/// Of two holders of one resource, the later holder has the larger token. Only shared holders may have equal tokens.
+/// Tokens are not consecutive, and tokens of different resources are not comparable. An extension keeps the token.
 ///
 /// ```
 /// use quorumlock::FencingToken;
@@ -30,12 +29,11 @@ use super::BLOCK;
 pub struct FencingToken(u64);
 
 impl FencingToken {
-    /// No token: what a guard has under `fencing = false`. As a number it is zero, which is
-    /// smaller than every token that is ever granted, so a resource that has seen a real token
-    /// refuses it.
+    /// The token of a guard that was acquired with `fencing = false`. Its number is zero, which is smaller than every
+    /// granted token, so a resource that has seen a real token refuses it.
     pub const NONE: FencingToken = FencingToken(0);
 
-    /// The token with this number: for one that was stored or sent somewhere.
+    /// Rebuilds a token from its number, for example after the number was stored or sent to another process.
     #[must_use]
     pub const fn from_u64(number: u64) -> Self {
         FencingToken(number)
@@ -53,10 +51,10 @@ impl FencingToken {
         self.0 == 0
     }
 
-    /// Whether it belongs to a shared holder: see
-    /// [`Lock::shared`](crate::Lock::shared). Those tokens are the multiples of 128.
+    /// Whether this token belongs to a shared holder: see [`Lock::shared`](crate::Lock::shared). Shared tokens are the
+    /// multiples of 128.
     ///
-    /// Shared holders have no order among themselves, so a resource treats them in another way: see
+    /// Shared holders have no order among themselves, so a resource checks their tokens by a different rule: see
     /// [`fence`](crate::fence).
     ///
     /// ```
@@ -81,7 +79,7 @@ impl From<FencingToken> for u64 {
     }
 }
 
-/// For a `bigint` column. Every token that was granted fits, since those are below 2⁵³.
+/// Converts a token for a `bigint` column. Every granted token fits, because granted tokens are below 2⁵³.
 ///
 /// ```
 /// use quorumlock::FencingToken;
@@ -100,7 +98,7 @@ impl TryFrom<FencingToken> for i64 {
     }
 }
 
-/// From a `bigint` column. A negative number is an error.
+/// Converts the value of a `bigint` column to a token. A negative number is an error.
 impl TryFrom<i64> for FencingToken {
     type Error = TryFromIntError;
 

@@ -46,7 +46,7 @@ fn case(number: usize) -> Vec<Part> {
 }
 
 /// Tries all 3,125 combinations of five nodes' behaviour, with the votes arriving in node order. The verdict must match
-/// a count with full knowledge, and must fall at the first vote that makes it certain.
+/// a count of all five votes, and must be reached at the first vote that makes it certain.
 #[test]
 fn five_node_verdicts_are_correct_and_early() {
     for number in 0..5usize.pow(5) {
@@ -200,7 +200,8 @@ fn three_rejections_of_five_fail_as_rejected() {
     assert_eq!(round.verdict(at(101), all), rejected);
 }
 
-/// The order of the replies must not hide that three nodes reject the client.
+/// One node refuses and two nodes reject the client permanently. The round must stay open, so that a third rejection
+/// gives `Rejected` instead of `Contended`.
 #[test]
 fn refusal_does_not_hide_three_rejections() {
     let (mut round, all) = round(5);

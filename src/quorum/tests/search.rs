@@ -1,7 +1,7 @@
 //! A breadth-first search over all states ("worlds") of a model, so that a counterexample is a shortest one.
 //!
-//! This replaces an off-the-shelf model checker for two reasons. A visited world is kept as an eight-byte hash,
-//! so tens of millions fit into memory. And it adds no dependencies to the tests.
+//! The tests use this instead of an off-the-shelf model checker for two reasons. It keeps each visited world as an
+//! eight-byte hash, so tens of millions fit into memory. And it adds no dependencies.
 
 use std::collections::{HashSet, VecDeque};
 use std::fmt;
@@ -34,7 +34,7 @@ pub(crate) use support::full;
 /// The result of a search.
 pub(crate) struct Found<S> {
     pub(crate) states: usize,
-    /// Whether every world was looked at.
+    /// Whether the search visited every reachable state.
     pub(crate) complete: bool,
     /// The violated invariant, and the steps that lead to it.
     pub(crate) fault: Option<(String, Vec<S>)>,
@@ -139,7 +139,8 @@ impl<T> Hash for Part<T> {
     }
 }
 
-/// A hash by folded multiplication: the standard one takes most of the time in a debug build.
+/// A fast hasher that uses folded multiplication. The standard hasher would take most of the search time in a debug
+/// build.
 #[derive(Default)]
 struct Mix(u64);
 
@@ -186,7 +187,7 @@ impl Hasher for Mix {
     }
 }
 
-/// The keys of the set are hashes already.
+/// An identity hasher, for a set whose keys are already hashes.
 #[derive(Default)]
 struct Ready(u64);
 

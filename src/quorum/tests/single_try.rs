@@ -14,18 +14,19 @@ const NOW: Instant = Instant::from_nanos(0);
 struct Scenario {
     clients: u8,
     nodes: usize,
-    /// Whether tries persist by rank (P34). Otherwise they only follow the rule for waiting callers.
+    /// Whether a try keeps retrying while it outranks all its rivals (P34). Otherwise only the contender with the most
+    /// nodes retries, as for callers that wait.
     by_rank: bool,
 }
 
-/// What is in flight between a client and a node.
+/// The message in flight between a client and a node.
 #[derive(Clone, Copy, Hash, PartialEq)]
 enum Exchange {
     Idle,
     Request,
     Granted,
     Refused(u8),
-    /// A rollback, which may follow a request that has yet to run.
+    /// A rollback. With `behind_request`, the node has yet to execute the request that the rollback undoes.
     Rollback {
         behind_request: bool,
     },
@@ -83,7 +84,7 @@ impl World {
             Verdict::Open => {}
             Verdict::Granted { .. } => *state = Try::Won,
             Verdict::Failed(_) if contest.persists(round.granted(), *retries, scenario.by_rank) => {
-                // The count stops where it no longer matters, which keeps the search finite.
+                // Cap the count at `MAX_RETRIES` to keep the number of states finite.
                 *retries = MAX_RETRIES.min(*retries + 1);
                 for node in round.refused().iter() {
                     round.ask_again(node);
@@ -127,7 +128,7 @@ impl search::World for World {
     fn steps(&self, scenario: &Scenario) -> Vec<Step> {
         let of = |client| (0..scenario.nodes).map(move |node| Step { client, node });
         let is_busy = |it: &Step| self.links[usize::from(it.client)][it.node] != Exchange::Idle;
-        // After a win, the quorum's keys stay, and nothing more can go wrong.
+        // Once a try has won, it keeps its keys, so the tries can no longer all fail.
         match self.tries.iter().any(|it| matches!(it, Try::Won)) {
             true => Vec::new(),
             false => (0..scenario.clients).flat_map(of).filter(is_busy).collect(),

@@ -1,4 +1,5 @@
-//! Tests of how early the rule lets a server vote. `model` checks that it is never too early.
+//! Tests that the eligibility rule lets a server vote as early as the evidence allows. `model` checks that it never
+//! lets a server vote too early.
 
 use super::*;
 
@@ -56,7 +57,8 @@ fn decision(facts: &Facts, location: &Location) -> Decision {
     }
 }
 
-/// How many seconds of the wait are over, and whether the server may pass for new.
+/// Returns how many seconds of the restart delay already count as elapsed, and whether the server may be treated as
+/// new.
 fn credit(facts: &Facts, location: &Location) -> (u64, bool) {
     let marker = decision(facts, location).marker;
     ((NOW - marker.since) / 1000, marker.since <= marker.founded)

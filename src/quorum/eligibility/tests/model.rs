@@ -2,11 +2,12 @@
 //! the end of the backlog, and clients of both versions, with and without `INFO`.
 //!
 //! Each client is a process that has just started, which is the worst case, since it remembers no earlier marker. The
-//! node is the only one, so no other vote hides a mistake. Witnesses switch at once here;
-//! `connection/tests/failover_model.rs` has the time in which they disagree.
+//! node is the only one, so no other node's vote can hide a mistake. Sentinels and cluster members switch to a new
+//! primary instantly here. `connection/tests/failover_model.rs` covers the period in which they disagree.
 //!
-//! Two things must hold. No server grants the lock while a lease that it does not know is valid. And no marker is
-//! replaced unless something has happened to its server, since that would stop locks for nothing.
+//! The search checks two invariants. No server grants the lock while a lease that it has missed is still valid. And a
+//! marker is replaced only after an event on its server, because a needless replacement takes away the node's vote and
+//! blocks locks.
 
 use std::sync::Arc;
 
@@ -27,29 +28,30 @@ const OLD: u8 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Right,
-    /// Continuity: a marker counts whichever process wrote it.
+    /// Wrongly trusts a marker that another process wrote.
     AnyProcess,
-    /// Continuity: the same `run_id` means the same data.
+    /// Wrongly assumes that the same `run_id` means the same data.
     RunIdAlone,
-    /// Continuity: a new replication id without a second one is always the end of a backlog.
+    /// Wrongly assumes that a new replication id without a second id always comes from a freed backlog, and never hides
+    /// a promotion.
     BacklogHidesNothing,
-    /// Continuity: a new replication id is always a promotion.
+    /// Wrongly treats every new replication id as a promotion.
     BacklogIsPromotion,
-    /// Continuity: without `INFO`, the same address means the same data.
+    /// Wrongly assumes, without `INFO`, that the same address means the same data.
     AddressAlone,
-    /// Tenure: it counts however young the process is.
+    /// Wrongly dates the marker from when the sentinels first reported the server, even if the process started later.
     TenureWithoutUptime,
-    /// Tenure: it also dates a promotion that the sentinels have not made.
+    /// Wrongly dates the marker from when the sentinels first reported the server, even after a later manual promotion.
     TenureAfterManualPromotion,
-    /// Uptime: it counts although the process was a replica.
+    /// Wrongly dates the marker from the start of the process, although the process was a replica.
     UptimeOfPromoted,
-    /// Tenure and uptime: they date a missing marker although the server was flushed.
+    /// Wrongly dates a missing marker in the past, although the server was flushed.
     FlushIgnored,
-    /// First use: every server that was never a replica is new.
+    /// Wrongly treats every server that was never a replica as new.
     NeverPromotedIsNew,
-    /// First use: a server that started with its sentinels' tenure is new, although they have failed over.
+    /// Wrongly treats a server as new if it is as old as the sentinels' report of it, although they have failed over.
     FailoversIgnored,
-    /// First use: a server is new if a client of version 0.1.1 has said so.
+    /// Wrongly treats a server as new because a client of version 0.1.1 has marked it as new.
     ReleasedFounderTrusted,
     /// A replica that accepts writes may vote.
     RoleIgnored,
@@ -67,11 +69,12 @@ enum Setup {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Client {
-    /// Its user may run `INFO`.
+    /// A client of this version whose user may run `INFO`.
     Full,
-    /// Its user may not.
+    /// A client of this version whose user may not run `INFO`.
     Restricted,
-    /// Version 0.1.1. It only connects here, since its own grants are not safe under these events.
+    /// A client of version 0.1.1. It connects but never acquires in this model, because its own grants are not safe
+    /// under the modelled events.
     ReleasedFull,
     ReleasedRestricted,
 }
@@ -96,9 +99,10 @@ impl Scenario {
         self.has(Client::ReleasedFull) || self.has(Client::ReleasedRestricted)
     }
 
-    /// How many markers may be written for each event. One is enough, unless its writer cannot store the evidence that
-    /// the next client needs. That happens if the writer lacks `INFO`, and either there are no witnesses or one of the
-    /// two clients has version 0.1.1. Clients never keep replacing each other's markers.
+    /// How many markers may be written after each event. The limit is one, or two if the first writer cannot store the
+    /// evidence that the next client needs. That happens if the writer lacks `INFO`, and either the address is fixed or
+    /// one of the two clients has version 0.1.1. The limit ensures that clients never keep replacing each other's
+    /// markers.
     fn markers_per_event(&self, events: u8) -> u8 {
         let has = |client| self.has(client);
         let is_mixed = (has(Client::Full) || has(Client::ReleasedFull))
@@ -132,10 +136,11 @@ struct Server {
 #[derive(Clone, Hash)]
 struct World {
     now: u8,
-    /// The server that the node's name leads to, and the other one.
+    /// The server that currently acts as the node's primary. `other` is the server that a failover would promote.
     named: Server,
     other: Server,
-    /// Which of the two addresses is named, since when, and after how many failovers.
+    /// Which of the two addresses is the primary's. The next fields give the tick of the last failover, and the number
+    /// of failovers.
     address: bool,
     named_since: u8,
     failovers: u8,
@@ -144,7 +149,7 @@ struct World {
     /// The end of the last lease.
     lease: u8,
     events: u8,
-    /// How many markers were written since the named server last changed or lost data.
+    /// How many markers were written since the primary last changed or lost data.
     markers: u8,
 }
 
@@ -166,7 +171,7 @@ enum Step {
     Failover(Kept),
     /// The primary is made a replica by hand, and goes on accepting writes.
     Demote(Kept),
-    /// It is promoted again, and the witnesses have noticed nothing.
+    /// The demoted server is promoted again, without the sentinels or cluster members noticing.
     Promote,
     Flush,
     FreeBacklog,
@@ -177,7 +182,8 @@ fn millis(tick: u8) -> Millis {
 }
 
 impl World {
-    /// The server's time, which is well into the tick in which its last event happened.
+    /// The server's time: two seconds into the current tick, plus 100 ms per event so that each event has its own
+    /// timestamp.
     fn time(&self) -> Millis {
         millis(self.now) + 2000 + Millis::from(self.events) * 100
     }
@@ -239,7 +245,7 @@ impl World {
         Ok(is_founder || self.now >= (marker.since / TICK) as u8 + DELAY)
     }
 
-    /// What `introduce.lua` of version 0.1.1 does to the marker and the epoch.
+    /// A client of version 0.1.1 connects, and updates the marker and the epoch as its `introduce.lua` does.
     fn connect_released(&mut self, has_info: bool, scenario: &Scenario) -> Result<(), String> {
         let (facts, location) = (self.facts(has_info), self.location(scenario.setup));
         let mut stored = facts.stored.clone();
@@ -290,7 +296,8 @@ impl World {
 
     fn event(&mut self, step: Step, scenario: &Scenario) {
         self.events += 1;
-        // Version 0.1.1 takes the end of the backlog for a promotion, and stores too little to tell the difference.
+        // Version 0.1.1 mistakes a freed backlog for a promotion, and stores too little for other clients to tell the
+        // two apart. So with such a client, that event also permits a new marker.
         if !matches!(step, Step::FreeBacklog) || scenario.has(Client::ReleasedFull) {
             self.markers = 0;
         }
@@ -306,7 +313,7 @@ impl World {
             }
             Step::Failover(kept) => {
                 self.other.data = self.data(kept);
-                // A replica counts the commands that it receives, too.
+                // A flush is replicated, so it also shows in the replica's command statistics.
                 self.other.history.flushed |= self.named.history.flushed;
                 std::mem::swap(&mut self.named, &mut self.other);
                 self.other.data = Data::default();
@@ -327,7 +334,7 @@ impl World {
     }
 }
 
-/// Changes the facts so that the shipped rule behaves as the wrong one.
+/// Falsifies the facts so that the real rule behaves like the wrong variant `rule`.
 fn lie(rule: Rule, facts: &mut Facts, location: &mut Location) {
     let mut unused = SentinelReports::default();
     let sentinels = match location {
@@ -408,12 +415,13 @@ impl search::World for World {
             steps.push(Step::Promote);
             return steps;
         }
-        // A server that restarts within two seconds of its sentinels' own start passes for new: a documented exception.
+        // Skip a documented exception: a server that restarts within two seconds of its sentinels' start is mistaken
+        // for a new server.
         if self.events >= scenario.events || scenario.is_new && self.now == OLD {
             return steps;
         }
-        // The other documented exception: if a client lacks `INFO`, old data that comes back in the same place goes
-        // unnoticed, unless the marker's writer has stored the sentinels' count of failovers.
+        // Skip the other documented exception: a client without `INFO` does not notice that stale data has come back at
+        // the same address, unless the marker's writer stored the sentinels' count of failovers.
         let has_info =
             !scenario.has(Client::Restricted) && !scenario.has(Client::ReleasedRestricted);
         let sees_failovers =
@@ -427,7 +435,8 @@ impl search::World for World {
                     .then_some(Step::Failover(kept)),
             );
         }
-        // A demotion by hand is seen only while the data that comes back is that of this term.
+        // The rule detects a manual demotion only if the data that comes back was written since the server last became
+        // the primary, so only that case is searched.
         let is_of_this_term = self.old_data.stored == self.named.data.stored && self.markers > 0;
         steps.extend((has_info && is_of_this_term).then_some(Step::Demote(Kept::Old)));
         steps.extend([Step::Flush, Step::FreeBacklog]);
@@ -538,7 +547,7 @@ fn rule_holds_beside_released_clients() {
     for clients in FLEETS {
         for setup in [Setup::Sentinel, Setup::Cluster] {
             let scenario = scenario(setup, clients);
-            // These have ten times the states, so they get one event less.
+            // These scenarios have ten times as many states, so they get one event fewer.
             assert_holds(Scenario {
                 events: scenario.events - 1,
                 ..scenario

@@ -1,5 +1,5 @@
-//! An exhaustive search over the tokens (P9): whatever clocks and messages do, two holders never have
-//! the same one, and the later one has the larger.
+//! An exhaustive search that checks fencing tokens (P9). For any behaviour of clocks and messages, two holders never
+//! have the same token, and the later holder has the larger token.
 //!
 //! The library's own [`Fence`] makes the decisions. Searching a single node is enough, for three reasons:
 //!
@@ -10,9 +10,9 @@
 //! 3. Other clients and other locks affect a node in only three ways: its register rises, a free key is taken, or a key
 //!    vanishes. The model allows each of them at any moment, any number of times.
 //!
-//! The two holders on a node may both be exclusive, or one may be shared. The later one's whole block lies
-//! above the other's, so it has the larger token either way. Shared holders do not exclude each other, and have
-//! no order.
+//! The two holders on a node may both be exclusive, or one may be shared. The search checks that the later holder's
+//! whole block of tokens lies above the earlier holder's block, which covers both cases. Two shared holders need no
+//! check, because they do not exclude each other and have no order.
 //!
 //! Every counterexample can happen in practice: each client has replies from two nodes, and the two clients have one of
 //! those nodes in common.
@@ -38,7 +38,7 @@ enum Rule {
     RaiseUnchecked,
     /// The client records the value that it requested in a raise, although the node reported a higher one.
     RaiseUnheard,
-    /// Any node that set the key counts, although its register was higher.
+    /// Every node that set the key counts as having stored the proposal, even if its register was already higher.
     CountAll,
     /// Proposals need not be multiples of a block.
     Overlapping,
@@ -48,9 +48,9 @@ enum Rule {
     BareKey,
     /// The register is restored to the token in use, and not to the end of its block.
     InsideBlock,
-    /// A second copy of a client's SET may be carried out at any time.
+    /// A duplicate of a client's `SET` may be executed at any later time.
     SetTwice,
-    /// The right rule, with holders that join a lock set and so adopt a larger token (P16).
+    /// The correct rule, with holders that join a lock set and so adopt the set's larger token (P16).
     Joins,
     /// Like `Joins`, but the register is not raised to the adopted token.
     JoinsUnraised,
@@ -117,7 +117,7 @@ struct Scenario {
 struct Node {
     register: u64,
     key: Owner,
-    /// Which of the two had the key last.
+    /// The index of the client that owned the key most recently.
     later: usize,
     lost: bool,
     /// The node has lost its data, and the holder has not restored its key yet.
@@ -134,7 +134,7 @@ enum Owner {
 
 #[derive(Clone, Hash)]
 struct Client {
-    /// How many commands of its pipeline are done.
+    /// How many commands of the client's pipeline have been executed.
     done: usize,
     set: bool,
     took: bool,
@@ -143,7 +143,7 @@ struct Client {
     /// The node had no vote when it set the key, so its replies do not count.
     void: bool,
     fence: Fence,
-    /// The token of the set that it has joined.
+    /// The token that the client adopted when it joined a lock set.
     joined: Option<u64>,
 }
 
@@ -534,7 +534,8 @@ fn tokens_grow_although_nodes_lose_their_registers() {
     sound(Rule::Right, top, trips, true);
 }
 
-/// A holder of several locks shows the largest of their tokens for all of them (P16).
+/// The holder of a lock set uses the largest token of its locks for all of them (P16). Tokens must still grow from
+/// holder to holder on each lock.
 #[test]
 fn tokens_grow_when_lock_sets_adopt_larger_ones() {
     sound(Rule::Joins, if full() { 5 } else { 4 }, 0, false);

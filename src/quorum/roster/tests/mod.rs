@@ -8,8 +8,8 @@ fn at(seconds: u64) -> Instant {
     Instant::from_nanos(seconds * 1_000_000_000)
 }
 
-/// A reading of data that is `age` seconds old, in a set that was founded with it. Data younger than an hour gets a
-/// different `since` from older data, so that it counts as other data.
+/// A reading of data that is `age` seconds old, in a set of the same age. Data younger than an hour gets a different
+/// `since` from older data, so that the roster sees the data as replaced.
 fn reading(run_id: &str, age: u64) -> Reading {
     restarted(run_id, age, age)
 }
@@ -68,7 +68,8 @@ fn restarted_node_waits_for_the_restart_delay() {
     assert_eq!(counted(&mut roster, at(162)), [0, 1, 2]);
 }
 
-/// The uptime is rounded down, so a reading of 61 s may mean exactly 61.0 s. The guard requires 62 s.
+/// With a restart delay of 62 s, a node whose data is 62 s old votes at once, and a node whose data is 61 s old votes
+/// one second later. The age is rounded down, so 61 s may mean exactly 61.0 s.
 #[test]
 fn vote_begins_exactly_at_the_restart_delay() {
     let mut roster = roster(RestartGuard::Strict);
@@ -136,8 +137,9 @@ fn new_set_votes_once_all_nodes_have_answered() {
     assert_eq!(counted(&mut roster, at(6)), [0, 1, 2], "a mere reconnect");
 }
 
-/// Two of three nodes that restart empty form a majority that has forgotten its grants. A new client cannot know that
-/// they were in use before, so only the nodes that are about as old as the oldest one may vote.
+/// A new client reads a young set in which some nodes have restarted empty. Two such nodes of three would form a
+/// majority that has forgotten its grants, and the client cannot know that they were in use before. So only the nodes
+/// that are about as old as the oldest node may vote.
 #[test]
 fn new_client_excludes_emptied_node_of_young_set() {
     for (ages, votes) in [
@@ -244,7 +246,7 @@ fn marker_decides_when_info_is_forbidden() {
 fn suspension_survives_a_reconnect() {
     let mut roster = settled(RestartGuard::Auto);
     roster.suspend(1, Reason::LostData, at(5));
-    // The same server with the same data: its connection was closed, as by `timeout`.
+    // The client reconnects, for example after an idle timeout, and finds the same server with the same data.
     roster.read(1, reading("b", 3606), at(6));
     assert_eq!(counted(&mut roster, at(6)), [0, 2]);
 }
@@ -285,8 +287,9 @@ fn restarted_single_node_waits_unless_guard_is_off() {
     }
 }
 
-/// The third node restarted before the first use. With less evidence, or later, it may have held a lease together with
-/// one of the others.
+/// The third node restarted before the set was first used. It votes at once only if it has no marker, and the other two
+/// nodes were proved unused within the same second. Otherwise it may have granted a lease together with one of those
+/// nodes.
 #[test]
 fn unused_quorum_admits_an_unmarked_node_only_at_the_same_moment() {
     use FirstSight::{Marked, Unmarked, Unused};

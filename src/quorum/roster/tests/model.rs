@@ -1,21 +1,21 @@
 //! An exhaustive search over the first seconds of a new set (P27).
 //!
-//! A first client meets the nodes in any order and takes the lock on any quorum. Nodes then lose their data,
-//! and a second client meets any of them. No time passes, which is the hardest case: the age of the markers
-//! tells nothing. Both clients decide with the [`Roster`] that ships.
+//! A first client connects to the nodes in any order and takes the lock on any quorum. Some nodes then lose their data,
+//! and a second client connects to any of the nodes. No time passes, which is the hardest case, because the age of a
+//! node's data then does not reveal a restart. Both clients decide with the library's own [`Roster`].
 
 use crate::quorum::roster::*;
 use crate::quorum::search::{self, Found, search};
 
-/// The shipped rule, and variants that look right.
+/// The library's rule, and plausible variants that are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Right,
     /// Every client decides for itself whether the set is new.
     NoRecord,
-    /// A record counts for whatever data the node has now, instead of naming a marker.
+    /// A founding record accepts its node whatever data the node has now, instead of listing specific markers.
     RecordWithoutMarkers,
-    /// A client reads the record of a node only to learn about that node.
+    /// A client applies a node's founding record only to that node, and ignores its entries for the other nodes.
     OwnRecordOnly,
 }
 
@@ -24,7 +24,7 @@ struct Scenario {
     nodes: usize,
     /// How many nodes may lose the lock.
     losses: usize,
-    /// Whether the record reaches only the nodes that grant, as when other connections break.
+    /// Whether the founding record reaches only the nodes that grant the lock, as when the other connections break.
     sparse: bool,
 }
 
@@ -32,7 +32,7 @@ struct Scenario {
 struct Server {
     /// How often it has restarted.
     run: u8,
-    /// Whether it restarted from a snapshot, which has the record but not the lock.
+    /// Whether the server restarted from a snapshot that contains the founding record but not the lock.
     restored: bool,
     founders: Vec<Arc<str>>,
     locked: bool,
@@ -41,7 +41,7 @@ struct Server {
 #[derive(Clone, Hash)]
 struct World {
     servers: Vec<Server>,
-    /// The client that takes the lock, and after it the one that starts later.
+    /// The roster of the first client until it has taken the lock, and from then on the roster of the second client.
     client: Roster,
     /// The nodes that the first client had accepted when it took the lock.
     founders: Option<NodeSet>,
@@ -50,7 +50,7 @@ struct World {
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Meet(usize),
-    /// The first client is granted the lock by the nodes with these bits.
+    /// The first client is granted the lock by the nodes in this bit mask.
     Lock(u8),
     RestartEmpty(usize),
     RestartFromSnapshot(usize),
@@ -149,7 +149,8 @@ impl search::World for World {
             steps.extend((0..1 << scenario.nodes).filter(grants).map(Step::Lock));
             return steps;
         }
-        // A client that sees a node change is covered by the model of the whole protocol.
+        // Nodes restart only before the second client connects. The model of the whole protocol covers restarts that a
+        // client observes.
         let lost = self.servers.iter().filter(|server| server.run > 0).count();
         if lost < scenario.losses && met.is_empty() {
             for node in (0..scenario.nodes).filter(|&node| self.servers[node].run == 0) {

@@ -304,7 +304,8 @@ fn counting_late_extension_revives_a_lease() {
     sound(&late(Rule::Right));
 }
 
-/// The search found this fault in the library itself.
+/// If an extension counts a restored key on a node that has lost its data and has no vote, the search must find two
+/// holders. Another client may have been granted the lock on that node before the loss.
 #[test]
 fn extending_on_voteless_node_allows_two_holders() {
     let healed = |loss| Scenario {

@@ -37,7 +37,7 @@ pub(super) struct Client {
     pub(super) phase: Phase,
     /// How many rounds have begun.
     pub(super) rounds: u8,
-    /// Whether the client is a reader. `alone` says whether it relies on being the exclusive holder.
+    /// Whether the client is a reader. `alone` says whether the client acts as the exclusive holder.
     pub(super) shares: bool,
     pub(super) alone: bool,
     /// The largest value that the client knows the register to have had.
@@ -249,8 +249,8 @@ impl Client {
         }
     }
 
-    /// Takes the lock if the quorum that has granted it agrees on a token. Otherwise returns the decision that the
-    /// caller must act on, or `None` while replies are pending.
+    /// Takes the lock if the quorum that has granted it agrees on a token. Returns the decision that the caller must
+    /// act on, or `None` if the lock was taken or replies are still pending.
     fn agree(&mut self, deadline: Instant, counted: NodeSet, now: u8) -> Option<Agreement> {
         let Phase::Acquiring(pending) = &mut self.phase else {
             return None;

@@ -1,4 +1,4 @@
-//! What must hold in every world of the model.
+//! The invariants that must hold in every state of the model.
 
 use super::client::{Client, Phase};
 use super::world::World;

@@ -46,23 +46,24 @@ enum Rule {
     NoRestartGuard,
     /// The restart delay is shorter than the longest TTL.
     ShortDelay,
-    /// A marker stays valid after a restart that loads the data from disk.
+    /// A node's marker, which dates its data, stays valid after a restart that loads the data from disk.
     MarkerOfAnotherRun,
-    /// The client does not check the marker that accompanies each reply.
+    /// The client does not check the marker that accompanies each reply, and so misses a flush.
     MarkerUnread,
     /// An extension that completes after the deadline counts.
     ExtensionAfterDeadline,
-    /// A key that was set again counts on any node, whichever client had it before the data was lost.
+    /// A key that an extension has restored counts on every node, even if the node lost its data and may have granted
+    /// the lock to another client before.
     ExtensionCountsAnyNode,
     /// An absent key is restored even if it was deleted on purpose.
     HealingWithoutDeletedVotes,
     /// A failed round is rolled back only on the nodes whose grant has arrived.
     RollbackWhereGranted,
-    /// Validity begins at the decision.
+    /// Validity is counted from the round's decision instead of from its start.
     ValidityFromDecision,
     /// The quorum is a majority of the nodes that answered, not of all nodes.
     QuorumOfReachable,
-    /// The whole TTL is valid, although clocks drift.
+    /// No drift allowance is subtracted from the TTL, although clocks drift.
     NoAllowance,
     /// A release deletes the key of any owner.
     DeleteWithoutCompare,
@@ -70,11 +71,11 @@ enum Rule {
     PendingReleasesDropped,
     /// A shared lock expires with the lease of the reader that joined last.
     OneEndForAll,
-    /// A reader that joins drops those that came longer ago than its own TTL.
+    /// A reader that joins removes the readers that joined more than its own TTL ago, even if their TTL is longer.
     ReadersByAskersTtl,
     /// A reader who leaves deletes the key, even if other readers remain.
     ReaderOpensGate,
-    /// A reader needs the grant of one node.
+    /// A reader needs the grant of only one node instead of a quorum.
     ReaderNeedsOneNode,
     /// A writer that downgrades counts as exclusive until a quorum has answered.
     AloneUntilAnswer,
@@ -97,9 +98,9 @@ struct Scenario {
     clients: usize,
     /// Whether the second client starts without connections. The first client always starts with them.
     cold: bool,
-    /// Rounds of each client.
+    /// The most rounds that each client may begin.
     rounds: u8,
-    /// Extensions of each hold.
+    /// The most extensions of each lease.
     extensions: u8,
     /// The TTL in ticks.
     ttl: u64,
@@ -110,7 +111,7 @@ struct Scenario {
     shared: [bool; CLIENTS],
     /// By how many ticks the first client's TTL is longer.
     longer: u64,
-    /// Writers may become readers while they hold.
+    /// Whether a writer may downgrade to a reader while it holds the lock.
     downgrades: bool,
     /// How many servers may suffer the fault `loss`, once each.
     losses: u8,
@@ -120,11 +121,11 @@ struct Scenario {
     strays: bool,
     /// How many replies may be delayed. The others arrive at once.
     late: u8,
-    /// How many requests of extensions may time out.
+    /// How many extension requests may time out.
     hangs: u8,
     /// An operator deletes the key of the first client's lock on every node.
     deletes: bool,
-    /// Holders may release before the end.
+    /// Whether holders may release the lock before their lease expires.
     releases: bool,
     /// Whether to search until all clients are idle, and then check for orphaned keys.
     to_the_end: bool,
@@ -171,7 +172,7 @@ fn ticks(count: u64) -> Duration {
     TICK * count as u32
 }
 
-/// A moment on the clocks of the clients, which run alike.
+/// Converts a tick to an instant on the clients' clocks, which all run at the same rate.
 fn at(now: u8) -> Instant {
     Instant::from_nanos(0).after(ticks(EPOCH + u64::from(now)))
 }
@@ -180,7 +181,7 @@ fn quorum() -> Quorum {
     Quorum::of(NODES)
 }
 
-/// The owner token of one round: its client, and the number of the round.
+/// The owner token of one round. It encodes the client's number and the round's number.
 type Owner = u8;
 
 /// The largest number of clients in a scenario.
@@ -239,15 +240,15 @@ enum Step {
     Begin(usize),
     /// The client connects, and the server reports its identity.
     Meet(usize, usize),
-    /// The oldest request of a link is carried out, and its answer arrives.
+    /// The server executes the oldest request on the connection, and the reply arrives at once.
     Serve(usize, usize),
     /// Like `Serve`, but the reply is delayed.
     ServeLate(usize, usize),
-    /// The oldest answer of a link arrives.
+    /// The oldest delayed reply on the connection arrives.
     Hear(usize, usize),
     /// The request of an extension to this node times out.
     Hang(usize, usize),
-    /// The round's time is over.
+    /// The client's round times out.
     GiveUp(usize),
     Extend(usize),
     Downgrade(usize),

@@ -10,8 +10,8 @@ pub(super) struct Key {
     pub(super) expires: u64,
 }
 
-/// Records which process wrote the marker, and when. `life` distinguishes a lost marker from a successor that is
-/// written in the same tick, as milliseconds do on a real server.
+/// Records which process wrote the marker, and when. `life` distinguishes a lost marker from its replacement if both
+/// were written in the same tick. On a real server, the millisecond timestamps distinguish them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Marker {
     run: u8,
@@ -22,7 +22,7 @@ pub(super) struct Marker {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Server {
     pub(super) key: Option<Key>,
-    /// When the share of each client expires.
+    /// For each client, the tick at which its shared lease expires.
     readers: [u64; CLIENTS],
     register: u64,
     /// Key and register before the last write.
@@ -30,7 +30,7 @@ pub(super) struct Server {
     pub(super) run: u8,
     pub(super) marker: Option<Marker>,
     founded: u64,
-    /// By how much its clock is ahead.
+    /// How many ticks the server's clock is ahead of the clients' clocks.
     ahead: i64,
     pub(super) drifted: bool,
     pub(super) lost: bool,
@@ -59,7 +59,7 @@ impl Server {
         }
     }
 
-    /// Its own clock, in ticks.
+    /// The time on the server's own clock, in ticks.
     pub(super) fn time(&self, now: u8) -> u64 {
         (EPOCH + u64::from(now)).saturating_add_signed(self.ahead)
     }

@@ -10,7 +10,7 @@ pub(super) struct World {
     pub(super) now: u8,
     pub(super) servers: [Server; NODES],
     pub(super) clients: SmallVec<[Part<Client>; 2]>,
-    /// Requests of dead connections.
+    /// Requests from closed connections that a server may still execute.
     pub(super) strays: SmallVec<[(usize, Owner, Op); 2]>,
     losses: u8,
     breaks: u8,
@@ -121,8 +121,9 @@ impl World {
         matches!(self.clients[c].phase, Phase::Holding(_))
     }
 
-    /// Whether anything can still go wrong: a client may come to hold the lock, or hold it for
-    /// longer, and there is another client or an earlier token.
+    /// Whether an invariant can still be violated, so that the search must go on from this state. That requires a
+    /// client that may still acquire or extend the lock. With several clients, it also requires a second client or an
+    /// earlier token to conflict with.
     fn is_open(&self, scenario: &Scenario) -> bool {
         let may_hold = |client: &Part<Client>| match &client.phase {
             Phase::Idle => client.may_ask(scenario),
@@ -270,8 +271,8 @@ impl World {
         self.clients[c].change(|client| client.meet(scenario, n, said, now));
     }
 
-    /// Carries out the oldest request of a link. The answer arrives at once, unless it is late or
-    /// others are on their way before it.
+    /// Executes the oldest request on the connection from client `c` to node `n`. The reply arrives at once, unless
+    /// `late` is set or earlier replies are still in flight.
     fn serve(
         &mut self,
         scenario: &Scenario,
@@ -310,7 +311,8 @@ impl World {
         self.clients[c].change(|client| client.cut(scenario, n, now));
     }
 
-    /// A server restarts, which ends all connections; or it only loses its data.
+    /// Applies the scenario's fault to server `n`. A restart also closes all its connections, and a flush leaves them
+    /// open.
     fn lose(&mut self, scenario: &Scenario, n: usize) {
         self.losses += 1;
         let now = self.now;
