@@ -1,9 +1,10 @@
 //! Checks that a node's address still leads to the process at the other end of its connection (P31).
 //!
-//! After a failover, a proxy or a DNS name sends new connections to the new primary and may leave old ones where they
-//! are. A holder would then extend its lease on a server that no new connection reaches, and a waiter would be granted
-//! the lock there once the holder has moved. So if the server has replicas, an extension or a grant is accompanied by a
-//! probe over a fresh connection, and its reply waits for the probe's result.
+//! After a failover, a proxy or a DNS name sends new connections to the new primary, but existing connections may stay
+//! on the old primary. A holder would then extend its lease on a server that no new connection reaches. And once the
+//! holder has moved to the new primary, a waiter could be granted the lock on the old one. So if the server has
+//! replicas, an extension or a grant is accompanied by a probe, which asks over a fresh connection which server is at
+//! the address. The reply to the extension or grant is held back until the probe's result arrives.
 
 use std::mem;
 use std::sync::Arc;
@@ -16,44 +17,47 @@ use crate::store::redis::witness::probed_server;
 /// The probes of one connection.
 #[derive(Default)]
 pub(super) struct AddressCheck {
-    /// The process behind the connection. `None` where nothing is checked.
+    /// The `run_id` of the process behind the connection. If it is `None`, no probes are sent.
     run_id: Option<Arc<str>>,
-    /// Whether it has replicas or was one. No other server can take its place before that.
+    /// Whether the server has replicas or was promoted from a replica. Otherwise no other server can take its place,
+    /// and no probes are needed.
     replicated: bool,
-    /// When the last probe was asked for.
+    /// When the last probe was requested.
     last_probe: Option<Instant>,
-    /// When the connection was made, which is as good as a probe for the first grants.
+    /// When the connection was made. A new connection shows where the address leads, so the first grants need no probe.
     connected_at: Option<Instant>,
-    /// Whether the transport has yet to start that probe.
+    /// Whether a probe was requested that the transport has not started yet.
     requested: bool,
     /// Until when successful extensions and grants wait for the probe.
     hold_until: Option<Instant>,
     held: Vec<Event>,
 }
 
-/// One probe covers the extensions of this fraction of their TTL, so that many leases share it.
+/// One probe is valid for the TTL divided by this number. Extensions within that time need no new probe, so that many
+/// leases share one probe.
 const PROBES_PER_TTL: u64 = 10;
 
-/// The longest time for which a probe covers grants. What matters to a grant is the TTL of the previous holder, which
-/// may be far shorter than its own.
+/// The longest time after a probe in which grants need no new probe. A grant's own TTL is not a safe measure, because
+/// the risk depends on the TTL of the previous holder, which may be far shorter.
 const MAX_GRANT_COVER: Duration = Duration::from_secs(1);
 
 impl AddressCheck {
-    /// The server at a fixed address has identified itself.
+    /// Records the identity that a server at a fixed address has reported.
     pub(super) fn on_identity(&mut self, identity: &NodeIdentity, now: Instant) {
         self.connected_at.get_or_insert(now);
         self.run_id.clone_from(&identity.run_id);
         self.replicated |= identity.replicated;
     }
 
-    /// The server has got a replica. It says so just ahead of the reply to an extension or a grant, which waits for a
-    /// probe.
+    /// Starts a probe, because the server has reported its first replica. That report arrives just before the reply to
+    /// an extension or a grant, so the reply is held back for this probe.
     pub(super) fn on_first_replica(&mut self, node_timeout: Duration, now: Instant) {
         self.replicated = true;
         self.start_probe(node_timeout / 2, now);
     }
 
-    /// An extension is being sent. Its reply waits for up to `patience` if this starts a probe.
+    /// Starts a probe for an extension that is being sent, unless none is needed. The extension's reply then waits for
+    /// the probe for up to `patience`.
     pub(super) fn on_extension(&mut self, ttl_millis: u64, patience: Duration, now: Instant) {
         let covered = Duration::from_millis(ttl_millis / PROBES_PER_TTL);
         let due = self
@@ -64,7 +68,8 @@ impl AddressCheck {
         }
     }
 
-    /// A grant is being sent. Its round fails after `node_timeout`, so it waits only half of that for a slow probe.
+    /// Starts a probe for a grant that is being sent, unless none is needed. The grant's round fails after
+    /// `node_timeout`, so the reply waits for the probe for only half of that time.
     pub(super) fn on_grant(&mut self, ttl_millis: u64, node_timeout: Duration, now: Instant) {
         let covered = Duration::from_millis(ttl_millis / PROBES_PER_TTL).min(MAX_GRANT_COVER);
         let is_due = || {
@@ -103,19 +108,20 @@ impl AddressCheck {
         Some(event)
     }
 
-    /// Judges the `INFO` that a probe has brought, if any.
+    /// Checks the `INFO` reply of a probe against the server of this connection. `info` is `None` if the probe failed.
     ///
-    /// A probe that fails proves nothing, and a server at its limit of connections must not cost the locks
-    /// that are held.
+    /// A failed probe is not an error, because it proves nothing. Otherwise a server that has reached its connection
+    /// limit would make holders lose their locks.
     ///
     /// # Errors
-    /// The address leads to another process now, or to a replica.
+    /// The address now leads to another primary, or this connection's server has become a replica.
     pub(super) fn judge(&self, info: Option<&str>) -> Result<(), Fault> {
         match (self.run_id.as_deref(), info.and_then(probed_server)) {
             (Some(ours), Some((theirs, true))) if ours == theirs => {
                 Err(Fault::new(FaultKind::ReadOnly, "its role is replica"))
             }
-            // An address that spreads connections over a primary and its replicas has not left the primary.
+            // Another process is an error only if it is a primary. A probe may also reach a replica, if the address
+            // balances connections over the primary and its replicas.
             (Some(ours), Some((theirs, false))) if ours != theirs => {
                 let detail = "the address now leads to another server";
                 Err(Fault::new(FaultKind::NotServing, detail))

@@ -15,11 +15,12 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 const MIN_LOGIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
 
-/// An attempt is started over after this time, or after this many times the duration of the last handshake.
+/// An attempt that gets no response is restarted after this time, or after `RESTART_FACTOR` times the duration of the
+/// last handshake if that is longer.
 const MIN_RESTART: Duration = Duration::from_millis(400);
 const RESTART_FACTOR: u32 = 8;
 
-/// How often the time limit of an attempt may double while no attempt has succeeded.
+/// How many times the time limit of an attempt may double while no attempt has succeeded.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// The pacing of one node's connection attempts.
@@ -31,7 +32,8 @@ pub(super) struct Backoff {
     refusals: u32,
     /// How many attempts have run out of time.
     timeouts: u32,
-    /// The end of the present pause for a client that holds a lock, if that is sooner.
+    /// After a refused login, the time at which an ordinary pause would end. A client that holds a lock reconnects
+    /// then, and skips the rest of the longer login pause.
     urgent_until: Option<Instant>,
     /// When the present attempt began, or was last started over.
     started: Instant,
@@ -64,8 +66,9 @@ impl Backoff {
         self.timeouts = self.timeouts.saturating_add(1);
     }
 
-    /// The time for an attempt whose login takes many round trips. Until one has succeeded, a timeout may mean a
-    /// distant server, so the next attempt gets longer. After that the last handshake tells what is needed.
+    /// The time limit of an attempt whose login takes many round trips. Before the first success, a timeout may only
+    /// mean that the server is far away, so each timeout doubles the limit, up to `MAX_DOUBLINGS` times. After a
+    /// success, the limit is twice the duration of the last handshake, but at least `usual`.
     pub(super) fn time_for_login(&self, usual: Duration) -> Duration {
         match self.handshake {
             Some(handshake) => usual.max(handshake.saturating_mul(2)),
@@ -73,7 +76,7 @@ impl Backoff {
         }
     }
 
-    /// A connection that had lasted for a while has ended.
+    /// Resets the pause to its minimum. Called when a connection ends after it had been stable.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
     }
@@ -94,15 +97,18 @@ impl Backoff {
         after(MIN_LOGIN_PAUSE, MAX_LOGIN_PAUSE, &mut self.refusals)
     }
 
-    /// The earlier end of a pause after a refused login, for a client whose lock may depend on this node.
+    /// Takes the time at which a client that holds a lock ends the pause after a refused login. Such a client retries
+    /// sooner, because its lock may depend on this node.
     pub(super) fn take_urgent_end(&mut self) -> Option<Instant> {
         self.urgent_until.take()
     }
 
-    /// When the present attempt should be started over, if the server has sent nothing since `heard`.
+    /// When to restart the current attempt, if the server has sent nothing since the attempt began. `heard` is when the
+    /// server last sent anything.
     ///
-    /// An attempt that began during an outage may never complete, because a proxy accepted it and lost it, while a
-    /// new one would succeed at once. Every second attempt gets its full time, in case connecting has become slow.
+    /// An attempt that began during an outage may never complete, because a proxy accepted the connection and then lost
+    /// it, while a new attempt would succeed at once. Every second attempt is not restarted and gets its full time, in
+    /// case connecting has become slow.
     pub(super) fn restart_due(&self, heard: Instant) -> Option<Instant> {
         let patience = self.handshake?.saturating_mul(RESTART_FACTOR);
         let applies = heard <= self.started && self.failures.is_multiple_of(2);

@@ -1,6 +1,6 @@
 //! The channel to a store that takes operations in batches: PostgreSQL, etcd or ZooKeeper (P24).
 //!
-//! While the store works on one batch, the next one gathers here.
+//! While the store works on one batch, the requests for the next batch are queued here.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -19,11 +19,12 @@ pub(super) struct BatchedChannel {
 
 struct Queued {
     work: Work,
-    /// When it was queued, or when it was dispatched once it has been.
+    /// When the work was queued. Dispatching the work resets this to the time of dispatch.
     since: Instant,
 }
 
-/// How many bytes a waiting request counts as, so that both channels have the same limits.
+/// The nominal size of a queued request in bytes, so that the byte limits of the Redis channel also apply to this
+/// channel.
 const REQUEST_SIZE: usize = 512;
 
 impl BatchedChannel {
@@ -41,7 +42,7 @@ impl BatchedChannel {
         let mut locks = HashSet::new();
         let is_first = |it: &Queued| match it.work.key() {
             Some(key) => locks.insert(Arc::clone(key)),
-            // An operator's request may concern any lock.
+            // An admin request without a key may concern any lock, so it does not overtake requests for locks.
             None => locks.is_empty(),
         };
         let (mut first, others): (Vec<_>, Vec<_>) = self.queue.drain(..).partition(is_first);
@@ -49,7 +50,7 @@ impl BatchedChannel {
         self.dispatched = first.len().min(most);
         let mut rest = first.split_off(self.dispatched);
         rest.extend(others);
-        // The rest keeps its order of arrival.
+        // Requests that are not in this batch keep their order of arrival.
         rest.sort_by_key(|it| it.since);
         self.queue.extend(first.into_iter().chain(rest));
         let batch = self.queue.iter_mut().take(self.dispatched).map(|it| {
@@ -84,7 +85,7 @@ impl BatchedChannel {
         Some(id)
     }
 
-    /// The nominal size of what has not been dispatched.
+    /// The nominal size in bytes of the requests that have not been dispatched.
     pub(super) fn unsent(&self) -> usize {
         (self.queue.len() - self.dispatched) * REQUEST_SIZE
     }

@@ -1,4 +1,4 @@
-//! The two ways in which work reaches a store, behind the interface that a connection needs.
+//! A common interface over the two ways to reach a store: pipelined Redis commands, or batches of operations.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::clock::Instant;
 use crate::proto::{Event, Fault, Op, PendingRelease, Reply, RequestId, Work};
 use crate::store::redis::RedisChannel;
 
-/// The state that begins and ends with one transport.
+/// The requests in flight on one transport connection. Each reconnect starts with a new channel.
 #[expect(
     clippy::large_enum_variant,
     reason = "there is one for each node, and the large variant is the hot path"
@@ -20,11 +20,11 @@ pub(super) enum Channel {
     Batched(BatchedChannel),
 }
 
-/// With more requests in flight than this, they are not searched.
+/// `Channel::releases` does not scan the requests in flight if there are more than this many.
 const MAX_SEARCHED: usize = 1000;
 
 impl Channel {
-    /// Sends a request. Returns its reply at once if the store need not be asked.
+    /// Sends a request. Returns the reply at once if the channel can answer without contacting the store.
     pub(super) fn send_request(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
         match self {
             Channel::Redis(redis) => redis.send_request(id, op, now),
@@ -49,7 +49,7 @@ impl Channel {
         }
     }
 
-    /// Passes an event on to `events`, in the store's order.
+    /// Appends an event to `events`, keeping the order in which the store produced the events.
     pub(super) fn emit(
         &mut self,
         event: Event,

@@ -1,5 +1,5 @@
-//! Follows a node to another server, either because its witnesses name one (P28) or because its address now leads
-//! elsewhere (P31).
+//! Switches a connection to another server, either because the node's witnesses (sentinels or cluster members) report a
+//! new primary (P28), or because its address now leads to another server (P31).
 
 use super::{Connection, State};
 use crate::clock::Instant;
@@ -11,12 +11,12 @@ impl Connection {
         self.witnesses.as_ref()?.chosen()
     }
 
-    /// The server that the witnesses name, while the connection to it is ready.
+    /// The primary that the sentinels or cluster members report, or `None` unless the connection to it is ready.
     pub(crate) fn connected_primary(&self) -> Option<&HostPort> {
         (self.primary()).filter(|_| matches!(self.state, State::Ready { .. }))
     }
 
-    /// Handles the reply of a witness.
+    /// Handles the reply of a witness (a sentinel or cluster member) to the question which server is the primary.
     pub(crate) fn on_witness_reply(&mut self, reply: WitnessReply, now: Instant) {
         let Some(witnesses) = &mut self.witnesses else {
             return;
@@ -38,10 +38,11 @@ impl Connection {
         }
     }
 
-    /// Gives the connection up unless the witnesses confirm its server at `now`.
+    /// Closes the connection unless a majority of the sentinels or cluster members reports its server as the primary at
+    /// `now`.
     ///
-    /// The transport calls this between reading bytes and [`Connection::received`], with a time from after the
-    /// read: the server may have produced them at any moment up to then.
+    /// The transport calls this after it has read bytes and before it calls [`Connection::received`]. `now` must be
+    /// taken after the read, because the server may have produced the bytes at any time up to then.
     pub(crate) fn confirm_primary(&mut self, now: Instant) {
         if let (State::Opening { .. } | State::Ready { .. }, Some(witnesses)) =
             (self.state, &self.witnesses)
@@ -57,7 +58,7 @@ impl Connection {
         self.address_check.take_request()
     }
 
-    /// A probe has brought the `INFO` of a server, or has failed.
+    /// Handles the result of a probe: the `INFO` of the server at the node's address, or `None` if the probe failed.
     pub(crate) fn on_probe(&mut self, info: Option<&str>, now: Instant) {
         match self.address_check.judge(info) {
             Ok(()) => self.release_probed_replies(),
@@ -72,7 +73,8 @@ impl Connection {
         }
     }
 
-    /// Adds what the witnesses say to a server's description of itself.
+    /// If `reply` describes the server, adds the current primary and the last answer of each sentinel or cluster
+    /// member.
     pub(super) fn add_witness_states(&self, reply: &mut Reply) {
         if let (Some(witnesses), Reply::Admin(admin)) = (&self.witnesses, reply)
             && let Ok(AdminReply::Server(server)) = &mut **admin

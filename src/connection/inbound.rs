@@ -21,7 +21,7 @@ impl Connection {
         }
     }
 
-    /// `count` bytes were put into [`Connection::room`].
+    /// Processes `count` bytes that the transport has read into [`Connection::room`].
     pub(crate) fn received(&mut self, count: usize, now: Instant) {
         let waited = self.liveness.waited(self.channel.oldest_sent(), now);
         self.on_input(now, |node| {
@@ -53,7 +53,7 @@ impl Connection {
             Output::Replicated => {
                 (self.address_check).on_first_replica(self.settings.node_timeout, now);
             }
-            // Messages may still arrive for a key that is no longer wanted.
+            // Confirmations and notifications may still arrive for a key that was unsubscribed. They are dropped.
             Output::Subscribed(key) => {
                 if let Some(key) = self.subscriptions.confirm(&key) {
                     self.emit(Event::Subscribed(key), false);
@@ -68,7 +68,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A store has answered the last batch.
+    /// Handles the store's replies to the outstanding batch.
     pub(crate) fn on_batch_reply(&mut self, batch: BatchReply, now: Instant) {
         self.on_input(now, |node| {
             let mut time = batch.time;
@@ -96,7 +96,7 @@ impl Connection {
         });
     }
 
-    /// A store reports the release of the locks whose keys begin with `start`.
+    /// Handles a store's notification that the locks whose keys begin with `start` were released.
     pub(crate) fn on_locks_released(&mut self, start: &[u8]) {
         for key in self.subscriptions.starting_with(start) {
             let notification = Notification::Released;
@@ -109,7 +109,8 @@ impl Connection {
         self.emit(Event::Queue { key, message }, false);
     }
 
-    /// The store has sent something, which `read` takes in. An error of `read` ends the connection.
+    /// Runs `read` to process input from the store, and updates the liveness tracking. An error from `read` ends the
+    /// connection.
     fn on_input(&mut self, now: Instant, read: impl FnOnce(&mut Self) -> Result<(), Fault>) {
         if self.transport_is_stale() {
             return;
@@ -147,17 +148,18 @@ impl Connection {
         self.deliver(Some(id), reply, op.depends_on_data())
     }
 
-    /// Whether a grant for `owner` may have been refused by an earlier key of this client, whose release
-    /// failed and is pending or has just been sent again. The grant is then repeated behind that release,
-    /// unless it has been released itself in the meantime.
+    /// Whether the grant for `owner` may have been refused because of this client's own earlier key. That is possible
+    /// if the release of that key failed, and is still pending or has just been resent. The caller then repeats the
+    /// grant after that release. Returns `false` if the grant itself has been released in the meantime.
     fn refused_by_own_key(&self, key: &[u8], owner: &OwnerToken, sent: Instant) -> bool {
         let is_this_grant = |release: &PendingRelease| release.owner.is(owner);
         if self.pending_releases.of(key).any(is_this_grant) {
             return false;
         }
         let pending = self.pending_releases.of(key).any(|it| !it.found_nothing);
-        // Searching what is in flight is costly, and needless unless a release went out after the grant. A
-        // batch is dispatched long after its work was queued, so there `sent` does not tell.
+        // Scanning the requests in flight is costly, so it is skipped unless a release is pending or was resent after
+        // the grant. A batched channel is always scanned: there `sent` is the time of dispatch, which can be long after
+        // the grant was queued, so it does not show which request came first.
         let resent = self.releases_resent.is_some_and(|resent| resent >= sent)
             || matches!(self.channel, Channel::Batched(_));
         if !pending && !resent {
@@ -176,7 +178,8 @@ impl Connection {
         now: Instant,
     ) -> Result<(), Fault> {
         let again = match &reply {
-            // The grant may still be on its way over a connection that was given up, so try once more.
+            // If the release found no key, its grant may still be in flight on an abandoned connection. So the release
+            // is sent once more.
             Reply::Released { deleted, .. } => {
                 !deleted && !mem::replace(&mut release.found_nothing, true)
             }
@@ -215,8 +218,8 @@ impl Connection {
     }
 }
 
-/// Whether a new connection may fare better, because it logs in again or leads to another server, as after
-/// a failover.
+/// Whether the fault calls for a new connection. Reconnecting may help because it logs in again, or because it reaches
+/// another server after a failover.
 fn ends_connection(why: &Fault) -> bool {
     use FaultKind::{Auth, Protocol, ReadOnly};
     matches!(why.kind(), Auth | Protocol | ReadOnly)

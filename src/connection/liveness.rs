@@ -6,24 +6,25 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::proto::{Fault, FaultKind};
 
-/// Tells a slow server from a dead connection. Its methods take the time at which the oldest unanswered
-/// request was sent, because a server that owes no reply is never late.
+/// Distinguishes a slow server from a dead connection. The methods take the time at which the oldest unanswered request
+/// was sent, because silence matters only while a request is outstanding.
 pub(super) struct Liveness {
     node_timeout: Duration,
     /// When the server last sent anything.
     heard: Instant,
     /// A decaying maximum of recent round trips, so that a slow network is not taken for a dead one.
     rtt: Duration,
-    /// When this process last woke up late. Requests from before say nothing about the round trip.
+    /// When this process last woke up late, for example after a pause. Requests sent before then are not used as
+    /// round-trip samples, because their time includes the pause.
     resumed: Instant,
     /// Whether the server was last reported as silent.
     silent: bool,
-    /// Whether nothing has arrived since a request ended an idle time. A proxy may then have dropped the
-    /// connection without notice. TCP keepalive does not show that, since the proxy answers it.
+    /// Whether a request was sent after an idle period, and nothing has arrived since. A proxy may have dropped the
+    /// idle connection without notice. TCP keepalive does not detect that, because the proxy answers the keepalives.
     after_idle: bool,
 }
 
-/// What the passing of time has changed.
+/// The result of checking how long the server has been silent.
 pub(super) enum Verdict {
     Unchanged,
     /// The server gets no new requests until it answers.
@@ -32,8 +33,8 @@ pub(super) enum Verdict {
     Dead,
 }
 
-/// A server may send bytes without completing a reply for this many times the longest silence, since a
-/// long reply takes time on a slow network.
+/// A server may keep sending bytes without completing a reply for this many times `longest_silence`, because a large
+/// reply takes time on a slow network.
 const STALL_FACTOR: u32 = 10;
 
 /// A connection that was unused for this long may have been dropped.
@@ -59,12 +60,13 @@ impl Liveness {
         (self.silent, self.after_idle) = (false, false);
     }
 
-    /// A request is sent while no other is in flight.
+    /// Records that a request is being sent while no other request is in flight.
     pub(super) fn on_request_while_idle(&mut self, now: Instant) {
         self.after_idle = now.since(self.heard) >= IDLE_AFTER;
     }
 
-    /// Marks the fault that ends a connection if the idle time before may be its only cause.
+    /// Marks `why` as "after idle" if the connection went silent on the first request after an idle period. A proxy may
+    /// have dropped the connection, so the server itself may be healthy.
     pub(super) fn explain(&self, why: Fault) -> Fault {
         match self.after_idle && why.is_silence() {
             true => why.after_idle(),
@@ -72,8 +74,8 @@ impl Liveness {
         }
     }
 
-    /// The server has sent something, which this process has noticed `late` or in time. Returns whether the
-    /// server was silent until now.
+    /// Records that the server has sent something. `late` means that this process read the input only after a timer
+    /// should have fired. Returns whether the server had been reported as silent.
     pub(super) fn on_input(&mut self, late: bool, now: Instant) -> bool {
         if late {
             self.resumed = now;
@@ -82,7 +84,7 @@ impl Liveness {
         mem::take(&mut self.silent)
     }
 
-    /// A request that was sent at `sent` has its reply.
+    /// Updates the round-trip estimate with a request that was sent at `sent` and answered at `now`.
     pub(super) fn on_round_trip(&mut self, sent: Instant, now: Instant) {
         if sent >= self.resumed {
             self.rtt = now.since(sent).max(self.rtt - self.rtt / 8);
@@ -119,17 +121,17 @@ impl Liveness {
         }
     }
 
-    /// For how long the server has owed a reply and sent nothing. A long gap counts only in part, because
-    /// this process may have been paused.
+    /// How long the server has sent nothing while a request was outstanding. The result is capped, because a long gap
+    /// may mean that this process was paused.
     pub(super) fn waited(&self, oldest_sent: Option<Instant>, now: Instant) -> Duration {
         let waited = oldest_sent.map(|sent| now.since(sent.max(self.heard)));
         waited.unwrap_or_default().min(self.longest_silence())
     }
 
-    /// Checks for how long the server has sent bytes without completing a reply.
+    /// Checks `stalled`, the time for which the server has sent bytes without completing a reply.
     ///
     /// # Errors
-    /// That has gone on for too long.
+    /// The time has reached `STALL_FACTOR` times `longest_silence`.
     pub(super) fn check_stall(&self, stalled: Duration) -> Result<(), Fault> {
         if stalled / STALL_FACTOR < self.longest_silence() {
             return Ok(());
@@ -140,7 +142,8 @@ impl Liveness {
 
     /// The silence after which a server counts as unresponsive.
     fn timeout(&self) -> Duration {
-        // This ends before the round does, so that the caller learns that a new connection is worth a try.
+        // After an idle period, time out just before the round does. The round then fails with the "after idle" fault,
+        // which shows the caller that a retry on a new connection may succeed.
         let limit = match self.after_idle {
             true => self.node_timeout - self.node_timeout / 16,
             false => self.node_timeout,
@@ -148,8 +151,8 @@ impl Liveness {
         limit.max(self.rtt.saturating_mul(2))
     }
 
-    /// The silence that ends a connection while the other nodes are silent too. It is longer because the
-    /// cause may then be this machine or its network.
+    /// The silence after which the connection is closed even if the other nodes are silent too. It is longer than
+    /// `timeout`, because the cause may then be this machine or its network.
     fn longest_silence(&self) -> Duration {
         self.timeout().saturating_mul(2).max(Duration::from_secs(1))
     }

@@ -15,12 +15,12 @@
 //!    [`next_batch`](Connection::next_batch), for operations to another store.
 //! 3. [`room`](Connection::room) and [`received`](Connection::received), for bytes from Redis;
 //!    [`on_batch_reply`](Connection::on_batch_reply), for another store's replies.
-//! 4. [`poll_event`](Connection::poll_event), for what the engine must know.
+//! 4. [`poll_event`](Connection::poll_event), for the replies and other events that go to the engine.
 //! 5. [`handle_timeout`](Connection::handle_timeout), no later than
 //!    [`next_timeout`](Connection::next_timeout), and after everything that has arrived was read.
 //!
 //! This file handles reconnects, `outbound` sends requests, and `inbound` handles replies. `failover` follows a node
-//! whose server changes, and `observer` informs the vote rule.
+//! whose server changes, and `observer` supplies inputs to the rule that decides when a server may vote.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -80,17 +80,19 @@ pub(crate) struct Settings {
     pub(crate) witnesses: Option<WitnessSettings>,
 }
 
-/// The settings of a node that is found through witnesses.
+/// The settings of a node whose primary is found through witnesses, which are sentinels or cluster members.
 #[derive(Clone, Debug)]
 pub(crate) struct WitnessSettings {
     pub(crate) names: Vec<Arc<str>>,
-    /// The length of the switchover, during which no extension counts on a new primary (P29).
+    /// The length of the switchover: the time after a failover in which extensions on the new primary do not count,
+    /// because other clients may still use the old primary (P29).
     pub(crate) switchover: Duration,
-    /// Whether `restart_guard` is `strict`, under which a primary without a marker always waits.
+    /// Whether `restart_guard` is `strict`. A primary without a marker key then always waits for the full
+    /// `restart_delay`.
     pub(crate) is_strict: bool,
 }
 
-/// One node: its present connection, and what must be sent over the next one.
+/// The state of one node's connection, including the requests that must be sent again after a reconnect.
 pub(crate) struct Connection {
     settings: Settings,
     state: State,
@@ -113,7 +115,7 @@ pub(crate) struct Connection {
     /// When pending releases were last sent again over this connection.
     releases_resent: Option<Instant>,
     subscriptions: Subscriptions,
-    /// Operators' requests that wait for the connection which is being made.
+    /// Admin requests that wait for the current connection attempt to finish.
     admin_queue: Vec<Request>,
     events: VecDeque<Event>,
 }
@@ -122,7 +124,7 @@ pub(crate) struct Connection {
 enum State {
     /// The next attempt begins at `until`.
     Backoff { until: Instant },
-    /// No majority of the witnesses names a server yet. The attempt fails at `until`.
+    /// No majority of the sentinels or cluster members agrees on a primary yet. The attempt fails at `until`.
     Locating { until: Instant },
     /// The transport or the handshake is under way, and is given up at `until`.
     Opening { until: Instant },
@@ -134,7 +136,7 @@ enum State {
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 impl Connection {
-    /// A node that is to be connected to at once.
+    /// Creates the connection of a node, and starts the first attempt at once.
     pub(crate) fn new(settings: Settings, now: Instant) -> Self {
         let mut connection = Connection {
             state: State::Backoff { until: now },
@@ -178,7 +180,7 @@ impl Connection {
         }
     }
 
-    /// The time for one attempt, from the name lookup to the end of the handshake.
+    /// The time limit of one connection attempt, from the name lookup to the end of the handshake.
     fn connect_timeout(&self) -> Duration {
         let twice = self.settings.node_timeout.saturating_mul(2);
         let usual = twice.max(Duration::from_secs(2));
@@ -208,7 +210,7 @@ impl Connection {
         }
     }
 
-    /// The transport leads to a store that takes batches, and that store is ready.
+    /// Called when the transport has connected to a store that takes batches, and the store is ready for requests.
     pub(crate) fn on_store_ready(&mut self, identity: NodeIdentity, now: Instant) {
         if let State::Opening { .. } = self.state {
             self.channel = Channel::Batched(BatchedChannel::default());
@@ -217,7 +219,8 @@ impl Connection {
         }
     }
 
-    /// The store has identified itself. If that ends the handshake, whatever has waited for it is sent.
+    /// Handles the identity that the store has reported. If this completes the handshake, the queued releases,
+    /// subscriptions and admin requests are sent.
     fn on_identity(&mut self, identity: NodeIdentity, now: Instant) {
         match &mut self.witnesses {
             Some(_) if identity.is_provisional => {}
@@ -245,7 +248,8 @@ impl Connection {
         matches!(self.state, State::Ready { .. })
     }
 
-    /// Whether the transport still has a connection that was given up, so that its reports are stale.
+    /// Whether the transport has yet to poll a `Close` or `Connect`. Until it does, its reports concern an abandoned
+    /// connection and must be ignored.
     fn transport_is_stale(&self) -> bool {
         self.must_close || self.must_connect
     }
@@ -277,7 +281,7 @@ impl Connection {
                 }
             }
             (State::Opening { .. }, Channel::Redis(redis)) => match redis.fallback(why) {
-                // The second handshake has only the time that the first one left.
+                // The fallback handshake keeps the attempt's original deadline.
                 Ok(fallback) => {
                     self.channel = Channel::Redis(fallback);
                     self.must_connect = true;
@@ -297,7 +301,8 @@ impl Connection {
         self.state = State::Backoff { until };
     }
 
-    /// The client holds a lock, so a pause after a refused login is no longer than any other.
+    /// Shortens the long pause after a refused login to an ordinary pause, because the client holds a lock that may
+    /// depend on this node.
     pub(crate) fn on_lock_held(&mut self) {
         if let State::Backoff { until } = &mut self.state {
             *until = self.backoff.take_urgent_end().unwrap_or(*until);
@@ -329,7 +334,8 @@ impl Connection {
             let id = match work {
                 Work::Request(id, _) => Some(id),
                 Work::Release(mut release) => {
-                    // If only the old connection was at fault, the next one brings the reply in a moment.
+                    // If the connection was only dropped while idle, the next connection will soon deliver the reply,
+                    // so the caller keeps waiting. Otherwise the request is reported as failed.
                     let id = release.id.take_if(|_| !why.is_after_idle());
                     self.pending_releases.push(release, now);
                     id
@@ -358,7 +364,7 @@ impl Connection {
         self.events.push_back(Event::Down(why));
     }
 
-    /// Answers a request without regard to the store's order.
+    /// Answers a request at once, without waiting for the replies to earlier requests.
     fn reply(&mut self, id: RequestId, reply: Reply) {
         self.events.push_back(Event::Reply { id, reply });
     }
@@ -382,8 +388,8 @@ impl Connection {
         }
     }
 
-    /// Does what is due. `peers_heard` is when another node last sent anything: a connection that is silent
-    /// while others answer is given up sooner.
+    /// Handles the timers that have expired by `now`. `peers_heard` is when another node last sent anything. A silent
+    /// connection is closed sooner if other nodes are answering.
     pub(crate) fn handle_timeout(&mut self, now: Instant, peers_heard: Instant) {
         match self.state {
             State::Backoff { until } if until <= now => self.open(now),
@@ -441,20 +447,21 @@ impl Connection {
         self.channel.in_flight() == 0
     }
 
-    /// Whether a store has yet to remove this client from a queue. Unlike Redis, it may not notice for some
-    /// seconds that the connection has ended.
+    /// Whether a request to leave a lock's queue is still outstanding on a store that takes batches. Unlike Redis, such
+    /// a store may take some seconds to notice that the client has disconnected, and keeps the queue entry meanwhile.
     pub(crate) fn is_leaving_a_queue(&self) -> bool {
         matches!(&self.channel, Channel::Batched(batched) if batched.has_leave())
     }
 
-    /// Whether this process can exit now without losing a release that waiting would deliver.
+    /// Whether the process can exit now. Returns `false` while waiting longer could still deliver a release to the
+    /// store.
     pub(crate) fn has_sent(&self) -> bool {
         let connecting = !self.is_ready() && !self.down;
         if connecting && self.pending_releases.may_delete_a_key() {
             return false;
         }
         match &self.channel {
-            // A silent server would not read the rest in time anyway.
+            // A silent server would not read the unsent bytes in time, so waiting for it is pointless.
             Channel::Redis(redis) => self.is_idle() || self.is_silent() || redis.is_delivered(),
             Channel::Batched(_) => self.is_idle(),
         }

@@ -1,4 +1,5 @@
-//! Gives the channel what the vote rule needs to know beyond the server's own facts (P10).
+//! Gives the Redis channel the client-side inputs of the rule that decides when a server may vote (P10): how the server
+//! was found, whether its marker key must exist, and whether the client may write that key.
 
 use super::Connection;
 use super::channel::Channel;
@@ -8,8 +9,9 @@ use crate::quorum::eligibility::Location;
 use crate::store::redis::Observer;
 
 impl Connection {
-    /// The client has been asked for a lock, so it writes the server's marker from now on. If the server needs one,
-    /// the engine is told to wait for the next identity.
+    /// Called when the client is first asked for a lock. From then on it writes the marker key, which records since
+    /// when the server has had its data. If the marker has yet to be written, the engine is told to wait until the
+    /// server has been identified again.
     pub(crate) fn begin_taking_locks(&mut self, now: Instant) {
         self.takes_locks = true;
         if matches!(&self.channel, Channel::Redis(redis) if redis.is_provisional()) {

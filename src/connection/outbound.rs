@@ -1,28 +1,30 @@
-//! Carries requests from the engine to the channel, in the order that P2 demands.
+//! Carries requests from the engine to the channel, keeping the requests for each lock in order (P2).
 
 use super::Connection;
 use super::channel::Channel;
 use crate::clock::Instant;
 use crate::proto::{Event, Fault, FaultKind, Op, PendingRelease, Reply, Request, RequestId};
 
-/// The most bytes that may wait to be sent. A thousand rounds fit, also for shared locks.
+/// The most bytes that may wait to be sent. This is enough for a thousand rounds, even of shared locks.
 const MAX_UNSENT: usize = 4 << 20;
 
-/// Pending releases are sent only while less than this waits, so that new requests are not stuck behind them.
+/// Pending releases are sent only while at most this many bytes are unsent, so that new requests are not stuck behind a
+/// large backlog.
 const MAX_UNSENT_BACKLOG: usize = 64 << 10;
 
-/// The most operators' requests that may wait for a connection.
+/// The most admin requests that may wait for a connection.
 const MAX_ADMIN_QUEUE: usize = 1000;
 
 impl Connection {
     /// Takes a request. Its reply comes as an event, perhaps at once.
     ///
-    /// Without a connection, or while the node is silent, the reply is [`Reply::NotSent`]. Only subscriptions,
-    /// releases and operators' requests wait for a connection that is being made. If that fails, operators'
-    /// requests fail, and releases are reported as failed but stay pending.
+    /// Without a connection, or while the node is silent, the reply is [`Reply::NotSent`]. Only subscriptions, releases
+    /// and admin requests wait for a connection attempt that is under way. If the attempt fails, the admin requests
+    /// fail, and the releases are reported as failed but stay pending.
     pub(crate) fn request(&mut self, request: Request, now: Instant) {
         let Request { id, op } = request;
-        // An extension is repeated until its deadline anyway, but a caller waits for each of these.
+        // Only requests that a caller waits for need early detection of a connection that was dropped while idle. An
+        // extension is retried until its deadline anyway.
         let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_));
         if is_awaited && self.is_ready() && self.is_idle() {
             self.liveness.on_request_while_idle(now);
@@ -60,7 +62,7 @@ impl Connection {
         }
     }
 
-    /// Whether a connection may come soon, and there is room to wait for it.
+    /// Whether an admin request may wait for a connection: the last attempt has not failed, and the queue has room.
     fn can_queue_admin(&self) -> bool {
         !self.is_ready() && !self.down && self.admin_queue.len() < MAX_ADMIN_QUEUE
     }
@@ -127,7 +129,8 @@ impl Connection {
         self.pending_releases.due().filter(|_| has_room)
     }
 
-    /// Sends the releases and subscriptions that have waited for a connection, for their time or for room.
+    /// Sends the pending releases whose retry time has come, and the subscription changes, as far as the send buffer
+    /// has room.
     pub(super) fn send_backlog(&mut self, now: Instant) {
         if !self.is_ready() {
             return;
@@ -144,7 +147,7 @@ impl Connection {
         self.send_subscriptions(now);
     }
 
-    /// Tells the store which notifications are wanted, as far as there is room.
+    /// Sends the outstanding subscription changes to the store, as far as the send buffer has room.
     fn send_subscriptions(&mut self, now: Instant) {
         while self.channel.unsent() <= MAX_UNSENT
             && let Some((key, wanted)) = self.subscriptions.next()
@@ -153,8 +156,8 @@ impl Connection {
         }
     }
 
-    /// The bytes that wait to be sent to Redis. All requests of a turn should be in before this is called,
-    /// because it appends the marker check.
+    /// The bytes that wait to be sent to Redis. Call this after all requests of the current event-loop turn have been
+    /// added, because it appends a read of the marker key, which detects data loss for all the requests before it.
     pub(crate) fn outgoing(&mut self) -> &[u8] {
         match &mut self.channel {
             Channel::Redis(redis) => redis.outgoing(),
@@ -169,8 +172,8 @@ impl Connection {
         }
     }
 
-    /// Up to `most` operations for a store that takes batches. No two concern one lock, so the store may
-    /// carry them out in any order. `None` if there are none, or while the last batch is unanswered.
+    /// Up to `most` operations for a store that takes batches. No two operations concern the same lock, so the store
+    /// may run them in any order. `None` if nothing is queued, or while the last batch is unanswered.
     pub(crate) fn next_batch(&mut self, most: usize, now: Instant) -> Option<Vec<Op>> {
         match &mut self.channel {
             Channel::Redis(_) => None,

@@ -1,4 +1,4 @@
-//! Releases that are still to be carried out (P2).
+//! Releases that a node has not confirmed yet, and that must be sent or resent (P2).
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use crate::proto::{PendingRelease, RequestId};
 #[derive(Debug, Default)]
 pub(super) struct PendingReleases {
     by_key: HashMap<Arc<[u8]>, Vec<PendingRelease>>,
-    /// The keys, with the time when each was added. A key that was [taken](PendingReleases::take) stays here
-    /// until its turn.
+    /// The keys in the order in which they were added, each with that time. A key whose releases were
+    /// [taken](PendingReleases::take) stays in the queue until it reaches the front.
     queue: VecDeque<(Instant, Arc<[u8]>)>,
-    /// How many entries of the queue are older than the connection, and so need no delay.
+    /// How many entries at the front of the queue were added before the current connection, and so are sent without the
+    /// retry delay.
     urgent: usize,
 }
 
@@ -51,7 +52,7 @@ impl PendingReleases {
         }
     }
 
-    /// Makes every release due at once, because there is a new connection.
+    /// Lets all queued releases be sent without the retry delay. Called when a new connection is ready.
     pub(super) fn start(&mut self) {
         self.urgent = self.queue.len();
     }
@@ -66,7 +67,7 @@ impl PendingReleases {
         })
     }
 
-    /// Removes the next releases that are due.
+    /// Removes and returns the releases of the oldest key, if it is time to send them.
     pub(super) fn next(&mut self, now: Instant) -> Option<Vec<PendingRelease>> {
         self.due().filter(|&due| due <= now)?;
         let (_, key) = self.queue.pop_front()?;

@@ -1,14 +1,14 @@
-//! The keys whose notifications are wanted, and the changes that the server has not been told yet (P12).
+//! Tracks the keys whose notifications the client wants, and the changes that it has not yet sent to the server (P12).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The sets are ordered so that a simulation is repeatable.
+/// The subscriptions of one node. The collections are ordered so that a simulation is repeatable.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     wanted: BTreeMap<Arc<[u8]>, Subscription>,
-    /// Keys that were added or removed since the server was last told.
+    /// Keys that were added or removed, and whose change has not been sent to the server yet.
     changed: BTreeSet<Arc<[u8]>>,
     /// Whether there is a connection that can deliver notifications.
     live: bool,
@@ -16,9 +16,9 @@ pub(super) struct Subscriptions {
 
 #[derive(Debug, Default)]
 struct Subscription {
-    /// A lock's waiters and its watchers subscribe independently of each other.
+    /// The number of subscribers. A lock's waiters and its watchers subscribe independently of each other.
     subscribers: u32,
-    /// Whether the server has confirmed it on the current connection.
+    /// Whether the server has confirmed the subscription on the current connection.
     is_confirmed: bool,
 }
 
@@ -46,13 +46,14 @@ impl Subscriptions {
         }
     }
 
-    /// Records the server's confirmation. Returns the shared copy of `key`, if it is still wanted.
+    /// Records that the server has confirmed the subscription. Returns the stored `Arc` of `key`, if the key still has
+    /// a subscriber.
     pub(super) fn confirm(&mut self, key: &[u8]) -> Option<Arc<[u8]>> {
         self.wanted.get_mut(key)?.is_confirmed = true;
         self.get(key)
     }
 
-    /// The shared copy of `key`, if it is wanted.
+    /// The stored `Arc` of `key`, if the key has a subscriber.
     pub(super) fn get(&self, key: &[u8]) -> Option<Arc<[u8]>> {
         self.wanted
             .get_key_value(key)
@@ -73,14 +74,14 @@ impl Subscriptions {
         self.changed = self.wanted.keys().cloned().collect();
     }
 
-    /// Stops recording changes, so that waiters leave nothing behind while there is no connection.
+    /// Stops recording changes while there is no connection, so that waiters that come and go do not grow `changed`.
     pub(super) fn stop(&mut self) {
         self.live = false;
         self.changed.clear();
         (self.wanted.values_mut()).for_each(|it| it.is_confirmed = false);
     }
 
-    /// The next key to tell the server about, and whether its notifications are wanted.
+    /// Takes the next change to send to the server: a key, and whether to subscribe (`true`) or unsubscribe.
     pub(super) fn next(&mut self) -> Option<(Arc<[u8]>, bool)> {
         let key = self.changed.pop_first()?;
         let wanted = self.wanted.contains_key(&key);

@@ -1,10 +1,10 @@
 //! Which server is the primary of a Sentinel service or a cluster slot, and when its replies count
 //! (P28, P29).
 //!
-//! An old primary may go on accepting writes long after a failover, so a server is not believed when it
-//! says that it is the primary. Its replies count only while a majority of the witnesses has named it within
-//! [`CONFIRMED_FOR`]. Any two majorities share a witness, so that long after a majority has named a new
-//! primary, no client counts the old one any more.
+//! An old primary may go on accepting writes long after a failover, so a server's own claim to be the primary is not
+//! trusted. Its replies count only while a majority of the witnesses (sentinels or cluster members) has reported it as
+//! the primary within the last [`CONFIRMED_FOR`]. Any two majorities share a witness. So once a majority has reported a
+//! new primary and that period has passed, no client counts the old primary any more.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ pub(super) struct Witnesses {
     chosen: Option<HostPort>,
     /// The length of the switchover: [`CONFIRMED_FOR`] plus the drift of clocks over that time.
     switchover: Duration,
-    /// The marker of the last primary.
+    /// The marker of the last primary. The marker identifies a server's current data, so a new marker means a failover
+    /// or a data loss.
     marker: Option<Arc<str>>,
     /// The end of the switchover. Until then another client may still count the previous primary.
     switchover_until: Instant,
@@ -31,11 +32,11 @@ pub(super) struct Witnesses {
 #[derive(Clone, Debug)]
 struct Witness {
     name: Arc<str>,
-    /// The server that it named last, and when it was asked.
+    /// The primary that this witness last reported, and when the request was sent.
     named: Option<(HostPort, Instant)>,
-    /// What it had on record about that server.
+    /// The details that a sentinel reported about that primary.
     report: Option<SentinelReport>,
-    /// Why its last reply named no server. Its earlier reply still counts until it is too old.
+    /// Why the witness's last reply reported no primary. Its earlier reply in `named` still counts until it is too old.
     fault: Option<Fault>,
 }
 
@@ -67,12 +68,12 @@ impl Witnesses {
         }
     }
 
-    /// A majority of the configured witnesses, never of those that answer.
+    /// The size of a majority. It is computed from the configured witnesses, never from the reachable ones.
     fn majority(&self) -> usize {
         self.witnesses.len() / 2 + 1
     }
 
-    /// The servers that were named recently enough, once for each witness.
+    /// The primary that each witness has reported within the last `CONFIRMED_FOR`, one item per witness.
     fn recent(&self, now: Instant) -> impl Iterator<Item = &HostPort> + Clone {
         let named = self.witnesses.iter().filter_map(|it| it.named.as_ref());
         let recent = named.filter(move |(_, asked)| now < asked.after(CONFIRMED_FOR));
@@ -98,7 +99,7 @@ impl Witnesses {
         self.chosen.as_ref()
     }
 
-    /// Combines the records of the sentinels that have recently named the chosen server (P29).
+    /// Combines the details from the sentinels that have recently reported the chosen server as the primary (P29).
     pub(super) fn sentinel_reports(&self, now: Instant) -> SentinelReports {
         let names_chosen = |witness: &&Witness| {
             (witness.named.as_ref()).is_some_and(|(server, asked)| {
@@ -119,12 +120,12 @@ impl Witnesses {
         }
     }
 
-    /// Whether a primary of this node has had a marker.
+    /// Whether this client has seen a marker key on any primary of this node.
     pub(super) fn has_met_primary(&self) -> bool {
         self.marker.is_some()
     }
 
-    /// Whether a majority names another server than the chosen one.
+    /// Whether a majority of the witnesses reports a primary other than the chosen server.
     pub(super) fn has_moved(&self, now: Instant) -> bool {
         (self.primary(now)).is_some_and(|primary| Some(primary) != self.chosen())
     }
@@ -132,7 +133,7 @@ impl Witnesses {
     /// Checks that a reply which arrives from the chosen server at `now` counts.
     ///
     /// # Errors
-    /// Why it does not.
+    /// A majority of the witnesses reports another primary, or no majority agrees on a primary.
     pub(super) fn confirm(&self, now: Instant) -> Result<(), Fault> {
         match self.primary(now) {
             Some(primary) if Some(primary) == self.chosen() => Ok(()),
@@ -144,7 +145,7 @@ impl Witnesses {
         }
     }
 
-    /// Whether so many witnesses have failed that waiting for the others is of no use.
+    /// Whether so many witnesses have failed that the remaining witnesses cannot form a majority.
     pub(super) fn lack_majority(&self) -> bool {
         self.outnumbered_by(|_| true)
     }
@@ -178,10 +179,11 @@ impl Witnesses {
         }
     }
 
-    /// The chosen server has identified itself with `marker`. A new marker starts the switchover.
+    /// Records the `marker` that the chosen server has reported. A changed marker means a new primary or a data loss,
+    /// and starts the switchover, during which no extension counts.
     ///
-    /// The first marker starts none, because a client that never knew the previous primary has no lease there
-    /// whose extension could count (P7).
+    /// The first marker does not start a switchover. A client that never knew the previous primary holds no lease from
+    /// it, so none of its extensions could count early (P7).
     pub(super) fn on_identity(&mut self, marker: &Arc<str>, now: Instant) {
         let previous = self.marker.replace(Arc::clone(marker));
         if previous.is_some_and(|previous| previous != *marker) {
@@ -189,8 +191,9 @@ impl Witnesses {
         }
     }
 
-    /// Checks that an extension which is sent at `now` may count (P29). During the switchover the previous primary may
-    /// still let our key expire, and grant the lock to a client that still takes it for the primary.
+    /// Checks that an extension sent at `now` may count (P29). It may not during the switchover, the first seconds on a
+    /// new primary. In that time the previous primary may still let our key expire, and grant the lock to a client that
+    /// still treats it as the primary.
     ///
     /// # Errors
     /// The switchover is not over.
@@ -203,7 +206,7 @@ impl Witnesses {
         Err(Fault::new(FaultKind::Restarting, detail))
     }
 
-    /// What each witness said last.
+    /// The latest answer of each witness.
     pub(super) fn states(&self) -> Vec<WitnessState> {
         let state = |witness: &Witness| WitnessState {
             name: Arc::clone(&witness.name),

@@ -72,7 +72,8 @@ fn one_batch_in_flight_with_each_lock_once() {
     assert!(bench.node.has_sent());
 }
 
-/// A program may exit as soon as `has_sent` is true.
+/// A program may exit as soon as `has_sent` is true. With 60 releases, `has_sent` must stay false after they are
+/// written, and become true once the server has answered most of them.
 #[test]
 fn many_releases_count_as_sent_once_most_answered() {
     let mut bench = Bench::ready();
@@ -99,7 +100,8 @@ fn pending_release_does_not_count_as_sent() {
     assert!(bench.node.has_sent());
 }
 
-/// An operator's query sees the effect of earlier releases, and later requests cannot starve it.
+/// An admin query is queued between releases. It must run after the earlier releases, so that it sees their effect, and
+/// later requests must not starve it.
 #[test]
 fn admin_query_waits_only_for_earlier_requests() {
     let mut bench = store();
@@ -123,7 +125,8 @@ fn admin_query_waits_only_for_earlier_requests() {
     assert_eq!(batch(&mut bench)[0], "A ");
 }
 
-/// Taking over a lease with a ticket is also sent as an extension, and must see the earlier release.
+/// An extension must not be dispatched before an earlier release of the same lock. Attaching a lease with a ticket is
+/// also sent as an extension, and must see that the lease was released.
 #[test]
 fn extension_does_not_overtake_earlier_release() {
     let mut bench = store();

@@ -11,7 +11,8 @@ fn kinds(answers: &[(RequestId, Reply)]) -> Vec<(RequestId, Option<FaultKind>)> 
         .collect()
 }
 
-/// A marker that is missing or different means that the server was flushed, or has another node's data.
+/// The marker key, which is read after each pipeline, comes back missing or changed. The server was flushed or has
+/// another node's data, so `Wiped` must be reported before the replies of that pipeline.
 #[test]
 fn data_loss_is_reported_before_affected_replies() {
     for marker in ["", "1 xyz 900 900", "1 abc 1001 1000"] {
@@ -43,7 +44,8 @@ fn data_loss_is_reported_before_affected_replies() {
     }
 }
 
-/// The server may have lost its data between the reply and the marker check.
+/// The server answers the requests, but the read of the marker key that follows them fails. The grant and the extension
+/// must then fail, because the server may have lost its data before it answered them.
 #[test]
 fn grant_counts_only_after_the_marker_check() {
     for end in [None, Some("-BUSY x\r\n")] {
@@ -150,7 +152,7 @@ fn failed_release_is_retried_until_key_expires() {
             "{code}"
         );
         assert_eq!(answers.len(), 2);
-        // The next grant of the key takes the release along, without waiting for the retry delay.
+        // The next grant of the key sends the pending release ahead of itself, without waiting for the retry delay.
         bench.ask(3, grant());
         assert_eq!(bench.commands(), ["EVAL", "SET", "GETRANGE"]);
         bench.says(&format!("-{code} x\r\n-{code} x\r\n{}", bulk(MARKER)));
@@ -166,7 +168,7 @@ fn failed_release_is_retried_until_key_expires() {
     }
 }
 
-/// Repeating a request that the user has no permission for is pointless.
+/// A release that fails with `NOPERM` is not sent again, because a retry would fail in the same way.
 #[test]
 fn forbidden_release_is_not_retried() {
     let mut bench = Bench::ready();
@@ -177,7 +179,8 @@ fn forbidden_release_is_not_retried() {
     assert_eq!(bench.commands().len(), 0);
 }
 
-/// A grant from an old connection may reach the server after the release that was sent over the new one.
+/// A release that finds no key is sent exactly once more, because a grant from an old connection may reach the server
+/// after the first release.
 #[test]
 fn release_that_found_no_key_is_retried_once() {
     let mut bench = Bench::ready();
@@ -193,7 +196,8 @@ fn release_that_found_no_key_is_retried_once() {
     assert_eq!(bench.events(), []);
 }
 
-/// A program may exit right after its release, and then cannot resend the script after `NOSCRIPT`.
+/// After more than a second without requests, a release uses `EVAL` instead of `EVALSHA`. The server's script cache may
+/// have been flushed meanwhile, and a program that exits right after its release cannot resend it after `NOSCRIPT`.
 #[test]
 fn script_text_is_resent_after_an_idle_time() {
     let mut bench = Bench::ready();
@@ -211,8 +215,9 @@ fn script_text_is_resent_after_an_idle_time() {
     }
 }
 
-/// A release can fail because of `SCRIPT FLUSH`, a server without `EVALSHA`, a user who may not call it, or a busy
-/// server. The next grant of the key is already in flight by then, and would be refused by the client's own old key.
+/// A release fails while the next grant of its key is already in flight, so the client's own old key refuses the grant.
+/// Both must be resent, in order. The errors stand for `SCRIPT FLUSH`, a user who may not call `EVALSHA`, a server
+/// without it, and a busy server.
 #[test]
 fn grant_is_resent_after_failed_release() {
     for error in ["NOSCRIPT", "NOPERM", "ERR", "BUSY"] {
@@ -243,7 +248,8 @@ fn grant_is_resent_after_failed_release() {
     }
 }
 
-/// The reply to the grant arrives only after the failed release has been resent.
+/// The refusal of a grant arrives only after the failed release before it has been resent. The grant must still be
+/// resent, because the client's own old key may have refused it.
 #[test]
 fn grant_is_resent_after_retried_release() {
     let mut bench = Bench::ready();
@@ -266,7 +272,8 @@ fn grant_is_resent_after_retried_release() {
     assert!(matches!(answers[..], [_, (2, Reply::Granted { .. })]));
 }
 
-/// A resent grant would run after its own release, and leave a key that no release removes.
+/// A grant is refused after the client has already sent that grant's release. The grant must not be resent, because it
+/// would run after its release and leave an orphaned key.
 #[test]
 fn grant_is_not_resent_after_its_own_release() {
     // The owner may have downgraded to a shared lock before it releases.
@@ -287,7 +294,7 @@ fn grant_is_not_resent_after_its_own_release() {
     }
 }
 
-/// The send buffer is full, so the grant's own release is still pending.
+/// A grant is refused while its own release still waits for room in the send buffer. The grant must not be resent.
 #[test]
 fn grant_is_not_resent_behind_its_own_unsent_release() {
     let mut bench = Bench::ready();
@@ -302,7 +309,8 @@ fn grant_is_not_resent_behind_its_own_unsent_release() {
     assert_eq!(asked.iter().filter(|it| *it == "SET").count(), 1);
 }
 
-/// The server of a small cluster has become a replica, and its DNS name now leads to the new primary.
+/// The server of a small cluster has become a replica and answers `MOVED`. The client must reconnect, because the DNS
+/// name may now lead to the new primary.
 #[test]
 fn moved_error_replaces_the_connection() {
     let mut bench = Bench::ready();
@@ -344,7 +352,7 @@ fn silent_connection_closes_sooner_if_peers_answer() {
     bench.wait(MS);
     assert_eq!(bench.transport(), [Transport::Close, connect()]);
     let mut bench = Bench::ready();
-    // An idle connection would be given up this early in any case.
+    // Keep the connection busy, because an idle connection would be closed this early even if the peers were silent.
     bench.keep_busy(2 * TIMEOUT);
     bench.ask(1, grant());
     bench.peers = bench.now.after(MS);
@@ -431,7 +439,8 @@ fn send_buffer_holds_1024_shared_grants() {
     assert!(bench.answers().is_empty());
 }
 
-/// The socket accepts no bytes, as on a slow link or when the server has stopped reading.
+/// The socket accepts no bytes, as on a slow link or when the server has stopped reading. The send buffer must stop
+/// growing at about 4 MiB: further grants fail as overloaded, and releases stay pending.
 #[test]
 fn send_buffer_is_bounded() {
     let mut bench = Bench::ready();
@@ -518,7 +527,8 @@ fn pending_releases_are_resent_in_linear_time() {
     assert!(span < Duration::from_secs(30), "{span:?}");
 }
 
-/// If a pause of this process counted as a round trip, a dead connection would be tolerated for hours.
+/// The process pauses for an hour while a request is in flight. The next request must still time out as usual. If the
+/// pause counted as a round trip, a dead connection would be tolerated for hours.
 #[test]
 fn process_pause_does_not_inflate_the_timeout() {
     let mut bench = Bench::ready();
@@ -533,7 +543,8 @@ fn process_pause_does_not_inflate_the_timeout() {
     assert_eq!(bench.events(), [Event::Silent]);
 }
 
-/// The server sends push messages but no replies. Releases would pile up, and `close` would wait for them forever.
+/// The server sends push messages but no replies. The connection must be closed, because otherwise releases would pile
+/// up, and `close` would wait for them forever.
 #[test]
 fn pushes_without_replies_close_the_connection() {
     let talks = |bench: &mut Bench, seconds| {

@@ -1,9 +1,10 @@
 //! An exhaustive search over failovers and slot migrations of one node (P28 to P30).
 //!
-//! There are two servers, three witnesses that learn of a change one after another, and two clients. A client may ask
-//! the witnesses at any time, or keep relying on their earlier replies. A replaced primary keeps accepting writes, and
-//! a replica may have missed the lock. The clients decide with the library's own [`Witnesses`], [`decide`], [`Roster`]
-//! and [`Presence`]. The node is the only one, so no other vote hides a mistake. A tick is one second.
+//! There are two servers, two clients, and three witnesses (sentinels or cluster members) that learn of a change one
+//! after another. A client may query the witnesses at any time, or keep relying on their earlier replies. A replaced
+//! primary keeps accepting writes, and a replica may have missed the lock. The clients decide with the library's own
+//! [`Witnesses`], [`decide`], [`Roster`] and [`Presence`]. The node is the only one, so no other node's vote can hide a
+//! mistake. A tick is one second.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -18,15 +19,17 @@ use crate::quorum::eligibility::{
 use crate::quorum::tests::search::{self, Found, full, search};
 use crate::quorum::{Presence, Quorum, Reading, RestartGuard, Roster};
 
-/// The shipped rules, and variants that look right.
+/// The library's rules, and plausible variants that are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     Right,
     /// A client believes a single witness instead of a majority.
     OneWitness,
-    /// Extensions count on a new primary at once, with no switchover.
+    /// Extensions count on a new primary at once, without waiting until other clients have stopped using the old
+    /// primary.
     NoSwitchover,
-    /// `restart_delay` starts as soon as a client connects to the new primary, instead of after the switchover.
+    /// `restart_delay` starts as soon as a client connects to the new primary, instead of after the time in which other
+    /// clients may still use the old primary.
     DelayWithoutSwitchover,
     /// A server with the same `run_id` has the same data.
     RunIdAlone,
@@ -43,7 +46,7 @@ enum Change {
     /// The replica has missed every write, the marker included.
     FailoverWithoutMarker,
     Migration,
-    /// A migration may also be called off after it has moved keys.
+    /// Like `Migration`, but the migration may also be cancelled after it has moved keys.
     AbandonedMigration,
 }
 
@@ -55,10 +58,11 @@ struct Scenario {
 
 const TTL: u8 = 3;
 
-/// How long the deployment has been in use at the start.
+/// How many seconds the deployment has been in use when the search starts.
 const AGE: u64 = 1000;
 
-/// The sets of witnesses that a client may hear in one step. Witnesses learn in order, so other sets add no behaviour.
+/// The sets of witnesses whose replies a client may receive in one step. Witnesses learn of a change in the order of
+/// their numbers, so other sets add no behaviour.
 const HEARD: [&[usize]; 3] = [&[0, 1], &[1, 2], &[2]];
 
 fn at(tick: u8) -> Instant {
@@ -71,7 +75,7 @@ struct Server {
     key: Option<(usize, u8)>,
     stored: Stored,
     writable: bool,
-    /// How often it was promoted.
+    /// How many times the server was promoted.
     epoch: u8,
 }
 
@@ -79,9 +83,9 @@ struct Server {
 struct Client {
     witnesses: Witnesses,
     roster: Roster,
-    /// The server of its connection.
+    /// The server that the client is connected to.
     connected: Option<usize>,
-    /// The tick at which its lease ends, and where its key is known to be.
+    /// The tick at which the client's lease ends, and where its key is known to be.
     lease: Option<(u8, Presence)>,
     /// The state of `witnesses`, in a form that can be hashed.
     heard: [Option<(usize, u8)>; 3],
@@ -100,7 +104,7 @@ struct World {
     now: u8,
     servers: [Server; 2],
     clients: [Client; 2],
-    /// The server that each witness names.
+    /// The server that each witness reports as the primary.
     named: [usize; 3],
     /// When each witness learned of the last failover, and that failover's number.
     learned: [Option<(u8, u8)>; 3],
@@ -114,7 +118,8 @@ struct World {
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Tick,
-    /// A client hears a set of [`HEARD`], and connects to the server that has a majority.
+    /// A client receives the replies of one set of witnesses from [`HEARD`], and connects to the server that a majority
+    /// reports as the primary.
     Hear(usize, usize),
     Acquire(usize),
     Extend(usize),
@@ -130,7 +135,7 @@ enum Step {
     MoveLock,
     MoveMarker,
     FinishMigration,
-    /// An operator calls the migration off, and the keys stay where they are.
+    /// An operator cancels the migration, and the keys that have already moved stay on the target.
     CancelMigration,
 }
 
@@ -159,7 +164,8 @@ impl Client {
 impl World {
     fn hear(&mut self, client: usize, witnesses: &[usize], scenario: &Scenario) {
         let rule = scenario.rule;
-        // The times of the witnesses multiply the states, so only one scenario has sentinels that report them.
+        // Reporting how long each sentinel has known the primary multiplies the number of states, so only one scenario
+        // includes those reports.
         let has_reports = scenario.change == Change::FailoverWithoutMarker;
         let (now, client) = (self.now, &mut self.clients[client]);
         for &witness in witnesses {
@@ -253,7 +259,7 @@ impl World {
         client.witnesses.confirm(at(self.now)).ok()?;
         let index = client.connected?;
         let server = &self.servers[index];
-        // The marker is read behind every request.
+        // The client reads the marker after every request, and does not count the reply if the marker has changed.
         if !server.writable
             || server.stored.marker.as_ref() != client.met.as_ref().map(|met| &met.0)
         {
@@ -274,7 +280,7 @@ impl World {
         let (client, key) = (&mut self.clients[owner], &mut self.servers[server].key);
         let counted = client.roster.counted(now);
         match &mut client.lease {
-            // A grant without a vote is rolled back.
+            // A grant from a node without a vote would be rolled back, so the model does not set the key in that case.
             None if key.is_none() && !counted.is_empty() => {
                 *key = Some((owner, end));
                 let presence = Presence::granted(Quorum::of(1), counted, counted, at(end));
@@ -339,7 +345,7 @@ impl search::World for World {
             migrating: false,
             moved: false,
         };
-        // The second client may first meet the node at any time.
+        // Only the first client starts connected. The second client may connect for the first time at any step.
         world.hear(0, HEARD[0], scenario);
         world
     }
@@ -471,7 +477,7 @@ fn run(rule: Rule, change: Change, horizon: u8) -> Found<Step> {
 
 #[track_caller]
 fn assert_two_holders(rule: Rule, change: Change) {
-    // Each counterexample is within these ticks.
+    // The last tick of the search, chosen so that each counterexample is found by then.
     let horizon = match (rule, change) {
         (_, Change::Failover) => 3,
         _ => 0,
@@ -483,8 +489,9 @@ fn assert_two_holders(rule: Rule, change: Change) {
 #[test]
 fn failover_and_migration_keep_mutual_exclusion() {
     // Six ticks outlast the switchover and `restart_delay`, so the new primary gets its vote. Two failovers multiply
-    // the ways in which witnesses and clients can disagree, so that search stops early and covers only the switchovers.
-    // `quorum/eligibility/tests/model.rs` follows a failover and back until the primary votes again.
+    // the ways in which witnesses and clients can disagree, so that search stops early and covers only the first
+    // moments after each failover. `quorum/eligibility/tests/model.rs` follows a failover and a failback until the
+    // primary votes again.
     let horizons = [
         (Change::Failover, 3, 6),
         (Change::FailoverAndBack, 0, 1),
@@ -530,7 +537,9 @@ fn promoted_replica_as_new_allows_two_holders() {
     assert_two_holders(Rule::PromotedIsNew, Change::FailoverWithoutMarker);
 }
 
-/// This is a documented exception: to the source, a key that has moved away looks like one that was released.
+/// A slot migration is cancelled after the lock's key has moved. The search must find two holders even under the
+/// correct rules, because on the source a key that has moved away looks like a released key. This is a documented
+/// exception to mutual exclusion.
 #[test]
 fn abandoned_migration_allows_two_holders() {
     assert_two_holders(Rule::Right, Change::AbandonedMigration);

@@ -125,7 +125,8 @@ fn wrong_password_is_an_auth_fault() {
     assert_eq!(fault.kind(), FaultKind::Auth);
 }
 
-/// Some proxies close the connection when they receive a command that they do not know.
+/// Some proxies close the connection when they receive an unknown command. After a disconnect on `HELLO`, the client
+/// must reconnect at once and log in with `AUTH`.
 #[test]
 fn disconnect_on_hello_falls_back_to_auth() {
     let mut bench = Bench::new(0);

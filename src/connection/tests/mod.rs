@@ -60,7 +60,7 @@ impl Bench {
         bench
     }
 
-    /// Completes the requested connection, to a server that speaks RESP3.
+    /// Completes the requested connection attempt and its handshake, acting as a server that speaks RESP3.
     fn connect(&mut self) {
         assert!(self.transport().ends_with(&[connect()]));
         self.node.connected(Credentials::default(), self.now);
@@ -79,7 +79,7 @@ impl Bench {
         std::iter::from_fn(|| self.node.poll_event()).collect()
     }
 
-    /// The answers among the events.
+    /// Takes all events, and returns the replies among them.
     fn answers(&mut self) -> Vec<(RequestId, Reply)> {
         let answer = |event| match event {
             Event::Reply { id, reply } => Some((id, reply)),
@@ -173,7 +173,7 @@ fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
-/// What `observe.lua` returns, at 2,000 s of the node's clock.
+/// The reply of `observe.lua` for a server that stores `marker` and whose clock shows 2,000 s.
 fn introduction(marker: &str) -> String {
     let (marker, none, info) = (bulk(marker), bulk(""), bulk("run_id:abc"));
     format!("*7\r\n:2000000\r\n{marker}{none}{none}{none}:1\r\n{info}")

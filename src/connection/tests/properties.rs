@@ -16,7 +16,8 @@ enum Step {
     },
     Say(Vec<u8>),
     Wait(u64),
-    /// The transport follows its instructions. The flag says whether connecting succeeds.
+    /// The transport carries out the pending `Connect` and `Close` instructions. The flag says whether connecting
+    /// succeeds.
     Connect(bool),
     HangUp,
 }

@@ -61,7 +61,7 @@ fn only_every_second_silent_attempt_is_restarted() {
     assert_eq!(connects(&mut bench, 20), 1);
 }
 
-/// Refuses every login for two minutes, and returns how many there were and the last pause.
+/// Refuses every login for two minutes. Returns the number of login attempts, and the last pause between two attempts.
 fn refuse_logins(holds_a_lock: bool) -> (usize, Duration) {
     let mut bench = Bench::new(0);
     let (end, mut logins, mut pause) = (bench.now.after(120_000 * MS), 0, Duration::ZERO);

@@ -154,7 +154,7 @@ impl Live {
         self.run(cmd("GET").arg(key))
     }
 
-    /// What the register of `job` stores.
+    /// The value of the fencing register of the lock `job`.
     fn register(&mut self) -> u64 {
         let register = register_key(PREFIX, &key("job"));
         match self.run(cmd("ZSCORE").arg(register).arg("t")) {
@@ -225,7 +225,8 @@ fn grant_works_by_commands_and_by_script() {
         assert_eq!(live.ask(grant_of(1, None, contended)), granted(0));
         assert_eq!(live.ask(release_by(1)), RELEASED);
         assert_eq!(live.register(), before);
-        // With a proposal that is too low, the key is still set, but only the script chooses a higher number.
+        // If the proposal is too low, both variants still set the key, but only the script stores a higher number
+        // instead.
         let reply = live.ask(grant_of(1, Some(128), contended));
         let found = if contended { before + 128 } else { 0 };
         assert_eq!(reply, granted(found));
@@ -322,7 +323,7 @@ fn foreign_values_are_left_untouched() {
         assert_ne!(live.run(cmd("EXISTS").arg(&*job)), Value::Int(0));
         live.run(cmd("DEL").arg(&*job));
     }
-    // A register of the wrong type, or with a value of 2^53 or more.
+    // A fencing register that has the wrong type, or a value of 2^53 or more, must also fail the scripted grant.
     let register = register_key(PREFIX, &job);
     for foreign in [
         cmd("SET").arg(&register).arg("x"),
@@ -428,7 +429,8 @@ fn handshake_succeeds_when_out_of_memory() {
     assert_eq!(live.ask(release_by(1)), RELEASED);
 }
 
-/// A release and the next grant of its key are pipelined, after the server's script cache was flushed.
+/// The server's script cache is flushed, so a release fails with `NOSCRIPT`. The grant that is pipelined behind the
+/// release must still succeed.
 #[test]
 fn script_flush_keeps_release_before_grant() {
     let mut live = Live::start(&[]);
@@ -484,7 +486,7 @@ fn login_uses_given_user_password_and_database() {
     }
 }
 
-/// Both exclusive and shared locks stay held on a node that is out of memory.
+/// On a node that is out of memory, extensions of both exclusive and shared locks must succeed.
 #[test]
 fn extension_succeeds_when_out_of_memory() {
     let mut live = Live::start(&[]);

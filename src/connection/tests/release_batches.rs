@@ -1,4 +1,4 @@
-//! Releases that follow each other share one script call.
+//! Tests that consecutive releases are combined into one script call.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn release_as(bench: &mut Bench, id: RequestId, name: &str) {
     bench.ask(id, Op::Release { key, owner, until });
 }
 
-/// A connection whose server has answered the probe with `reply`.
+/// A connection whose server has answered `reply` to the trial call that checks whether it accepts batched releases.
 fn probed(reply: &str) -> Bench {
     let mut bench = Bench::ready();
     release_as(&mut bench, 1, "a");
@@ -24,7 +24,7 @@ fn probed(reply: &str) -> Bench {
     bench
 }
 
-/// A connection that has sent the releases 3 and 4 as a batch.
+/// A connection that has sent two releases, with the request ids 3 and 4, as one batch.
 fn with_batch_in_flight() -> Bench {
     let mut bench = probed("*0\r\n");
     release_as(&mut bench, 3, "c");

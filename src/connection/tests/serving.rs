@@ -99,7 +99,7 @@ fn replies_to_grant_by_commands_are_parsed() {
             "-OOM x\r\n:1\r\n$0\r\n\r\n".to_owned(),
             FaultKind::OutOfMemory,
         ),
-        // Another program's key.
+        // The key holds another program's value, which is not a lock.
         ("$-1\r\n:1\r\n$3\r\nfoo\r\n".to_owned(), FaultKind::NotALock),
         (
             "$-1\r\n:1\r\n-WRONGTYPE x\r\n".to_owned(),
@@ -141,7 +141,8 @@ fn replies_to_grant_by_script_are_parsed() {
     }
 }
 
-/// Redis accepts `ZADD … inf`, so a register can hold such values.
+/// A fencing register can hold values outside the range of tokens, because Redis accepts `ZADD … inf`. The request must
+/// then fail with a fault that names the register's key.
 #[test]
 fn out_of_range_register_is_named_in_the_fault() {
     let raise = Op::Raise {
