@@ -238,11 +238,11 @@ mod tests {
         let mut after = acquisition(retry(0));
         let held = contended(Contested::Held { free: None }, false);
         assert_eq!(after(at(0), &held), Next::Listen);
-        let raise_failed = Failed {
+        let unconfirmed = Failed {
             subscribed: true,
             ..held
         };
-        let polled = after(at(0), &raise_failed);
+        let polled = after(at(0), &unconfirmed);
         assert!(matches!(polled, Next::RetryAt(_)), "{polled:?}");
     }
 
@@ -293,12 +293,12 @@ mod tests {
         let mut after = acquisition(retry(0));
         let silent = contended(Contested::Held { free: None }, false);
         assert_eq!(after(at(0), &silent), Next::Listen);
-        let raise_failed = Failed {
+        let unconfirmed = Failed {
             subscribed: true,
             ..silent
         };
         for expected in [20, 40] {
-            let next = after(at(0), &raise_failed);
+            let next = after(at(0), &unconfirmed);
             assert_eq!(next, Next::RetryAt(at(expected)));
         }
     }
