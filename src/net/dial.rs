@@ -1,7 +1,7 @@
 //! Dials Redis servers, each attempt on a short-lived thread.
 //!
-//! Name lookups, password files, certificates and the user's hooks may block indefinitely. On a thread of their
-//! own they delay one node, and neither the client nor its shutdown.
+//! Name lookups, password files, certificates and the user's hooks may block indefinitely. Because each attempt has its
+//! own thread, a blocked call delays only that node, and never the client or its shutdown.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -35,7 +35,7 @@ pub(crate) struct Target {
     pub(crate) name: String,
     pub(crate) database: i64,
     pub(crate) username: Option<String>,
-    /// It is called for every connection, since passwords may change.
+    /// Reads the password. It is called for every connection, since passwords may change.
     pub(crate) password: Arc<ReadPassword>,
     /// The user's functions that replace dialling or the password.
     pub(crate) hooks: Hooks,
@@ -115,19 +115,20 @@ const STAGES: [(FaultKind, &str); 4] = [
     (FaultKind::Timeout, "no credentials"),
     (FaultKind::Timeout, "no address for the host name"),
     (FaultKind::Timeout, "no connection"),
-    // A server without TLS takes the handshake for the start of a command, and waits for the rest.
+    // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
     (
         FaultKind::Tls,
         "not a TLS port? Then write redis://. No handshake",
     ),
 ];
 
-/// State that the connection attempts to one node share: addresses that were resolved too late for their own
-/// attempt, and when. Each attempt's thread holds an `Arc` of it, so the reference count is the number of running
-/// attempts.
+/// State shared by the connection attempts to one node: the result of a name lookup that finished after its attempt had
+/// timed out, and the time when it finished. Each attempt's thread holds an `Arc` of this state, so the reference count
+/// shows how many attempts are running.
 pub(crate) type DialAttempts = Mutex<Option<(Instant, Vec<SocketAddr>)>>;
 
-/// How long a late lookup may be reused. After that, an address may belong to another server.
+/// How long the result of a timed-out attempt's name lookup may be reused. An older address may belong to another
+/// server.
 const LOOKUP_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Starts a connection attempt. The socket is registered with `reactor`, the runtime of the client's thread.
@@ -242,7 +243,7 @@ impl Dialler {
         connected.0.map_err(socket_fault)
     }
 
-    /// Looks up a name. This may block for long, and the attempt counts as running until it returns.
+    /// Resolves a host name. The lookup may block for a long time, and the attempt counts as running until it returns.
     fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Fault> {
         let late = || self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, addresses)) = late()
@@ -254,7 +255,8 @@ impl Dialler {
         let addresses = (host, port).to_socket_addrs().map_err(unresolved)?;
         let (addresses, now): (Vec<_>, _) = (addresses.collect(), Instant::now());
         if now >= self.deadline {
-            // This attempt has timed out. Keep the result, or a slow name server would fail the next one too.
+            // This attempt has timed out. Save the addresses for the next attempt, which a slow name server would
+            // otherwise make time out too.
             *late() = Some((now, addresses.clone()));
         }
         Ok(addresses)
@@ -291,7 +293,7 @@ pub(crate) fn configure_tcp(tcp: &SockRef<'_>) -> io::Result<()> {
     tcp.set_tcp_keepalive(&keepalive)
 }
 
-/// Tries the addresses in order. Each but the last is limited to `limit`, so that an address that drops all
+/// Tries the addresses in order. Each address except the last gets at most `limit`, so that an address that drops all
 /// packets leaves time for the others.
 pub(crate) async fn connect_any(
     addresses: &[SocketAddr],

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use super::dial::{Endpoint, Target};
 use crate::proto::{HostPort, Locator};
 
-/// A Sentinel service or a cluster slot: whom to ask for its primary, and how to connect to each server.
+/// A Sentinel service or a cluster slot: the witnesses (sentinels or cluster nodes) that report its primary, and how to
+/// connect to each server.
 #[derive(Clone)]
 pub(crate) struct Discovery {
     pub(crate) locator: Locator,
     pub(crate) witnesses: Vec<HostPort>,
-    /// The login on a primary.
+    /// The login to use on the primary.
     pub(crate) primary_login: Target,
     pub(crate) witness_login: Target,
-    /// The TLS settings of all servers. Its host and port are replaced.
+    /// The endpoint template, with the TLS settings of all servers. Its host and port are replaced for each server.
     pub(crate) endpoint: Endpoint,
 }
 
@@ -23,7 +24,7 @@ impl Discovery {
         self.server(&self.primary_login, address)
     }
 
-    /// How to connect to the witness at `address`.
+    /// How to connect to the witness (a sentinel or a cluster node) at `address`.
     pub(crate) fn witness(&self, address: &HostPort) -> (Target, Endpoint) {
         self.server(&self.witness_login, address)
     }
@@ -43,7 +44,7 @@ impl Discovery {
         )
     }
 
-    /// Whether both are slots with the same witnesses.
+    /// Whether `self` and `other` are both cluster slots, and are discovered through the same cluster nodes.
     pub(crate) fn is_same_cluster(&self, other: &Discovery) -> bool {
         let slots = matches!(
             (&self.locator, &other.locator),

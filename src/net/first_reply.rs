@@ -1,7 +1,7 @@
 //! Explains a connection that fails before the server's first reply.
 //!
-//! A server that expects TLS, or a client certificate, rejects a client at that point. The code that reads the
-//! error later no longer knows how the connection was set up.
+//! A server that expects TLS, or a client certificate, rejects a client at the first read. The explanation is added
+//! here, because the code that handles the error later does not know how the connection was set up.
 
 use std::io;
 use std::pin::Pin;
@@ -29,7 +29,7 @@ impl<S> FirstReply<S> {
         FirstReply { stream, explain }
     }
 
-    /// For a stream without TLS. Suggests `tls_scheme` if the server behaves like a TLS port.
+    /// Wraps a stream without TLS. If the server behaves like a TLS port, the error suggests `tls_scheme`.
     pub(crate) fn plain(stream: S, tls_scheme: &'static str) -> Self {
         FirstReply::new(stream, move |reply| {
             let observed = match reply {

@@ -16,7 +16,7 @@ type Hook<A, T> = Arc<dyn Fn(A) -> LocalBoxFuture<'static, io::Result<T>> + Send
 pub(crate) struct Hooks {
     /// Makes a connection to a host and port.
     pub(crate) connect: Option<Hook<(String, u16), Connected>>,
-    /// Gives the credentials for the node of this name.
+    /// Returns the credentials for the node with the given name.
     pub(crate) credentials: Option<Hook<String, Credentials>>,
 }
 
@@ -56,7 +56,7 @@ impl From<TcpStream> for Connected {
     }
 }
 
-/// Takes the socket away from the runtime that it belongs to.
+/// Deregisters the socket from its tokio runtime.
 impl From<tokio::net::TcpStream> for Connected {
     fn from(tcp: tokio::net::TcpStream) -> Self {
         Connected(tcp.into_std().map(Stream::Tcp))
@@ -70,7 +70,7 @@ impl From<UnixStream> for Connected {
     }
 }
 
-/// Takes the socket away from the runtime that it belongs to.
+/// Deregisters the socket from its tokio runtime.
 #[cfg(unix)]
 impl From<tokio::net::UnixStream> for Connected {
     fn from(unix: tokio::net::UnixStream) -> Self {
@@ -100,7 +100,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// This password, for the user that the node names, or else for the default user.
+    /// Creates credentials with this password. The user name is the one configured for the node, or else the default
+    /// user.
     ///
     /// ```
     /// let who = quorumlock::Credentials::new("of the hour");
@@ -114,7 +115,7 @@ impl Credentials {
         }
     }
 
-    /// Logs in as this user, whichever one the node names.
+    /// Logs in as this user, overriding any user name that is configured for the node.
     ///
     /// ```
     /// let who = quorumlock::Credentials::new("of the hour").username("locker");

@@ -1,8 +1,8 @@
 //! Writes to sockets without raising SIGPIPE, which kills a program that does not ignore it, such as one whose
 //! `main` is not written in Rust.
 //!
-//! The standard library suppresses the signal for plain writes to a TCP socket. It does not for vectored writes,
-//! which TLS and HTTP/2 use, or, before Rust 1.90, for Unix sockets.
+//! The standard library suppresses the signal for plain writes to a TCP socket. But it does not suppress it for
+//! vectored writes, which TLS and HTTP/2 use. Before Rust 1.90, it does not suppress it for Unix sockets either.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -30,7 +30,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for NoSignal<S> {
     }
 }
 
-/// tokio's sockets have the same methods for readiness, but no trait for them.
+/// Implements `AsyncWrite` for one socket type. This is a macro because tokio's sockets have the same readiness methods
+/// but no common trait for them.
 macro_rules! impl_async_write {
     ($socket:ty) => {
         impl AsyncWrite for NoSignal<$socket> {
@@ -51,7 +52,7 @@ macro_rules! impl_async_write {
                 loop {
                     ready!(self.0.poll_write_ready(context))?;
                     match self.0.try_io(Interest::WRITABLE, send) {
-                        // The readiness is now cleared, so the next turn waits for it.
+                        // `try_io` has cleared the readiness, so the next iteration waits until the socket is writable.
                         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                         sent => return Poll::Ready(sent),
                     }
@@ -94,7 +95,7 @@ mod tests {
     async fn assert_broken_without_a_signal(mut socket: impl AsyncWrite + Unpin) {
         // A blocked signal stays pending, so the test can detect it even though the process ignores it.
         SigSet::from(Signal::SIGPIPE).thread_block().unwrap();
-        // Our own shutdown breaks the connection at once. The server's would take a round trip.
+        // Shutting down our side makes writes fail at once. A shutdown by the server would take a round trip to notice.
         socket.shutdown().await.unwrap();
         let plain = socket.write(b"PING").await;
         let vectored = socket.write_vectored(&[IoSlice::new(b"PING")]).await;

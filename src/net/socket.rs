@@ -13,12 +13,12 @@ use crate::proto::Fault;
 ///
 /// tokio's sockets implement it, and so do the connections to in-memory servers.
 pub(crate) trait Socket: Send {
-    /// Ready when the connection is made, or cannot be.
+    /// Returns `Ready` once the connection is established or has failed.
     fn poll_open(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Fault>> {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads what has arrived. Zero bytes mean that the connection has ended.
+    /// Reads the bytes that have arrived. A count of zero means that the connection has ended.
     fn poll_read(
         &mut self,
         context: &mut Context<'_>,
@@ -28,12 +28,13 @@ pub(crate) trait Socket: Send {
     /// Writes as much of `bytes` as the socket's buffer accepts.
     fn poll_write(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
 
-    /// Sends what is still buffered, as TLS may do.
+    /// Sends any buffered bytes. A TLS stream may buffer writes.
     fn poll_flush(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    /// When data will arrive without a wake-up. In-memory servers simulate latency this way.
+    /// The time at which more data becomes readable although no waker fires. In-memory servers use it to simulate
+    /// latency.
     fn next_arrival(&self) -> Option<Instant> {
         None
     }

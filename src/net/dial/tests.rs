@@ -41,7 +41,8 @@ async fn empty_address_list_is_reported_as_unresolved() {
     assert_eq!(fault.kind(), FaultKind::Unresolved);
 }
 
-/// A host name may also resolve to addresses on a network that this machine cannot reach. Those come last.
+/// The first address refuses the connection, and the second is on a network that this machine cannot reach. The
+/// reported fault must be the refusal.
 #[tokio::test]
 async fn refused_connection_is_not_blamed_on_the_network() {
     // A socket that is bound and does not listen refuses connections, and no other test can get its port.

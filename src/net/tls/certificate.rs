@@ -23,7 +23,8 @@ use super::refusal::{Refusal, Role};
 const NETSCAPE_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.1.1");
 const NETSCAPE_SERVER: u8 = 0x40;
 
-/// The extensions that may be critical. OpenSSL enforces those about policies only on request.
+/// The extensions that a certificate may mark as critical. The policy extensions are accepted without a check, because
+/// OpenSSL does not enforce them by default either.
 const KNOWN_EXTENSIONS: [ObjectIdentifier; 11] = [
     BasicConstraints::OID,
     KeyUsage::OID,
@@ -61,7 +62,8 @@ impl PartialEq for Certificate {
 }
 
 impl Certificate {
-    /// Decodes all extensions at once, so that a damaged one cannot pass for an absent one later.
+    /// Parses a certificate. Its extensions are decoded up front, so that a damaged extension is an error and is never
+    /// mistaken for an absent one.
     pub(super) fn parse(der: &CertificateDer<'_>) -> Result<Certificate, Refusal> {
         Certificate::decode(der).map_err(|_| Refusal::Unreadable)
     }
@@ -123,7 +125,7 @@ impl Certificate {
         (self.purposes.as_ref()).is_none_or(|it| it.0.contains(&rfc5280::ID_KP_SERVER_AUTH))
     }
 
-    /// Whether its key may be used in a server's handshake.
+    /// Whether the certificate's key may be used in a server's handshake.
     pub(super) fn may_be_server(&self) -> bool {
         let fits =
             |it: KeyUsage| it.digital_signature() || it.key_encipherment() || it.key_agreement();
@@ -135,7 +137,9 @@ impl Certificate {
         self.key_usage.is_none_or(fits) && self.netscape_type.as_ref().is_none_or(is_server)
     }
 
-    /// Whether it may sign certificates. Old roots have no basic constraints; webpki demands them of intermediates.
+    /// Whether this certificate may sign other certificates. Old roots have no basic constraints, and are accepted
+    /// without them. That exception cannot admit an intermediate, because webpki requires basic constraints of
+    /// intermediates.
     pub(super) fn may_issue(&self) -> bool {
         let is_old_root =
             self.key_usage.is_some() || self.is_version_1() && self.may_have_issued(self);
@@ -202,8 +206,9 @@ impl Certificate {
             .or(common_name.map(str::to_owned))
     }
 
-    /// Whether it names `host` in a way that libpq accepts and webpki may not: in the common name if there is no
-    /// alternative name of the host's kind, or as an address that is written as a DNS name.
+    /// Whether the certificate names `host` in a way that libpq accepts and webpki may not. There are two such ways: in
+    /// the common name, if no alternative name is of the host's kind (DNS name or IP address), and as an IP address
+    /// that is written as a DNS name.
     pub(super) fn has_legacy_name(&self, host: &str) -> bool {
         let has_own_kind = match host.parse::<IpAddr>() {
             Ok(_) => self.has_ip_address(),
@@ -233,9 +238,12 @@ impl Certificate {
         (permitted.is_empty() || permitted.iter().any(contains)) && !excluded.iter().any(contains)
     }
 
-    /// Applies the name constraints to the names in `server`'s subject, as OpenSSL does even if the host is not
-    /// checked: to a common name that looks like a DNS name and stands in for one, and to an email address. The
-    /// latter is refused under any constraint on email addresses, as webpki does for alternative names.
+    /// Applies this authority's name constraints to the names in `server`'s subject, as OpenSSL does even if the host
+    /// is not checked.
+    ///
+    /// A common name is checked if it looks like a DNS name and `server` has no alternative DNS name. An email address
+    /// is refused if there is any constraint on email addresses, which is how webpki treats one among the alternative
+    /// names.
     pub(super) fn permits_subject_of(&self, server: &Certificate) -> bool {
         let has_dns_name = server.dns_names().next().is_some();
         let common_names = server
@@ -277,7 +285,7 @@ fn dns_name(name: &GeneralName) -> Option<&str> {
     }
 }
 
-/// A leading `*` stands for exactly one label.
+/// Whether `host` matches `pattern`, in which a leading `*` matches exactly one label.
 fn name_matches(pattern: &str, host: &str) -> bool {
     match (pattern.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => !domain.is_empty() && domain.eq_ignore_ascii_case(rest),
@@ -315,7 +323,7 @@ mod tests {
         assert!(!is_in_domain("counterexample.org", "example.org"));
     }
 
-    /// The rules for roots apply to the system's too, and must not lock users out of a public authority.
+    /// Our checks of root certificates also apply to the system's roots. Every public authority must pass them.
     #[test]
     fn system_roots_pass_the_rules_for_roots() {
         let roots = rustls_native_certs::load_native_certs().certs;

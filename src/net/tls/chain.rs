@@ -1,20 +1,23 @@
-//! The rules of OpenSSL that webpki leaves out. Each can only refuse a chain that webpki has verified.
+//! The checks that OpenSSL makes and webpki omits. They can refuse a chain that webpki has verified, but never accept
+//! one that it has refused.
 //!
-//! webpki is made for the public web. It reduces a root to its name, key and name constraints, ignores `keyUsage`,
-//! and never looks at a common name. Private authorities have no audits to make up for that.
+//! webpki is made for the public web. It reduces a root to its name, key and name constraints, ignores `keyUsage`, and
+//! never looks at a common name. That is safe for public authorities, which are audited, but private authorities are
+//! not.
 
 use tokio_rustls::rustls::pki_types::UnixTime;
 
 use super::certificate::Certificate;
 use super::refusal::{Refusal, Role};
 
-/// Checks what the server's certificate is meant for. webpki never sees a pinned one.
+/// Checks that the server's certificate may be used by a TLS server. The check is made here because a pinned
+/// certificate (one that is itself in the user's file) skips webpki's verification.
 pub(super) fn check_server(server: &Certificate) -> Result<(), Refusal> {
     require(server.may_be_server(), Refusal::WrongPurpose)?;
     check_extensions(server)
 }
 
-/// Checks the chain above `server`, including its trusted end.
+/// Checks the chain of issuers above `server`, including the trusted certificate at its end.
 pub(super) fn check_issuers(
     server: &Certificate,
     issuers: &[Certificate],
@@ -39,8 +42,9 @@ fn check_extensions(certificate: &Certificate) -> Result<(), Refusal> {
 
 /// Checks that OpenSSL would arrive at this chain, given the root `file`.
 ///
-/// webpki tries every chain. OpenSSL picks each issuer by name and key identifier, prefers the file to what the
-/// server sends, stays in the file once it is there, and stops at a certificate that looks self-signed.
+/// webpki tries every possible chain, whereas OpenSSL builds only one. OpenSSL picks each issuer by name and key
+/// identifier, and prefers certificates in the file to those that the server sends. Once it has picked one from the
+/// file, it picks all further issuers from the file. It stops at a certificate that looks self-signed.
 pub(super) fn check_openssl_finds(
     server: &Certificate,
     issuers: &[Certificate],

@@ -44,7 +44,7 @@ pub(crate) async fn handshake(
     handshake.run(stream, host).await
 }
 
-/// Everything that a store can decide about a handshake.
+/// The handshake settings that a store can choose.
 pub(crate) struct Handshake<'a> {
     pub(crate) options: &'a TlsOptions,
     pub(crate) protocols: &'a [&'a str],
@@ -98,7 +98,7 @@ impl Handshake<'_> {
         Ok(config)
     }
 
-    /// What the server's certificate is checked against. `None` accepts any.
+    /// Loads the trust settings for checking the server's certificate. `None` means that any certificate is accepted.
     fn trust(&self) -> Result<Option<Trust>, Fault> {
         let level = self.options.verify.unwrap_or_default();
         if level == TlsVerify::None {
@@ -128,8 +128,8 @@ impl Handshake<'_> {
     }
 }
 
-/// The provider that the application has installed for the process, if there is one. A library must not
-/// install its own, since the application's later call would then fail.
+/// Returns the crypto provider that the application has installed for the process, or else *ring*. A library must not
+/// install a provider, since the application's later attempt to install its own would then fail.
 fn provider() -> Arc<CryptoProvider> {
     // rustls deprecates *ring* because it has no post-quantum key exchange. It remains the fallback, since
     // enabling aws-lc-rs here would make rustls panic in applications that rely on *ring* being the only one.
@@ -138,7 +138,8 @@ fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().map_or_else(ring, Arc::clone)
 }
 
-/// Loads a client certificate. rustls's own constructor would refuse one of X.509 version 1.
+/// Loads a client certificate and its key. rustls's own constructor is avoided because it refuses X.509 version 1
+/// certificates.
 fn identity(
     chain_file: &Path,
     key_file: &Path,
@@ -162,7 +163,7 @@ fn identity(
     }
 }
 
-/// Reads all sections of one kind, which errors call `kind`. There must be at least one.
+/// Reads all PEM sections of type `T` from `file`, and fails if there are none. `kind` names the type in errors.
 fn read_pem<T: PemObject>(file: &Path, kind: &str) -> Result<Vec<T>, Fault> {
     let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
     match T::pem_slice_iter(&bytes).collect::<Result<Vec<T>, _>>() {
@@ -171,7 +172,7 @@ fn read_pem<T: PemObject>(file: &Path, kind: &str) -> Result<Vec<T>, Fault> {
             format!("there is no {kind} in it, in PEM format"),
         )),
         Ok(items) => Ok(items),
-        // The parser's error may quote a line, and the file may hold a key.
+        // The parser's error is not shown, because it may quote a line of a private key.
         Err(_) => Err(unusable(file, "a PEM section in it is damaged")),
     }
 }

@@ -11,7 +11,7 @@ use super::options::Dialect;
 #[error("{0}")]
 pub(super) struct Explained(pub(super) String);
 
-/// Whether TLS failed, and not the socket below it.
+/// Whether the error comes from TLS rather than from the underlying socket.
 pub(crate) fn is_tls_error(error: &io::Error) -> bool {
     let inner = error.get_ref();
     inner.is_some_and(|inner| inner.is::<Error>() || inner.is::<Explained>())
@@ -34,7 +34,8 @@ pub(super) fn explain(
         Error::InvalidCertificate(_) => "the server's handshake cannot be verified with its certificate; \
                                          give it an RSA key of 2048 bits or more, or a P-256 or P-384 key"
             .to_owned(),
-        // etcd's HTTP/2 library keeps only the text, and `store::etcd` recognizes it by "fatal alert".
+        // The HTTP/2 library used for etcd keeps only an error's text, so `store::etcd` recognizes this error by the
+        // words "fatal alert".
         Error::AlertReceived(alert) => format!(
             "the server sent the fatal alert {alert:?}: {}",
             alert_remedy(*alert, dialect, has_identity)
@@ -81,7 +82,7 @@ fn alert_remedy(alert: Alert, dialect: Dialect, has_identity: bool) -> String {
     }
 }
 
-/// Rewrites the end of the connection during a handshake, which is how many servers without TLS react to one.
+/// Explains a connection that was closed during the handshake. Many servers without TLS react to a handshake that way.
 pub(super) fn interrupted(error: &io::Error) -> Option<io::Error> {
     let text = "the server closed the connection during the handshake; if this port has no TLS, name one that \
                 has, or use a URL without TLS";

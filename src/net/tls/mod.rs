@@ -1,4 +1,4 @@
-//! TLS for every store and for witnesses, by rustls.
+//! TLS with rustls, for every store and for connections to sentinels and cluster nodes.
 //!
 //! | file | its job |
 //! |---|---|
@@ -44,7 +44,8 @@ pub(crate) use options::{TLS_PARAMETERS, TlsOptions};
 #[cfg(not(feature = "tls"))]
 pub(crate) use disabled::{handshake, is_tls_error};
 
-/// Without the feature, a URL that asks for TLS is already a configuration error.
+/// Stubs for builds without the feature `tls`. In these builds, the configuration already rejects a URL that asks for
+/// TLS.
 #[cfg(not(feature = "tls"))]
 mod disabled {
     use std::io;

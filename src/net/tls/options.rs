@@ -43,19 +43,21 @@ impl fmt::Display for TlsVerify {
     }
 }
 
-/// Whose parameters have configured a connection. Remedies name that tool's parameters.
+/// The set of parameter names with which a connection was configured. Error messages use the same names in their
+/// advice.
 #[cfg(feature = "tls")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// `ca_file` and `tls_verify`. The file may hold an intermediate authority, or the server's own certificate.
+    /// This crate's `ca_file` and `tls_verify`. The file may hold an intermediate authority, or the server's own
+    /// certificate.
     Own,
-    /// `sslrootcert` and `sslmode`. These promise to accept nothing that psql refuses, so a chain must also be one
-    /// that OpenSSL would build, up to a self-signed root.
+    /// libpq's `sslrootcert` and `sslmode`. With these parameters the client must accept nothing that psql refuses, so
+    /// a chain must also be one that OpenSSL would build, up to a self-signed root.
     #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
     Libpq,
 }
 
-/// What the user has said about a node's TLS. The files are PEM.
+/// The TLS settings that the user has configured for a node. The files are in PEM format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TlsOptions {
     /// Without this file, the system's authorities are trusted.
@@ -69,12 +71,12 @@ pub(crate) struct TlsOptions {
 pub(crate) const TLS_PARAMETERS: &str = "the TLS parameters are ca_file, cert_file and key_file, each with a \
                                          path, and tls_verify=full, chain or none";
 
-/// The names of each file: ours, etcdctl's and redis-py's.
+/// The accepted parameter names for each file: ours, etcdctl's and redis-py's.
 const CA: [&str; 3] = ["ca_file", "cacert", "ssl_ca_certs"];
 const CERTIFICATE: [&str; 3] = ["cert_file", "cert", "ssl_certfile"];
 const KEY: [&str; 3] = ["key_file", "key", "ssl_keyfile"];
 
-/// The names that set the level: ours, redis-py's two, and go-redis's.
+/// The parameters that set the level of verification: ours, two of redis-py, and one of go-redis.
 const LEVEL: [&str; 4] = [
     "tls_verify",
     "ssl_cert_reqs",
@@ -92,7 +94,7 @@ impl TlsOptions {
     /// Reads the decoded parameters of a URL, and skips those that are not about TLS.
     ///
     /// # Errors
-    /// The problem, which names a parameter and never its value.
+    /// A parameter is invalid. The message may name the parameter, but never shows its value.
     pub(crate) fn from_parameters(parameters: &[(String, String)]) -> Result<Self, String> {
         let get = |names: &[&str]| {
             let mut found = parameters.iter().filter(|it| names.contains(&&*it.0));
@@ -142,7 +144,7 @@ impl TlsOptions {
         })
     }
 
-    /// These options, completed by `defaults`.
+    /// Returns these options, with each unset one taken from `defaults`.
     pub(crate) fn or(self, defaults: TlsOptions) -> TlsOptions {
         TlsOptions {
             ca: self.ca.or(defaults.ca),

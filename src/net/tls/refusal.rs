@@ -53,7 +53,8 @@ impl From<webpki::Error> for Refusal {
             | InvalidCertValidity => Refusal::Unreadable,
             // A bad signature usually comes from another authority with the same name.
             UnknownIssuer | InvalidSignatureForPublicKey => Refusal::UnknownIssuer,
-            // The server's own dates are checked before webpki is asked.
+            // The dates of the server's own certificate are checked before webpki runs, so these errors concern an
+            // authority.
             CertExpired { not_after, .. } => Refusal::Expired(Role::Authority, not_after),
             CertNotValidYet { not_before, .. } => Refusal::NotYetValid(Role::Authority, not_before),
             EndEntityUsedAsCa => Refusal::IssuerIsNoAuthority,
@@ -89,8 +90,8 @@ impl Dialect {
 }
 
 impl Refusal {
-    /// The cause and a remedy, in at most the 200 characters that a fault keeps. `has_ca_file` says that the user
-    /// has named the trusted certificates.
+    /// Describes the cause and a remedy in at most 200 characters, the limit of a fault's text. `has_ca_file` is true
+    /// if the user has configured a file of trusted certificates.
     pub(super) fn explain(&self, dialect: Dialect, has_ca_file: bool) -> String {
         let ca_file = dialect.ca_file();
         let (chain_only, unverified) = match dialect {
@@ -137,7 +138,7 @@ impl Refusal {
             Refusal::WrongHost(Some(name)) => &format!(
                 "the server's certificate is for another host name, {}: connect by that name, or skip the name \
                  with {skip_name}",
-                // The server chooses this text.
+                // The server controls this text, so it is escaped and truncated.
                 name.escape_default().take(60).collect::<String>()
             ),
             Refusal::WrongHost(None) => &format!(

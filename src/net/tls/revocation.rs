@@ -1,4 +1,5 @@
-//! Certificate revocation lists. webpki applies them; this module chooses which, and covers the root.
+//! Certificate revocation lists. This module selects the lists that webpki applies, and checks the root itself, which
+//! webpki skips.
 
 use std::cmp::Reverse;
 
@@ -14,8 +15,8 @@ use x509_cert::der::Decode;
 use super::certificate::Certificate;
 use super::refusal::Refusal;
 
-/// The lists of one file, each as x509-cert and as webpki reads it. The newest comes first, because webpki uses
-/// only the first list of an authority.
+/// The revocation lists of one file, each parsed by both x509-cert and webpki. The newest comes first, because webpki
+/// uses only the first list of an authority.
 #[derive(Debug)]
 pub(super) struct RevocationLists(Vec<(TbsCertList<Raw>, CertRevocationList<'static>)>);
 
@@ -33,7 +34,7 @@ impl RevocationLists {
         Ok(RevocationLists(lists))
     }
 
-    /// The lists that are not dated in the future, which webpki does not check.
+    /// The lists that were issued by `now`. webpki would not reject a list that is dated in the future.
     pub(super) fn issued_by(&self, now: UnixTime) -> Vec<&CertRevocationList<'static>> {
         let lists = self.0.iter();
         let issued =
@@ -41,7 +42,8 @@ impl RevocationLists {
         issued.map(|(_, list)| list).collect()
     }
 
-    /// Checks the trusted end of a chain, which webpki exempts and OpenSSL does not.
+    /// Checks the trusted certificate at the end of a chain for revocation. OpenSSL makes this check, but webpki does
+    /// not.
     pub(super) fn check_anchor(&self, anchor: &Certificate) -> Result<(), Refusal> {
         let lists = self
             .0
@@ -65,7 +67,7 @@ impl RevocationLists {
     }
 }
 
-/// As in libpq, every certificate of the chain needs a list that has not expired.
+/// Builds webpki's revocation options. As in libpq, every certificate of the chain needs a list that has not expired.
 pub(super) fn options<'a>(
     lists: &'a [&'a CertRevocationList<'a>],
 ) -> Result<RevocationOptions<'a>, Refusal> {

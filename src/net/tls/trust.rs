@@ -1,10 +1,10 @@
 //! Decides whether to accept a server's certificate.
 //!
-//! webpki builds the chain, and checks every signature, the revocation lists and the constraints on alternative
-//! names. `chain` and `revocation` can only refuse more. Just two rules here accept what webpki would not, and both
-//! apply only if the user has named the trusted certificates:
+//! webpki builds the chain, and checks every signature, the revocation lists and the constraints on alternative names.
+//! The modules `chain` and `revocation` only add reasons to refuse. Just two rules here accept a certificate that
+//! webpki would refuse, and both apply only if the user has configured a file of trusted certificates:
 //!
-//! - A *pinned* certificate, which is byte for byte one of those, needs no chain.
+//! - A *pinned* certificate, which is byte for byte one of the certificates in that file, needs no chain.
 //! - A certificate without an alternative name may name its host in the common name.
 
 use std::cell::Cell;
@@ -36,7 +36,7 @@ pub(super) struct Trust {
 type Algorithms<'a> = &'a [&'a dyn SignatureVerificationAlgorithm];
 
 impl Trust {
-    /// `sent` are the other certificates that the server has sent.
+    /// Verifies the server's certificate for `host`. `sent` holds the other certificates that the server has sent.
     pub(super) fn verify(
         &self,
         server: &CertificateDer<'_>,
@@ -53,7 +53,7 @@ impl Trust {
         let is_pinned = file.contains(&server) && self.may_end_chain(&server, &file);
         let issuers = match is_pinned {
             true if self.revocations.is_some() => return Err(Refusal::PinnedWithRevocationList),
-            // rustls must be able to read it, to verify the handshake.
+            // rustls must still be able to parse the pinned certificate, to verify the handshake's signature.
             true => EndEntityCert::try_from(&as_version_3(&server.der)).map(|_| Vec::new())?,
             false => match self.find_issuers(&server, sent, &file, now, algorithms) {
                 Err(Refusal::UnknownIssuer | Refusal::ServerIsAuthority)
@@ -70,8 +70,8 @@ impl Trust {
         }
     }
 
-    /// Whether a chain is complete when it reaches this trusted certificate. If its issuer is in the file too, the
-    /// chain goes on, so that the issuer's expiry, constraints and revocation list apply.
+    /// Whether a chain is complete when it reaches the trusted certificate `last`. If the issuer of `last` is in the
+    /// file too, the chain must continue, so that the issuer's expiry, constraints and revocation list apply.
     fn may_end_chain(&self, last: &Certificate, file: &[Certificate]) -> bool {
         last.may_have_issued(last)
             || self.dialect == Dialect::Own && !file.iter().any(|it| it.may_have_issued(last))
@@ -91,12 +91,14 @@ impl Trust {
         let (anchor_ders, anchors): (Vec<_>, Vec<_>) = anchors.unzip();
         let in_file = file.iter().filter(|it| !it.may_have_issued(it));
         let candidates = in_file.map(|it| &it.der).chain(sent);
-        // webpki would report a certificate that it cannot read even if the chain does not need it.
+        // Skip the certificates that webpki cannot parse. It would report them as errors even if the chain does not
+        // need them.
         let candidates = candidates.filter(|der| EndEntityCert::try_from(*der).is_ok());
         let candidates: Vec<_> = candidates.cloned().collect();
 
         let check = |path: &VerifiedPath<'_>| {
-            // An anchor has only a name and a key, which a renewed root shares with its predecessor.
+            // Find the anchor's certificate by pointer. Comparing values would not do: an anchor has only a name and a
+            // key, and a renewed root shares both with its predecessor.
             let index = anchors.iter().position(|it| ptr::eq(it, path.anchor()));
             let anchor = index.and_then(|index| anchor_ders.get(index));
             let anchor = Certificate::parse(anchor.ok_or(Refusal::UnknownIssuer)?)?;
@@ -115,7 +117,8 @@ impl Trust {
             }
             Ok(issuers)
         };
-        // webpki offers one chain after another until one passes. Its errors cannot carry our reason.
+        // webpki passes each candidate chain to `offer` until one is accepted. Its error type cannot carry a `Refusal`,
+        // so the last refusal is saved here.
         let last_refusal = Cell::new(None);
         let offer = |path: &VerifiedPath<'_>| match check(path) {
             Ok(_) => Ok(()),
@@ -163,8 +166,9 @@ impl Trust {
         let by_webpki = EndEntityCert::try_from(&der)
             .and_then(|it| it.verify_is_valid_for_subject_name(host))
             .is_ok();
-        // webpki has applied the name constraints to other names than this one, so they are applied here. An
-        // address that is written as a name would escape those on addresses.
+        // webpki has applied the name constraints only to the alternative names, so a legacy name is checked against
+        // them here. An IP address that is written as a name would bypass the constraints on addresses, so it is
+        // accepted only if no issuer has name constraints.
         let permits = |issuer: &Certificate| match host {
             ServerName::DnsName(_) => issuer.permits_dns_name(&text),
             _ => !issuer.has_name_constraints(),

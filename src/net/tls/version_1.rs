@@ -1,10 +1,12 @@
 //! Lets webpki verify a server certificate of X.509 version 1.
 //!
-//! `openssl x509 -req` made these until OpenSSL 3.2, and PostgreSQL's manual uses that command. webpki reads only
-//! version 3. But a version 1 certificate says the same as one of version 3 without extensions, so webpki gets a
-//! copy with the version field inserted. The issuer has not signed that copy. Therefore webpki also gets signature
-//! algorithms that check the original bytes when they are asked about exactly those of the copy. Every other rule,
-//! including the search for a chain, remains webpki's.
+//! `openssl x509 -req` created such certificates until OpenSSL 3.2, and PostgreSQL's manual uses that command. webpki
+//! reads only version 3. But a version 1 certificate is equivalent to a version 3 certificate without extensions, so
+//! webpki gets a copy with the version field inserted.
+//!
+//! The issuer has not signed that copy. Therefore the signature algorithms are wrapped: when webpki asks them to verify
+//! exactly the body of the copy, they verify the original body instead. webpki still applies every other rule, and
+//! searches for the chain.
 
 use tokio_rustls::rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
@@ -26,7 +28,7 @@ pub(super) struct Rewritten {
 }
 
 impl Rewritten {
-    /// Returns `None` for any other certificate.
+    /// Rewrites a version 1 certificate. Returns `None` for any other certificate.
     pub(super) fn of(der: &CertificateDer<'_>) -> Option<Rewritten> {
         Certificate::parse(der)
             .ok()
