@@ -58,8 +58,8 @@ impl EtcdStore {
     }
 
     async fn inspect(&self, key: &[u8]) -> Result<ServerInfo, Status> {
-        // No key is created at revision 1, so this writes nothing. But etcd refuses it for every reason
-        // for which it would refuse a grant.
+        // No key is ever created at revision 1, so the condition fails and nothing is written. But etcd still rejects
+        // this transaction for any reason for which it would reject a grant, such as a missing permission.
         let dry_run = Txn::new().if_created_at(key, 1).put(key, b"", NO_LEASE);
         let fault = match self.api.commit(dry_run).await {
             Err(status) if status.ends_connection() => return Err(status),
@@ -105,7 +105,8 @@ impl EtcdStore {
         Ok(AdminReply::page(op, names, next))
     }
 
-    /// Deletes exactly the lock whose state it returns. A key that is not a lock is left alone.
+    /// Deletes the lock and returns its previous state. If the lock changes between the read and the deletion, it is
+    /// read again. A key that is not a lock is left alone.
     async fn force_release(&self, key: &[u8]) -> Result<KeyState, Status> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(lock) = self.api.get(key).await? else {
@@ -120,7 +121,7 @@ impl EtcdStore {
                 .if_lease(key, lock.lease)
                 .delete(key);
             if self.api.commit(txn).await? {
-                // This deletes the keys beside the lock.
+                // Revoking the lease deletes the lock's side keys, such as its label.
                 self.api.revoke_in_background(lock.lease);
                 return Ok(before);
             }
@@ -128,8 +129,8 @@ impl EtcdStore {
         Ok(KeyState::Failed(FaultKind::Busy.into()))
     }
 
-    /// Writes the label of a lock that is this owner's, or deletes it if `text` is empty. With
-    /// `new_ttl`, the lock then expires after that time.
+    /// Writes the lock's label, or deletes the label if `text` is empty, provided that `owner` holds the lock. If
+    /// `new_ttl` is given, the lock is also set to expire after that time.
     async fn label(
         &self,
         key: &[u8],
@@ -157,8 +158,8 @@ impl EtcdStore {
         self.api.commit(txn).await
     }
 
-    /// Gives a lock that is this owner's a new lease. A leader's resignation may be written meanwhile,
-    /// which costs an attempt.
+    /// Moves the lock to a new lease with this `ttl`, provided that `owner` holds it. The move is retried, because it
+    /// fails if a side key is written concurrently, as when a leader resigns.
     async fn expire_after(
         &self,
         key: &[u8],

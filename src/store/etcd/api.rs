@@ -29,7 +29,7 @@ impl Api {
 
     async fn call_kv(&self, method: &str, request: Message) -> Result<Bytes, Status> {
         let reply = self.channel.call(method, request).await?;
-        // Without a header it is no response of etcd's, and must not pass for an absent key.
+        // Every etcd response has a header. A reply without one is rejected, or it would read as "the key is absent".
         let header = Reader(&reply).repeated(response::HEADER).next();
         let header = header.ok_or_else(Status::unreadable)?;
         let revision = || header.number(response_header::REVISION);
@@ -49,7 +49,7 @@ impl Api {
         KeyValue::first_of(Reader(&reply))
     }
 
-    /// Reads what this member has applied, which is also what its watches have reported.
+    /// A read from this member's local state, without a quorum. It sees the same state as the member's watches.
     pub(super) async fn get_local(&self, key: &[u8]) -> Result<Option<KeyValue>, Status> {
         let request = range(key).number(range_request::SERIALIZABLE, 1);
         KeyValue::first_of(Reader(&self.call_kv("KV/Range", request).await?))

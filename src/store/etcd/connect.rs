@@ -15,17 +15,17 @@ use crate::net::tls::TlsOptions;
 use crate::proto::{Fault, FaultKind, NodeIdentity};
 use crate::store::members::{self, Account, Endpoint};
 
-/// A key that is read for the sake of the round trip. Nothing is stored under it.
+/// A key that is read only to make a round trip. Nothing is stored under it.
 pub(super) const PROBE_KEY: &[u8] = b"\0quorumlock";
 
 /// The HTTP/2 flow-control window of the connection. It is a limit, and reserves no memory.
 ///
-/// h2 charges every small DATA frame that is still unread up to 256 bytes against half of this window,
-/// and closes the connection when that budget is spent. The default is spent by about 150 replies that
-/// arrive together. The largest batch has 32,768 replies: 128 listings that read two keys of 128 locks.
+/// h2 charges every small DATA frame that is still unread up to 256 bytes against half of this window, and closes the
+/// connection when that budget is spent. With the default window, about 150 replies that arrive together exhaust it.
+/// The largest batch has 32,768 replies: 128 listings, each of which reads two keys for each of 128 locks.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
-/// The window of one call. A page of names or a burst of watch events fits without a round trip.
+/// The flow-control window of one call. A page of names or a burst of watch events fits without a window update.
 const STREAM_WINDOW: u32 = 1 << 20;
 
 /// A connection to a member or a proxy.
@@ -34,7 +34,7 @@ pub(super) struct Connected {
     pub(super) is_proxy: bool,
 }
 
-/// If no TLS file is configured, takes those of etcdctl's environment variables.
+/// If no TLS file is configured, takes the files from etcdctl's environment variables.
 pub(super) fn default_tls_files(
     files: &mut TlsOptions,
     variable: impl Fn(&str) -> Option<OsString>,
@@ -47,8 +47,7 @@ pub(super) fn default_tls_files(
     }
 }
 
-/// Connects, and checks that the member can reach a majority. `several` says that it is not the only
-/// configured one.
+/// Connects, and checks that the member can reach a majority. `several` is true if more than one member is configured.
 pub(super) async fn connect(
     endpoint: Endpoint,
     account: Option<&Account>,
@@ -60,16 +59,17 @@ pub(super) async fn connect(
         None => ("http", handshake(FirstReply::plain(stream, "etcds")).await?),
     };
     let channel = Channel::new(requests, format!("{scheme}://{}", endpoint.member), account);
-    // Every response has the cluster id in its header. But an account that is limited to the prefix may
-    // not read this key, and a gRPC proxy answers `MemberList` by itself, without a header. Anybody may
-    // ask about a lease that does not exist.
+    // The cluster id is in the header of etcd's responses. Three calls are made, because the first two may yield no
+    // header: an account that is limited to the lock prefix may not read the probe key, and a gRPC proxy answers
+    // `MemberList` itself, without a header. Any account may query a lease that does not exist.
     let no_lease = Message::new().number(lease_request::ID, NO_LEASE);
     let (probe, member_list, lease) = tokio::join!(
         channel.call("KV/Range", range(PROBE_KEY)),
         channel.call("Cluster/MemberList", Message::new()),
         channel.call("Lease/LeaseTimeToLive", no_lease)
     );
-    // etcd confirms a read with a majority before it checks the permission.
+    // etcd confirms a read with a majority before it checks the permission. So "permission denied" also proves that the
+    // member can reach a majority.
     if let Err(status) = &probe
         && !status.says("permission denied")
     {
@@ -84,7 +84,8 @@ pub(super) async fn connect(
     let member_ids: Vec<_> = listed.map(|it| it.number(member::ID)).collect();
     // A proxy lists proxies, which have no ids.
     let is_proxy = member_ids.contains(&0);
-    // Single servers with default settings all have the same cluster id.
+    // Standalone servers with default settings all have the same cluster id, so comparing ids would not reveal that
+    // they are separate clusters.
     if several && member_ids.len() == 1 && !is_proxy {
         let detail = "several members are named, and this one is a cluster by itself";
         return Err(Fault::new(FaultKind::NotSetUp, detail));
@@ -109,7 +110,7 @@ where
         .handshake(io)
         .await
         .map_err(|error| Fault::new(FaultKind::Protocol, error.to_string()))?;
-    // The task's result is not needed: the watch stream is always open, and fails when it ends.
+    // The task's result is not needed: the watch stream is always open, and reports the end of the connection.
     tokio::spawn(connection);
     Ok(requests)
 }

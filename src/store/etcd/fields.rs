@@ -94,7 +94,7 @@ pub(super) mod lease_request {
 pub(super) mod lease_response {
     pub(crate) const ID: u8 = 2;
     pub(crate) const TTL: u8 = 3;
-    /// Only of `LeaseTimeToLive`.
+    /// Present only in the response of `LeaseTimeToLive`.
     pub(crate) const GRANTED_TTL: u8 = 4;
 }
 

@@ -36,7 +36,7 @@ pub(in crate::store) struct Status {
     message: String,
 }
 
-// The status codes that this client tells apart.
+// The gRPC status codes that this client distinguishes.
 pub(super) const NOT_FOUND: u8 = 5;
 const PERMISSION_DENIED: u8 = 7;
 const RESOURCE_EXHAUSTED: u8 = 8;
@@ -47,7 +47,7 @@ const UNAUTHENTICATED: u8 = 16;
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 impl Channel {
-    /// With an account, the first call logs in.
+    /// Creates a channel. If there is an `account`, the first call logs in.
     pub(super) fn new(
         requests: SendRequest<Bytes>,
         origin: String,
@@ -91,9 +91,11 @@ impl Channel {
         // Only the first of several concurrent calls logs in again.
         if *current == token {
             *current = match self.unary("Auth/Authenticate", &login.request, None).await {
-                // Any token will do. Once authentication is enabled, this one counts as expired.
+                // The server ignores the token, so use a placeholder. If authentication is enabled later, the
+                // placeholder is rejected like an expired token, and the client logs in.
                 Err(status) if status.says("authentication is not enabled") => "none".to_owned(),
-                // The password worked before, so it was changed. A new connection reads it again.
+                // An earlier login succeeded, so the password has been changed. This status ends the connection, and
+                // the next connection reads the password again.
                 Err(status) if !token.is_empty() => {
                     return Err(Status::new(UNAUTHENTICATED, status.message));
                 }
@@ -119,7 +121,7 @@ impl Channel {
         stream.send_data(framed(message), true)?;
         let mut responses = ResponseStream::new(response).await?;
         let reply = responses.next().await?;
-        // The status follows the message. A stream that is dropped before it would also be reset.
+        // Read on to the status, which follows the message. Dropping the stream earlier would also reset it.
         responses.next().await?;
         reply.ok_or_else(Status::unreadable)
     }
@@ -247,8 +249,8 @@ impl Status {
         let kind = match self.code {
             // A new connection gets a new auth token.
             UNAUTHENTICATED => FaultKind::ConnectionLost,
-            // With TLS 1.3 a rejected client certificate shows only after the handshake. h2 passes on
-            // nothing but the text of rustls's error.
+            // With TLS 1.3 a rejected client certificate shows only after the handshake. It is recognized by its text,
+            // because h2 passes on nothing else of rustls's error.
             UNAVAILABLE if self.says("fatal alert") => FaultKind::Tls,
             UNAVAILABLE => FaultKind::NotServing,
             PERMISSION_DENIED => FaultKind::Permission,

@@ -1,8 +1,8 @@
 //! Grant, extension and release as etcd transactions.
 //!
-//! A lock is a key whose value is the owner token. The id of its lease is derived from that token, so
-//! any client that knows the token can revoke the lease, even while the grant is still in flight.
-//! Fencing tokens are kept in registers beside the locks, as on Redis (P9).
+//! A lock is a key whose value is the owner token. The id of its lease is derived from that token, so any client that
+//! knows the token can revoke the lease, even while the grant is still in flight. As on Redis, a lock's last fencing
+//! token is stored in a separate key, its *register* (P9).
 
 use futures::future::try_join_all;
 
@@ -19,34 +19,34 @@ use crate::store::queue::{RESERVED, is_inbox};
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
-/// How often a transaction is tried while other clients keep changing the keys that it compares.
+/// The maximum number of attempts at a transaction that fails because other clients change the keys that it compares.
 pub(super) const MAX_ATTEMPTS: usize = 8;
 
-/// What a grant has to do with the lock's queue.
+/// How a grant interacts with the lock's queue.
 #[derive(Clone, Copy)]
 pub(super) enum Queueing<'a> {
     Ignore,
     /// The grant is refused if the queue has an entry.
     Yield,
-    /// It is the turn of the entry with this key, which the grant deletes.
+    /// The client is first in the queue. The grant deletes the client's entry, which has this key.
     Served(&'a [u8]),
 }
 
 /// The result of one attempt to create a lock's key.
 enum Creation {
     Created,
-    /// The key exists, or other clients wait for it. This is the reply to the grant.
+    /// The key exists, or other clients wait for the lock. The value is the reply to the grant.
     Refused(Reply),
-    /// The lock is free, but its register is absent or not below the proposed token.
+    /// The lock is free, but the register that stores its last fencing token is absent or not below the proposed token.
     TokenTooLow(Option<KeyValue>),
 }
 
-/// The condition under which a grant may write the register.
+/// The condition under which a grant may write its fencing token to the lock's register.
 #[derive(Clone, Copy)]
 enum RegisterGuard<'a> {
-    /// The register is below the token. This needs no earlier read.
+    /// The stored token is below the proposed one. This condition needs no earlier read.
     BelowToken,
-    /// The register is as it was read.
+    /// The register has not been written since this value was read.
     Unchanged(Option<&'a KeyValue>),
 }
 
@@ -98,7 +98,7 @@ impl EtcdStore {
                 };
                 Ok(Reply::Admin(Box::new(reply)))
             }
-            // Watches deliver the messages of queues.
+            // Queue messages come from the queue's own watches, so the client's inbox needs no subscription.
             Op::Subscribe { key } | Op::Unsubscribe { key } if is_inbox(key) => Ok(Reply::Done),
             Op::Subscribe { key } => {
                 self.watches.add(Purpose::Subscription, key).await?;
@@ -130,8 +130,9 @@ impl EtcdStore {
         let lease = lease_of(owner);
         let mut token = proposed(proposal);
         let leased = self.api.grant_lease(Some(lease), seconds(ttl_millis));
-        // The transaction does not wait for the lease, which usually saves a round trip. It yields
-        // first, because etcd often starts with the last of two calls that arrive in one packet.
+        // The transaction is sent without waiting for the lease, which usually saves a round trip. The task yields
+        // first so that the lease request leaves in an earlier packet: of two calls in one packet, etcd often starts
+        // the last one first.
         let creation = async {
             tokio::task::yield_now().await;
             let guard = RegisterGuard::BelowToken;
@@ -155,7 +156,7 @@ impl EtcdStore {
                     token = token.max(decode_token(register.as_ref()) + 128);
                     RegisterGuard::Unchanged(register.as_ref())
                 }
-                // The transaction overtook its lease.
+                // etcd ran the transaction before it had created the lease, so try again.
                 Err(status) if status.code == NOT_FOUND => RegisterGuard::BelowToken,
                 Err(status) => return Err(status.clone()),
             };
@@ -209,7 +210,8 @@ impl EtcdStore {
             return Ok(None);
         };
         let refusal = refused(OwnerToken::parse(&lock.value), None);
-        // The mark is deleted with the holder's lease. Beside a foreign key it would stay forever.
+        // The waiter mark is deleted with the holder's lease. A key without a lease gets no mark, which would stay
+        // forever.
         if lock.lease == NO_LEASE {
             return Ok(Some(refusal));
         }
@@ -220,9 +222,9 @@ impl EtcdStore {
 
     /// Reads the key's owner, and then renews its lease.
     ///
-    /// The order matters. A deposed leader still confirms keep-alives, which protects nothing. But the
-    /// read needs a majority, so any other leader was elected after it and has restarted the lease's
-    /// timer since then (P25).
+    /// The order matters. A deposed etcd leader still confirms keep-alives, so a keep-alive alone proves nothing. The
+    /// read, however, needs a majority. So if another leader exists, it was elected after the read, and a new leader
+    /// restarts the timers of all leases. Either way, the lease's timer has restarted since the extension began (P25).
     async fn extend(&self, key: &[u8], owner: &OwnerToken, seconds: i64) -> Result<Reply, Status> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(lock) = self.api.get(key).await? else {
@@ -232,8 +234,8 @@ impl EtcdStore {
                 return Ok(HELD);
             }
             let extended = if self.is_proxy {
-                // A proxy holds a keep-alive back for up to half a second, and then repeats it by
-                // itself for another TTL. A new lease has neither fault.
+                // A proxy delays a keep-alive for up to half a second, and then repeats it on its own for another TTL.
+                // Moving the lock to a new lease avoids both problems.
                 let seconds = seconds.max(self.api.granted_ttl(lock.lease).await?);
                 self.replace_lease(key, owner, &lock, seconds).await?
             } else if self.api.keep_alive(lock.lease).await? >= seconds {
@@ -250,15 +252,16 @@ impl EtcdStore {
 
     /// Rewrites the lock unchanged, once for each connection.
     ///
-    /// A [`replace_lease`](Self::replace_lease) may still be in flight on an earlier connection, with
-    /// a lease whose timer started long ago. This write makes it fail. Returns `false` if it came first.
+    /// A [`replace_lease`](Self::replace_lease) may still be in flight on an earlier connection, with a lease whose
+    /// timer started long ago. This write changes the lock's revision, so that the late replacement fails. Returns
+    /// `false` if another write, such as that replacement, came first.
     async fn fence_old_connections(&self, key: &[u8], lock: &KeyValue) -> Result<bool, Status> {
         if self.api.is_newer_than_connection(lock) {
             return Ok(true);
         }
         let txn = Txn::new().if_unchanged(key, Some(lock));
         match self.api.commit(txn.put(key, &lock.value, lock.lease)).await {
-            // A full store rejects the late write as well.
+            // A store that is out of space also rejects the late replacement, so this write is not needed.
             Err(status) if status.says("space exceeded") => Ok(true),
             written => written,
         }
@@ -266,7 +269,7 @@ impl EtcdStore {
 
     /// Moves the lock to a new lease, because the TTL of a lease cannot be changed.
     ///
-    /// Returns `false` if the lock is not this owner's or was written since it was read as `lock`.
+    /// Returns `false` if `owner` does not hold the lock, or if the key has been written since `lock` was read.
     pub(super) async fn replace_lease(
         &self,
         key: &[u8],
@@ -275,7 +278,7 @@ impl EtcdStore {
         seconds: i64,
     ) -> Result<bool, Status> {
         let lease = self.api.grant_lease(None, seconds).await?;
-        // The keys beside the lock move too, or they would end with the old lease.
+        // The lock's side keys move too, or they would be deleted with the old lease.
         let waiter_key = waiter_key(key);
         let (leader, ticket) = (leader_key(key), ticket_key(key, None));
         let side_keys = [&label_key(key), &leader, &ticket, &waiter_key];
@@ -299,7 +302,7 @@ impl EtcdStore {
         Ok(moved)
     }
 
-    /// Raises the register while the lock is this owner's.
+    /// Raises the fencing token in the lock's register, provided that `owner` holds the lock.
     async fn raise(
         &self,
         key: &[u8],
@@ -325,8 +328,8 @@ impl EtcdStore {
         Ok(Reply::Failed(FaultKind::Busy.into()))
     }
 
-    /// Revokes the owner's lease, which deletes the lock if it is this owner's and makes a grant that
-    /// is still in flight fail.
+    /// Revokes the owner's lease. That deletes the lock if `owner` holds it, and makes the owner's grant fail if it is
+    /// still in flight.
     async fn release(&self, key: &[u8], owner: &OwnerToken) -> Result<Reply, Status> {
         // This transaction only reads, so the revocation is the only write to disk.
         let txn = Txn::new().if_value(key, &owner.hex());
@@ -337,19 +340,19 @@ impl EtcdStore {
         if lock.is_none() {
             match self.fence_late_grant(key).await {
                 Err(status) if status.ends_connection() => return Err(status),
-                // A full store must still release locks.
+                // Other errors are ignored, because a release must succeed even if the store is out of space.
                 _ => {}
             }
         }
         Ok(Reply::Released {
             deleted: lock.is_some(),
-            // The number of waiters is not known, so report one beside this client.
+            // The waiter mark does not say how many clients wait, so report this client and one other.
             listeners: if read.found(1).is_some() { 2 } else { 0 },
         })
     }
 
-    /// Raises the register to the present time. A grant in flight whose lease does not exist yet, and
-    /// so could not be revoked, then finds its token too low.
+    /// Raises the stored fencing token to one derived from the current time. This stops a grant that is still in
+    /// flight, and whose lease could not be revoked because it does not exist yet: the grant's token is then too low.
     async fn fence_late_grant(&self, key: &[u8]) -> Result<(), Status> {
         let register = register(key);
         for _ in 0..MAX_ATTEMPTS {

@@ -49,7 +49,7 @@ impl Message {
     }
 }
 
-/// A message that is being read. An absent field is zero or empty. Reading stops at malformed bytes.
+/// A message that is being read. An absent field reads as zero or empty. Reading stops at malformed bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 

@@ -1,8 +1,8 @@
 //! The entries of the queue of waiting clients (P32). [`watched`](crate::store::queue::watched) has the rules.
 //!
 //! An entry is a key below `<lock key>:queue:`, and entries are ordered by their create revision. All entries of a
-//! connection share one lease, which is renewed while there are any. So entering costs one write, and the
-//! entries of a client that dies go with that lease.
+//! connection share one lease, which is renewed while there are entries. So joining a queue costs one write, and the
+//! entries of a dead client expire with that lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,8 @@ impl EtcdStore {
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(RENEWAL_INTERVAL).await;
-                // After an error the next renewal may still be in time.
+                // Stop if no entry is left or the lease has expired. An error is ignored, since the next renewal may
+                // still be in time.
                 if queues.is_empty() || matches!(api.keep_alive(lease).await, Ok(0)) {
                     shared.lock().await.take_if(|current| *current == lease);
                     return;
@@ -50,7 +51,7 @@ impl EtcdStore {
         Ok(*current.insert(lease))
     }
 
-    /// As [`Backend::enter`], and attaches the entry to `lease`.
+    /// Like [`Backend::enter`], but always writes the client's entry, and attaches it to `lease`.
     async fn enter_with(&self, key: &[u8], lease: i64, place: &Place) -> Result<View, Status> {
         let own = entry_key(key, place.client);
         let turn = turn_of(place).as_millis().to_string();
@@ -63,7 +64,7 @@ impl EtcdStore {
     }
 }
 
-/// Returns `None` if `own` is not among the entries.
+/// Builds a waiter's view of the lock and its queue. Returns `None` if `own` is not among the entries.
 fn view(
     own: Vec<u8>,
     lock: Option<&KeyValue>,
@@ -75,7 +76,8 @@ fn view(
     ahead.sort_unstable_by_key(|entry| entry.create_revision);
     let turn = |entry: &KeyValue| parse_turn(&String::from_utf8_lossy(&entry.value));
     let lock = lock_value(lock);
-    // Beside a holder that does not know the queue, the mark is that of the queue's first client.
+    // The waiter mark normally means that a client waits outside the queue. But if the holder does not use the queue,
+    // the queue's first client has set the mark, so it is not counted.
     let is_waking = matches!(lock, LockValue::Held(holder) if holder.wakes_queue());
     Some(View {
         lock,
@@ -124,8 +126,8 @@ impl Backend for EtcdStore {
         Ok(lock_value(self.api.get(key).await?.as_ref()))
     }
 
-    // A watch could start at the revision of the last read instead. But etcd catches such a watch up only every
-    // 100 ms, so each starts at the present, and a read covers the time before.
+    // The watch starts at the current revision, and a read covers the time before it. It could start at the revision of
+    // the last read instead, but etcd delivers the events of such a watch only every 100 ms until it has caught up.
     async fn watch_lock(&self, key: &[u8]) -> Result<LockValue, Status> {
         self.watches.add(Purpose::QueuedLock, key).await?;
         Ok(lock_value(self.api.get_local(key).await?.as_ref()))

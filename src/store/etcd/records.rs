@@ -1,4 +1,4 @@
-//! Records beside a lock: a job's done mark, a leader's announcement (P35, P36) and a ticket's token.
+//! Records that are stored next to a lock: a job's done mark, a leader's announcement (P35, P36) and a ticket's token.
 
 use super::EtcdStore;
 use super::format::seconds;
@@ -13,9 +13,9 @@ impl EtcdStore {
         Ok(stored.and_then(|stored| Record::decode(&stored.value)))
     }
 
-    /// A record that is not permanent shares the lock's lease. So etcd deletes it with the lock, which
-    /// notifies its watchers even if the leader has died. Only a done mark must outlast the lock, and gets
-    /// a lease of its own.
+    /// Writes a record, provided that its writer holds the lock. A record that is not permanent shares the lock's
+    /// lease. So etcd deletes it with the lock, which notifies its watchers even if the leader has died. The exception
+    /// is a job's done mark, which must outlast the lock and gets its own lease.
     pub(super) async fn write_record(&self, write: &RecordWrite) -> Result<bool, Status> {
         let (owner, is_mark) = (write.owner.hex(), lock_of_done(&write.key).is_some());
         for _ in 0..MAX_ATTEMPTS {
@@ -59,7 +59,8 @@ impl EtcdStore {
         Ok(deleted.found(0).is_some())
     }
 
-    /// Ends the lease of a done mark that was replaced or deleted. It would stay for the mark's lifetime.
+    /// Revokes the lease of a job's done mark that was replaced or deleted. The unused lease would otherwise remain
+    /// until its TTL ends.
     fn revoke_lease_of(&self, mark: Option<KeyValue>) {
         if let Some(mark) = mark.filter(|mark| mark.lease != NO_LEASE) {
             self.api.revoke_in_background(mark.lease);

@@ -42,11 +42,12 @@ impl KeyValue {
 /// The key-value pairs of a `RangeResponse`.
 ///
 /// # Errors
-/// A pair is damaged or missing. Protobuf reads what is absent as empty, so it would pass for a free lock.
+/// A pair is damaged or missing. This must be an error, because protobuf reads absent fields as empty, and an empty
+/// result would look like a free lock.
 pub(super) fn pairs_of(response: Reader<'_>) -> Result<Vec<Reader<'_>>, Status> {
     let pairs: Vec<_> = response.repeated(range_response::KVS).collect();
     let is_whole = |it: &Reader<'_>| it.is_well_formed() && !it.bytes(key_value::KEY).is_empty();
-    // The count is that of the whole range, whatever the request's limit.
+    // `COUNT` is the number of keys in the whole range, regardless of the request's limit.
     let is_counted = match response.flag(range_response::MORE) {
         true => !pairs.is_empty(),
         false => response.number(range_response::COUNT) <= pairs.len() as i64,
@@ -76,7 +77,7 @@ pub(super) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
             return end;
         }
     }
-    // To etcd, a range that ends with a zero byte has no end.
+    // etcd treats a range end of one zero byte as "no upper bound".
     vec![0]
 }
 
@@ -90,7 +91,7 @@ impl Txn {
         Txn::default()
     }
 
-    /// Adds a `Compare`, which already has the value to compare with.
+    /// Adds a `Compare` message. `value` is the part of that message that holds the operand.
     fn condition(self, key: &[u8], target: i64, result: i64, value: Message) -> Self {
         let condition = value
             .number(compare::RESULT, result)
@@ -103,7 +104,7 @@ impl Txn {
         self.if_created_at(key, 0)
     }
 
-    /// Holds if no key has this prefix.
+    /// Adds the condition that no key has this prefix.
     pub(super) fn if_none_below(self, prefix: &[u8]) -> Self {
         let value = Message::new().number(compare::CREATE_REVISION, 0);
         let value = value.bytes(compare::RANGE_END, &prefix_end(prefix));
@@ -115,7 +116,8 @@ impl Txn {
         self.condition(key, compare::TARGET_CREATE, compare::RESULT_EQUAL, value)
     }
 
-    /// Holds if the key has not been written since it was read as `seen`, or is still absent.
+    /// Adds the condition that the key has not been written since `seen` was read. If `seen` is `None`, the key must
+    /// still be absent.
     pub(super) fn if_unchanged(self, key: &[u8], seen: Option<&KeyValue>) -> Self {
         let revision = seen.map_or(0, |seen| seen.mod_revision);
         let value = Message::new().number(compare::MOD_REVISION, revision);
@@ -127,7 +129,7 @@ impl Txn {
         self.condition(key, compare::TARGET_VALUE, compare::RESULT_EQUAL, value)
     }
 
-    /// Compares bytewise, and fails for an absent key.
+    /// Adds the condition that the key's value is bytewise less than `value`. The condition is false for an absent key.
     pub(super) fn if_value_below(self, key: &[u8], value: &[u8]) -> Self {
         let value = Message::new().bytes(compare::VALUE, value);
         self.condition(key, compare::TARGET_VALUE, compare::RESULT_LESS, value)
@@ -169,7 +171,7 @@ impl Txn {
         self.operation(txn_request::SUCCESS, txn_op::RANGE, prefix_range(prefix))
     }
 
-    /// Reads one key with this prefix.
+    /// If a condition fails, reads one key with this prefix.
     pub(super) fn else_get_any(self, prefix: &[u8]) -> Self {
         let request = prefix_range(prefix).number(range_request::LIMIT, 1);
         self.operation(txn_request::FAILURE, txn_op::RANGE, request)
@@ -184,7 +186,7 @@ impl Txn {
 pub(super) struct TxnResult {
     /// Whether all conditions held.
     pub(super) succeeded: bool,
-    /// What the operations of the branch that ran have read, in their order.
+    /// The keys that each operation of the executed branch has read, in the order of the operations.
     reads: Vec<Vec<KeyValue>>,
 }
 

@@ -1,4 +1,5 @@
-//! Watches. A lock that is released or expires shows as the deletion of its key, and so does a queue's entry.
+//! etcd watches. The end of a lock (by release or expiry) and the removal of a queue entry both appear as the deletion
+//! of a key.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +26,7 @@ pub(super) enum Purpose {
     Subscription,
     /// The client is at the front of the lock's queue.
     QueuedLock,
-    /// An entry before the client's own. The watch ends with its first event.
+    /// The key is a queue entry ahead of the client's own. The watch ends with its first event.
     Entry,
 }
 
@@ -39,9 +40,10 @@ pub(super) struct WatchStream {
 struct State {
     requests: SendStream<Bytes>,
     ids: HashMap<(Purpose, Vec<u8>), i64>,
-    /// A gRPC proxy ignores the requested id and counts from zero, so this does too.
+    /// The id of the next watch. Ids count from zero, because a gRPC proxy ignores the requested id and numbers watches
+    /// that way.
     next_id: i64,
-    /// Who waits to hear whether a watch was created, in the order of the requests.
+    /// The callers that wait for the server to confirm a new watch, in the order of their requests.
     unconfirmed: VecDeque<oneshot::Sender<bool>>,
 }
 
@@ -81,8 +83,9 @@ impl WatchStream {
         if created.await.unwrap_or(false) {
             return Ok(());
         }
-        // The stream keeps the auth token that it was opened with, while other calls renew theirs. So
-        // if the key can be read, a new connection could watch it.
+        // The watch was refused. The stream keeps the auth token that it was opened with, while other calls renew
+        // theirs. So if the key can be read, the stream's token has expired, and the error below forces a new
+        // connection.
         self.channel.call("KV/Range", range(key)).await?;
         Err(Status::new(UNAVAILABLE, "the auth token has expired"))
     }

@@ -151,7 +151,8 @@ async fn refused_grant_leaves_no_lease_behind() {
     assert_eq!(Reader(&leases).repeated(LEASES).count(), usize::from(LOCKS));
 }
 
-/// The grant was in flight when its member lost the leader, and the release took another member.
+/// A grant is delayed, as when its member loses the leader, and its release arrives first through another member. The
+/// late grant must fail because its fencing token is too low.
 #[tokio::test]
 async fn grant_arriving_after_its_release_has_no_effect() {
     let server = Server::start();
@@ -210,14 +211,15 @@ async fn replaced_lease_keeps_label_and_waiter_mark() {
         owner,
         until,
     };
-    // The release still learns of the waiter.
+    // The first release still finds the waiter mark, and reports the waiter.
     for (deleted, listeners) in [(true, 2), (false, 0)] {
         let replies = store.serve(&[release()]).await.unwrap().replies;
         assert_eq!(replies, [Reply::Released { deleted, listeners }]);
     }
 }
 
-/// The late extension was delayed on an old connection after it had created its new lease.
+/// An extension is delayed on an old connection, while the lock is extended over a new connection. The delayed
+/// extension must then fail to replace the lock's lease.
 #[tokio::test]
 async fn late_extension_does_not_replace_a_newer_lease() {
     let server = Server::start();
@@ -258,7 +260,7 @@ async fn key_without_a_lease_gets_no_waiter_mark() {
     assert!(mark.unwrap().is_none());
 }
 
-/// Tokens grow from holder to holder, whatever is proposed.
+/// Each holder's fencing token exceeds the previous holder's, even if the proposed token is lower.
 #[tokio::test]
 async fn too_low_proposal_is_raised() {
     let server = Server::start();
