@@ -14,8 +14,8 @@ use crate::proto::record::{DONE, Record};
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
 
-/// The commands of a lock, where each that would write has an invalid argument. A node refuses them for every
-/// reason for which it would refuse a lock, and nothing is changed.
+/// The commands that a lock uses, with an invalid argument in each command that would write. So they change nothing,
+/// but a node rejects them for any reason for which it would reject a lock, such as a missing permission.
 const DRY_RUN: [(&str, &[&str]); 7] = [
     ("set", &["x", "PX", "x"]),
     ("zadd", &["GT", "CH", "x", "t"]),
@@ -35,17 +35,18 @@ fn is_about_an_argument(error: &str) -> bool {
         .any(|word| error.contains(word))
 }
 
-/// A large page of keys of this length is half of the largest reply that a connection accepts.
+/// A key longer than this switches a listing to small pages. At this key length, a large page takes half of the largest
+/// reply that a connection accepts.
 const LONG_KEY: usize = 16 << 10;
 
-/// A suffix that is added to the server's cursor once a listing has met a key longer than [`LONG_KEY`].
+/// A suffix that is added to the server's cursor once a listing has found a key longer than [`LONG_KEY`].
 const LONG_KEYS: &[u8] = b" long";
 
 /// The cursor and the count for the `SCAN` that continues at `from`.
 ///
-/// `SCAN` has no limit in bytes, so the first page is small enough for the longest keys. Keys come in the
-/// order of their hashes, which makes it a fair sample. A large page keeps a server busy for less than a
-/// millisecond.
+/// `SCAN` has no limit in bytes, so the first page is small enough for the longest keys. Keys come in hash order, so
+/// that page is a fair sample of the key lengths. If it has no long key, later pages are large. A large page keeps a
+/// server busy for less than a millisecond.
 fn scan_step(from: Option<&[u8]>) -> (&[u8], &'static [u8]) {
     let (small, large) = (b"64", b"500");
     match from {
@@ -68,7 +69,7 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             4
         }
         AdminOp::ReadRecord(key) => {
-            // The documented ACL has no GET. No record is this long.
+            // `GETRANGE` is used because the documented ACL does not allow `GET`. Every record fits into this range.
             to.write(&[b"GETRANGE", key, b"0", b"511"]);
             1
         }
@@ -145,7 +146,7 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
     }
 }
 
-/// Reads the replies to what [`write`] has written.
+/// Parses the replies to the commands that [`write`] has written.
 ///
 /// # Errors
 /// The server replied with an error, or in an unexpected shape.
@@ -212,7 +213,7 @@ pub(super) fn answer(
     })
 }
 
-/// A reply as a `T`.
+/// Converts a reply to a `T`.
 ///
 /// # Errors
 /// The server replied with an error, or in an unexpected shape.
@@ -230,7 +231,7 @@ fn read_key(key: &[u8], to: &mut Pipeline) {
     to.write(&[b"ZCARD", &readers_key(key)]);
 }
 
-/// Reads the replies to [`read_key`]; the last may be missing.
+/// Parses the replies to [`read_key`]. The last reply, the number of readers, may be missing.
 fn key_state(replies: &[Value]) -> KeyState {
     let [value, left, label, rest @ ..] = replies else {
         return KeyState::Failed(FaultKind::Protocol.into());
@@ -265,7 +266,7 @@ fn unread(fault: Fault) -> KeyState {
     }
 }
 
-/// The pattern of SCAN for keys that begin with `start` and go on like the pattern `rest`.
+/// Builds the `SCAN` pattern for keys that begin with the literal `start`, followed by the glob pattern `rest`.
 fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(start.len() + 2);
     for &byte in start {
@@ -305,7 +306,7 @@ impl ServerInfo {
             follows: is_replica
                 .then(|| format!("{}:{}", master("master_host"), master("master_port"))),
             run_id: text("run_id"),
-            // Negative where the clock was set back.
+            // The uptime is negative if the server's clock was set back.
             uptime: info
                 .get::<i64>("uptime_in_seconds")
                 .map(|seconds| Duration::from_secs(seconds.max(0) as u64)),
@@ -316,7 +317,8 @@ impl ServerInfo {
             eviction_policy: text("maxmemory_policy"),
             cluster: flag("cluster_enabled"),
             replicas: info.get("connected_slaves"),
-            // INFO has this line only while the setting is in force, so without CONFIG it is at least 1.
+            // `INFO` has this line only while `min-replicas-to-write` is in force. So if `CONFIG` is not available, the
+            // value is known to be at least 1.
             min_replicas: text("min_slaves_good_slaves").map(|_| {
                 let configured = setting(min_replicas).and_then(|count| count.parse().ok());
                 configured.unwrap_or(1)

@@ -1,12 +1,13 @@
-//! One connection's conversation with a Redis server.
+//! The request and reply protocol of one connection to a Redis server.
 //!
 //! ```text
 //!   TIME · grant · extension · release · GETRANGE marker      one write, as the server gets it
 //!            └──── replies ────┘  wait for ─┘
 //! ```
 //!
-//! A reply about a key is worthless if the server has lost its data since the handshake (P10). So the
-//! marker is read behind each write, and the replies are held back until it has been compared.
+//! A reply about a key is worthless if the server has lost its data since the handshake (P10). The client detects such
+//! a loss by the *marker*, a key that changes or disappears with the data. So each write ends with a read of the
+//! marker, and the replies are held back until the marker is known to be unchanged.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,11 +29,11 @@ use crate::proto::{
     Notification, Op, PendingRelease, Reply, RequestId, Work,
 };
 
-/// What the connection has to act on.
+/// A result from the channel that the connection has to act on.
 pub(crate) enum Output {
-    /// The server has identified itself: after the handshake, and again after it lost its data.
+    /// The server has been identified. This happens after the handshake, and again after the server has lost its data.
     Identified(NodeIdentity),
-    /// The server has got a replica since it identified itself.
+    /// The server has gained a replica since it was identified.
     Replicated,
     /// The reply to a request that was written at `sent`.
     Reply {
@@ -67,21 +68,25 @@ pub(crate) struct RedisChannel {
     identification: Identification,
     pipeline: Pipeline,
     login: Login,
-    /// Whether plain commands can carry a proposed fencing token.
+    /// Whether the server has `ZADD GT`, which lets a grant store its fencing token without a script.
     zadd_gt: bool,
-    /// The marker that the server had when it was identified. `None` while it is being identified.
+    /// The value of the marker key, which reveals a loss of data, when the server was identified. `None` while it is
+    /// being identified.
     marker: Option<Vec<u8>>,
-    /// Whether the verdict on the server rests on a marker that is not written yet, because this client takes no locks.
+    /// Whether the decision about the server's vote is based on a marker that has not been written yet, because this
+    /// client has taken no locks.
     is_provisional: bool,
-    /// Whether this client would write the marker, its origin or the epoch if it took locks.
+    /// Whether the server's marker, origin or epoch key needs a write, which this client has skipped because it has
+    /// taken no locks.
     owes_a_write: bool,
-    /// When the last request was written, if the marker must still be read behind it.
+    /// The time of the last request, if a read of the marker must still be appended after that request.
     marker_due: Option<Instant>,
-    /// Replies that wait for the marker, and the events behind them.
+    /// The replies that are held back until the marker has been checked, and all events that arrived after them.
     held_back: Vec<Event>,
     /// When the server was last asked for its time.
     time_asked: Option<Instant>,
-    /// When a server at a fixed address was last asked for its replicas, as long as it has none (P31).
+    /// When the client last checked whether the server has replicas. It is set only for a server at a fixed address
+    /// that has none so far (P31).
     replicas_asked: Option<Instant>,
     /// For how long the server has sent bytes without completing a reply.
     stalled: Duration,
@@ -94,8 +99,9 @@ pub(crate) struct RedisChannel {
 /// The server's time is read with the first request after this interval.
 const TIME_EVERY: Duration = Duration::from_millis(100);
 
-/// A server without replicas is asked for them ahead of the first extension or grant after this interval. Grants
-/// are asked for far more often, and a caller waits for each.
+/// The minimum time since the last check for replicas after which `op` triggers another check, on a server that has
+/// none so far. The interval is longer for grants, because they are far more frequent than extensions and a caller
+/// waits for each.
 fn replicas_interval(op: &Op) -> Option<Duration> {
     match op {
         Op::Extend { .. } => Some(Duration::from_secs(1)),
@@ -127,10 +133,10 @@ impl RedisChannel {
         }
     }
 
-    /// Returns a channel with another handshake, if that is worth an immediate try after this one failed.
+    /// After a failed handshake, returns a channel that uses a different handshake, if an immediate retry may succeed.
     ///
     /// # Errors
-    /// It is not. The fault is the one to report.
+    /// A retry would not help. The error is the fault to report.
     pub(crate) fn fallback(&self, why: Fault) -> Result<Self, Fault> {
         Ok(RedisChannel {
             login: self.login.fallback(why)?,
@@ -151,8 +157,9 @@ impl RedisChannel {
         self.login.has_begun()
     }
 
-    /// Whether the server can push notifications. Over RESP2 a connection that has subscribed can do
-    /// nothing else, so there waiters poll. They do with plain keys too, since other libraries announce nothing.
+    /// Whether the server can push notifications. If it cannot, waiters poll. That is the case over RESP2, where a
+    /// subscribed connection can send no other commands, and with plain keys, because other Redlock libraries do not
+    /// announce their releases.
     pub(crate) fn can_notify(&self) -> bool {
         self.login.is_resp3() && !self.keyspace.is_plain()
     }
@@ -166,19 +173,21 @@ impl RedisChannel {
         self.identify(now);
     }
 
-    /// Asks who the server is. Its time is read too, so that the first proposed tokens are accepted (P9).
+    /// Starts to identify the server. Its time is read too, so that the first proposed fencing tokens are accepted
+    /// (P9).
     fn identify(&mut self, now: Instant) {
         self.observe(0, now);
     }
 
-    /// Writes an observation behind `earlier` commands that belong to it.
+    /// Writes a call of `observe.lua`, which reads the server's identity. `earlier` is the number of commands just
+    /// written whose replies are handled together with the reply to this call.
     fn observe(&mut self, earlier: usize, now: Instant) {
         identity::write_observe(self.keyspace.prefix(), &mut self.pipeline);
         self.pipeline.expect(earlier + 1, Purpose::Identity, now);
         self.ask_time(now);
     }
 
-    /// Identifies the server once more, unless that is under way.
+    /// Identifies the server again, unless an identification is already in progress.
     fn identify_again(&mut self, now: Instant) {
         if self.marker.take().is_some() {
             self.flush_releases();
@@ -186,8 +195,8 @@ impl RedisChannel {
         }
     }
 
-    /// Replaces what the vote rule knows of the client and the witnesses. If the client has begun to take locks,
-    /// this makes up for the writes that it has left out.
+    /// Updates the facts about the client and the witnesses that decide whether the server has a vote. If the client
+    /// has begun to take locks, the server is identified again, so that any skipped write of the marker is made.
     pub(crate) fn set_observer(&mut self, observer: Observer, now: Instant) {
         let begins_to_write = observer.takes_locks && !self.observer.takes_locks;
         self.observer = observer;
@@ -196,12 +205,12 @@ impl RedisChannel {
         }
     }
 
-    /// Whether the last verdict rests on a marker that the server does not have yet.
+    /// Whether the last decision about the server's vote is based on a marker that is not stored yet.
     pub(crate) fn is_provisional(&self) -> bool {
         self.is_provisional
     }
 
-    /// Handles an observation, which may follow the reply to a write.
+    /// Handles the reply of `observe.lua`, which may be preceded by the reply of `mark.lua`.
     fn on_observation(
         &mut self,
         replies: &[Value],
@@ -214,7 +223,8 @@ impl RedisChannel {
         earlier
             .iter()
             .for_each(|reply| self.identification.on_mark_reply(reply));
-        // A write must not come between the releases that share a call.
+        // Flush the collected releases first, because the next step may write a call of `mark.lua`, which must not
+        // overtake them.
         self.flush_releases();
         let identified = (self.identification).on_observation(
             observation,
@@ -235,8 +245,8 @@ impl RedisChannel {
         Ok(Some(Output::Identified(identity)))
     }
 
-    /// Reads the server's time ahead of the requests that follow. A client that was paused must learn of
-    /// that before it believes a reply (P5).
+    /// Reads the server's time ahead of the requests that follow. The time reveals whether the client was paused, which
+    /// the client must know before it trusts a reply (P5).
     fn ask_time(&mut self, now: Instant) {
         self.time_asked = Some(now);
         let replies = self.write_time();
@@ -256,7 +266,8 @@ impl RedisChannel {
         if op.depends_on_data() {
             self.marker_due = Some(now);
         }
-        // Without a marker on the server, nothing else would show that the verdict has changed.
+        // The server has no marker yet, so the marker check would not reveal a change of its vote. Identify it again
+        // for this inspection.
         if self.is_provisional && matches!(op, Op::Admin(AdminOp::Inspect(_))) {
             self.identify_again(now);
         }
@@ -307,7 +318,8 @@ impl RedisChannel {
         self.pipeline.expect(1, purpose, now);
     }
 
-    /// The bytes to send. This appends the marker check, so all requests of a turn should be in by now.
+    /// Returns the bytes to send. This appends the marker check, so call it after all requests of the current turn have
+    /// been written.
     pub(crate) fn outgoing(&mut self) -> &[u8] {
         self.flush_releases();
         if let Some(now) = self.marker_due.take() {
@@ -318,7 +330,7 @@ impl RedisChannel {
         self.pipeline.outgoing()
     }
 
-    /// The socket has taken `count` bytes of [`RedisChannel::outgoing`].
+    /// Records that the socket has accepted `count` bytes of [`RedisChannel::outgoing`].
     pub(crate) fn sent(&mut self, count: usize) {
         self.pipeline.sent(count);
     }
@@ -328,7 +340,8 @@ impl RedisChannel {
         self.pipeline.room()
     }
 
-    /// `count` bytes were put into [`RedisChannel::room`], after the server had owed a reply for `waited`.
+    /// Records that `count` bytes were put into [`RedisChannel::room`], after the client had waited `waited` for a
+    /// reply.
     pub(crate) fn received(&mut self, count: usize, waited: Duration) {
         self.login.on_bytes();
         self.stalled += waited;
@@ -340,8 +353,8 @@ impl RedisChannel {
         self.stalled
     }
 
-    /// Reads what has arrived, up to the next thing that the connection has to act on. Events that need no
-    /// action go straight to `events`.
+    /// Processes the received bytes until there is an `Output` for the connection. Events that need no action go
+    /// straight to `events`.
     ///
     /// # Errors
     /// The connection is unusable.
@@ -381,7 +394,7 @@ impl RedisChannel {
         let first = replies.first().unwrap_or(&Value::Nil);
         match purpose {
             Purpose::Login(Step::Services) => return Err(self.keyspace.listed().sentinel(first)),
-            // These are the sentinel's refusals of the rest of the handshake.
+            // A sentinel rejects the remaining commands of the handshake. Those replies are ignored.
             _ if self.is_sentinel => {}
             Purpose::Login(Step::Hello) if wrong_url::is_sentinel(first) => {
                 self.is_sentinel = true;
@@ -434,7 +447,8 @@ impl RedisChannel {
                 self.restrictions.no_time = true;
                 self.ask_time(now);
             }
-            // The engine expects no time before the first identity. The time is read again after that identity.
+            // The engine must not get a time before the server's first identity. Dropping this one is harmless, because
+            // every identification reads the time again.
             Purpose::Time if !self.identification.has_succeeded() => {}
             Purpose::Time => {
                 let time = restricted::read_clock(replies);
@@ -451,7 +465,8 @@ impl RedisChannel {
 
     /// Sends a queue operation again, after the server has rejected the digest of its script.
     ///
-    /// A grant must not overtake its own release (P2). If that is in flight, the grant is reported as not sent.
+    /// A grant must not arrive after its own release (P2). So if that release is already in flight, the grant is not
+    /// repeated, and is reported as not sent.
     fn resend_with_text(
         &mut self,
         id: RequestId,
@@ -484,7 +499,8 @@ impl RedisChannel {
         self.keyspace.restore_names(&mut reply);
         match &mut reply {
             Reply::Failed(why) => {
-                // The next try then works around the command that was refused, or names it.
+                // Switch to the scripts for restricted servers. They work around the refused command on the next try,
+                // or name it in their error.
                 if replies.iter().any(restricted::is_script_error) {
                     self.pipeline.restrict();
                 }
@@ -507,7 +523,7 @@ impl RedisChannel {
         reply
     }
 
-    /// Handles a redirect without following it (P30). A release stays pending in either case.
+    /// Handles a redirect without following it (P30). For both kinds of redirect, a release stays pending.
     fn on_redirect(
         &mut self,
         redirect: Redirect,
@@ -587,10 +603,12 @@ impl RedisChannel {
         })
     }
 
-    /// Compares the marker that was read behind the replies which are held back.
+    /// Checks that the marker is unchanged, and then passes on the held-back replies. A changed marker means that the
+    /// server has lost its data.
     ///
     /// # Errors
-    /// The marker has moved to another server, to which the same host name may lead next time.
+    /// The marker's slot has moved to another server. The connection ends, because the same host name may lead to that
+    /// server next time.
     fn check_marker(
         &mut self,
         reply: &Value,
@@ -605,9 +623,10 @@ impl RedisChannel {
                 _ => Ok(()),
             };
         };
-        // While the server is being identified again, the loss has already been reported.
+        // `self.marker` is `None` while the server is being identified again, so a loss of data is not reported twice.
         if self.marker.take_if(|known| known != marker).is_some() {
-            // A provisional marker was never there, so a client that takes locks has written the first one.
+            // If the marker was provisional, the server had none before. The change then means that another client has
+            // written the first marker, not that data was lost.
             if !self.is_provisional {
                 events.push_back(Event::Wiped);
             }
@@ -617,8 +636,8 @@ impl RedisChannel {
         Ok(())
     }
 
-    /// Passes an event on in the server's order. If it depends on the server's data it waits for the marker,
-    /// and so does every event behind it.
+    /// Passes an event on, preserving the server's order. An event that depends on the server's data is held back until
+    /// the marker has been checked, and so is every later event.
     pub(crate) fn emit(
         &mut self,
         event: Event,
@@ -631,8 +650,8 @@ impl RedisChannel {
         }
     }
 
-    /// Passes on the events that waited for the marker. With a `doubt` the marker could not be read, so
-    /// successes become failures: they may come from a server that has lost its data.
+    /// Passes on the events that were held back for the marker check. If the marker could not be read, `doubt` is the
+    /// reason. Successes then become failures, because they may come from a server that has lost its data.
     fn release_held_back(&mut self, doubt: Option<&Fault>, events: &mut VecDeque<Event>) {
         use Reply::{Failed, Held, Queued, Released};
         for mut event in self.held_back.drain(..) {
@@ -648,7 +667,7 @@ impl RedisChannel {
         }
     }
 
-    /// Ends the channel: passes on what was held back, and returns the work that has no reply.
+    /// Ends the channel: passes on the held-back events, and returns the work that is still unanswered.
     pub(crate) fn close(&mut self, why: &Fault, events: &mut VecDeque<Event>) -> Vec<Work> {
         self.release_held_back(Some(why), events);
         self.flush_releases();

@@ -42,7 +42,7 @@ const WORDINGS: [(&str, FaultKind); 6] = [
 const NEEDED: &str = "+eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore +publish, \
                       ~PREFIX* &PREFIX*; for shared locks +zrem +zrange +zremrangebyscore";
 
-/// Adds the locks' own names to the permissions that a fault asks for, as plain keys need them (P39).
+/// If `fault` lists the required permissions, adds those for plain keys, whose names lie outside the prefix (P39).
 pub(super) fn for_plain_keys(fault: Fault) -> Fault {
     match (fault.kind(), fault.detail()) {
         (FaultKind::Permission, Some(detail)) if detail.ends_with(NEEDED) => {
@@ -56,7 +56,7 @@ pub(super) fn for_plain_keys(fault: Fault) -> Fault {
     }
 }
 
-/// The fault that an unexpected reply stands for.
+/// Converts an unexpected reply into a fault.
 pub(super) fn fault(reply: &Value) -> Fault {
     match reply {
         Value::ServerError(error) => server_fault(error),
@@ -64,11 +64,11 @@ pub(super) fn fault(reply: &Value) -> Fault {
     }
 }
 
-/// What a reply means for a node that is found through witnesses (P30).
+/// A reply that redirects the client, on a Sentinel service or a cluster slot (P30).
 pub(super) enum Redirect {
     /// The server is no longer the primary, so the connection is useless.
     Moved(Fault),
-    /// The slot is being migrated. `ASK` is never followed, so this request is not served now.
+    /// The slot is being migrated. The client never follows `ASK`, so this request fails.
     Migrating(Fault),
 }
 
@@ -102,7 +102,8 @@ pub(super) fn code(reply: &Value) -> &str {
     }
 }
 
-/// Before Redis 7.0 a script wraps what a command has said: `ERR Error running script …: WRONGTYPE …`.
+/// The code of an error. Before Redis 7.0, a script wraps the error of a command:
+/// `ERR Error running script …: WRONGTYPE …`.
 fn code_of(error: &ServerError) -> &str {
     let wrapped = error
         .details()
@@ -110,7 +111,7 @@ fn code_of(error: &ServerError) -> &str {
     if wrapped { "WRONGTYPE" } else { error.code() }
 }
 
-/// The command that the error calls unknown, if no lock can do without it.
+/// If the error says that a command is unknown or unsupported, and locks require that command, returns its name.
 fn disabled_command(text: &str) -> Option<&'static str> {
     const INDISPENSABLE: &str = "EVAL SET GETRANGE DEL PTTL PEXPIRE ZADD ZSCORE ZREM ZRANGE ZREMRANGEBYSCORE \
                                  SELECT TIME";

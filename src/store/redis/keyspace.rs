@@ -1,8 +1,8 @@
-//! Where on a server the keys of a node are.
+//! Maps the engine's key names to the names on a server, and back.
 //!
-//! On a cluster, all keys and channels of a node share one hash tag, so that its marker, locks and registers
-//! always move together (P30). The engine never sees that tag: it is inserted behind the prefix on the way
-//! out, and removed on the way in.
+//! On a cluster, all keys and channels of a node share one hash tag, so that its marker, locks and registers always
+//! move together (P30). The engine never sees that tag: it is inserted after the prefix in requests, and removed from
+//! replies.
 //!
 //! ```text
 //!   quorumlock:{job}   ◄──►   quorumlock:{1287}:{job}
@@ -43,7 +43,7 @@ impl Keyspace {
         }
     }
 
-    /// The same for a node that is found through witnesses.
+    /// Adapts the keyspace to a Sentinel service or a cluster slot.
     pub(crate) fn located_by(mut self, locator: Locator) -> Self {
         if let Locator::Slot(slot) = locator {
             let tag = format!("{{{}}}:", tag_of_slot(slot));
@@ -57,7 +57,7 @@ impl Keyspace {
         Keyspace { plain, ..self }
     }
 
-    /// Names the client's nodes, for the advice to list them in another way.
+    /// Records the client's list of nodes, so that an error can suggest the right Sentinel or cluster URL for them.
     pub(crate) fn listed_among(self, listed: Listed) -> Self {
         Keyspace { listed, ..self }
     }
@@ -88,7 +88,7 @@ impl Keyspace {
         self.database
     }
 
-    /// The server's name for a key or channel of the engine, if it is another one.
+    /// The server's name for a key or channel of the engine, or `None` if the names are the same.
     pub(super) fn stored(&self, key: &[u8]) -> Option<Vec<u8>> {
         self.is_slot().then(|| {
             let (prefix, rest) = self.stored_parts(key);
@@ -114,7 +114,7 @@ impl Keyspace {
         }
     }
 
-    /// The operation with the server's names for its keys, if those are other ones.
+    /// A copy of the operation with the server's names for its keys, or `None` if the names are the same.
     pub(super) fn stored_op(&self, op: &Op) -> Option<Op> {
         let stored = |key: &[u8]| self.stored(key).unwrap_or_else(|| key.to_vec());
         let mut op = self.is_slot().then(|| op.clone())?;
@@ -158,7 +158,8 @@ impl Keyspace {
         Some(op)
     }
 
-    /// Adds to a fault what follows from this node's settings: the URL that was meant, or permissions.
+    /// Adds advice that depends on this node's settings to a fault: the URL that the user probably meant, or the
+    /// permissions for plain keys.
     pub(super) fn explain(&self, fault: Fault) -> Fault {
         match self.plain {
             true => self.listed.explain(for_plain_keys(fault)),
@@ -166,7 +167,7 @@ impl Keyspace {
         }
     }
 
-    /// Gives the keys in a reply the engine's names.
+    /// Converts the key names in a reply to the engine's names.
     pub(super) fn restore_names(&self, reply: &mut Reply) {
         if self.plain {
             return super::plain::restore_names(&self.logical_prefix, reply);

@@ -38,7 +38,7 @@ impl Step {
 /// The state of one connection's handshake.
 #[derive(Default)]
 pub(super) struct Login {
-    /// Whether `HELLO` is left out, because some proxies hang up on commands that they do not know.
+    /// Whether `HELLO` is skipped, because some proxies close the connection on an unknown command.
     skip_hello: bool,
     /// Set once the transport is open.
     credentials: Option<Credentials>,
@@ -46,12 +46,13 @@ pub(super) struct Login {
     heard: bool,
     /// Whether the server speaks RESP3, and so can push notifications.
     resp3: bool,
-    /// The last error reply. If the server hangs up, this is the likely reason.
+    /// The last error reply. If the server closes the connection, this error is the likely reason.
     last_error: Option<Fault>,
 }
 
 impl Login {
-    /// Writes the first command. Returns `true` if there is no password, so that the rest may follow at once.
+    /// Writes the first command. Returns `true` if there is no password, in which case the remaining handshake can be
+    /// sent without waiting for a reply.
     pub(super) fn begin(&mut self, who: Credentials, to: &mut Pipeline, now: Instant) -> bool {
         let who = self.credentials.insert(who);
         to.conceal(who.password.as_deref());
@@ -100,7 +101,8 @@ impl Login {
         let refused = fault(reply);
         self.last_error = Some(refused.clone());
         match step {
-            // The server is too old for HELLO, or forbids it. The next replies show whether it serves us.
+            // The server is too old for `HELLO`, or forbids it. The next replies show whether it accepts other
+            // commands.
             Step::Hello if !has_password => {}
             Step::Hello if code(reply) != "WRONGPASS" => self.authenticate(Step::Auth, to, now),
             Step::Auth if code(reply) == "ERR" => self.authenticate(Step::LegacyAuth, to, now),
@@ -125,10 +127,10 @@ impl Login {
         self.resp3
     }
 
-    /// Returns a handshake without `HELLO`, if the server hung up on this one without a word.
+    /// Returns a handshake without `HELLO`, if the server closed the connection without sending a byte.
     ///
     /// # Errors
-    /// No other handshake would fare better. The fault is the one to report.
+    /// A different handshake would not help. The error is the fault to report.
     pub(super) fn fallback(&self, why: Fault) -> Result<Login, Fault> {
         if why.kind() != FaultKind::ConnectionLost || !self.has_begun() {
             return Err(why);

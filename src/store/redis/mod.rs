@@ -2,11 +2,11 @@
 //!
 //! | file | its job |
 //! |---|---|
-//! | `channel` | one connection's conversation with a server, and the marker check (P10) |
-//! | `login`, `identity` | the handshake: protocol version, credentials, and the facts for the vote rule (P10) |
-//! | `requests`, `admin`, `script` | the stored format (P13). A script is what a server does atomically |
+//! | `channel` | one connection's requests and replies, and the check for a loss of data (P10) |
+//! | `login`, `identity` | the handshake: protocol version, credentials, and the facts that decide a vote (P10) |
+//! | `requests`, `admin`, `script` | the stored format (P13). Each atomic step is a script |
 //! | `releases` | releases by digest, and several in one script call |
-//! | `keyspace`, `witness` | the names of keys on a cluster, and the questions that find a primary |
+//! | `keyspace`, `witness` | the names of keys on a cluster, and the queries that find a primary |
 //! | `plain` | lock keys that other Redlock libraries share (P39) |
 //! | `restricted`, `wrong_url` | servers that lack commands (P38), or are not what their URL says |
 //! | `errors`, `redaction` | the meaning of error replies, and their text without secrets |

@@ -1,4 +1,4 @@
-//! The bytes of one connection in both directions, and which reply belongs to which command.
+//! One connection's input and output buffers, and the matching of replies to commands.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,24 +15,25 @@ use super::{Script, plain};
 use crate::clock::Instant;
 use crate::proto::{Fault, FaultKind, Op, PendingRelease, Work};
 
-/// Why commands were sent.
+/// The reason for which a group of commands was sent. It determines how their replies are handled.
 #[derive(Debug)]
 pub(super) enum Purpose {
     Login(Step),
-    /// Asks who the server is, and since when it has had its data.
+    /// Reads the server's identity, and since when it has had its data.
     Identity,
     Time,
     /// Checks that the server still has the same data.
     Marker,
-    /// Checks whether the server has got a replica since the handshake.
+    /// Checks whether the server has gained a replica since the handshake.
     Replication,
-    /// Work of the connection. A subscription is confirmed by a push, and has a reply only if it fails.
+    /// A request, release or subscription that the connection has submitted. A subscription is confirmed by a push, and
+    /// has a reply only if it fails.
     Work(Work),
-    /// A release that was sent with `EVALSHA`, which the server may not know.
+    /// A release that was sent with `EVALSHA`. It fails if the server does not know the script's digest.
     ReleaseByDigest(PendingRelease),
     /// A release that shares its script call with others.
     ReleaseInBatch(PendingRelease),
-    /// Asks whether the server takes several releases in one call.
+    /// Tests whether the server accepts several releases in one script call.
     BatchProbe,
 }
 
@@ -42,7 +43,8 @@ struct InFlight {
     purpose: Purpose,
     sent: Instant,
     replies: usize,
-    /// For the first entry of a batch, the number of its entries. One list has the replies of them all.
+    /// On the first entry of a batch, the number of entries in that batch, and otherwise zero. A single array reply
+    /// answers all of them.
     batch: usize,
 }
 
@@ -60,9 +62,9 @@ pub(super) struct Pipeline {
     /// How much of `out` the socket has taken.
     sent: usize,
     replies: Replies,
-    /// The replies so far to the oldest group of commands.
+    /// The replies received so far for the oldest group of commands.
     values: Vec<Value>,
-    /// What is left of the list that answers a batch.
+    /// The elements of a batch's array reply that have not been processed yet.
     unpacked: VecDeque<Value>,
     in_flight: VecDeque<InFlight>,
     /// The scripts whose text [`Pipeline::call_cached`] has sent.
@@ -70,7 +72,7 @@ pub(super) struct Pipeline {
     digests_denied: bool,
     /// Whether notifications use the sharded pub/sub of a cluster.
     sharded: bool,
-    /// Whether scripts are sent behind `restricted.lua`.
+    /// Whether `restricted.lua` is prepended to every script, for a server that forbids some commands.
     restricted: bool,
     /// Whether locks have plain keys.
     plain: bool,
@@ -78,10 +80,10 @@ pub(super) struct Pipeline {
     password: Option<String>,
 }
 
-/// The size limit of a reply about a lock. Its longest part is the name of a channel.
+/// The size limit of a reply about a lock. The longest part of such a reply is the name of a channel.
 const MAX_REPLY: usize = 1 << 20;
 
-/// The size limit of a reply to an operator.
+/// The size limit of a reply to an admin operation.
 const MAX_ADMIN_REPLY: usize = 16 << 20;
 
 /// The capacity that the output buffer keeps when it is empty.
@@ -104,7 +106,8 @@ impl Pipeline {
         self.password = password.filter(|it| !it.is_empty()).map(str::to_owned);
     }
 
-    /// Sends scripts in their form for restricted servers from now on. Returns whether that is a change.
+    /// Switches to the variant of the scripts for servers that forbid some commands. Returns `false` if it was already
+    /// in use.
     pub(super) fn restrict(&mut self) -> bool {
         !std::mem::replace(&mut self.restricted, true)
     }
@@ -192,7 +195,7 @@ impl Pipeline {
             .all(keys.chain(arguments.iter().copied()));
     }
 
-    /// Begins a call of a script. So many keys and arguments must follow.
+    /// Begins a call of a script. The caller must then write `keys` keys and `arguments` arguments.
     pub(super) fn begin_call(
         &mut self,
         script: Script,
@@ -221,7 +224,8 @@ impl Pipeline {
         self.call_as(script, by_digest, keys, arguments);
     }
 
-    /// The server has rejected the digest of `script`: it has forgotten it, or `EVALSHA` is `denied`.
+    /// Records that the server has rejected the digest of `script`. Either it no longer has the script cached, or, if
+    /// `denied` is set, it does not allow `EVALSHA`.
     pub(super) fn on_digest_rejected(&mut self, script: Script, denied: bool) {
         self.cached[script as usize] = false;
         self.digests_denied |= denied;
@@ -251,8 +255,9 @@ impl Pipeline {
         &self.out[self.sent..]
     }
 
-    /// Whether everything is sent, and so little is unanswered that the server has read it in one piece.
-    /// A server drops what it has not read when the client goes away.
+    /// Whether the server will execute all commands even if the client exits now. A server discards unread input when
+    /// its client disconnects. So everything must have been sent, and the unanswered requests must be few enough to fit
+    /// into one read by the server.
     pub(super) fn is_delivered(&self) -> bool {
         self.outgoing().is_empty() && self.in_flight.len() <= READ_AT_ONCE
     }
@@ -358,7 +363,7 @@ impl Pipeline {
         )
     }
 
-    /// Puts commands back as unanswered, because their reply ends the connection.
+    /// Marks a group of commands as unanswered again, because its reply ends the connection.
     pub(super) fn put_back(&mut self, purpose: Purpose, sent: Instant) {
         self.in_flight.push_front(InFlight {
             purpose,
@@ -383,7 +388,7 @@ impl Pipeline {
         Some(self.in_flight.front()?.sent)
     }
 
-    /// Removes the work that has no reply, after the connection has ended.
+    /// Removes and returns the unanswered work, after the connection has ended.
     pub(super) fn take_unanswered(&mut self) -> Vec<Work> {
         let work = |it: InFlight| match it.purpose {
             Purpose::Work(work) => Some(work),

@@ -1,6 +1,6 @@
 //! Plain keys: a lock's key is its bare name, as with other Redlock libraries (P39).
 //!
-//! Only the lock's own key is renamed, and only on the wire. Its register, label and other companions keep the
+//! Only the lock's own key is renamed, and only on the wire. Its fencing register, label and other side keys keep the
 //! prefix, so that they cannot collide with the application's data.
 
 use redis::Value;
@@ -15,7 +15,7 @@ pub(super) fn name_of(key: &[u8]) -> Option<Vec<u8>> {
     resource_of("", &key[start..])
 }
 
-/// The beginning of the bare names whose lock keys begin with `start`.
+/// Converts `start`, a prefix of lock keys, to the corresponding prefix of bare names.
 pub(super) fn start_of(start: &[u8]) -> Vec<u8> {
     name_of(&[start, b"}"].concat()).unwrap_or_default()
 }
@@ -35,8 +35,8 @@ pub(super) fn adopt_foreign_owners(op: &Op, replies: &[Value]) -> Vec<Value> {
     replies
 }
 
-/// Rewrites a key's value, which is followed by its `PTTL`. A string with an expiry is a holder, and one without
-/// is no lock, since nothing would ever free it.
+/// Rewrites another library's lock value as an owner token. `key` holds the value, followed by its `PTTL`. A string
+/// with an expiry counts as a held lock. A string without an expiry is not a lock, since nothing would ever free it.
 fn adopt(key: &mut [Value]) {
     let [Value::BulkString(value), Value::Int(left), ..] = key else {
         return;
@@ -50,7 +50,7 @@ fn adopt(key: &mut [Value]) {
     }
 }
 
-/// Turns the bare names of a listing into lock keys, and leaves out our own companion keys.
+/// Turns the bare names of a listing into lock keys, and omits this library's own side keys.
 pub(super) fn restore_names(prefix: &[u8], reply: &mut Reply) {
     if let Reply::Admin(admin) = reply
         && let Ok(AdminReply::Names { names, .. }) = &mut **admin

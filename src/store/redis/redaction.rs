@@ -7,20 +7,20 @@ use redis::{ServerError, Value};
 
 use super::errors::is_known;
 
-/// Redis repeats a command's arguments behind these words.
+/// In an error, Redis echoes a command's arguments after these words.
 const ARGUMENTS: &str = "with args beginning with";
 
 /// The shortest piece of a password that is recognized, in bytes.
 const PIECE: usize = 3;
 
-/// How many digits of an owner token are public.
+/// How many hex digits of an owner token may be shown. Longer runs of hex digits are masked.
 const PUBLIC_DIGITS: usize = 8;
 
 /// Withholds the text of each unknown error in `reply` that may contain the password. Known errors are
 /// never quoted.
 ///
-/// The reply to a command that carried the password (`is_login`) may repeat it truncated or escaped, so
-/// there a short piece of the password or an escaped byte is enough.
+/// The reply to a command that carried the password (`is_login`) may echo it truncated or escaped. So such a reply is
+/// also withheld if it contains a short piece of the password or an escape sequence.
 pub(super) fn screen(reply: &mut Value, password: &str, is_login: bool) {
     match reply {
         Value::Array(replies) => replies

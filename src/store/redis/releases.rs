@@ -1,7 +1,8 @@
 //! How one connection sends releases: by digest where it can, and several in one script call.
 //!
-//! A script call costs the server about as much as the release in it. So releases that follow each other are
-//! collected, and written as one call before any other request is. The order on the connection stays the same (P2).
+//! The overhead of a script call costs the server about as much as the release itself. So consecutive releases are
+//! collected, and written as one call before the next other request. The order of requests on the connection is
+//! preserved (P2).
 
 use std::time::Duration;
 
@@ -14,11 +15,12 @@ use crate::clock::Instant;
 use crate::proto::side_keys::QUEUE_SUFFIX;
 use crate::proto::{PendingRelease, Reply, Work};
 
-/// For how long a script is assumed to stay cached. It is short because a process that releases a lock may
-/// exit before it could send the text after a `NOSCRIPT`.
+/// How long a script is assumed to stay in the server's cache. The time is short because a process may exit right after
+/// a release, and then cannot resend the script's text after a `NOSCRIPT`.
 const SCRIPT_CACHED: Duration = Duration::from_secs(1);
 
-/// The most releases in one call. More would save nothing, and keep the server's other clients waiting.
+/// The maximum number of releases in one call. A larger batch would be no cheaper per release, and would keep the
+/// server's other clients waiting.
 const MAX_BATCH: usize = 32;
 
 /// Whether the server runs a script whose keys belong to several locks. A cluster or a sharding proxy may not.
@@ -33,12 +35,12 @@ enum Batching {
 
 #[derive(Default)]
 pub(super) struct Releases {
-    /// The releases that are not written yet, and when the first of them came.
+    /// The releases that are not written yet, and the time when the first of them was collected.
     collected: Vec<PendingRelease>,
     collected_at: Option<Instant>,
     batching: Batching,
-    /// When the server last ran a script for one release, and the one for a batch. Shortly after that, the digest
-    /// is enough.
+    /// When the server last ran a script for a single release, and when it last ran the batch script. For
+    /// `SCRIPT_CACHED` after that, the script is called by its digest.
     single_ran: Option<(Script, Instant)>,
     batch_ran: Option<Instant>,
     /// Whether the server did not know a digest, or does not allow `EVALSHA`.
@@ -46,8 +48,8 @@ pub(super) struct Releases {
 }
 
 impl Releases {
-    /// Writes `release`, or keeps it until [`Releases::flush`]. `is_direct` says that the server speaks RESP3,
-    /// unlike the proxies that send a script to the server of its first key.
+    /// Writes `release`, or collects it until [`Releases::flush`]. `is_direct` is true if the server speaks RESP3.
+    /// Otherwise it may be a proxy, which routes a script by its first key only, and so must not get a batch.
     pub(super) fn send(
         &mut self,
         release: PendingRelease,
@@ -56,7 +58,8 @@ impl Releases {
         to: &mut Pipeline,
         now: Instant,
     ) {
-        // A release that found nothing is repeated alone, in case its batch went to the wrong server after all.
+        // A release that found no key is repeated outside a batch, in case a proxy routed its batch to the wrong
+        // server.
         let fits_batch = is_direct
             && !keyspace.is_plain()
             && release.owner.wakes_queue()
@@ -128,8 +131,8 @@ impl Releases {
         to.expect_batch(self.collected.drain(..).map(Purpose::ReleaseInBatch), now);
     }
 
-    /// Calls the script for batches with the keys of two locks and nothing to release, so that a refusal delays no
-    /// release.
+    /// Tests whether the server accepts batches, by calling the batch script with the keys of two locks and nothing to
+    /// release. If the server refuses this probe, no real release is delayed.
     fn write_probe(&mut self, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {
         let words = to.begin_call(Script::ReleaseBatch, false, 2, 0);
         let words = words.joined([keyspace.prefix(), b"{a}"]);
@@ -168,8 +171,8 @@ impl Releases {
         Some(reply)
     }
 
-    /// Reads the reply to one release of a batch. `None` if it must be sent again, alone: the refusal may be
-    /// about the key of another one.
+    /// Reads the reply to one release of a batch. Returns `None` if the release must be resent on its own, because the
+    /// server's refusal may concern the key of another release in the batch.
     pub(super) fn on_batch_reply(&mut self, reply: &Value, now: Instant) -> Option<Reply> {
         if let Value::Int(_) = reply {
             self.batch_ran = Some(now);
@@ -191,7 +194,8 @@ impl Releases {
     }
 }
 
-/// Whether the server may have refused the form of the call, and not the release.
+/// Whether the error may concern the way in which the script was called (by digest, or as a batch) rather than the
+/// release itself.
 fn rejects_call(reply: &Value) -> bool {
     matches!(code(reply), "NOSCRIPT" | "NOPERM" | "ERR")
 }

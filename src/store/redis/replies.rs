@@ -14,18 +14,18 @@ pub(crate) struct Replies {
     bytes: Vec<u8>,
     /// Where the next reply begins.
     start: usize,
-    /// How far the search for the end of that reply has come.
+    /// The position up to which the search for the end of that reply has scanned.
     seen: usize,
-    /// How many of its elements were not seen yet, itself included.
+    /// How many values of that reply remain to be scanned, counting the reply itself and all nested elements.
     missing: usize,
     /// Where the received bytes end.
     end: usize,
 }
 
-/// How much is read at once: a few hundred replies.
+/// The number of bytes that are read at once, enough for a few hundred replies.
 const ROOM: usize = 32 << 10;
 
-/// Errors and headers are short lines.
+/// The length limit of a single line, such as an error or a header.
 const LINE: usize = 16 << 10;
 
 /// The deepest nesting of arrays that the fast path parses.
@@ -48,12 +48,12 @@ impl Replies {
         &mut self.bytes[self.end..]
     }
 
-    /// `count` bytes were put into [`Replies::room`].
+    /// Records that `count` bytes were put into [`Replies::room`].
     pub(crate) fn received(&mut self, count: usize) {
         self.end = self.bytes.len().min(self.end + count);
     }
 
-    /// Takes the next reply out, if all of it is here.
+    /// Removes and returns the next reply, if it has arrived completely.
     ///
     /// # Errors
     /// The bytes are not RESP, or the reply is longer than `limit`. The connection is then unusable.
@@ -88,7 +88,7 @@ impl Replies {
         Ok(Some(value))
     }
 
-    /// Looks for the end of the next reply.
+    /// Continues the search for the end of the next reply. Returns whether the reply has arrived completely.
     fn is_whole(&mut self, limit: usize) -> Result<bool, Fault> {
         if self.seen == self.start {
             self.missing = 1;
@@ -145,7 +145,8 @@ fn number(digits: &[u8]) -> Option<i64> {
     }
 }
 
-/// Takes a value of a simple kind off `bytes`.
+/// Parses one value of a simple type from the start of `bytes`, and advances past it. Returns `None` if the value is
+/// incomplete or of another type.
 fn simple(bytes: &mut &[u8], depth: u32) -> Option<Value> {
     let (&kind, rest) = bytes.split_first()?;
     let (line, mut rest) = split_line(rest)?;

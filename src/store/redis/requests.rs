@@ -12,8 +12,8 @@ use crate::proto::register::{founders_key, register_of};
 use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};
 use crate::proto::{Fault, FaultKind, Op, OwnerToken, Reply, register_key};
 
-/// Writes the commands of an operation, and returns how many replies they have. `zadd_gt` says whether plain
-/// commands can carry a proposed fencing token.
+/// Writes the commands of an operation, and returns how many replies they have. `zadd_gt` is true if the server has
+/// `ZADD GT`, which lets a grant store its fencing token without a script.
 pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) -> usize {
     match op {
         Op::Grant {
@@ -53,8 +53,8 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
                 let Some(register) = register else { return 1 };
                 let raise = to.command(6).word(b"ZADD").word(register);
                 raise.word(b"GT").word(b"CH").number(token).word(b"t");
-                // This comes last, to show whose key it was when the register was raised. The range is one byte
-                // longer than an owner token, so that a longer value does not match.
+                // The key is read last, to prove that this owner still held the lock when `ZADD` stored the fencing
+                // token. The range is one byte longer than an owner token, so that a longer value does not match.
                 let look = to.command(4).word(b"GETRANGE").word(key);
                 look.word(b"0").word(b"40");
                 return 3;
@@ -93,7 +93,8 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
                 }
             }
         }
-        // A writer intent is stored like a lease, so that no client touches that of another.
+        // A writer intent (a waiting writer's request that no new readers join) is stored with an owner token, like a
+        // lease. So no client can change another client's intent.
         Op::SetWriterIntent {
             key,
             owner,
@@ -125,7 +126,7 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
         }
         Op::Queue { key, op } => queue::write(key, op, prefix, to),
         Op::Admin(admin_op) => return admin::write(admin_op, prefix, to),
-        // The connection keeps track of these beyond their reply, and sends them separately.
+        // The connection tracks these operations beyond their replies, and sends them through other functions.
         Op::Release { .. } | Op::Subscribe { .. } | Op::Unsubscribe { .. } => return 0,
     }
     1
@@ -166,7 +167,7 @@ fn share(
     to.call(Script::Share, &keys, &[&owner.hex()[..], ttl, what, token]);
 }
 
-/// Reads the replies to what [`write`] has written.
+/// Parses the replies to the commands that [`write`] has written.
 pub(super) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
     let answer = match (op, replies) {
         (Op::Admin(admin_op), replies) => {
@@ -175,7 +176,7 @@ pub(super) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
         }
         // A writer intent never affects safety. If it fails, the writer only waits longer.
         (Op::SetWriterIntent { .. } | Op::ClearWriterIntent { .. }, _) => return Reply::Done,
-        // Without the record a later client only needs more nodes to answer.
+        // A failure is harmless: without the founding record, a later client just needs answers from more nodes.
         (Op::RecordFounders { .. }, _) => return Reply::Done,
         (
             Op::Grant {
@@ -193,7 +194,7 @@ pub(super) fn read(op: &Op, prefix: &[u8], replies: &[Value]) -> Reply {
         (_, replies) => Err(fault(replies.first().unwrap_or(&Value::Nil))),
     };
     answer.unwrap_or_else(|why| match (why.kind(), op) {
-        // One register serves many locks, so the error names the register.
+        // Many locks share one fencing register, so the error names the register's key.
         (
             FaultKind::Register,
             Op::Grant { key, .. } | Op::Raise { key, .. } | Op::Queue { key, .. },
@@ -214,7 +215,8 @@ const HELD: Reply = Reply::Held {
     left: None,
 };
 
-/// An error behind a `SET` that succeeded is a fault, never a refusal: the key must be released.
+/// Parses the replies to a grant. If `SET` succeeded and a later command failed, the result is a fault and never a
+/// refusal, because the key was set and must be released.
 pub(super) fn granted(
     replies: &[Value],
     owner: &OwnerToken,
@@ -240,7 +242,7 @@ pub(super) fn granted(
             [there, Value::Int(left)] => held(there, owner, Some(*left)),
             _ => Err(fault(&replies[0])),
         },
-        // An error can come from either.
+        // An error can come from the plain commands or from the script.
         [Value::Okay, error, _] | [error, ..] => match code(error) {
             "WRONGTYPE" if proposal.is_some() => {
                 Err(Fault::new(FaultKind::Register, "not a sorted set"))
@@ -251,8 +253,8 @@ pub(super) fn granted(
     }
 }
 
-/// Reads a number that a register stores. From 2^53 on it is not exact, neither in Lua nor in a
-/// sorted set; the clock gets there in 2242.
+/// Validates a fencing token from a register. It must be below 2^53, because Lua and sorted sets cannot represent
+/// larger numbers exactly. Tokens follow the clock, and reach that limit in the year 2242.
 fn stored(number: i64) -> Result<Option<u64>, Fault> {
     match u64::try_from(number) {
         Ok(number) if (1..1 << 53).contains(&number) => Ok(Some(number)),
@@ -263,7 +265,7 @@ fn stored(number: i64) -> Result<Option<u64>, Fault> {
     }
 }
 
-/// Reads a refusal: the value of the key, and its `PTTL` if the script has asked for that.
+/// Parses a refused grant. `there` is the value of the lock's key, and `pttl` is its `PTTL` if the script has read it.
 pub(super) fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Result<Reply, Fault> {
     let Value::BulkString(text) = there else {
         return Err(fault(there));
@@ -274,7 +276,7 @@ pub(super) fn held(there: &Value, owner: &OwnerToken, pttl: Option<i64>) -> Resu
             let (contender, left) = (Some(contender.decode()), millis.map(Duration::from_millis));
             Ok(Reply::Held { contender, left })
         }
-        // The key has been deleted since it refused the grant.
+        // The key was deleted between the failed `SET` and the read.
         None if text.is_empty() && pttl.is_none() => Ok(HELD),
         None => Err(FaultKind::NotALock.into()),
         // A round sets its token only once on a node, so this key was copied from another node.

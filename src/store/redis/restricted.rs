@@ -12,12 +12,12 @@ use crate::proto::{FaultKind, ServerInfo, Severity, StoreFinding};
 /// The expiry of the clock key, in milliseconds since 1970. It lies in the year 2255.
 const FAR: u64 = 9_000_000_000_000;
 
-/// What a connection has found its server to refuse.
+/// The commands that this connection's server has been found to refuse.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Restrictions {
-    /// `TIME` outside scripts.
+    /// The server refuses `TIME` outside scripts.
     pub(super) no_time: bool,
-    /// `INFO` inside scripts, so that the marker cannot name the server's process.
+    /// The server refuses `INFO` inside scripts, so the marker cannot record the server's `run_id`.
     pub(super) no_run_id: bool,
 }
 
@@ -28,14 +28,15 @@ impl Restrictions {
             to.write(&[b"TIME"]);
             return 1;
         }
-        // Only the first call writes anything, so the key stays.
+        // Without `TIME`, the clock is derived from the `PTTL` of a key that expires at the fixed time `FAR`. Only the
+        // first `SET` writes anything, and the key stays on the server.
         let (key, far) = ([prefix, b"clock"].concat(), FAR.to_string());
         to.write(&[b"SET", &key, b"", b"NX", b"PXAT", far.as_bytes()]);
         to.write(&[b"PTTL", &key]);
         2
     }
 
-    /// Adds what the connection knows to the server's description.
+    /// Adds a finding for each known restriction to the server's description.
     pub(super) fn report(self, resp3: bool, server: &mut ServerInfo) {
         let mut note = |measured: &str, remedy: &str| {
             (server.findings).push(StoreFinding::new(Severity::Note, measured, remedy));
@@ -44,7 +45,8 @@ impl Restrictions {
             let measured = "TIME is not allowed, so the clock is read from a key's expiry. No guarantee is weaker";
             note(measured, "nothing, or allow TIME");
         }
-        // A server that forbids INFO altogether has a finding for the whole set.
+        // If the server forbids `INFO` altogether, no note is added here, because `check` has a finding about that for
+        // the whole set of nodes.
         if self.no_run_id && server.run_id.is_some() {
             let measured = "INFO is not allowed inside scripts: a restart without the last writes, a failover \
                             behind this address, and one server under two addresses are not noticed";
@@ -100,7 +102,8 @@ pub(super) fn optional_commands(
         let remedy = "see in the server's settings that snapshots are off";
         findings.push(StoreFinding::new(Severity::Note, measured, remedy));
     }
-    // The missing channel is an error everywhere, but a disabled command has another one.
+    // `SUBSCRIBE` without a channel fails on every server, but the error says "unknown command" only if the command is
+    // disabled.
     let cannot_subscribe = fault(subscribe)
         .detail()
         .is_some_and(|it| it.contains("unknown command"));

@@ -76,8 +76,8 @@ impl Script {
 
     /// The text and digest for a cluster, for a restricted server, or for both.
     ///
-    /// A cluster gets sharded pub/sub, since a plain `PUBLISH` would go to every member. A server without it fails
-    /// those calls, which the scripts ignore, and waiters poll there.
+    /// On a cluster the scripts use sharded pub/sub, since a plain `PUBLISH` would go to every member. On a server
+    /// without sharded pub/sub those calls fail. The scripts ignore the failure, and waiters poll instead.
     pub(super) fn adapted(self, sharded: bool, restricted: bool) -> (&'static str, &'static str) {
         static FORMS: [OnceBox<Vec<(String, redis::Script)>>; 4] = [const { OnceBox::new() }; 4];
         let convert = |script: Script| {

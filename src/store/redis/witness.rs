@@ -1,5 +1,6 @@
-//! The commands of side connections, which never carry a lock: asking a witness for the primary (P28), and
-//! asking an address which process is behind it (P31). They use RESP2, one command at a time.
+//! The commands of auxiliary connections, which never carry lock requests. They ask a *witness* (a sentinel or a
+//! cluster member) for the primary (P28), or ask which server process listens at an address (P31). They use RESP2, one
+//! command at a time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -19,7 +20,8 @@ fn command(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// `AUTH`, if there is a password. The user `default` is left out, which older servers require.
+/// The `AUTH` command, if there is a password. The user name `default` is omitted, because older servers accept no user
+/// name.
 pub(crate) fn auth(who: &Credentials) -> Option<Vec<u8>> {
     let password = who.password.as_ref()?.as_bytes();
     Some(
@@ -33,7 +35,8 @@ pub(crate) fn auth(who: &Credentials) -> Option<Vec<u8>> {
 /// Reads the reply to [`auth`].
 ///
 /// # Errors
-/// The credentials are wrong. A server that wants none is not an error: the next reply shows if it serves us.
+/// The credentials are wrong. Other errors, as from a server that needs no password, are ignored: the next reply shows
+/// whether the server accepts commands.
 pub(crate) fn read_auth(reply: &Value) -> Result<(), Fault> {
     match code(reply) {
         "WRONGPASS" => Err(fault(reply)),
@@ -49,7 +52,7 @@ pub(crate) fn ask_sentinel(service: &str) -> Vec<u8> {
 /// Reads the reply to [`ask_sentinel`].
 ///
 /// # Errors
-/// Why it names no primary.
+/// The reply names no primary. The fault gives the reason.
 pub(crate) fn read_sentinel(reply: &Value, service: &str) -> Result<HostPort, Fault> {
     if let Ok((host, port)) = from_redis_value_ref::<(String, u16)>(reply) {
         return address(&host, port, None);
@@ -79,10 +82,12 @@ pub(crate) fn ask_report(service: &str) -> Vec<u8> {
     command(&[b"SENTINEL", b"MASTER", service.as_bytes()])
 }
 
-/// What the sentinel has on record about `primary`, by its reply to [`ask_report`]. `None` if that does not say.
+/// Parses the sentinel's record of `primary` from its reply to [`ask_report`]. Returns `None` if the record is
+/// unreadable, is about another server, or does not show that server as a primary.
 ///
-/// A sentinel resets `role-reported-time` when it starts, when it switches to another primary, and when the
-/// server reports another role. During a failover the record is still that of the old primary.
+/// `role-reported-time` gives the tenure: how long the sentinel has seen this server as the primary. A sentinel resets
+/// it when it starts, when it switches to another primary, and when the server reports another role. During a failover
+/// the record is still that of the old primary.
 pub(crate) fn read_report(reply: &Value, primary: &HostPort) -> Option<SentinelReport> {
     let record: HashMap<String, String> = from_redis_value_ref(reply).ok()?;
     let recorded = address(record.get("ip")?, record.get("port")?.parse().ok()?, None).ok()?;
@@ -98,20 +103,21 @@ pub(crate) fn read_report(reply: &Value, primary: &HostPort) -> Option<SentinelR
     })
 }
 
-/// Whether the user may not run the command that this replies to.
+/// Whether the reply says that the user lacks permission for the command.
 pub(crate) fn is_forbidden(reply: &Value) -> bool {
     code(reply) == "NOPERM"
 }
 
-/// Asks a cluster member who owns a node's slot, by reading its marker. That is far cheaper than the slot map.
+/// Asks a cluster member which server owns a node's slot, by reading the marker key in that slot. A member that does
+/// not own the slot answers with a redirect. This is far cheaper than fetching the slot map.
 pub(crate) fn ask_member(keyspace: &Keyspace) -> Vec<u8> {
     command(&[b"GETRANGE", &marker_key(keyspace.prefix()), b"0", b"0"])
 }
 
-/// Reads the reply of `member` to [`ask_member`]. `None` means that it owns the slot itself.
+/// Reads the reply of `member` to [`ask_member`]. `None` means that `member` itself owns the slot.
 ///
 /// # Errors
-/// Why it names no primary.
+/// The reply names no primary. The fault gives the reason.
 pub(crate) fn read_member(reply: &Value, member: &str) -> Result<Option<HostPort>, Fault> {
     match (reply, code(reply)) {
         // The source of a migration still owns the slot.
@@ -132,18 +138,18 @@ pub(crate) fn ask_slots() -> Vec<u8> {
     command(&[b"CLUSTER", b"SLOTS"])
 }
 
-/// The primary of a slot, as a member's slot map has it.
+/// The primary of a slot, according to a member's slot map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SlotOwner {
     pub(crate) address: HostPort,
-    /// Its id in the cluster, which stays when its address changes.
+    /// The primary's id in the cluster, which stays the same when its address changes.
     pub(crate) id: Option<String>,
 }
 
 /// The primary of `slot` in the reply of `member` to [`ask_slots`].
 ///
 /// # Errors
-/// Why it names none.
+/// The reply names no primary for the slot. The fault gives the reason.
 pub(crate) fn read_slots(reply: &Value, slot: u16, member: &str) -> Result<SlotOwner, Fault> {
     let Value::Array(ranges) = reply else {
         return Err(not_a_member(reply));
@@ -181,7 +187,8 @@ fn not_a_member(reply: &Value) -> Fault {
     }
 }
 
-/// An address that a witness has named. A cluster member leaves the host empty to mean its own.
+/// Validates an address that a sentinel or a cluster member has reported. A cluster member reports an empty host to
+/// mean its own host.
 fn address(host: &str, port: u16, own_host: Option<&str>) -> Result<HostPort, Fault> {
     let host = own_host.filter(|_| host.is_empty()).unwrap_or(host);
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
@@ -196,7 +203,8 @@ fn address(host: &str, port: u16, own_host: Option<&str>) -> Result<HostPort, Fa
     Ok(HostPort { host, port })
 }
 
-/// Asks a server which process it is, and for its role. Before Redis 7.0, `INFO` takes one section or all.
+/// Asks a server for its `run_id` and its role. All sections are requested, because before Redis 7.0 `INFO` accepts at
+/// most one section name.
 pub(crate) fn ask_probe() -> Vec<u8> {
     command(&[b"INFO"])
 }

@@ -1,4 +1,4 @@
-//! Commands as bytes: a list of words, each with its length.
+//! Encodes commands in RESP: an array of words, each preceded by its length.
 //!
 //! This is the client's hottest path. The methods are inlined, so that the compiler computes the bytes of constant
 //! words.
@@ -43,7 +43,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Writes what kind of thing follows, and how long it is.
+/// Writes a RESP header: the type byte and the length.
 #[inline(always)]
 fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
     let digit = |number: usize| b'0' + number as u8;

@@ -1,4 +1,4 @@
-//! Sentinels and cluster members that were given as `redis://` nodes. The fault names the URL that was meant.
+//! Detects sentinels and cluster members that were configured as `redis://` nodes. The fault suggests the correct URL.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use redis::Value;
 
 use crate::proto::{Fault, FaultKind, printable};
 
-/// The configured nodes, as they would stand in a URL of another kind.
+/// The configured nodes, in the form needed to suggest a Sentinel or cluster URL for them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Listed {
     /// Their hosts and ports, separated by commas.
@@ -14,7 +14,7 @@ pub(crate) struct Listed {
     pub(crate) tls: bool,
 }
 
-/// A fault's detail is short, so a longer list is cut.
+/// A longer list of hosts is abbreviated, because a fault's detail is limited in length.
 const MAX_HOSTS_LEN: usize = 110;
 
 impl Listed {
@@ -29,7 +29,7 @@ impl Listed {
         }
     }
 
-    /// The fault of a sentinel, from its reply to `SENTINEL MASTERS`.
+    /// The fault for a node that turned out to be a sentinel. `services` is its reply to `SENTINEL MASTERS`.
     pub(super) fn sentinel(&self, services: &Value) -> Fault {
         let name = match services {
             Value::Array(services) if services.len() == 1 => field(&services[0], "name"),

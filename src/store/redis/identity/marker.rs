@@ -1,10 +1,11 @@
-//! The stored form of the marker, its origin and the epoch (P10, P13).
+//! The stored form of the three keys that record the history of a server's data: the marker, its origin and the epoch
+//! (P10, P13).
 
 use std::sync::Arc;
 
 use crate::quorum::eligibility::{Epoch, Marker, Millis, Origin, Term};
 
-/// Stands for an unknown field of an origin, and for the epoch of a server that was not promoted.
+/// The stored form of an unknown field of an origin, and of the epoch of a server that was not promoted.
 const NONE: &str = "-";
 
 /// The key of the marker.
@@ -12,7 +13,8 @@ pub(in crate::store::redis) fn marker_key(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"since"].concat()
 }
 
-/// Formats a time. `write_time` becomes `@` and the millisecond before it `<`, which `mark.lua` fills in.
+/// Formats a time. `write_time` is formatted as `@`, and the millisecond before it as `<`. `mark.lua` replaces these
+/// placeholders with actual times.
 fn time(time: Millis, write_time: Option<Millis>) -> String {
     match write_time.and_then(|it| it.checked_sub(time)) {
         Some(0) => "@".to_owned(),
@@ -21,7 +23,7 @@ fn time(time: Millis, write_time: Option<Millis>) -> String {
     }
 }
 
-/// `1 <run_id> <since> <founded>`
+/// Formats a marker as `1 <run_id> <since> <founded>`.
 pub(super) fn format_marker(marker: &Marker, write_time: Option<Millis>) -> String {
     let [since, founded] = [marker.since, marker.founded].map(|it| time(it, write_time));
     format!("1 {} {since} {founded}", marker.run_id)
@@ -38,12 +40,12 @@ pub(super) fn parse_marker(text: &str) -> Option<Marker> {
     })
 }
 
-/// Whether the text may stand in a marker, whose older readers accept only letters and digits.
+/// Whether the text may be stored in a marker. Older clients accept only letters and digits there.
 pub(in crate::store::redis) fn is_word(text: &str) -> bool {
     text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
-/// `1 <since> <address> <failovers> <run_id> <replication id> <replica activity>`
+/// Formats an origin as `1 <since> <address> <failovers> <run_id> <replication id> <replica activity>`.
 pub(super) fn format_origin(origin: &Origin, write_time: Option<Millis>) -> String {
     fn field(value: Option<impl ToString>) -> String {
         value.map_or_else(|| NONE.to_owned(), |it| it.to_string())
@@ -60,7 +62,7 @@ pub(super) fn format_origin(origin: &Origin, write_time: Option<Millis>) -> Stri
     format!("1 {}", fields.join(" "))
 }
 
-/// Further fields are ignored, so that a later version can add some.
+/// Parses an origin. Extra fields are ignored, so that a later version can add some.
 pub(super) fn parse_origin(text: &str) -> Option<Origin> {
     let fields: Vec<&str> = text.split(' ').collect();
     let [

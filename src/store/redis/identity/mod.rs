@@ -1,4 +1,5 @@
-//! The part of a connection that finds out since when its server knows every lease (P10).
+//! Identifies a connection's server, and determines since when it has kept all its data, and thus every lease (P10).
+//! That time is stored on the server in a key called the *marker*.
 //!
 //! ```text
 //!   observe ─► decide ─► nothing to write, or the client only looks ─► identified
@@ -6,8 +7,8 @@
 //!      └───────────────────┘ in the same write
 //! ```
 //!
-//! A client that takes locks relies only on a marker that it has observed on the server, so it does not matter whose
-//! write has won. A client that only inspects locks gets the same verdict, and writes nothing.
+//! A client that takes locks relies only on a marker that it has observed on the server, so it does not matter which
+//! client's write succeeded. A client that only inspects locks reaches the same decision, but writes nothing.
 
 use std::time::Duration;
 
@@ -27,14 +28,14 @@ use crate::quorum::eligibility::{Decision, Eligibility, FirstSight, Location, de
 mod marker;
 mod observation;
 
-/// What the vote rule needs to know of the client. It outlasts a connection.
+/// The facts about the client that affect whether a server has a vote. They outlast a connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observer {
-    /// Whether the client has been asked for a lock. Until then it writes no marker.
+    /// Whether a caller has requested a lock from this client. Until then the client writes no marker.
     pub(crate) takes_locks: bool,
-    /// Whether a missing marker is always a loss of data.
+    /// Whether a missing marker always counts as a loss of data.
     pub(crate) expects_marker: bool,
-    /// What the witnesses say of the server at present.
+    /// The latest report of the witnesses (sentinels or cluster members) about the server.
     pub(crate) location: Location,
 }
 
@@ -43,29 +44,31 @@ pub(super) struct Identified {
     pub(super) identity: NodeIdentity,
     /// The value of the marker's key, byte for byte. Any other value later means that the data has changed.
     pub(super) marker: Vec<u8>,
-    /// Whether the server has every key as the rule wants it.
+    /// Whether the server's marker, origin and epoch are up to date, so that none needs a write.
     pub(super) is_stored: bool,
     pub(super) zadd_gt: bool,
-    /// Whether it has a fixed address and no replica so far, and allows the `INFO` that would show one.
+    /// Whether to keep checking the server for replicas: it has a fixed address, has no replica so far, and allows
+    /// `INFO`.
     pub(super) may_gain_a_replica: bool,
 }
 
 /// The state of one connection's identification.
 #[derive(Default)]
 pub(super) struct Identification {
-    /// Whether `HELLO` has said that the server is a replica, which it also tells a user without `INFO`.
+    /// Whether the reply to `HELLO` said that the server is a replica. This works even for a user who may not run
+    /// `INFO`.
     says_replica: bool,
     /// How often `mark.lua` was sent since the server was last identified.
     writes: u8,
-    /// Why the server refused the last of these.
+    /// The server's error for the last call of `mark.lua`, if that call failed.
     refusal: Option<Fault>,
-    /// What the first observation since then has found.
+    /// The finding of the first observation of this identification, before any write by this client.
     first_sight: FirstSight,
     has_succeeded: bool,
 }
 
-/// A write fails only if another client wrote first, and that client's marker is then just as good. So more than two
-/// attempts are rare.
+/// The maximum number of attempts to write the marker. The compare-and-set fails only if another client wrote first,
+/// and that client's marker is just as valid. So more than two attempts are rare.
 const MAX_WRITES: u8 = 4;
 
 impl Identification {
@@ -86,8 +89,8 @@ impl Identification {
         self.refusal = matches!(reply, Value::ServerError(_)).then(|| fault(reply));
     }
 
-    /// Decides on a reply of `observe.lua`. Returns `None` if it has written a call of `mark.lua`, which must be
-    /// followed by another observation.
+    /// Handles a reply of `observe.lua`. Returns `None` if the stored keys need an update. A call of `mark.lua` has
+    /// then been written to `to`, and the caller must follow it with another observation.
     ///
     /// # Errors
     /// The server is a replica, or cannot serve locks.
@@ -112,8 +115,8 @@ impl Identification {
             0 => self.first_sight = decision.first_sight,
             _ => decision.first_sight = self.first_sight,
         }
-        // Writing the origin is tried only once, because a server that is out of memory must still get the releases
-        // that free some.
+        // After the first write, only the marker has to be stored, and a failure to write the origin is tolerated.
+        // Otherwise a server that is out of memory would never get the releases that free memory.
         let is_settled = match self.writes {
             0 => decision.is_stored(&facts.stored),
             _ => decision.marker_is_stored(&facts.stored),
@@ -137,8 +140,8 @@ impl Identification {
     }
 }
 
-/// Refuses a server that returns null for the range of a missing marker, as Apache Kvrocks does. The scripts
-/// of locks rely on the empty string there.
+/// Refuses a server on which `GETRANGE` of the missing marker key returns null, as on Apache Kvrocks. The lock scripts
+/// rely on getting the empty string for a missing key.
 fn check_compatible(observation: &Value) -> Result<(), Fault> {
     if matches!(observation, Value::Array(fields) if fields.get(1) == Some(&Value::Nil)) {
         let detail = "this server differs from Redis: GETRANGE of a missing key returns null. Use Redis or Valkey";
@@ -169,7 +172,8 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
         zadd_gt,
         ..
     } = observation;
-    // Two slots on one primary are two nodes, and both keep their votes (P30).
+    // Two slots on one primary count as two nodes, each with a vote (P30). So the slot is added to the `run_id`, which
+    // would otherwise be the same for both.
     let run_id = facts.process.as_ref().map(|it| match keyspace.locator() {
         Some(Locator::Slot(slot)) => format!("{}/{slot}", it.run_id).into(),
         _ => it.run_id.clone(),
@@ -200,8 +204,8 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
     }
 }
 
-/// Whether this reply to `INFO replication` shows that the server has a replica, or had one lately. The backlog
-/// outlasts a replica that has been promoted in the meantime, by an hour as a rule.
+/// Whether this reply to `INFO replication` shows that the server has a replica, or recently had one. The replication
+/// backlog reveals a replica that has since been promoted, because the server normally keeps it for another hour.
 pub(super) fn shows_a_replica(reply: &Value) -> bool {
     let text = redis::from_redis_value_ref::<String>(reply).unwrap_or_default();
     let is_set = |name| Info(&text).number(name).is_some_and(|count| count > 0);

@@ -1,4 +1,5 @@
-//! Calls `observe.lua` and `mark.lua`, and turns the reply of the first into the facts of the vote rule (P10).
+//! Calls `observe.lua` and `mark.lua`, and parses the reply of `observe.lua` into the facts that decide whether the
+//! server has a vote (P10).
 
 use std::sync::Arc;
 
@@ -17,11 +18,11 @@ pub(super) struct Observation {
     pub(super) facts: Facts,
     /// The marker, the origin and the epoch, byte for byte.
     pub(super) values: [Vec<u8>; 3],
-    /// The markers in the founding record (P27).
+    /// The markers of the nodes with which the set was first used, as listed in the founding record (P27).
     pub(super) founders: Vec<Arc<str>>,
     /// Whether the server has `ZADD GT`, which Redis has had since 6.2.
     pub(super) zadd_gt: bool,
-    /// The address of its primary, if it is a replica and says so.
+    /// The address of the server's primary, if the server is a replica and reports that address.
     pub(super) follows: Option<String>,
 }
 
@@ -68,7 +69,8 @@ impl Observation {
         })
     }
 
-    /// Writes the call of `mark.lua` that replaces what was observed by `decision`. It has one reply.
+    /// Writes the call of `mark.lua` that replaces the observed values with those in `decision`. The call has one
+    /// reply.
     pub(super) fn write_mark(&self, decision: &Decision, prefix: &[u8], to: &mut Pipeline) {
         let is_new = !decision.marker_is_stored(&self.facts.stored);
         let write_time = is_new.then_some(self.facts.now);
@@ -116,8 +118,8 @@ impl Info<'_> {
         })
     }
 
-    /// `observe.lua` calls `INFO` before it reads the statistics, so `cmdstat_info` is missing only if the server keeps
-    /// none.
+    /// Reads the server's history from its command statistics, or returns `None` if it keeps none. `observe.lua` calls
+    /// `INFO` before it reads the statistics, so `cmdstat_info` is present on every server that keeps them.
     fn history(&self) -> Option<History> {
         self.get("cmdstat_info")?;
         let sum = |counter: &str, commands: &[&str]| {
@@ -129,7 +131,8 @@ impl Info<'_> {
             (commands.iter().filter_map(count)).fold(0, u64::saturating_add)
         };
         let calls = |commands: &[&str]| sum("calls", commands);
-        // A start script may repeat these after a restart. They then fail, since the member still has its slots.
+        // Only successful calls of these commands count. A start script may repeat them after a restart, and they then
+        // fail because the member still has its slots.
         let add_slots = ["cluster|addslots", "cluster|addslotsrange"];
         let role_changes = [
             "slaveof",

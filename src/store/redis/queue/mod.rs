@@ -74,9 +74,10 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
     }
 }
 
-/// Reads the reply to what [`write`] has written.
+/// Parses the reply to the command that [`write`] has written.
 pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
-    // If one of the other operations fails, waiters only find out at their next check.
+    // The replies to the other operations are ignored. If such an operation fails, waiters are only delayed until their
+    // next check.
     let QueueOp::Grant {
         owner, proposal, ..
     } = op
