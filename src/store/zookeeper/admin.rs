@@ -20,7 +20,7 @@ pub(super) async fn execute(
     let (session, root) = (&locks.pool.first, &locks.root);
     Ok(match op {
         AdminOp::Read(keys) => key_states(locks, keys).await?,
-        // Every deletion of a lock notifies its subscribers.
+        // No explicit notification is needed, because every deletion of a lock notifies its subscribers.
         AdminOp::ReadAndNotify(key) => key_states(locks, std::slice::from_ref(key)).await?,
         AdminOp::ReadRecord(key) => {
             let lock = lock_of_ticket(key);
@@ -93,7 +93,8 @@ fn key_state(holder: Option<&Holder>) -> KeyState {
     holder.map_or(KeyState::Absent, Holder::key_state)
 }
 
-/// Deletes exactly the lock whose state it returns. A node that is not a lock is left alone.
+/// Deletes the lock and returns its previous state. The deletion fails with a conflict if the lock has changed since
+/// the read. A node that is not a lock is left alone.
 async fn force_release(locks: &Locks, key: &[u8]) -> Result<KeyState, Error> {
     let seen = locks.read(key).await?;
     let before = key_state(seen.holder.as_ref());
@@ -103,8 +104,8 @@ async fn force_release(locks: &Locks, key: &[u8]) -> Result<KeyState, Error> {
     Ok(before)
 }
 
-/// Writes the label of a lock that is this owner's. With `new_ttl`, the lock then expires after that
-/// time, whether or not this client lives.
+/// Writes the lock's label, provided that `owner` holds the lock. If `new_ttl` is given, the lock is also set to expire
+/// after that time, whether or not this client is still running.
 async fn label(
     locks: &Locks,
     key: &[u8],
@@ -125,10 +126,10 @@ async fn label(
             .await?;
         return Ok(true);
     };
-    // The lock gets a session of its own, which nobody renews.
+    // Move the lock to a separate session that nobody renews, so that it expires with that session.
     let Ok(session) = locks.pool.open(ttl, ttl).await else {
-        // Without a new connection it stays in an open session, and this client deletes it in time. If
-        // the client ends first, the lock lasts for that session's timeout, which is longer.
+        // No new session could be opened. The lock stays in one of the pool's sessions, and this client deletes it when
+        // the TTL ends. If the client exits first, the lock lasts for that session's timeout, which is longer.
         seen.holder = Some(holder);
         let kept = locks.create(key, &seen, seen.token(), owner, ttl, started.after(ttl));
         return kept.await.map(|()| true);
@@ -141,7 +142,7 @@ async fn label(
     Ok(true)
 }
 
-/// Returns whether the lock was the writer's (P35, P36).
+/// Writes a record, provided that its writer holds the lock, and returns whether the writer did (P35, P36).
 async fn write_record(locks: &Locks, write: &RecordWrite) -> Result<bool, Error> {
     let seen = locks.read(&write.lock).await?;
     let Some(holder) = seen.held_by(&write.owner) else {
@@ -155,7 +156,8 @@ async fn write_record(locks: &Locks, write: &RecordWrite) -> Result<bool, Error>
         let written = locks.write(&locks.pool.first, &write.lock, &seen, seen.token(), change);
         return written.await.map(|_| true);
     }
-    // The record is read after the register, whose version every write of it changes.
+    // The record is read after the lock's register. Every write of the record also changes the register's version, so a
+    // concurrent write makes the commit below fail.
     let path = locks.root.path_of(&write.key);
     let stored = locks.pool.first.get(&path).await?;
     let old = stored.as_ref().and_then(|node| Record::decode(&node.data));
@@ -163,7 +165,8 @@ async fn write_record(locks: &Locks, write: &RecordWrite) -> Result<bool, Error>
         return Ok(true);
     }
     let (data, exists) = (write.record.encode(), stored.is_some());
-    // Nodes with a TTL are disabled by default, so a done mark is permanent even if it has an expiry.
+    // ZooKeeper disables nodes with a TTL by default, so a job's done mark is stored permanently even if it has an
+    // expiry.
     let change = match write.lasts {
         Some(_) if lock_of_done(&write.key).is_none() => Change::Announce(data),
         _ => Change::Record { path, data, exists },

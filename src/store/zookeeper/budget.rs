@@ -5,9 +5,9 @@
 //! `jute.maxbuffer` (1 MiB) plus `jute.maxbuffer.extrasize`. The ensemble then stops, and does not
 //! start again (ZOOKEEPER-4306). So the client has to keep each session small.
 //!
-//! A [`Budget`] is an upper bound. It is charged before each creation is sent, and is never credited for
-//! a deletion, because other sessions and other clients delete nodes too. When it runs short, the server
-//! is asked which nodes the session really has.
+//! A [`Budget`] is an upper bound of a session's size. It is charged before each creation is sent. It is never credited
+//! for a deletion, because other sessions and other clients delete nodes too. When the budget runs low, the client
+//! recounts: it asks the server which nodes the session really has.
 
 use std::time::Duration;
 
@@ -17,21 +17,23 @@ use crate::proto::{Fault, FaultKind};
 /// The most bytes that a session's paths take in its closing transaction: half of `jute.maxbuffer`.
 pub(super) const SESSION_BYTES: usize = 512 << 10;
 
-/// New locks fill a session only this far. The rest is for the nodes that cannot choose their session:
-/// leaders' announcements and waiters' entries. The longest name fits, at five bytes for each `%`.
+/// New locks may fill a session only up to this size. The remainder is reserved for nodes that must be in a particular
+/// session: leaders' announcements and waiters' queue entries. The longest lock name fits, even if every character is a
+/// `%`, which takes five bytes.
 pub(super) const LOCK_BYTES: usize = 384 << 10;
 
-/// A count is a reply as large as the session. It is repeated only after this many bytes were charged, or
-/// after this time, so that a session that is really full is not counted for each request.
+/// Counting a session's nodes is expensive, because the reply lists all their paths. So a count is repeated only after
+/// this many bytes were charged or this much time has passed. Otherwise a full session would be counted for every
+/// request.
 const RECOUNT_BYTES: usize = 64 << 10;
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The bytes that a path takes in the closing transaction, where it follows its length.
+/// The bytes that a path takes in the transaction that closes its session, including the length prefix.
 pub(super) fn cost(path: &[u8]) -> usize {
     size_of::<i32>() + path.len()
 }
 
-/// The error for a node that no session has room for. It passes when locks are released.
+/// The error for a node that no session has room for. The condition clears when locks are released.
 pub(super) fn exhausted() -> Fault {
     let detail = format!(
         "this client's ZooKeeper sessions are full: each may own {} KiB of znode paths; hold fewer \
@@ -46,11 +48,11 @@ pub(super) struct Budget {
     /// The result of the last count.
     counted: usize,
     counted_at: Instant,
-    /// The creations that were sent after the request for that count.
+    /// The cost of the creations that were sent after that count was requested.
     charged: usize,
 }
 
-/// A count that has been requested. It covers the creations that were sent before it.
+/// A pending request to count a session's nodes. Its result includes the creations that were sent before the request.
 pub(super) struct Count {
     covers: usize,
 }
@@ -72,7 +74,7 @@ impl Budget {
     /// Accounts for creations that are about to be sent.
     ///
     /// # Errors
-    /// They could take the session beyond [`SESSION_BYTES`], and must not be sent.
+    /// The creations could take the session beyond [`SESSION_BYTES`], and must not be sent.
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Fault> {
         if !self.has_room(bytes, SESSION_BYTES) {
             return Err(exhausted());
@@ -88,7 +90,7 @@ impl Budget {
         is_due.then_some(Count { covers })
     }
 
-    /// The server has answered that the session's nodes cost `bytes`.
+    /// Records the result of a count: the session's nodes cost `bytes`.
     pub(super) fn finish_count(&mut self, count: &Count, bytes: usize, now: Instant) {
         self.charged -= count.covers;
         (self.counted, self.counted_at) = (bytes, now);

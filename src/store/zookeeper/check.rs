@@ -1,4 +1,5 @@
-//! What `check` learns of a server: whether it would grant a lock, and who else could break one.
+//! The server inspection for `check`: whether the server would grant a lock, and whether other users could delete or
+//! block locks.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::renewal::ASSUMED_MIN_TIMEOUT;
 use super::root::Root;
 use crate::proto::{ServerInfo, Severity, StoreFinding, printable};
 
-/// `key` has the configured prefix, and `ttl` is the default TTL.
+/// Inspects the server for `check`. `key` is a lock key with the configured prefix, and `ttl` is the default TTL.
 pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<ServerInfo, Error> {
     let (pool, root) = (&locks.pool, &locks.root);
     let acl = root.read_acl(&pool.first);
@@ -61,13 +62,14 @@ pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<
 async fn dry_run(locks: &Locks, key: &[u8]) -> Result<(), Error> {
     let (session, root) = (&locks.pool.first, &locks.root);
     let scratch = root.scratch_path();
-    // A quota on bytes must leave room for a lock's data and its register's.
+    // The data is about as large as that of a lock and its register, so that an exhausted byte quota is detected.
     let data = "x".repeat(80);
     let mut multi = Multi::new()
         .create(&scratch, &data, CreateMode::Ephemeral, &root.acl)
         .set(&scratch, "", ANY_VERSION)
         .delete(&scratch);
-    // Registers outlive their creator, which may have been another account.
+    // Also try to write an existing fencing register. Registers are permanent, and another account may have created
+    // them with an ACL that excludes this one.
     let prefix = key
         .split_inclusive(|&byte| byte == b'{')
         .next()
@@ -87,7 +89,8 @@ async fn dry_run(locks: &Locks, key: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// The permission to delete a node is that of its parent, so a lock's own ACL does not protect it.
+/// Reports a root node that anyone may write to. ZooKeeper checks the permission to delete a node on its parent, so a
+/// lock's own ACL does not protect it.
 fn open_root(root: &Root, acl: &[Acl]) -> Option<StoreFinding> {
     let writes = Acl::CREATE | Acl::DELETE | Acl::ADMIN;
     let open = |entry: &&Acl| entry.scheme == "world" && entry.permissions & writes != 0;
@@ -112,8 +115,8 @@ fn open_root(root: &Root, acl: &[Acl]) -> Option<StoreFinding> {
     })
 }
 
-/// On an ensemble, sessions allow for ticks of half the `minSessionTimeout` (P25). `tick` is the real one, if
-/// the server tells it.
+/// Reports a `tickTime` that may be longer than clients assume. On an ensemble, they assume that a tick is at most half
+/// the `minSessionTimeout` (P25). `tick` is the actual value, if the server reports it.
 fn judge_tick(min_timeout: Duration, tick: Option<Duration>) -> Option<StoreFinding> {
     if let Some(tick) = tick.filter(|tick| 2 * *tick > min_timeout) {
         return Some(StoreFinding::new(
@@ -152,7 +155,8 @@ fn version(srvr: &str) -> Option<String> {
     version.split(['-', ',']).next().map(printable)
 }
 
-/// The start of the server's reply. Each word needs a connection of its own, and may be disabled.
+/// Sends a four-letter command, and returns the start of the reply. Each such command needs its own connection, and the
+/// server may have disabled it.
 async fn four_letter_word(pool: &Pool, word: &[u8; 4]) -> Option<String> {
     const MAX_BYTES: u64 = 4096;
     let ask = async {
@@ -160,7 +164,8 @@ async fn four_letter_word(pool: &Pool, word: &[u8; 4]) -> Option<String> {
         stream.write_all(word).await.ok()?;
         stream.flush().await.ok()?;
         let mut reply = Vec::new();
-        // Over TLS the server hangs up without a close_notify, which is an error after the text.
+        // Over TLS the server closes the connection without a `close_notify`. That causes an error after the text has
+        // been read, so the error is ignored.
         let _ = stream.take(MAX_BYTES).read_to_end(&mut reply).await;
         Some(String::from_utf8_lossy(&reply).into_owned())
     };

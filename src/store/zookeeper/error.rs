@@ -14,7 +14,7 @@ pub(super) const NODE_EXISTS: i32 = -110;
 pub(in crate::store) enum Error {
     /// The server answered with this error code.
     Code(i32),
-    /// There is no answer, or the store cannot use it.
+    /// No reply arrived, or the reply was unusable.
     Fault(Fault),
 }
 

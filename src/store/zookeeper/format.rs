@@ -9,7 +9,8 @@ use crate::proto::record::Record;
 use crate::proto::{Fault, FaultKind, KeyState, OwnerToken};
 use crate::store::queue::parse_turn;
 
-/// The characters that a node's name may not contain, or may not consist of.
+/// The characters that are escaped in a node's name: those that ZooKeeper forbids, the escape character `%`, and the
+/// dot, since `.` and `..` are not valid names.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%').add(b'.');
 
 /// The name of the node for a key.
@@ -17,18 +18,18 @@ pub(super) fn name_of(key: &[u8]) -> impl std::fmt::Display {
     percent_encode(key, ESCAPED)
 }
 
-/// The key that a node's name, or its whole path, stands for.
+/// Decodes the key from a node's name or from its full path.
 pub(super) fn key_of(path: &[u8]) -> Vec<u8> {
     let name = path.rsplit(|&byte| byte == b'/').next();
     percent_decode(name.unwrap_or_default()).collect()
 }
 
-/// The content of a register.
+/// The content of a register, the node that stores a lock's last fencing token.
 #[derive(Clone, Copy)]
 pub(super) struct Register {
     pub(super) token: u64,
     pub(super) version: i32,
-    /// Each waiting client has a child node here.
+    /// The number of child nodes. Each waiting client creates one.
     pub(super) waiters: u32,
 }
 
@@ -36,7 +37,7 @@ impl Register {
     pub(super) fn read(node: &Node) -> Result<Self, Fault> {
         let text = std::str::from_utf8(&node.data).unwrap_or("?");
         let token = if text.is_empty() { "0" } else { text }.parse().ok();
-        // The limit is that of Redis. Tokens follow the clock, which reaches it in 2242.
+        // The limit is the same as on Redis. Tokens follow the clock, and reach the limit in the year 2242.
         let Some(token) = token.filter(|token| *token < 1 << 53) else {
             let detail = "not a number that can be raised";
             return Err(Fault::new(FaultKind::Register, detail));
@@ -60,8 +61,8 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Tells apart the locks of one register: the FNV-1a hash of the key. Two locks with the same hash would
-    /// only share a queue.
+    /// The FNV-1a hash of the key, which distinguishes the locks that share a register. A collision is harmless: the
+    /// two locks would merely share a queue.
     pub(super) fn lock_id(key: &[u8]) -> u64 {
         let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         key.iter().fold(0xcbf2_9ce4_8422_2325, step)
@@ -84,7 +85,8 @@ impl Entry {
         })
     }
 
-    /// A register counts its children in 31 bits. After that many, sequence numbers order nothing.
+    /// Whether the sequence number reflects the order of arrival. ZooKeeper's counter for a node's children has 31
+    /// bits, and after it overflows the numbers are meaningless.
     pub(super) fn is_ordered(&self) -> bool {
         (0..i32::MAX.into()).contains(&self.sequence)
     }
@@ -97,10 +99,10 @@ pub(super) struct Holder {
     pub(super) owner: Option<OwnerToken>,
     /// The session that the node belongs to.
     pub(super) session: i64,
-    /// No holder has been promised the lock for longer than this from now on.
+    /// An upper bound of the remaining time that any holder has been promised.
     pub(super) ttl: Duration,
     pub(super) label: String,
-    /// The fencing token in the lease's ticket, once it has been detached.
+    /// The fencing token of the lock's ticket, if the lock has been detached as a ticket.
     pub(super) ticket: Option<u64>,
 }
 
@@ -124,9 +126,10 @@ impl Holder {
 
     /// The node's data.
     ///
-    /// Version 0.1.0 gives each lock a session of its own. When it attaches a ticket, it resumes that
-    /// session and later closes it, which here would end other locks too. So the data has no password,
-    /// and gives the timeout as 0: such a client then moves the lock to a session of its own.
+    /// Version 0.1.0 gives each lock its own session, and stores that session's password in the node. When it attaches
+    /// a ticket, it resumes the session and later closes it. Here locks share a session, so closing it would end other
+    /// locks too. Therefore the data has no password, and gives the timeout as 0, which makes a 0.1.0 client move the
+    /// lock to a new session instead.
     pub(super) fn encode(&self) -> String {
         let owner = self.owner.map(|owner| owner.text().to_string());
         let (owner, millis) = (owner.unwrap_or_default(), self.ttl.as_millis());
@@ -143,7 +146,7 @@ impl Holder {
         })
     }
 
-    /// ZooKeeper does not tell when a session was last renewed, so the time left is the whole TTL.
+    /// ZooKeeper does not report when a session was last renewed, so the whole TTL is given as the time left.
     pub(super) fn key_state(&self) -> KeyState {
         let label = Some(self.label.clone()).filter(|label| !label.is_empty());
         self.owner.map_or(KeyState::Foreign, |owner| {

@@ -44,7 +44,7 @@ impl Writer {
         self.0.len()
     }
 
-    /// The record after its length, as it is sent.
+    /// The record with its length prefix, as it is sent.
     pub(super) fn framed(&self) -> Vec<u8> {
         Writer::new().buffer(&self.0).0
     }

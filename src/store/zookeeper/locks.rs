@@ -1,9 +1,9 @@
 //! Grant, extension and release as reads and multi-operations.
 //!
-//! A lock is an ephemeral node. Beside it is a register with the fencing token, as on Redis (P9). Every
-//! write to a lock also writes its register, on condition that the register has the version that was
-//! read before the lock. So a [`Snapshot`] is still true when a write that relies on it commits, or
-//! that write fails and is tried again.
+//! A lock is an ephemeral node. As on Redis, its last fencing token is stored in a separate node, its *register* (P9).
+//! Every write to a lock also writes its register, on condition that the register still has the version that was read
+//! before the lock was read. So a write that relies on a [`Snapshot`] commits only if the snapshot is still current.
+//! Otherwise the write fails and is retried.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
@@ -27,14 +27,15 @@ use crate::store::queue::watched::Grant;
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
-/// How often a request is tried while other clients keep changing its nodes.
+/// The maximum number of attempts at a request that fails because other clients change its nodes.
 const MAX_ATTEMPTS: usize = 8;
 
-/// How long the result of a write may stand in for a read. A register that is deleted and created again
-/// repeats its versions, so a snapshot must not get older than it could on a slow network.
+/// How long the state after a write may be reused in place of a read. A register that is deleted and created again
+/// repeats its version numbers, so the version check could accept a stale snapshot. This limit keeps a cached snapshot
+/// no older than a fresh read could be on a slow network.
 const SNAPSHOT_LIFETIME: Duration = Duration::from_millis(250);
 
-/// The most expired locks that are deleted before the next batch has its turn.
+/// The maximum number of expired locks that are deleted before the next batch may run.
 const MAX_EXPIRIES: usize = 128;
 
 /// The locks of one connection.
@@ -43,18 +44,20 @@ pub(super) struct Locks {
     pub(super) pool: Pool,
     /// The locks whose nodes belong to the pool's sessions, by key.
     leases: Mutex<HashMap<Vec<u8>, Lease>>,
-    /// What this client's latest writes have left, by key.
+    /// The state of each lock after this client's latest write to it, by key.
     snapshots: Mutex<HashMap<Vec<u8>, Snapshot>>,
 }
 
-/// A session lives as long as its client, so the client itself deletes a lock whose TTL has run out.
+/// A lock in one of this client's sessions. A session lives as long as its client, so the client itself must delete a
+/// lock whose TTL has run out.
 #[derive(Clone, Copy)]
 struct Lease {
     owner: OwnerToken,
     session: i64,
     /// The TTL in the node's data.
     ttl: Duration,
-    /// Counted from a reply, and so later than the holder's deadline.
+    /// When the client deletes the lock. The TTL is counted from the server's reply, so this is later than the holder's
+    /// deadline.
     expires: Instant,
 }
 
@@ -63,7 +66,8 @@ struct Lease {
 pub(super) struct Snapshot {
     pub(super) register: Option<Register>,
     pub(super) holder: Option<Holder>,
-    /// The holder's announcement as a leader (P36). It moves and ends with the lock.
+    /// The record in which the holder announces itself as an election's leader (P36). It moves between sessions with
+    /// the lock, and is deleted with it.
     pub(super) announcement: Option<String>,
     /// This client's entry in the lock's queue, which the lock's creation deletes.
     entry: Option<String>,
@@ -84,28 +88,28 @@ impl Snapshot {
     }
 }
 
-/// What a grant has to do with other clients that want the lock.
+/// How a grant interacts with other clients that want the lock.
 #[derive(Clone, Copy)]
 pub(super) enum Queueing<'a> {
-    /// None are known, and the queue is ignored.
+    /// No other client is known to want the lock, and the queue is ignored.
     Ignore,
-    /// Some are known, and the queue is ignored.
+    /// Other clients are known to want the lock, but the queue is ignored.
     Contended,
     /// The grant is refused if the queue has an entry.
     Yield,
-    /// It is the turn of the entry with this path, which the grant deletes.
+    /// The client is first in the queue. The grant deletes the client's entry, which has this path.
     Served(&'a str),
 }
 
-/// What a write does to a lock's node.
+/// The change that a write makes to a lock's node.
 pub(super) enum Change {
     Keep,
     Delete,
     /// Changes the data, and leaves the node in its session.
     Update(Holder),
-    /// Creates the node in the session that commits, in place of any node that is there.
+    /// Creates the node in the session that commits the write, replacing any existing node.
     Create(Holder),
-    /// Replaces the announcement by one in the session that commits.
+    /// Replaces the leader's announcement with a new node in the session that commits the write.
     Announce(String),
     /// Stores a permanent record while the lock exists.
     Record {
@@ -153,7 +157,8 @@ impl Locks {
         } = grant;
         let ttl = Duration::from_millis(grant.ttl_millis);
         let deadline = now().after(ttl);
-        // A write that fails costs the servers as much as one that succeeds, so a contended lock is read.
+        // A cached snapshot saves the read, but only for an uncontended lock. For a contended lock the write would
+        // often fail, and a failed write costs the servers as much as a successful one.
         let is_contended = matches!(queueing, Queueing::Contended | Queueing::Served(_));
         let mut seen = match self.take_snapshot(key) {
             Some(seen) if seen.holder.is_none() && seen.waiters() == 0 && !is_contended => seen,
@@ -211,8 +216,8 @@ impl Locks {
         session.confirm(deadline).await
     }
 
-    /// Extends the lock in its session, or else moves it to one that lasts long enough. A lock moves
-    /// after a reconnect, when its ticket is attached, and when its TTL grows.
+    /// Extends the lock in its session, or else moves it to a session that lasts long enough. A lock moves after a
+    /// reconnect, when its ticket is attached, and when its TTL grows.
     pub(super) async fn extend(
         &self,
         key: &[u8],
@@ -257,8 +262,8 @@ impl Locks {
         else {
             return Ok(false);
         };
-        // The check changes nothing, but only a leader with a quorum can commit it. The read is answered
-        // after it, and tells whose the node is.
+        // The check changes nothing, but its commit proves that the leader has a quorum. The read is answered after
+        // that commit, and shows who owns the node.
         let path = self.root.path_of(key);
         let committed = session.commit(Multi::new().check(&path, ANY_VERSION));
         let node = session.get(&path);
@@ -277,7 +282,7 @@ impl Locks {
         Ok(true)
     }
 
-    /// Raises the register while the lock is this owner's.
+    /// Raises the fencing token in the lock's register, provided that `owner` holds the lock.
     pub(super) async fn raise(
         &self,
         key: &[u8],
@@ -299,7 +304,7 @@ impl Locks {
         Ok(Reply::Raised(Some(token)))
     }
 
-    /// Deletes the lock if it is this owner's.
+    /// Deletes the lock if `owner` holds it.
     pub(super) async fn release(&self, key: &[u8], owner: &OwnerToken) -> Result<Reply, Error> {
         let seen = match self.take_snapshot(key) {
             Some(seen) if seen.held_by(owner).is_some() => seen,
@@ -308,12 +313,13 @@ impl Locks {
         let deleted = seen.held_by(owner).is_some();
         let listeners = match seen.holder {
             Some(_) if !deleted => seen.waiters(),
-            // Even for an absent lock the register is written. A grant that is still in flight on an
-            // earlier connection has read it before, and then fails.
+            // The register is written even if the lock is absent. This owner's grant may still be in flight on an
+            // earlier connection. That grant relies on the register's old version, so this write makes it fail.
             _ => self.delete(key, &seen).await?.waiters(),
         };
         self.forget(key, owner);
-        // A client that uses the queue goes behind those in it, and has to yield only to the others.
+        // A client that uses the queue will line up behind the queued waiters anyway. So it only needs to know of the
+        // waiters outside the queue, to which it must yield.
         let listeners = match listeners {
             1.. if owner.wakes_queue() => self.children(key).await.map_or(0, |it| it.listeners),
             all => all,
@@ -326,7 +332,7 @@ impl Locks {
             .await
     }
 
-    /// Ends this client's duty to delete the lock when it expires.
+    /// Stops tracking the lock, so that this client does not delete it when its TTL ends.
     pub(super) fn forget(&self, key: &[u8], owner: &OwnerToken) {
         let mut leases = locked(&self.leases);
         if leases.get(key).is_some_and(|lease| lease.owner == *owner) {
@@ -338,8 +344,8 @@ impl Locks {
         locked(&self.leases).is_empty()
     }
 
-    /// Deletes locks whose TTL has run out, and returns whether there may be more. No batch may run
-    /// meanwhile, because it could extend one of them.
+    /// Deletes locks whose TTL has run out, and returns whether there may be more. No batch may run concurrently,
+    /// because it could extend a lock that is being deleted.
     pub(super) async fn expire(&self) -> Result<bool, Error> {
         let now = now();
         locked(&self.snapshots).retain(|_, seen| now.since(seen.taken) < SNAPSHOT_LIFETIME);
@@ -359,7 +365,7 @@ impl Locks {
 
     async fn expire_one(&self, key: &[u8], lease: &Lease) -> Result<(), Error> {
         let seen = self.read(key).await?;
-        // In another session, the lock belongs to a client that has attached its ticket.
+        // If the lock has moved to another session, a client has attached its ticket, and the lock must not be deleted.
         if seen
             .held_by(&lease.owner)
             .is_some_and(|it| it.session == lease.session)
@@ -369,21 +375,22 @@ impl Locks {
         Ok(())
     }
 
-    /// Gives up the connections of the further sessions that have no locks.
+    /// Closes the connections of the extra sessions that hold no locks.
     pub(super) fn drop_idle_sessions(&self) {
         let leases = locked(&self.leases);
         let used: HashSet<_> = leases.values().map(|lease| lease.session).collect();
         self.pool.retain(|session| used.contains(&session));
     }
 
-    /// A recent snapshot. It may be out of date, so it can justify a write, but never a reply.
+    /// Takes the cached snapshot of a lock, if it is recent. It may be stale, so it may serve as the basis of a
+    /// conditional write, but never of a reply.
     fn take_snapshot(&self, key: &[u8]) -> Option<Snapshot> {
         let seen = locked(&self.snapshots).remove(key);
         seen.filter(|seen| now().since(seen.taken) < SNAPSHOT_LIFETIME)
     }
 
-    /// Reads a lock and its register as the leader has them. The register comes first, because a client
-    /// that takes the lock between the two reads changes it.
+    /// Reads a lock and its register, after syncing with the leader. The register is read first: if a client takes the
+    /// lock between the two reads, the register's version is then stale, and a write that relies on the snapshot fails.
     pub(super) async fn read(&self, key: &[u8]) -> Result<Snapshot, Error> {
         let (session, taken) = (&self.pool.first, now());
         let synced = session.sync();
@@ -401,7 +408,8 @@ impl Locks {
         })
     }
 
-    /// Stores `token` and makes `change`, if the register is still as in `seen`. Returns the new state.
+    /// Stores `token` and applies `change`, provided that the register is unchanged since `seen`. Returns the new
+    /// state.
     pub(super) async fn write(
         &self,
         session: &Session,

@@ -33,7 +33,7 @@ pub(super) struct Stat {
     /// The zxid and the time of the node's creation.
     pub(super) created: (i64, i64),
     pub(super) version: i32,
-    /// The session of an ephemeral node, and zero for any other.
+    /// The session that owns an ephemeral node, or zero for any other node.
     pub(super) session: i64,
     pub(super) children: u32,
 }

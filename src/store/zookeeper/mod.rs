@@ -15,8 +15,8 @@
 //! A lock ends when its holder releases it, when the client finds that its TTL has run out, or when the
 //! client is gone and its session expires. Granting, extending and releasing need no new connection.
 //!
-//! There is no client library in between, because `renewal` needs to know when each heartbeat was
-//! sent, and because libraries resume sessions.
+//! No ZooKeeper client library is used, because `renewal` needs to know when each heartbeat was sent, and because
+//! libraries resume a session after a reconnect, which could shorten its timeout.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -67,11 +67,12 @@ pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
 /// How often the client looks for its own locks whose TTL has run out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After so many of those intervals, sessions without locks are given up.
+/// After this many expiry intervals, the extra sessions that hold no locks are dropped.
 const INTERVALS_PER_IDLE_CHECK: u64 = 150;
 
-/// When a connection first asks for the server's `minSessionTimeout`, and how often after a failure. The value is
-/// not needed for the first 3 s, in which no heartbeat counts. The delay spares short-lived clients the question.
+/// The delay before a connection first probes the server's `minSessionTimeout`, and the interval between retries. The
+/// value is not needed in the first 3 s, because no heartbeat counts as a renewal before then. The delay saves
+/// short-lived clients the probe.
 const TICK_PROBE_DELAY: Duration = Duration::from_secs(1);
 const TICK_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -79,8 +80,8 @@ const TICK_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct Ensemble {
     pub(super) members: Members,
-    /// The TTL in milliseconds for which the next connection's session is made, or zero for the
-    /// default TTL. It is set when a lock needs a longer session and no second connection can be had.
+    /// The TTL in milliseconds that the next connection's session must support, or zero for the default TTL. It is set
+    /// when a lock needs a longer session and a second connection cannot be opened.
     next_ttl: Arc<AtomicU64>,
 }
 
@@ -209,7 +210,7 @@ impl ZookeeperStore {
                 self.queues.on_released(key);
                 released
             }
-            // Watches deliver the messages of queues.
+            // Queue messages come from the queue's own watches, so the client's inbox needs no subscription.
             Op::Subscribe { key } | Op::Unsubscribe { key } if is_inbox(key) => Ok(Reply::Done),
             Op::Subscribe { key } => self.waiters.subscribe(key).await,
             Op::Unsubscribe { key } => self.waiters.unsubscribe(key).await,
@@ -225,10 +226,12 @@ impl ZookeeperStore {
         result.unwrap_or_else(|error| Reply::Failed(fault(error)))
     }
 
-    /// A grant can need a second connection, for a longer session. If all connections that the server
-    /// allows a host are those of such clients, none would ever get its lock. So a client that holds
-    /// nothing gives its connection up, and makes the next one for that TTL. The same goes for the
-    /// extension that moves a lock here, from a ticket or from an earlier connection.
+    /// Reconnects with a longer session if a grant or extension could not open the second connection that it needed.
+    ///
+    /// A lock with a long TTL needs a longer session, and so a second connection. But the server limits the connections
+    /// from each host. If clients that all need a second connection have used up that limit, none of them would ever
+    /// get its lock. So a client that holds no lock closes its connection, and opens the next one with a session for
+    /// that TTL. The same applies to an extension that takes over a lock from a ticket or from an earlier connection.
     fn reconnect_if_session_is_too_short(&self, batch: &[Op], replies: &[Reply]) {
         for (op, reply) in batch.iter().zip(replies) {
             if let (
@@ -253,15 +256,16 @@ impl ZookeeperStore {
     }
 }
 
-/// Checks the server's version, opens the root, and identifies the ensemble by it.
+/// Checks the server's version, opens the root node, and derives the ensemble's identity from that node.
 async fn identify(session: &Session, root: &mut Root) -> Result<NodeIdentity, Error> {
     let watched = waiters::watch(session, &root.scratch_path());
     let opened = root.open(session).await;
-    // A server before 3.6 has no persistent watches, and closes the connection after saying so.
+    // A server before 3.6 has no persistent watches. It replies `UNIMPLEMENTED`, and then closes the connection.
     if watched.await == Err(Error::Code(UNIMPLEMENTED)) {
         return Err(Error::Code(UNIMPLEMENTED));
     }
-    // These are the same on all servers of the ensemble, and on no other.
+    // The zxid and time of the root's creation are the same on all servers of an ensemble, and differ between
+    // ensembles.
     let (zxid, time) = opened?.created;
     Ok(members::identity(format!("{zxid:x}-{time:x}")))
 }
@@ -276,7 +280,7 @@ async fn expire_locks(locks: Arc<Locks>, turn: Arc<tokio::sync::Mutex<()>>, noti
         let _turn = turn.lock().await;
         more = match locks.expire().await {
             Ok(more) => more,
-            // Without its connection the session expires, and takes the locks along.
+            // Give up the connection. The session then expires, which deletes its locks.
             Err(error) => return notifier.disconnected(error.fault(&locks.root.path)),
         };
         if round.is_multiple_of(INTERVALS_PER_IDLE_CHECK) {
@@ -285,7 +289,8 @@ async fn expire_locks(locks: Arc<Locks>, turn: Arc<tokio::sync::Mutex<()>>, noti
     }
 }
 
-/// Replaces the assumption about the server's `tickTime` by a bound, where the sessions depend on it.
+/// Learns the server's `minSessionTimeout`, which bounds its `tickTime`. This is needed only while the sessions rely on
+/// an assumed tick length.
 async fn learn_tick(locks: Arc<Locks>) {
     tokio::time::sleep(TICK_PROBE_DELAY).await;
     while locks.pool.assumes_tick() && locks.pool.min_timeout().await.is_none() {
@@ -293,7 +298,7 @@ async fn learn_tick(locks: Arc<Locks>) {
     }
 }
 
-/// This clock counts while the machine is suspended, as the servers' timers do (P5).
+/// The current time, on a clock that keeps running while the machine is suspended, as the servers' timers do (P5).
 fn now() -> Instant {
     Clock::Boot.now()
 }

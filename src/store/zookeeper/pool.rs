@@ -1,7 +1,7 @@
 //! The client's sessions: usually one, and more for other TTLs or when one is full.
 //!
-//! A session's timeout must exceed the TTL of its locks, or a lock could end before its deadline. It
-//! should not exceed it by much, because the locks of a client that crashes stay for that long.
+//! A session's timeout must exceed the TTL of its locks, or a lock could end before its deadline. But the timeout
+//! should not be much longer, because the locks of a crashed client remain until it has passed.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,41 +16,43 @@ use crate::proto::{Fault, FaultKind};
 use crate::store::Notifier;
 use crate::store::members::{Account, Endpoint};
 
-/// The most sessions beside the first.
+/// The maximum number of sessions in addition to the first.
 const MAX_EXTRA_SESSIONS: usize = 7;
 
-/// How long after a failure no further session is attempted.
+/// After a failure to open an extra session, no new attempt is made for this long.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The least time that a further session gets to connect.
+/// The lower limit of the connect timeout of an extra session.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(750);
 
 pub(super) struct Pool {
     /// The session that the client connected with. It also serves all reads and watches.
     pub(super) first: Arc<Session>,
-    /// The server of all sessions. Its name is not resolved again.
+    /// The server that all sessions connect to. Its name is not resolved again.
     pub(super) endpoint: Endpoint,
     account: Option<Account>,
     notifier: Notifier,
-    /// A batch waits for a further session, so one that hangs must not cost the first its connection.
+    /// The time limit for opening an extra session. A batch waits for that session, so without a limit, a hanging
+    /// attempt would make the first session's connection time out.
     pub(super) connect_timeout: Duration,
     state: Mutex<State>,
-    /// Held while a session is opened, so that the requests of a batch share it.
+    /// Held while a session is being opened, so that the requests of a batch share one new session.
     opening: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Oldest first.
+    /// The sessions in addition to the first, oldest first.
     extra: Vec<Arc<Session>>,
-    /// The server's `minSessionTimeout` and `maxSessionTimeout`, once it has applied them.
+    /// The server's `minSessionTimeout` and `maxSessionTimeout`. Each becomes known when the server clamps a requested
+    /// timeout to it.
     min_timeout: Option<Duration>,
     max_timeout: Option<Duration>,
     last_failure: Option<(Instant, Fault)>,
 }
 
 impl Pool {
-    /// `first` was opened for locks with `ttl`, which took `connect_time`.
+    /// Creates a pool with the session `first`, which was opened for locks with `ttl`. Opening it took `connect_time`.
     pub(super) fn new(
         first: Session,
         ttl: Duration,
@@ -72,7 +74,7 @@ impl Pool {
         pool
     }
 
-    /// Compares a new session with the timeout that was requested for it.
+    /// Learns the server's timeout limits by comparing the timeout of a new session with the requested one.
     fn learn_limits(&self, requested: Duration, session: &Session) {
         let mut state = locked(&self.state);
         // The request was rounded up to whole milliseconds.
@@ -89,14 +91,15 @@ impl Pool {
         }
     }
 
-    /// Whether the ticks may be longer than the sessions allow for, without the server having shown it.
+    /// Whether the sessions rely on an unverified assumption about the ensemble's `tickTime`. That is so if
+    /// `minSessionTimeout` is unknown, and the first session's timeout is too long to rule out longer ticks.
     pub(super) fn assumes_tick(&self) -> bool {
         let is_known = locked(&self.state).min_timeout.is_some();
         !is_known && self.first.timeout > ASSUMED_MIN_TIMEOUT && !self.first.is_standalone()
     }
 
-    /// The server's `minSessionTimeout`. If it is not known, it is what a request for the shortest possible
-    /// session gets, which needs a connection for a moment.
+    /// The server's `minSessionTimeout`. If it is not known yet, a temporary connection requests the shortest possible
+    /// session, and the server clamps the timeout to that minimum.
     pub(super) async fn min_timeout(&self) -> Option<Duration> {
         const SHORTEST: Duration = Duration::from_millis(1);
         if locked(&self.state).min_timeout.is_none() {
@@ -134,14 +137,15 @@ impl Pool {
     /// A session for a lock with `ttl` that must last until `deadline`, and whose nodes cost `bytes`.
     ///
     /// # Errors
-    /// No open session lasts that long and has room, and no new one can be had that does.
+    /// No open session lasts that long and has room, and a suitable new session cannot be opened.
     pub(super) async fn session_for(
         &self,
         ttl: Duration,
         deadline: Instant,
         bytes: usize,
     ) -> Result<Arc<Session>, Error> {
-        // A lock that moves together with its announcement may need the reserve of an empty session.
+        // A lock that moves together with its leader's announcement may exceed `LOCK_BYTES` by itself. It may then use
+        // the reserve of an empty session.
         let limit = LOCK_BYTES.max(bytes);
         let has_room = |session: &Arc<Session>| session.has_room(bytes, limit);
         let shortest = || self.lasting_until(deadline).into_iter().find(has_room);
@@ -161,7 +165,8 @@ impl Pool {
         if let Some(session) = fitting() {
             return Ok(session);
         }
-        // In a full pool a new session displaces an old one, whose locks must then find room elsewhere.
+        // In a full pool, a new session displaces the oldest extra one, whose locks must then move to other sessions.
+        // So no session is opened if one of the existing sessions is out of room.
         let is_pool_full = locked(&self.state).extra.len() == MAX_EXTRA_SESSIONS;
         let opened = match is_pool_full && !self.all().iter().all(has_room) {
             true => Err(exhausted()),
@@ -169,12 +174,13 @@ impl Pool {
         };
         match opened {
             Ok(session) => Ok(self.add(session, deadline)),
-            // A session that is too long is safe. It only delays other clients if this one crashes.
+            // Fall back to a session with a longer timeout than needed. That is safe: it only delays other clients if
+            // this client crashes.
             Err(fault) => shortest().ok_or(fault.into()),
         }
     }
 
-    /// Opens a session outside the pool, with `timeout` if the server allows it and with at least `ttl`.
+    /// Opens a session outside the pool. It requests `timeout`, and fails if the server grants less than `ttl`.
     pub(super) async fn open(&self, timeout: Duration, ttl: Duration) -> Result<Session, Fault> {
         self.check_ttl(ttl)?;
         if let Some((at, fault)) = &locked(&self.state).last_failure
@@ -197,7 +203,7 @@ impl Pool {
         }
     }
 
-    /// Fails if the server is known to allow no session as long as `ttl`.
+    /// Fails if the server's `maxSessionTimeout` is known to be less than `ttl`.
     pub(super) fn check_ttl(&self, ttl: Duration) -> Result<(), Fault> {
         match locked(&self.state).max_timeout {
             Some(longest) if longest < ttl => {
@@ -210,8 +216,8 @@ impl Pool {
         }
     }
 
-    /// Dropping a session closes only its connection. Its locks stay until their deadlines, and their
-    /// next extensions move them to another session.
+    /// Adds a session to the pool, which may drop an older one. Dropping a session closes only its connection. Its
+    /// locks stay until their deadlines, and their next extensions move them to another session.
     fn add(&self, session: Session, deadline: Instant) -> Arc<Session> {
         let notifier = self.notifier.clone();
         session.listen(move |event| {
@@ -221,7 +227,7 @@ impl Pool {
         });
         let session = Arc::new(session);
         let extra = &mut locked(&self.state).extra;
-        // The new session replaces one with the same timeout that could not be confirmed.
+        // The new session replaces any session with the same timeout that cannot be confirmed to last until `deadline`.
         extra.retain(|older| older.timeout != session.timeout || older.can_last_until(deadline));
         if extra.len() == MAX_EXTRA_SESSIONS {
             extra.remove(0);
@@ -230,7 +236,7 @@ impl Pool {
         session
     }
 
-    /// Drops the further sessions whose ids `is_used` rejects.
+    /// Drops each extra session for whose id `is_used` returns `false`.
     pub(super) fn retain(&self, is_used: impl Fn(i64) -> bool) {
         let extra = &mut locked(&self.state).extra;
         extra.retain(|session| is_used(session.id));

@@ -1,8 +1,9 @@
 //! The entries of the queue of waiting clients (P32). [`watched`](crate::store::queue::watched) has the rules.
 //!
-//! An entry is an ephemeral sequential child of the lock's register, as a subscriber's mark is. So it needs no
-//! parent that would have to be cleaned up, its path is short for any name, and every read of the register
-//! tells for free whether a client may wait. Locks share registers, so an entry's name says whose it is.
+//! An entry is an ephemeral sequential child of the lock's fencing register, which also has a child for each
+//! subscriber. So an entry needs no parent that would have to be cleaned up, and its path is short for any lock name.
+//! Also, every read of the register shows at no extra cost whether clients may be waiting. Several locks share a
+//! register, so an entry's name identifies its lock.
 
 use super::ZookeeperStore;
 use super::budget::SESSION_BYTES;
@@ -21,12 +22,12 @@ use crate::store::token::register;
 pub(super) struct Children {
     /// The lock's entries with their paths, oldest first.
     pub(super) entries: Vec<(Entry, String)>,
-    /// The marks of clients that wait outside the queues, for this lock or another of its register.
+    /// The number of clients that wait outside the queues, for this lock or for another lock with the same register.
     pub(super) listeners: u32,
 }
 
 impl Locks {
-    /// Reads the children of the lock's register. The request is queued at once.
+    /// Reads the children of the lock's register. The request is queued at once, before the future is awaited.
     pub(super) fn children(
         &self,
         key: &[u8],
@@ -50,7 +51,7 @@ impl Locks {
 }
 
 impl ZookeeperStore {
-    /// Returns `None` if this session has no entry.
+    /// Reads the lock and its queue. Returns `None` if this session has no entry in the queue.
     async fn read_queue(&self, key: &[u8]) -> Result<Option<(Entry, View)>, Error> {
         let (children, lock) = tokio::try_join!(self.locks.children(key), self.read_lock(key))?;
         let Children { entries, listeners } = children;
@@ -81,7 +82,8 @@ fn lock_value(node: Option<&Node>) -> LockValue {
     })
 }
 
-// No read here waits for the leader. What a server has not applied yet, it reports through the watches.
+// These reads do not sync with the leader, so they may be stale. The watches report any change that the server applies
+// later.
 impl Backend for ZookeeperStore {
     type Error = Error;
 
@@ -103,7 +105,8 @@ impl Backend for ZookeeperStore {
         session
             .reclaim(create.ephemeral_bytes, SESSION_BYTES)
             .await?;
-        // The creation fails if the register was deleted or the session is full. The next read shows that.
+        // The result is not awaited. The creation fails if the register was deleted or the session is full, and the
+        // read below then finds no entry.
         drop(session.commit(create));
         match self.read_queue(key).await? {
             Some((entry, view)) if !entry.is_ordered() => {
@@ -144,7 +147,8 @@ impl Backend for ZookeeperStore {
         if let Some(entry) = entry {
             let path = String::from_utf8_lossy(entry);
             match self.locks.grant(grant, Queueing::Served(&path)).await {
-                // The conflict may be that another client has removed the entry.
+                // The conflict may mean that another client has removed the entry, so retry below without deleting it
+                // in the same write.
                 Err(error) if error.is_conflict() => {}
                 reply => return reply,
             }
@@ -156,7 +160,7 @@ impl Backend for ZookeeperStore {
         Ok(reply)
     }
 
-    /// Every holder counts the entries as waiters.
+    /// Does nothing, because every holder already counts the queue's entries as waiters.
     async fn ask_to_yield(&self, _key: &[u8]) -> Result<(), Error> {
         Ok(())
     }

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// The `minSessionTimeout` that is assumed until a server has shown a longer one: two ticks of 6 s.
+/// The `minSessionTimeout` that is assumed until a server has revealed a longer one: two ticks of 6 s.
 ///
-/// A server does not tell its `tickTime`. But no session is shorter than two ticks, so a quarter of the
-/// shortest session is an upper bound of the interval between the leader's pings.
+/// A server does not report its `tickTime`. But no session is shorter than two ticks, and the leader pings every half
+/// tick. So a quarter of the shortest session is an upper bound of the interval between the leader's pings.
 pub(super) const ASSUMED_MIN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The session timeout that locks with this TTL need. `min_timeout` is the server's, if it is known.
@@ -31,15 +31,16 @@ pub(super) fn timeout_for(ttl: Duration, min_timeout: Option<Duration>) -> Durat
     ttl.saturating_add((ttl / 2).min(min_timeout / 3))
 }
 
-/// What is known of one session's renewals. All instants are those at which the client sent something,
-/// which is before the leader saw it.
+/// Tracks which renewals of one session are known to have reached the leader. A renewal is dated by the time at which
+/// the client sent it. That is safe, because the leader can only have seen it later.
 pub(super) struct Renewals {
     timeout: Duration,
     /// An upper bound of the server's `minSessionTimeout`.
     min_timeout: Duration,
-    /// When each heartbeat was sent and answered, oldest first, until it has passed step 1.
+    /// The heartbeats that have not passed step 1 of the module's rule yet, oldest first, each with the times when it
+    /// was sent and answered.
     heartbeats: VecDeque<(Instant, Instant)>,
-    /// The latest heartbeats that have passed steps 1, 2 and 3.
+    /// The send times of the latest heartbeats that have passed steps 1, 2 and 3 of the module's rule, respectively.
     pinged: Instant,
     reported: Instant,
     confirmed: Instant,
@@ -47,7 +48,8 @@ pub(super) struct Renewals {
     standalone: bool,
 }
 
-/// What a request through the leader will prove when it is answered.
+/// The renewal state at the time when a request through the leader was sent. The reply to that request advances these
+/// heartbeats by one step.
 #[derive(Clone, Copy)]
 pub(super) struct Proof {
     sent: Instant,
@@ -56,7 +58,8 @@ pub(super) struct Proof {
 }
 
 impl Renewals {
-    /// For a session that was requested at `requested`. The leader itself starts its timer.
+    /// Starts tracking a session that was requested at `requested`. The leader itself creates the session and starts
+    /// its timer, so that time counts as a confirmed renewal.
     pub(super) fn new(timeout: Duration, requested: Instant) -> Self {
         Renewals {
             timeout,
@@ -69,19 +72,20 @@ impl Renewals {
         }
     }
 
-    /// The server has shown its `minSessionTimeout`. A short one changes nothing, because it may have
-    /// been set below two ticks.
+    /// Records the server's `minSessionTimeout`. A value below the assumed one is ignored, because it may have been
+    /// configured to less than two ticks, and then does not bound the tick.
     pub(super) fn on_min_timeout(&mut self, min_timeout: Duration) {
         self.min_timeout = self.min_timeout.max(min_timeout);
     }
 
-    /// An upper bound of half a tick.
+    /// An upper bound of the interval between the leader's pings, which is half a tick.
     fn ping_interval(&self) -> Duration {
         self.timeout.min(self.min_timeout) / 4
     }
 
-    /// Step 1 takes three quarters of the margin in [`timeout_for`]. This is half of the rest; the other
-    /// half is for the heartbeat's round trip.
+    /// The interval between the client's heartbeats. [`timeout_for`] adds a margin to the TTL, and waiting for the
+    /// leader's ping (step 1) uses three quarters of that margin. This interval is half of the last quarter. The other
+    /// half is left for the heartbeat's round trip.
     pub(super) fn heartbeat_interval(&self) -> Duration {
         (self.ping_interval() / 6).max(Duration::from_millis(10))
     }
@@ -100,7 +104,7 @@ impl Renewals {
         }
     }
 
-    /// A request that passes through the leader is about to be sent.
+    /// Records that a request which passes through the leader is about to be sent. Pass the result to `on_reply`.
     pub(super) fn on_request(&mut self, now: Instant) -> Proof {
         self.advance(now);
         Proof {
@@ -110,7 +114,7 @@ impl Renewals {
         }
     }
 
-    /// That request has succeeded, with `zxid` as the server's last transaction.
+    /// Records that the request for which `proof` was taken has succeeded. `zxid` is the server's last transaction.
     pub(super) fn on_reply(&mut self, proof: Proof, zxid: i64) {
         // The upper half of a zxid counts the elections, of which a standalone server has none.
         self.standalone = zxid > 0 && zxid >> 32 == 0;
@@ -127,7 +131,8 @@ impl Renewals {
         self.confirmed.after(self.timeout) >= deadline
     }
 
-    /// Whether that is known at the latest after two more round trips through the leader.
+    /// Whether the session can be confirmed to last until `deadline` with at most two more round trips through the
+    /// leader.
     pub(super) fn can_last_until(&mut self, deadline: Instant, now: Instant) -> bool {
         self.advance(now);
         let renewed = if self.standalone { now } else { self.pinged };

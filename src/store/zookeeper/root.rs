@@ -31,12 +31,12 @@ impl Root {
         format!("{}/{}", self.path, name_of(key))
     }
 
-    /// A path that is no lock's and no register's, because their names have no dots.
+    /// A path that cannot belong to a lock or a register, because their names contain no dots.
     pub(super) fn scratch_path(&self) -> String {
         format!("{}/.probe", self.path)
     }
 
-    /// Reads the root and its ACL, and first creates it if it is missing.
+    /// Reads the root node and its ACL. If the root is missing, it is created first.
     pub(super) async fn open(&mut self, session: &Session) -> Result<Stat, Error> {
         let read = async || join(session.get(&self.path), self.read_acl(session)).await;
         let (mut node, mut acl) = read().await;
@@ -66,8 +66,9 @@ impl Root {
             let multi = Multi::new().create(path, "", CreateMode::Persistent, &self.acl);
             session.commit(multi)
         };
-        // Each is its own request, and only the last result counts. ZooKeeper checks the parent's ACL
-        // first, so it refuses an ancestor that exists in a closed `/` with `NO_AUTH`.
+        // Each ancestor is created by a separate request, whose result is ignored. ZooKeeper checks the parent's ACL
+        // before it checks for existence, so even an ancestor that already exists fails with `NO_AUTH` if `/` is not
+        // writable.
         for (end, _) in self.path.match_indices('/').skip(1) {
             drop(create(&self.path[..end]));
         }
@@ -86,10 +87,10 @@ impl Root {
     }
 }
 
-/// The ACL for a node below a root with the ACL `root`. ZooKeeper has no inheritance.
+/// The ACL for a node below a root with the ACL `root`. ZooKeeper's ACLs are not inherited.
 ///
-/// Every identity that may create locks there can also use those of this client, except that an account
-/// keeps its nodes from `world:anyone`.
+/// Every identity that may create locks below the root gets full access to this client's nodes. The exception is
+/// `world:anyone`, which is left out if the client has an account.
 fn acl_below(root: &[Acl], has_account: bool) -> Vec<Acl> {
     // The server masks the hash of a digest as `x` unless the reader has the admin permission.
     let is_masked = |entry: &Acl| entry.scheme == "digest" && entry.id.ends_with(":x");

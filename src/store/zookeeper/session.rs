@@ -1,8 +1,8 @@
 //! One session and its connection: requests, heartbeats and watch events.
 //!
-//! A session is never resumed over a second connection, because a server with a lower
-//! `maxSessionTimeout` would shorten it. Nor is one with locks ever closed. When its connection ends,
-//! it expires by itself, after every deadline that it was confirmed for.
+//! A session is never resumed over a second connection, because a server with a lower `maxSessionTimeout` would shorten
+//! it. A session with locks is never closed explicitly either. When its connection ends, it expires on its own, and not
+//! before any deadline for which it was confirmed.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -33,13 +33,13 @@ const AUTH_XID: i32 = -4;
 /// The size limit of a reply. The largest one is the list of all locks and registers.
 const MAX_REPLY_BYTES: usize = 64 << 20;
 
-/// The size limit of a request. A server closes the connection on one above `jute.maxbuffer`.
+/// The size limit of a request. A server closes the connection if a request exceeds `jute.maxbuffer`.
 const MAX_REQUEST_BYTES: usize = 1000 << 10;
 
 /// No more heartbeats are sent to a server that has left this many unanswered.
 const MAX_UNANSWERED_HEARTBEATS: usize = 64;
 
-/// What a session reports without a request.
+/// An event that a session reports without a request.
 pub(super) enum SessionEvent<'a> {
     /// A watched node has changed. The number is one of `Watcher.Event.EventType`.
     Watch(i32, &'a [u8]),
@@ -57,7 +57,8 @@ pub(super) struct Session {
     pub(super) timeout: Duration,
     requests: UnboundedSender<Request>,
     shared: Arc<Mutex<Shared>>,
-    /// The latest `sync`, and the number of `sends` when it was queued.
+    /// The latest `sync`, and the value of `Shared::sends` when it was queued. While that value is unchanged, the
+    /// `sync` has not been sent.
     last_sync: Mutex<Option<(u64, SharedSync)>>,
     budget: Mutex<Budget>,
     /// Held while the server counts the session's nodes.
@@ -91,7 +92,7 @@ struct InFlight {
 }
 
 impl Session {
-    /// Creates a session, which needs a quorum. The server may grant another timeout than `timeout`.
+    /// Creates a session, which needs a quorum. The server may grant a timeout that differs from `timeout`.
     pub(super) async fn open(
         endpoint: &Endpoint,
         account: Option<&Account>,
@@ -146,7 +147,8 @@ impl Session {
         })
     }
 
-    /// Passes events to `listener` from now on. It must not call the session.
+    /// Passes events to `listener` from now on. The listener must not call the session, because it runs with the
+    /// session's state locked.
     pub(super) fn listen(&self, listener: impl Fn(SessionEvent<'_>) + Send + 'static) {
         let mut shared = locked(&self.shared);
         if let Some(why) = shared.ended.clone() {
@@ -183,8 +185,8 @@ impl Session {
 
     /// Makes later reads see everything that the leader has committed by now.
     ///
-    /// A `sync` that has not been sent yet does that as well as a new one. So the reads of a batch share
-    /// one, and the server need not stop between them to wait for its leader.
+    /// A `sync` that is queued but not yet sent gives the same guarantee as a new one, so it is reused. The reads of a
+    /// batch thus share one `sync`, and the server need not wait for its leader between them.
     pub(super) fn sync(&self) -> impl Future<Output = Result<Vec<u8>, Error>> + use<> {
         let sends = locked(&self.shared).sends;
         let mut last = locked(&self.last_sync);
@@ -249,12 +251,13 @@ impl Session {
         async { Multi::read_result(Reader(&reply?.await?)) }
     }
 
-    /// Whether the session is known to stay within `limit` with `bytes` more of ephemeral nodes.
+    /// Whether the session is known to stay within `limit` after `bytes` more of ephemeral nodes are created.
     pub(super) fn has_room(&self, bytes: usize, limit: usize) -> bool {
         locked(&self.budget).has_room(bytes, limit)
     }
 
-    /// If there is no such room, has the server count the session's nodes, since some may be deleted.
+    /// If the session seems to have no room for `bytes` within `limit`, recounts its nodes on the server, since some
+    /// may have been deleted.
     pub(super) async fn reclaim(&self, bytes: usize, limit: usize) -> Result<(), Error> {
         if self.has_room(bytes, limit) {
             return Ok(());
@@ -283,8 +286,9 @@ impl Session {
 
     /// Makes certain that the leader does not expire the session before `deadline`.
     ///
-    /// A new leader restarts every session's timer. So the caller must also commit something after it
-    /// has chosen the deadline, which shows that no new leader had been elected by then.
+    /// This relies on a new leader restarting every session's timer. So the caller must also commit a write after it
+    /// has chosen the deadline. The commit proves that no new leader had been elected by then, so any new leader
+    /// restarts the timer later than that.
     pub(super) async fn confirm(&self, deadline: Instant) -> Result<(), Error> {
         let is_confirmed = || locked(&self.shared).renewals.lasts_until(deadline);
         for _ in 0..2 {
@@ -309,7 +313,8 @@ impl Session {
     }
 }
 
-/// A server gives no reason when it turns a connection away, so this names the usual ones.
+/// Adds the usual causes to the fault for a connection that the server closed at once. The server itself gives no
+/// reason.
 fn explain_refusal(fault: Fault) -> Fault {
     let detail = "the server closed it at once: this host has reached maxClientCnxns, or the \
                   server has no quorum, or its port needs TLS (zookeepers://)";

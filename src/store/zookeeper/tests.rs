@@ -6,8 +6,8 @@ use tokio::net::TcpListener;
 use super::jute::{Reader, Writer};
 use super::*;
 
-/// Opens a session on a server that answers each request with `code` and no body. Also returns the number
-/// of `sync` requests that the server has had.
+/// Opens a session on a server that answers each request with `code` and no body. Also returns a counter of the `sync`
+/// requests that the server has received.
 async fn mock(code: i32) -> (Session, Arc<AtomicU64>) {
     let syncs = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&syncs);
@@ -62,7 +62,7 @@ async fn truncated_reply_is_not_an_absent_node() {
 async fn sync_is_shared_only_until_it_is_sent() {
     let (session, syncs) = mock(0).await;
     let (first, second) = (session.sync(), session.sync());
-    // This is answered after the sync, which is therefore sent although nobody has awaited it.
+    // Replies come in order, so once this request is answered, the `sync` has been sent although nobody has awaited it.
     let ping = session.call(messages::opcode::GET_ACL, Writer::new());
     ping.await.unwrap();
     assert_eq!(syncs.load(Relaxed), 1);

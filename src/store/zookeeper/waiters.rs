@@ -1,4 +1,4 @@
-//! Release notifications. A lock that is released or expires shows as the deletion of its node.
+//! Release notifications. The end of a lock, by release or expiry, appears as the deletion of its node.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ use crate::store::token::register;
 /// The value of `Watcher.Event.EventType.NodeDeleted`.
 const NODE_DELETED: i32 = 2;
 
-/// Why a lock is watched. A session has only one watch for both.
+/// Why a lock is watched. Both purposes share one watch on the server.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
     Subscription,
@@ -99,7 +99,7 @@ impl Waiters {
         if !is_leader_key(key) {
             let mark = Multi::new().create(&self.mark(key), "", CreateMode::Ephemeral, &root.acl);
             session.reclaim(mark.ephemeral_bytes, SESSION_BYTES).await?;
-            // The count is only a hint.
+            // The result is ignored, because the count of waiters is only a hint.
             drop(session.commit(mark));
         }
         watched.await.map(|_| Reply::Done)

@@ -12,7 +12,7 @@ fn at(millis: u64) -> Instant {
     Instant::from_nanos(millis * 1_000_000)
 }
 
-/// The rule, and variants that leave out one of its steps.
+/// The complete renewal rule, and faulty variants that each omit one of its precautions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
     Whole,
@@ -28,8 +28,8 @@ enum Message {
     Request(Proof),
 }
 
-/// Returns whether the client ever counted on a later expiry than the leader had. The follower can be
-/// cut off at any moment, so that would let two clients hold a lock.
+/// Simulates a session, and returns whether the client ever relied on a later expiry than the leader's. That would let
+/// two clients hold a lock, because the follower can be cut off at any moment.
 fn overestimates(rule: Rule, seed: u64) -> bool {
     let mut random = StdRng::seed_from_u64(seed);
     let ping_every = [100, 1000, 3000, 8000][seed as usize % 4];
