@@ -10,8 +10,8 @@ pub(super) const HELD: Reply = Reply::Held {
     left: None,
 };
 
-/// The reply to a grant that `owner` stands in the way of. `None` means that the stored value is
-/// not an owner token, so something other than a lock has the key.
+/// The reply to a grant that is refused because `owner` holds the lock. `owner` is `None` if the stored value is not an
+/// owner token, which means that the key is used for something other than a lock.
 pub(super) fn refused(owner: Option<OwnerToken>, left: Option<Duration>) -> Reply {
     match owner {
         Some(owner) => Reply::Held {

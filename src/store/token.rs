@@ -1,16 +1,18 @@
-//! Fencing registers of the stores that keep them apart from the locks, as Redis does (P9).
+//! Fencing tokens for the stores that, like Redis, keep the last token in a *register*, a key separate from the lock
+//! (P9).
 
 use std::time::{Duration, SystemTime};
 
 use crate::proto::register_key;
 
-/// The key of a lock's register. The configured prefix is what precedes the first brace.
+/// The key of a lock's fencing register. The configured prefix is the part of `key` before the first brace.
 pub(super) fn register(key: &[u8]) -> Vec<u8> {
     let prefix = key.split(|&byte| byte == b'{').next();
     register_key(prefix.unwrap_or_default(), key)
 }
 
-/// The least token for a grant. Without a proposal it follows this machine's clock (P26).
+/// The lowest fencing token that a grant may store. Without a nonzero proposal, it is derived from this machine's clock
+/// (P26).
 pub(super) fn proposed(proposal: Option<u64>) -> u64 {
     if let Some(token @ 1..) = proposal {
         return token;

@@ -1,6 +1,6 @@
 //! The thread on which one connection to a [`Store`] lives.
 //!
-//! A store's client library, name lookups and password files may all block. On a thread of its own
+//! A store's client library, name lookups and password files may all block. The connection has its own thread so that
 //! they cannot delay the engine, which has to report a lost lease on time.
 
 use std::io;
@@ -24,8 +24,8 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Starts a thread that connects to a store. It holds `attempt` until it ends, so that the
-    /// driver can limit the number of threads that are stuck.
+    /// Starts a thread that connects to a store. The thread holds `attempt` until it ends, so that the driver can count
+    /// and limit the threads that are stuck.
     pub(super) fn spawn<S: Store>(
         address: &S::Address,
         target: &Target,
@@ -73,7 +73,7 @@ impl Worker {
     }
 }
 
-/// What the store's thread waits for between batches.
+/// The channels on which the store's thread waits between batches.
 struct Inbox {
     batches: UnboundedReceiver<Vec<Op>>,
     deferred: UnboundedReceiver<StoreEvent>,
@@ -104,18 +104,18 @@ fn run<S: Store>(
     runtime.block_on(async {
         tokio::select! {
             biased;
-            // The driver has given the connection up.
+            // The driver has abandoned the connection.
             () = notifier.events.closed() => {}
             why = serve::<S>(address, target, default_ttl, inbox, notifier) => notifier.disconnected(why),
         }
     });
-    // A name lookup cannot be cancelled. Dropping the runtime waits for it, so that this thread
-    // counts as an attempt until then.
+    // A name lookup cannot be cancelled. Dropping the runtime waits for a running lookup, so that this thread counts as
+    // an attempt until the lookup returns.
     drop(runtime);
     Ok(())
 }
 
-/// Serves batches until the connection ends, and returns why it did.
+/// Serves batches until the connection ends, and returns the reason.
 async fn serve<S: Store>(
     address: S::Address,
     target: &Target,

@@ -1,4 +1,4 @@
-//! What etcd and ZooKeeper share: a list of members that all serve one store, and the choice of one.
+//! Code shared by etcd and ZooKeeper: the list of a cluster's members, and the choice of a member to connect to.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -29,15 +29,15 @@ const WAIT_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 /// How long to wait for the cluster ids of the other members after one has connected.
 const WAIT_AFTER_SUCCESS: Duration = Duration::from_millis(300);
 
-/// With slow logins that wait is longer, but ends this long after the start. By default a connection has
-/// 2 s, and a member that hangs must not use them up.
+/// With slow logins the client waits longer for the other members' cluster ids, but only until this time after the
+/// start of the attempt. By default connecting may take 2 s, and a member that hangs must not use up that time.
 const SLOW_LOGINS_LIMIT: Duration = Duration::from_millis(1500);
 
 /// Whether members report their cluster id only after a slow login, whose duration varies between members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Logins {
     Quick,
-    /// etcd compares passwords by bcrypt.
+    /// etcd checks passwords with bcrypt, which is slow.
     #[cfg_attr(not(feature = "etcd"), allow(dead_code))]
     Slow,
 }
@@ -73,9 +73,9 @@ impl Members {
         same
     }
 
-    /// Connects to all addresses of all members at once, keeps the first connection that succeeds, and
-    /// drops the others. One name may stand for several servers, of which some accept connections and
-    /// cannot serve.
+    /// Connects to all addresses of all members at once, keeps the first connection that succeeds, and drops the
+    /// others. Every address is tried because one name may resolve to several servers, some of which accept connections
+    /// but cannot serve requests.
     pub(super) async fn connect_any<C>(
         &self,
         logins: Logins,
@@ -105,7 +105,8 @@ impl Members {
             let left = end.map_or(Duration::MAX, |end: Instant| end - Instant::now());
             match timeout(left, attempts.next()).await {
                 Ok(Some(Ok(connected))) => break connected,
-                // After a permanent refusal, the other members will refuse too or stay silent.
+                // After a permanent refusal, the other members will probably refuse too or stay silent, so wait only
+                // briefly for them.
                 Ok(Some(Err(fault))) if end.is_none() && fault.kind().is_permanent() => {
                     (why, end) = (fault, Some(Instant::now() + WAIT_AFTER_REFUSAL));
                 }
@@ -116,7 +117,8 @@ impl Members {
                 Ok(None) | Err(_) => return Err(why),
             }
         };
-        // Members of two clusters would both grant the same lock.
+        // Wait briefly for the other members, and check that they belong to the same cluster. Two clusters could both
+        // grant the same lock.
         let mut until = Instant::now() + WAIT_AFTER_SUCCESS;
         if logins == Logins::Slow {
             until = until.max(started + (4 * started.elapsed()).min(SLOW_LOGINS_LIMIT));
@@ -130,7 +132,7 @@ impl Members {
         Ok((connection, identity))
     }
 
-    /// Yields the result of `connect` for each of the member's addresses as it comes.
+    /// Calls `connect` for each of the member's addresses, and yields the results in the order of completion.
     fn attempts<T>(
         &self,
         member: &Member,
@@ -155,7 +157,7 @@ impl Members {
     }
 }
 
-/// Of several failures, the one that got furthest is reported.
+/// Ranks a failure by how far the connection attempt got. The failure with the highest rank is reported.
 fn relevance(fault: &Fault) -> u8 {
     match fault.kind() {
         FaultKind::Unresolved => 0,
@@ -205,7 +207,7 @@ impl Endpoint {
     }
 }
 
-/// As in a URL: an IPv6 address stands in brackets.
+/// Formats the member as in a URL, with an IPv6 address in brackets.
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.contains(':') {
@@ -244,7 +246,7 @@ impl Account {
 
 /// The identity of a cluster, which is the same through every member.
 pub(super) fn identity(cluster: String) -> NodeIdentity {
-    /// A data age that no restart guard waits for.
+    /// A data age so large that the restart guard never makes the node wait for its vote.
     const LONG: Duration = Duration::from_secs(1 << 32);
     NodeIdentity {
         run_id: Some(cluster.into()),
@@ -259,8 +261,8 @@ pub(super) fn identity(cluster: String) -> NodeIdentity {
 mod tests {
     use super::*;
 
-    /// Connects to one name whose addresses have the ports 0, 1 and so on. Nothing is dialled: each
-    /// address has an outcome, which is a cluster id or a fault, or it hangs.
+    /// Connects to one name whose addresses have the ports 0, 1 and so on. Nothing is dialled: `outcomes` gives each
+    /// address a cluster id, a fault, or `None` for an attempt that hangs.
     async fn race(outcomes: &[Option<Result<&str, FaultKind>>]) -> Result<u16, FaultKind> {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let members = Members {
@@ -302,7 +304,7 @@ mod tests {
             tls: None,
             chroot: String::new(),
         };
-        // Each port is the time of its login in milliseconds.
+        // Each port number doubles as the duration of that address's login in milliseconds.
         let resolve = async |_: &Member| Ok(vec![address(400), address(1200)]);
         let connect = async |endpoint: Endpoint| {
             let port = endpoint.address.port();

@@ -28,7 +28,8 @@ impl UrlSyntax {
     pub(crate) fn parse(&self, text: &str) -> Result<ParsedUrl, ConfigError> {
         let wrong = |problem: &str| ConfigError::new(problem, self.remedy);
         let url = Url::parse(text).map_err(|_| wrong("the URL cannot be read"))?;
-        // With a `/`, `?` or `#` in a password, the rest of the password would pass for a path.
+        // If a password contains an unescaped `/`, `?` or `#`, its remainder is parsed as a path, query or fragment.
+        // Reject the URL, so that the remainder is not used or shown.
         if url[url::Position::BeforePath..].contains('@') || url.fragment().is_some() {
             return Err(wrong("an @ or # stands behind the host"));
         }
@@ -81,7 +82,8 @@ fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// The rule of ZooKeeper's `PathUtils.validatePath`. Commas separate members, here and in its clients.
+/// Whether `name` is a valid znode name, by the rule of ZooKeeper's `PathUtils.validatePath`. Commas are forbidden too,
+/// because they separate members, both here and in ZooKeeper's own clients.
 fn is_node_name(name: &str) -> bool {
     let forbidden =
         |c: char| c.is_control() || matches!(c, ',' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);

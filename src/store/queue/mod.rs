@@ -5,11 +5,12 @@
 //!
 //! - A waiting client asks for the lock only if its entry is the first, and its grant removes the entry.
 //! - A new caller who can wait is refused while there is an entry, and then queues.
-//! - Each entry states the length of its *turn*. A waiter who has seen the lock free behind the same first
-//!   entry for that long removes it, so a client that is dead or paused delays the others only once.
+//! - Each entry states the length of its *turn*: the time that its client gets to take the free lock. If a waiter sees
+//!   the lock stay free for the whole turn of the first entry, it removes that entry. So a dead or paused client delays
+//!   the others only once.
 //!
-//! The lock is still taken by the store's ordinary grant. These rules can only make a client skip that
-//! grant, so a queue that is wrong or lost costs order and nothing else.
+//! The lock is still taken by the store's ordinary grant. These rules can only make a client skip that grant, so a
+//! wrong or lost queue affects fairness but never mutual exclusion.
 
 use std::time::Duration;
 
@@ -21,10 +22,10 @@ use crate::proto::{Owner, Reply};
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(super) mod watched;
 
-/// How often a waiter who is not the first looks at the lock, in case all before it have stopped.
+/// How often a waiter that is not first in the queue reads the lock, in case all waiters ahead of it have stopped.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The longest turn, whatever an entry says.
+/// The upper limit of a turn, even if an entry states a longer one.
 const MAX_TURN: Duration = Duration::from_secs(3);
 
 /// The refusal of a free lock to a new caller, because other clients wait for it.
@@ -33,24 +34,25 @@ pub(super) const RESERVED: Reply = Reply::Held {
     left: None,
 };
 
-/// Whether `key` names a channel for queue messages (P32). Unlike all keys of locks it has no braces.
+/// Whether `key` names a client's channel for queue messages (P32). Every lock key contains braces, and such a channel
+/// does not.
 pub(super) fn is_inbox(key: &[u8]) -> bool {
     !key.contains(&b'{')
 }
 
-/// The turn that a client claims. On Redis one round follows the announcement of a turn. Here a client
-/// may need up to three: to learn its position, to watch the lock, and to take it.
+/// The time that a client claims for taking the free lock once it is first in the queue. On Redis, a notified client
+/// needs one round. Here it may need up to three: to learn its position, to watch the lock, and to take it.
 pub(super) fn turn_of(place: &Place) -> Duration {
     (3 * place.turn()).min(MAX_TURN)
 }
 
-/// Reads the turn that an entry states in milliseconds. A damaged entry gets the longest.
+/// Parses the length of a turn, which an entry states in milliseconds. A damaged entry gets the longest turn.
 pub(super) fn parse_turn(millis: &str) -> Duration {
     let turn = millis.parse().map_or(MAX_TURN, Duration::from_millis);
     turn.min(MAX_TURN)
 }
 
-/// The reply to a client that stays in the queue behind `ahead` others. `left` is when the holder's lease or
+/// The reply to a client that stays in the queue behind `ahead` others. `left` is the time until the holder's lease or
 /// the first entry's turn ends, if that is known.
 pub(super) fn queued(contender: Owner, left: Option<Duration>, ahead: usize, watch: bool) -> Reply {
     let left = match ahead {
@@ -75,14 +77,15 @@ impl<Id> Default for TurnTimer<Id> {
 }
 
 impl<Id: PartialEq> TurnTimer<Id> {
-    /// A reply has shown the lock free, and `first` at the front. Returns what is left of its turn.
+    /// Records that a reply showed the lock free and `first` at the front of the queue. Returns the remaining time of
+    /// that entry's turn.
     pub(super) fn observe(&mut self, first: Id, turn: Duration, now: Instant) -> Duration {
         self.0.take_if(|(timed, _)| *timed != first);
         let (_, ends) = self.0.get_or_insert((first, now + turn));
         ends.saturating_duration_since(now)
     }
 
-    /// The lock has been held since, so the first entry's turn starts anew.
+    /// Stops the timer, because the lock has been held in the meantime. The first entry then gets a full turn again.
     pub(super) fn reset(&mut self) {
         self.0 = None;
     }
@@ -92,8 +95,8 @@ impl<Id: PartialEq> TurnTimer<Id> {
         self.0.is_some()
     }
 
-    /// The entry whose turn is over. It is removed if a read that starts after `now` finds the lock still
-    /// free and that entry still first.
+    /// Returns the first entry if its turn has ended by `now`. The caller removes that entry if a read that starts
+    /// after `now` finds the lock still free and the entry still first.
     pub(super) fn missed(&self, now: Instant) -> Option<&Id> {
         let (first, ends) = self.0.as_ref()?;
         (*ends <= now).then_some(first)

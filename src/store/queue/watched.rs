@@ -1,17 +1,19 @@
 //! The queue of a store that has watches: etcd and ZooKeeper.
 //!
-//! A waiter watches the two entries before its own. The first two waiters also watch the lock, so they learn of
-//! every way in which it ends, whichever client held it. A handover thus concerns three clients, however many wait:
+//! A waiter watches the two entries ahead of its own. The first two waiters also watch the lock, so they are notified
+//! however the lock ends and whichever client held it. A handover thus involves three clients, regardless of the
+//! queue's length:
 //!
 //! | position | event | what the client does |
 //! |---|---|---|
 //! | first | the lock is deleted | takes it |
-//! | second | the lock is deleted | looks a little later, in case the first has stopped |
+//! | second | the lock is deleted | checks the lock a little later, in case the first waiter has stopped |
 //! | second | the first entry is deleted | nothing: it is now the first |
 //! | further back | a watched entry is deleted | reads the queue, and renews its watches |
 //!
-//! Events only become [`QueueMessage`]s. All requests are made in the rounds that the engine starts for those, and
-//! no round takes more than three round trips as a rule, so that a distant client's rounds end in time.
+//! A watch event sends no request: it only becomes a [`QueueMessage`]. All requests are made in the rounds that the
+//! engine starts for these messages. A round normally takes at most three round trips, so that it ends in time even for
+//! a distant client.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +31,7 @@ use crate::store::replies::refused;
 /// The key or path of an entry.
 pub(in crate::store) type EntryId = Vec<u8>;
 
-/// What a lock's key holds.
+/// The contents of a lock's key.
 #[derive(Clone, Copy, PartialEq)]
 pub(in crate::store) enum LockValue {
     Free,
@@ -73,12 +75,12 @@ impl<'a> Grant<'a> {
     }
 }
 
-/// The requests from which the queue is built. The store reports deletions to [`Queues::on_deleted`].
+/// The store requests on which the queue is built. The store reports deletions to [`Queues::on_deleted`].
 pub(in crate::store) trait Backend {
     type Error;
 
-    /// Reads the lock and its queue. If the client has no entry, it first appends one for `place`. `own` is
-    /// the entry that it had last. Returns `None` if this lock cannot have a queue.
+    /// Reads the lock and its queue. If the client has no entry, one is first appended for `place`. `own` is the
+    /// client's last known entry. Returns `None` if this lock cannot have a queue.
     async fn enter(
         &self,
         key: &[u8],
@@ -88,25 +90,26 @@ pub(in crate::store) trait Backend {
 
     async fn read_lock(&self, key: &[u8]) -> Result<LockValue, Self::Error>;
 
-    /// Reports each deletion of the lock from now on, and then reads it.
+    /// Starts to report each deletion of the lock, and then reads the lock.
     async fn watch_lock(&self, key: &[u8]) -> Result<LockValue, Self::Error>;
 
     fn unwatch_lock(&self, key: &[u8]);
 
-    /// Reports the deletion of an entry, once. Returns `false` if it is gone already.
+    /// Sets a one-time watch for the deletion of an entry. Returns `false` if the entry is already gone.
     async fn watch_entry(&self, entry: &[u8]) -> Result<bool, Self::Error>;
 
-    /// Deletes an entry. One that is gone already is no error.
+    /// Deletes an entry. It is not an error if the entry is already gone.
     async fn remove(&self, entry: &[u8]) -> Result<(), Self::Error>;
 
     /// The store's ordinary grant. If it succeeds, it also deletes `entry`.
     async fn take(&self, grant: Grant<'_>, entry: Option<&[u8]>) -> Result<Reply, Self::Error>;
 
-    /// Tells a holder that does not know the queue that a client waits, so that it yields after its release.
+    /// Signals to a holder that does not use the queue that a client waits, so that the holder does not retake the lock
+    /// right after its release.
     async fn ask_to_yield(&self, key: &[u8]) -> Result<(), Self::Error>;
 }
 
-/// The places of one connection in the queues of all locks.
+/// One connection's state in the queues of all locks that it waits for.
 pub(in crate::store) struct Queues {
     notifier: Notifier,
     state: Mutex<State>,
@@ -115,9 +118,9 @@ pub(in crate::store) struct Queues {
 #[derive(Default)]
 struct State {
     waits: HashMap<Vec<u8>, Wait>,
-    /// The lock of each entry that is watched.
+    /// Maps each watched entry to the key of its lock.
     watched: HashMap<EntryId, Vec<u8>>,
-    /// The lock that this client has released last, and when.
+    /// The key of the lock that this client released most recently, and the time of that release.
     released: Option<(Arc<[u8]>, Instant)>,
 }
 
@@ -127,25 +130,27 @@ struct Wait {
     own: Option<EntryId>,
     /// How many entries are before the client's own, as far as it knows.
     ahead: usize,
-    /// The last two of them.
+    /// The two entries directly ahead of the client's own, or fewer near the front.
     nearest: Vec<EntryId>,
     watches_lock: bool,
-    /// Whether the lock was deleted, and whether anything was, since the last round began.
+    /// Since the last round began: whether the lock was deleted (`is_freed`), and whether the lock or a watched entry
+    /// was deleted (`has_news`).
     is_freed: bool,
     has_news: bool,
     listeners: u32,
     timer: TurnTimer<EntryId>,
 }
 
-/// Waiters with fewer entries before them than this watch the lock.
+/// A waiter watches the lock if fewer than this many entries are ahead of it.
 const FRONT: usize = 2;
 
 /// How a round begins.
 enum Start {
     /// The client is first, and the lock has been deleted.
     Take,
-    /// Nothing has happened near this waiter, who is so far back. Reading the whole queue for each periodic
-    /// check would cost the server the square of its length.
+    /// Only the lock is read, because no watched entry has been deleted. The value is the number of entries ahead. If
+    /// every waiter read the whole queue for each periodic check, the server's load would be quadratic in the queue's
+    /// length.
     ReadLock(usize),
     ReadQueue,
 }
@@ -175,7 +180,8 @@ impl Queues {
                 self.grant(store, grant, place).await
             }
             QueueOp::Leave { client: Some(_) } => self.leave(store, key).await,
-            // The watches need no help to wake a waiter, and a single node has no split vote to undo.
+            // Both operations are no-ops here: the watches wake the next waiter by themselves, and a single node has no
+            // split vote to undo.
             QueueOp::Leave { client: None } | QueueOp::Requeue { .. } => Ok(Reply::Done),
         }
     }
@@ -233,7 +239,7 @@ impl Queues {
         let reply = store.take(grant, own).await?;
         match reply {
             Reply::Granted { .. } => self.forget(store, grant.key),
-            // A client outside the queue was faster. The next round finds out what to watch.
+            // A client outside the queue took the lock first. Start another round, which sets the right watches.
             Reply::Held { contender, .. } => {
                 self.prompt(grant.key, 0);
                 let contender = contender.unwrap_or(Owner::Reservation);
@@ -244,7 +250,8 @@ impl Queues {
         Ok(reply)
     }
 
-    /// Sets the watches that the position in `view` calls for, and adds to `view` what they have read.
+    /// Sets the watches that the client's position in `view` requires, and updates `view` with the lock's state as read
+    /// by them.
     async fn watch<B: Backend>(
         &self,
         store: &B,
@@ -273,7 +280,7 @@ impl Queues {
             (Ok(exist), None) => (exist, view.lock),
             (Ok(exist), Some(Ok(lock))) => (exist, lock),
             (Err(error), _) | (_, Some(Err(error))) => {
-                // The next round sets them again.
+                // Forget these watches, so that the next round sets them again.
                 (self.state().watched).retain(|entry, _| !entries.contains(entry));
                 self.with(key, |wait| {
                     (wait.watches_lock, wait.has_news) = (false, true)
@@ -281,8 +288,9 @@ impl Queues {
                 return Err(error);
             }
         };
-        // A deletion during this round may be newer than the read. If it turns out below that the client was first
-        // by then, it has only been told to look later.
+        // A deletion of the lock that was reported during this round may be newer than the read, so treat the lock as
+        // free. Otherwise the release could be missed: if the loop below finds that the entry ahead was already gone,
+        // the client was in fact first, but was notified only as the second waiter.
         let is_freed = self.with(key, |wait| wait.is_freed);
         view.lock = if is_freed { LockValue::Free } else { lock };
         for (entry, _) in entries.iter().zip(exist).filter(|(_, exists)| !exists) {
@@ -294,7 +302,8 @@ impl Queues {
     /// The reply to a client that goes on waiting.
     fn stay(&self, key: &[u8], view: &View) -> Reply {
         let now = Instant::now();
-        // A client that has just released the lock finds it free, but has no reason to suspect the first waiter.
+        // A client that has just released the lock is bound to find it free. That is no sign that the first waiter has
+        // stopped, so such a client does not time the first waiter's turn unless it is second in the queue.
         let is_own_release = (self.state().released.as_ref())
             .is_some_and(|(released, at)| **released == *key && at.elapsed() < TURN);
         self.with(key, |wait| match (view.lock, view.ahead.first()) {
@@ -308,7 +317,7 @@ impl Queues {
                 let left = is_timed.then(|| wait.timer.observe(first.clone(), *turn, now));
                 queued(Owner::Reservation, left, wait.ahead, false)
             }
-            // The lock has become this client's to take while it set its watches.
+            // The lock is free, and this client became first while it set its watches. Start the next round at once.
             (LockValue::Free, _) => {
                 self.prompt(key, wait.listeners);
                 queued(Owner::Reservation, Some(TURN), 0, false)
@@ -316,7 +325,7 @@ impl Queues {
         })
     }
 
-    /// The watches of the clients behind pass the turn on.
+    /// Removes the client's entry. The clients behind it watch that entry, so they need no other notification.
     async fn leave<B: Backend>(&self, store: &B, key: &[u8]) -> Result<Reply, B::Error> {
         let own = self.state().waits.get(key).and_then(|it| it.own.clone());
         self.forget(store, key);
@@ -333,12 +342,12 @@ impl Queues {
         }
     }
 
-    /// This client has released the lock.
+    /// Records that this client has released the lock.
     pub(in crate::store) fn on_released(&self, key: &Arc<[u8]>) {
         self.state().released = Some((Arc::clone(key), Instant::now()));
     }
 
-    /// A watched lock or entry has been deleted.
+    /// Handles the deletion of a watched lock or entry, and notifies the engine if the client should act.
     pub(in crate::store) fn on_deleted(&self, id: &[u8]) {
         let mut state = self.state();
         let lock_of_entry = state.watched.remove(id);
@@ -402,13 +411,15 @@ impl Wait {
         self.nearest.iter().find(|it| *it == entry)?;
         self.has_news = true;
         if self.ahead >= FRONT {
-            // The entry's client may have left or been served, so only the queue tells the new position.
+            // The entry's client may have left the queue or taken the lock, so the new position is unknown. This
+            // message starts a round, which reads the queue.
             return Some(QueueMessage::Turn { listeners: 0 });
         }
         (self.ahead, self.is_freed) = (0, false);
         self.nearest.clear();
-        // As a rule the first waiter has just taken the lock, and its release will be reported. But if the last
-        // round has found the lock free, this event may be late, and that release may precede the watch.
+        // The client is now first. Normally the previous first waiter has just taken the lock, and the watch will
+        // report its release, so no message is needed. But if the last round found the lock free (the timer is
+        // running), this event may be late, and that release may have happened before the watch was set.
         let listeners = self.listeners;
         let message = QueueMessage::Turn { listeners };
         self.timer.is_running().then_some(message)

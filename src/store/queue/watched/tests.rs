@@ -28,10 +28,10 @@ struct Server {
     events: Vec<UnboundedSender<Vec<u8>>>,
     random: u64,
     requests: usize,
-    /// The clients in the order in which they have entered, and in which they were granted the lock.
+    /// The order in which the clients joined the queue, and the order in which they were granted the lock.
     arrivals: Vec<usize>,
     grants: Vec<usize>,
-    /// Since when the lock is free, and the longest such time.
+    /// The time at which the lock became free, and the longest period for which it has been free.
     free_since: Option<Instant>,
     longest_idle: Duration,
 }
@@ -223,7 +223,8 @@ enum Role {
     Leaves,
 }
 
-/// The clients arrive one after the other while the lock is held. Returns the server when all are done.
+/// Runs one client for each role. The clients arrive one after the other while the lock is held. Returns the server
+/// when all are done.
 async fn run(seed: u64, roles: &[Role]) -> Server {
     let server = RefCell::new(Server {
         holder: Some(OwnerToken::new([1; 20])),
@@ -279,7 +280,8 @@ async fn run(seed: u64, roles: &[Role]) -> Server {
     server.into_inner()
 }
 
-/// A lost event would leave the lock idle until a timer fires, which takes at least [`TURN`].
+/// Waiters take the lock in order of arrival, and it is never idle for a whole [`TURN`]. A longer gap would mean that
+/// an event was lost, and that a timer woke the waiter.
 #[tokio::test(start_paused = true)]
 async fn waiters_are_served_in_order_without_timers() {
     for seed in 0..120 {
@@ -304,7 +306,8 @@ async fn requests_per_handover_do_not_grow_with_the_queue() {
     assert!(many < 1.2 * few && many < 10.0, "{few} and {many}");
 }
 
-/// Tries every arrangement of four waiters that take the lock, stop or leave, before one that takes it.
+/// Four waiters each take the lock, stop or leave, in every combination, and a fifth takes the lock. The live waiters
+/// must be served in order, and the lock's idle time must stay within the bound.
 #[tokio::test(start_paused = true)]
 async fn stopped_waiters_delay_the_others_by_one_turn_each() {
     let turn = turn_of(&Place {
