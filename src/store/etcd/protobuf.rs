@@ -1,5 +1,4 @@
-//! The protobuf wire format, as far as etcd's messages need it. All their field numbers are below 16,
-//! so a tag is one byte.
+//! The protobuf wire format, as far as etcd's messages need it.
 
 const VARINT: u8 = 0;
 const FIXED_64: u8 = 1;
