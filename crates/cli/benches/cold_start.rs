@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 
 const NODES: usize = 5;
 
-/// What one round has measured.
+/// The timings of one round.
 struct Round {
     flock: Times,
     command: Times,
@@ -32,7 +32,7 @@ struct Round {
 struct Times {
     /// The time until the child's first output.
     running: Duration,
-    /// Until the command has ended.
+    /// The time until the command has exited.
     whole: Duration,
 }
 

@@ -35,7 +35,8 @@ pub(crate) struct Common {
     pub(crate) json: bool,
 }
 
-// Which keys a subcommand looks at. clap would take a doc comment for the subcommand's description.
+// The option that selects the keys that a subcommand reads. This is not a doc comment, because clap would use a doc
+// comment as the subcommand's description.
 #[derive(Args)]
 pub(crate) struct Keys {
     /// Use the bare name as the Redis key, as run --plain and other Redlock libraries do
@@ -240,7 +241,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// The value for the setting `wait`, from whichever flag gives one.
+    /// The value for the `wait` setting, from `--nonblock`, `--timeout` or `--wait`.
     pub(crate) fn wait(&self) -> Option<String> {
         let seconds = |text: &String| match text.parse::<f64>() {
             Ok(_) => format!("{text}s"),
@@ -252,13 +253,13 @@ impl Run {
             .or(self.wait.clone())
     }
 
-    /// Whether a lock that stays held elsewhere is no failure.
+    /// Whether the command exits with 0, instead of failing, if another client holds the lock for the whole wait.
     pub(crate) fn skips_if_held(&self) -> bool {
         self.if_held
             .map_or(self.is_scheduled(), |it| it == IfHeld::Skip)
     }
 
-    /// Whether the command is a job that runs once for each tick.
+    /// Whether the command is a scheduled job, which runs once for each tick (scheduled time) across all hosts.
     pub(crate) fn is_scheduled(&self) -> bool {
         self.once_per.is_some() || self.once_for.is_some() || self.schedule.is_some()
     }
@@ -277,7 +278,7 @@ impl Run {
     }
 }
 
-/// Reads a duration as the settings do. clap adds the flag and the value to the message.
+/// Parses a duration with the same syntax as the settings. clap adds the flag and the value to the error message.
 fn duration(text: &str) -> Result<Duration, String> {
     Config::parse_duration(text).map_err(|error| format!("{}; {}", error.problem(), error.remedy()))
 }

@@ -1,9 +1,9 @@
-//! The observed causes of a failure, for messages whose error does not carry them.
+//! Describes the node failures behind an error whose own message does not include them.
 
 use quorumlock::{Client, KeyState, NodeState, NodeStatus, Status};
 
-/// Describes each node that fails or has no vote, if the others do not form a quorum. A node that is
-/// still making its first connection has not failed.
+/// Describes each node that has failed or is still in its restart delay, if the remaining nodes are too few for a
+/// quorum. A node that is still making its first connection does not count as failed.
 pub(crate) async fn missing_quorum(client: &Client) -> Option<String> {
     let nodes = client.nodes().await;
     let is_failing = |node: &&NodeStatus| {
@@ -23,7 +23,7 @@ pub(crate) async fn explained(text: impl ToString, client: &Client) -> String {
     }
 }
 
-/// Describes each node whose answer does not count in a status.
+/// Describes each node that could not be read for `status`, with its fault.
 pub(crate) fn unread_nodes(status: &Status) -> String {
     let faults = status.nodes.iter().filter_map(|node| match &node.state {
         KeyState::Failed(fault) => Some(format!("{}: {fault}", node.node)),

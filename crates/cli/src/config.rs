@@ -38,7 +38,7 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     Ok(exit::OK)
 }
 
-/// `config --toml`: a file that reads back to the same settings.
+/// `config --toml`: prints a configuration file that yields the same settings when it is loaded.
 pub(crate) fn toml(found: &Loaded, out: Out) -> Result<u8, Failure> {
     let text = found.config.to_toml()?;
     out.result(&json!({"toml": text}), &text, None)?;

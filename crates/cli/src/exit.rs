@@ -12,20 +12,20 @@ pub(crate) const OK: u8 = 0;
 pub(crate) const NO: u8 = 1;
 /// The arguments or the configuration cannot be used; nothing was sent. EX_USAGE.
 pub(crate) const USAGE: u8 = 64;
-/// No quorum of nodes answered, or they refuse to serve. EX_UNAVAILABLE.
+/// No quorum of nodes answered, or the nodes rejected the request. EX_UNAVAILABLE.
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// An internal or operating system error. EX_SOFTWARE.
 pub(crate) const INTERNAL: u8 = 70;
 /// Another client holds the lock. EX_TEMPFAIL.
 pub(crate) const HELD: u8 = 75;
-/// The lock was lost while the child ran, however the child ended. EX_PROTOCOL.
+/// The lock was lost while the child ran. This replaces the child's own exit status. EX_PROTOCOL.
 pub(crate) const LOST: u8 = 76;
 /// The program exists but cannot be run, as in shells.
 pub(crate) const CANNOT_RUN: u8 = 126;
 /// The program was not found, as in shells.
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// The status of a process that a signal has ended, as in shells.
+/// The exit status of a process that `signal` has killed: 128 plus the signal's number, as in shells.
 pub(crate) fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(INTERNAL)
 }
@@ -58,7 +58,7 @@ impl From<ConfigError> for Failure {
     }
 }
 
-/// The operating system refused a thread, a process or a signal handler.
+/// An I/O error is an internal failure, such as the operating system refusing a thread, a process or a signal handler.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Failure::new(INTERNAL, error)

@@ -1,13 +1,15 @@
-//! How long before the end of its lock a command is told to stop. `run` acts on it, and `check` allows for it.
+//! Computes how long before its lock expires the child gets SIGTERM and SIGKILL. `run` sends the signals at these
+//! times, and `check` includes them when it judges the settings.
 
 use std::time::Duration;
 
-/// The longest default of `--grace`.
+/// The upper limit of the default for `--grace`.
 const MAX_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The times that follow from a lock's [`notice`](quorumlock::Lock::notice).
+/// The shutdown times that are derived from a lock's [`notice`](quorumlock::Lock::notice), which is the least validity
+/// that remains when an extension is known to have failed.
 pub(crate) struct Grace {
-    /// How long before the end of validity SIGKILL is sent.
+    /// SIGKILL is sent this long before the lock's validity ends.
     pub(crate) kill_margin: Duration,
     /// The longest grace period, from SIGTERM to SIGKILL, that fits into the notice.
     pub(crate) longest: Duration,

@@ -1,4 +1,4 @@
-//! The sections after the options, in the help and in the manual page.
+//! The text sections that follow the options in the help and in the manual page.
 
 /// Titles and texts, in lines of at most 78 columns.
 pub(crate) type Sections = &'static [(&'static str, &'static str)];
@@ -39,7 +39,7 @@ pub(crate) const COMMAND: Sections = &[
     ),
 ];
 
-/// The sections of `run`.
+/// The sections of the help for `run`.
 pub(crate) const RUN: Sections = &[
     (
         "Examples",

@@ -12,16 +12,16 @@ use super::causes::unread_nodes;
 /// Longer `--label` texts are truncated: a label has room for 256 bytes.
 const MAX_LABEL_CHARS: usize = 120;
 
-/// A parsed label. One that `run` did not write has only the `label` field.
+/// A parsed lock label. For a label that another program wrote, only the `label` field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Holder {
     /// The text of `--label`.
     pub(crate) label: Option<String>,
     pub(crate) host: Option<String>,
     pub(crate) process: Option<u32>,
-    /// When the lock was acquired. This and `until` are in RFC 3339 format.
+    /// When the lock was acquired, in RFC 3339 format.
     pub(crate) since: Option<String>,
-    /// Set once the job has finished: `--at-least` keeps the lock until this time.
+    /// The time, in RFC 3339 format, until which `--at-least` keeps the lock. It is set once the job has finished.
     pub(crate) until: Option<String>,
 }
 
@@ -94,8 +94,8 @@ impl Holder {
     }
 }
 
-/// "weekly report (web-3, process 4711), for 12m 3s". Any client can write a label, so it is escaped for the
-/// terminal.
+/// Formats the holder as "weekly report (web-3, process 4711), for 12m 3s". Any client can write a label, so control
+/// characters are escaped before they reach the terminal.
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let label = self.label.as_deref().map(str::escape_debug);
@@ -115,7 +115,7 @@ impl fmt::Display for Holder {
     }
 }
 
-/// Who has the lock, in a few words: "held by …".
+/// Describes the lock's state in a few words, such as "held by …".
 pub(crate) fn describe_holder(status: &Status) -> String {
     let has_foreign_data = status
         .nodes

@@ -66,7 +66,8 @@ fn expand_label(lock: &mut Value) {
 }
 
 pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8, Failure> {
-    // `night*` is the usual way to write a prefix. Names with a literal `*` there are still listed.
+    // Users often write a prefix as `night*`, so a trailing `*` is removed. Names with a literal `*` at that position
+    // still match the shorter prefix.
     let prefix = prefix.as_bytes();
     let prefix = prefix.strip_suffix(b"*").unwrap_or(prefix);
     let listing = client.list(prefix).await;
@@ -88,7 +89,8 @@ pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8
 
 pub(crate) async fn check(config: Config, out: Out) -> Result<u8, Failure> {
     let client = Client::with_config(config.clone())?;
-    // `run` always extends its lock. If the settings do not allow extension, the grace period is zero.
+    // Compute the grace period as `run` would, which always extends its lock. If the settings do not allow extension,
+    // the grace period is zero.
     let notice = client.lock("check").auto_extend(true).notice();
     let max_hold = effective(&config, "max_hold").ok();
     let grace = notice.map(|notice| Grace::new(notice, max_hold));

@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are no errors, and go to standard output.
+            // clap returns `--help` and `--version` as errors. They go to standard output, and exit with 0.
             let code = if error.use_stderr() {
                 exit::USAGE
             } else {
@@ -71,7 +71,7 @@ fn main() -> ExitCode {
     let out = Out {
         json: cli.common.json,
     };
-    // The panic hook has written or queued the message.
+    // After a panic only the exit status is left to set, because the panic hook has written or queued the message.
     let outcome = catch_unwind(AssertUnwindSafe(|| act(cli, out))).unwrap_or(Ok(exit::INTERNAL));
     let code = outcome.unwrap_or_else(|error| {
         out.report(error.kind(), &error.text);
@@ -133,7 +133,7 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
     }
 }
 
-/// A single thread is enough, because the client has a thread of its own.
+/// Builds a single-threaded runtime. One thread is enough, because the client does its I/O on a thread of its own.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! `marks` and `forget`: the records that scheduled jobs leave.
+//! `marks` and `forget`: list and delete marks, the records in which scheduled jobs store their last run.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

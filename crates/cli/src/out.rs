@@ -1,7 +1,7 @@
 //! The command's output, as text or JSON. Colour is used only on a terminal.
 //!
-//! Messages are written by a thread of their own. A write to a full pipe or a stopped terminal
-//! blocks, and the task that supervises the child must never wait for that.
+//! A dedicated thread writes the messages to standard error. A write to a full pipe or a stopped terminal blocks, and
+//! the task that supervises the child must never block.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -17,7 +17,7 @@ use nix::sys::signal::{SigSet, Signal};
 use quorumlock::ConfigError;
 use serde_json::{Value, json};
 
-/// How to print.
+/// The output format: text or JSON.
 #[derive(Clone, Copy)]
 pub(crate) struct Out {
     pub(crate) json: bool,
@@ -62,7 +62,7 @@ impl Out {
         queue(format!("{red}quorumlock:{red:#} {text}\n"));
     }
 
-    /// Prints a configuration warning.
+    /// Returns a callback that prints configuration warnings.
     pub(crate) fn warner(self) -> impl Fn(&ConfigError) {
         move |warning| self.report("warning", warning)
     }
@@ -105,8 +105,8 @@ impl Write for Lines {
     }
 }
 
-/// Queues panic messages too. A panic must not block on standard error, because the watchdog kills the child only once
-/// this process has exited.
+/// Routes panic messages through the message queue. A panic must not block on standard error: the child would keep
+/// running unsupervised, because the watchdog detects the failure only when this process exits or its deadline passes.
 pub(crate) fn queue_panics() {
     std::panic::set_hook(Box::new(|panic| queue(format!("quorumlock: {panic}\n"))));
 }
@@ -116,8 +116,8 @@ fn queue(text: String) {
     let writer = WRITER.get_or_init(|| {
         let (sender, jobs) = sync_channel::<Job>(QUEUE);
         let write = move || {
-            // Under `stty tostop`, a write while the child has the terminal would stop this
-            // whole process.
+            // Block SIGTTOU in this thread. Under `stty tostop`, a write while the child's group is in the foreground
+            // would otherwise raise that signal and stop this whole process.
             let mut set = SigSet::empty();
             set.add(Signal::SIGTTOU);
             let _ = set.thread_block();
@@ -130,7 +130,8 @@ fn queue(text: String) {
         // A failed write to standard error cannot be reported anywhere.
         let _ = write(anstream::stderr(), &text);
     };
-    // Without the thread, as at a container's limit of processes, the message is written here.
+    // If the writer thread could not start, as at a container's process limit, this thread writes the message, provided
+    // that standard error has room.
     if let Err(TrySendError::Disconnected(write)) = writer.try_send(Box::new(write))
         && stderr_has_room()
     {
@@ -144,7 +145,8 @@ fn stderr_has_room() -> bool {
     poll(&mut room, PollTimeout::ZERO) == Ok(1)
 }
 
-/// Waits until the messages are written, but only for a moment: the reader may be blocked.
+/// Waits until the queued messages are written. The wait ends after `FLUSH_TIMEOUT`, because the process that reads
+/// standard error may be blocked.
 pub(crate) fn flush() {
     let (done, written) = sync_channel(1);
     let marker = move || {

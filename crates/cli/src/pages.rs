@@ -65,7 +65,7 @@ fn render(command: Command, sections: Sections, to: &mut Vec<u8>) -> io::Result<
     rest.to_writer(to)
 }
 
-/// Prints a text as it is.
+/// Writes `bytes` to standard output unchanged, and returns the exit status.
 pub(crate) fn put(bytes: &[u8]) -> u8 {
     let mut to = io::stdout();
     match to.write_all(bytes).and_then(|()| to.flush()) {

@@ -7,14 +7,14 @@ use futures::future::try_join_all;
 use quorumlock::{Client, ConfigError, LockState, Status};
 use tokio::time::timeout;
 
-/// The most permits of one semaphore, as in the library.
+/// The maximum number of permits of one semaphore, which equals the library's limit.
 const MAX_PERMITS: u16 = 1_000;
 
-/// Every `status` of a free lock searches for permits, so the search must end soon on a server with
-/// millions of other keys.
+/// The time limit for listing a semaphore's permits. Every `status` of a free lock runs this search, which could
+/// otherwise take long on a server with millions of other keys.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where the search fails, as without the permission for `SCAN`, this many permits are read by name.
+/// If the search fails, for example without the permission for `SCAN`, this many permits are read by name instead.
 const GUESSED_PERMITS: u16 = 32;
 
 /// The status of the permits with these numbers.
@@ -43,13 +43,13 @@ pub(crate) async fn find_held(client: &Client, name: &[u8]) -> Vec<Status> {
         _ => (0..GUESSED_PERMITS).collect(),
     };
     numbers.sort_unstable();
-    // The only error is a name too long to have permits.
+    // `read` fails only if the name is too long for a permit's suffix, and such a name has no permits.
     let mut permits = read(client, name, numbers).await.unwrap_or_default();
     permits.retain(|permit| permit.state.is_held() || permit.state == LockState::Unknown);
     permits
 }
 
-/// The state that stands for the whole semaphore: held if any permit is, and free only if all are.
+/// Summarises the permits as one state: held if any permit is held, and free only if all are free.
 pub(crate) fn summary(permits: &[Status]) -> LockState {
     let states = || permits.iter().map(|permit| &permit.state);
     let held = states().find(|state| state.is_held());

@@ -1,4 +1,4 @@
-//! `run`: a command under a lock.
+//! `run`: runs a command while holding a lock.
 //!
 //! ```text
 //!   plan (settings fit, nothing sent) ─► wait ──► child ─► supervise ─► end: release | leave
@@ -46,7 +46,7 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
         let signals = Signals::waiting()?;
         Ok::<_, Failure>(under_lock(&plan, signals, out).await)
     })?;
-    // The remaining tasks only write labels, so they are not awaited.
+    // The remaining tasks only write the lock's label, so the command does not wait for them.
     runtime.shutdown_background();
     Ok(end.unwrap_or_else(|interrupt| {
         // Dropping the last handle to the client blocks until its releases have been sent.
@@ -127,7 +127,7 @@ async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u
 
 async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
     let JobError::Acquire(error) = error else {
-        // The nodes could not tell whether the tick is due, so the command has not run.
+        // The job's last run could not be determined, or the lock was lost first. The child was not started.
         out.report("unavailable", explained(error, &plan.client).await);
         return exit::UNAVAILABLE;
     };

@@ -63,14 +63,16 @@ pub(crate) fn find(
     Ok(Loaded { config, file })
 }
 
-/// The values of all `--node` flags as one list.
+/// Joins the values of all `--node` flags into one comma-separated list.
 ///
-/// In a list, an empty value would pass for a trailing comma, and one without a scheme for a part of
-/// the value before it. Either would silently change the set of nodes.
+/// Empty values and values without a scheme are rejected. In the joined list, an empty value would look like a trailing
+/// comma, and a value without a scheme would look like part of the preceding URL. Either would silently change the set
+/// of nodes.
 fn join(values: &[String]) -> Result<String, Failure> {
     let mut list = String::new();
     for (index, value) in values.iter().enumerate() {
-        // Further hosts of a PostgreSQL URL may have flags of their own, before the database is named.
+        // A PostgreSQL URL can list several hosts. Until its path or query begins, a value without a scheme is accepted
+        // as one more host.
         let hosts = list
             .split_once("://")
             .filter(|it| it.0.starts_with("postgres"));
@@ -116,7 +118,7 @@ fn file(common: &Common) -> Option<PathBuf> {
         .or_else(|| places().into_iter().find(there))
 }
 
-/// Where a file is looked for if none was named.
+/// The paths that are searched, in order, if no configuration file was named.
 fn places() -> Vec<PathBuf> {
     let mut places = vec![PathBuf::from("quorumlock.toml")];
     let absolute = |name| {
@@ -131,7 +133,7 @@ fn places() -> Vec<PathBuf> {
     places
 }
 
-/// Whether a list of connection strings has a password, in any of the syntaxes that nodes take.
+/// Whether a list of connection strings contains a password, in any supported syntax.
 fn has_password(text: &str) -> bool {
     let in_user_info = text.split("://").skip(1).any(|rest| {
         let authority = rest.split('/').next().unwrap_or(rest);
@@ -143,8 +145,8 @@ fn has_password(text: &str) -> bool {
     in_user_info || keys.contains("pass=") || keys.contains("password=")
 }
 
-/// The message of a usage error without the arguments that may have a password, or `None` if it
-/// repeats none of them.
+/// Hides every argument that may contain a password in the usage error `message`. Returns `None` if the message quotes
+/// no such argument.
 pub(crate) fn redact(message: &str, arguments: impl Iterator<Item = OsString>) -> Option<String> {
     let mut redacted = message.to_owned();
     for argument in arguments {

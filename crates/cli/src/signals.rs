@@ -12,10 +12,10 @@ use super::exit;
 /// Whether the handlers of [`exit_on_signals_as_init`] end the process.
 static EXITS: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
-/// Makes TERM, INT, HUP and QUIT end the process if it is PID 1, as in a container. The kernel drops
-/// those signals for PID 1 unless it has a handler.
+/// Makes TERM, INT, HUP and QUIT end the process if it is PID 1, as in a container. The kernel drops these signals for
+/// PID 1 unless a handler is installed.
 ///
-/// The handler itself exits, so it also works while the main thread is blocked on a full pipe.
+/// The process exits inside the signal handler, so this also works while the main thread is blocked on a full pipe.
 ///
 /// # Errors
 /// A handler cannot be installed.
@@ -44,7 +44,7 @@ pub(crate) fn take_over() {
 pub(crate) struct Ignored(u64);
 
 impl Ignored {
-    /// Reads them from `/proc`. Without it the set is empty.
+    /// Reads the ignored signals from `/proc`. Without `/proc`, the set is empty.
     pub(crate) fn read() -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

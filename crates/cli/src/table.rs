@@ -41,7 +41,8 @@ pub(crate) fn status(status: &Status) -> String {
     text + "\n\n" + &columns([head].into_iter().chain(rows))
 }
 
-/// `lock` is the status of the semaphore's own name, and `limit` its number of permits if that is known.
+/// Formats the status of a semaphore. `lock` is the status of the lock with the semaphore's bare name, and `limit` is
+/// the number of permits, if known.
 pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -> String {
     let held = permits.iter().filter(|it| it.state.is_held()).count();
     let unknown = permits
@@ -57,7 +58,7 @@ pub(crate) fn semaphore(lock: &Status, permits: &[Status], limit: Option<u16>) -
     let rows = permits.iter().map(|it| [name(&it.resource), state(it)]);
     let rows = columns([head].into_iter().chain(rows));
     let (name, quorum) = (name(&lock.resource), quorum(lock));
-    // "0 held" would claim more than is known.
+    // If no permit is known to be held and some could not be read, omit "0 held": the unread permits may be held.
     let summary = match (held, unknown) {
         (_, 0) => format!("{count} held"),
         (0, _) => format!("{unknown} permits unknown"),
@@ -152,7 +153,7 @@ fn time_left(left: Option<Duration>) -> String {
     })
 }
 
-/// Columns as wide as their widest cell.
+/// Formats rows as a table in which each column is as wide as its widest cell.
 pub(crate) fn columns<const N: usize>(rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: Vec<_> = rows.collect();
     let width = |column: &usize| rows.iter().map(|row| row[*column].chars().count()).max();

@@ -14,7 +14,7 @@ use super::exit::{self, Failure};
 use super::holder::Holder;
 use super::out::Out;
 
-/// Runs until a signal ends the process, or the reader of its output has gone.
+/// Prints leader changes until a signal ends the process or standard output is closed.
 pub(crate) async fn watch(client: &Client, resource: &OsStr, out: Out) -> Result<u8, Failure> {
     let mut watcher = client
         .watch(resource.as_bytes())
@@ -25,7 +25,7 @@ pub(crate) async fn watch(client: &Client, resource: &OsStr, out: Out) -> Result
     let mut change = watcher.next().await;
     while let Some(leadership) = change {
         let time = SystemTime::now();
-        // Finding the cause may take a node timeout, and must not delay the next change.
+        // Finding out why the leader is unknown may take a node timeout, so the next change cancels that lookup.
         let (cause, next) = tokio::select! {
             biased;
             cause = cause(&leadership, client, resource) => (cause, None),
@@ -43,7 +43,8 @@ pub(crate) async fn watch(client: &Client, resource: &OsStr, out: Out) -> Result
     Ok(exit::OK)
 }
 
-/// Why the leader is unknown, if it is and a second read still shows the reason.
+/// If the leader is unknown, reads the lock's status to find out why. Returns `None` if the leader is known, or if the
+/// status shows no reason.
 async fn cause(leadership: &Leadership, client: &Client, resource: &OsStr) -> Option<String> {
     if *leadership != Leadership::Unknown {
         return None;

@@ -13,16 +13,16 @@ use super::finish::waive_minimum;
 use super::plan::Plan;
 use super::signals::Signals;
 
-/// A longer wait is reported on standard error.
+/// A wait that lasts longer than this is reported on standard error.
 const REPORT_WAIT_AFTER: Duration = Duration::from_secs(2);
 
 /// The result of waiting for the lock.
 pub(super) enum Outcome {
-    /// A scheduled job also has a run to record.
+    /// The lock is held. For a scheduled job, the second field is the run to record after a success.
     Held(Guard, Option<Box<JobRun>>),
-    /// The tick of a scheduled job is already done.
+    /// The scheduled job is skipped, for example because it has already run for this scheduled time.
     Skipped(Skip),
-    /// This signal came first. The lock is not held.
+    /// This signal arrived before the child could start. A lock that was just granted is not kept.
     Signal(i32),
     Failed(JobError),
 }
@@ -34,8 +34,8 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
         outcome = acquire_and_keep(plan, out) => outcome,
         never = explain(plan, out) => match never {},
     };
-    // Yield once, so that the runtime delivers a signal that arrived together with the grant. No child may start after
-    // such a signal.
+    // Yield once, so that the runtime delivers a signal that arrived together with the grant. The child must not start
+    // once a signal has arrived.
     tokio::task::yield_now().await;
     match (signals.pending(), outcome) {
         (Some(signal), outcome) => {
@@ -49,7 +49,7 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
     }
 }
 
-/// Reports once who holds the lock, and how long the wait may last.
+/// After `REPORT_WAIT_AFTER`, reports who holds the lock and how much longer the command will wait. Never returns.
 async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
     tokio::time::sleep(REPORT_WAIT_AFTER).await;
     if !plan.args.quiet && !plan.once && !plan.args.skips_if_held() {
@@ -79,7 +79,8 @@ async fn blocking_lock(plan: &Plan<'_>) -> Option<Status> {
     last
 }
 
-/// Prints a message that names the holder, or else the nodes that keep the lock from being granted.
+/// Prints a message that names the lock's holder. If the lock is not held and too many nodes have failed, the message
+/// names the failed nodes instead.
 pub(super) async fn report_holder(
     plan: &Plan<'_>,
     out: Out,
@@ -98,7 +99,8 @@ pub(super) async fn report_holder(
     out.report_with(kind, text(&obstacle), more);
 }
 
-/// Secures `--at-least` before the command starts, so that it does not depend on a write at the end.
+/// Acquires the lock, and extends it to the `--at-least` duration before the child starts. The minimum then holds even
+/// if the nodes refuse writes when the child exits.
 async fn acquire_and_keep(plan: &Plan<'_>, out: Out) -> Result<Outcome, JobError> {
     let outcome = acquire_if_due(plan).await?;
     if let (Outcome::Held(guard, _), Some(minimum)) = (&outcome, plan.args.at_least) {

@@ -19,7 +19,7 @@ use super::plan::Plan;
 use super::token;
 use super::watchdog::Watchdog;
 
-/// The variables that the child gets.
+/// The environment variables that are set for the child.
 const RESOURCE: &str = "QUORUMLOCK_RESOURCE";
 const TOKEN: &str = "QUORUMLOCK_FENCING_TOKEN";
 
@@ -30,11 +30,11 @@ pub(super) struct Child {
     code: Option<u8>,
     /// Whether SIGINT killed the child.
     pub(super) interrupted: bool,
-    /// Its process group is empty, so the id may be reused and must not be signalled.
+    /// Whether the child's process group is empty. The kernel may then reuse its id, so the id must not be signalled.
     gone: bool,
-    /// The stopped orphans, each with the signal that stopped it and its process group.
+    /// The adopted orphans that are stopped, each with the signal that stopped it and its process group.
     stopped: BTreeMap<Pid, (Signal, Pid)>,
-    /// The process groups that are not the child's.
+    /// The process groups that do not belong to the job, and are never signalled.
     foreign_groups: BTreeSet<Pid>,
     pub(super) watchdog: Watchdog,
 }
@@ -84,20 +84,21 @@ impl Child {
         self.leader
     }
 
-    /// The exit status of the leader, if it has ended.
+    /// The child's exit status, if the child itself has exited. Its descendants may still be running.
     pub(super) fn code(&self) -> Option<u8> {
         self.code
     }
 
-    /// Signals the whole job. An empty group is not an error; a member that belongs to another user is
-    /// left out by the kernel.
+    /// Sends `signal` to the job's process groups. Errors are ignored: a group may be empty, and the kernel skips
+    /// processes that belong to another user.
     pub(super) fn signal(&mut self, signal: Signal) {
         if signal == Signal::SIGCONT {
-            // A process that stops again is reported again.
+            // SIGCONT resumes all stopped orphans. If an orphan stops again, `wait` reports the new stop.
             self.stopped.clear();
         }
         let mut groups = match signal {
-            // These have a meaning only for the child, and would kill other programs.
+            // These signals go to the child's group only. They are meant for the child, and SIGUSR1 and SIGUSR2 would
+            // kill programs that do not handle them.
             Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => BTreeSet::new(),
             _ => self.others(),
         };
@@ -107,7 +108,8 @@ impl Child {
         }
     }
 
-    /// The other process groups of the child's descendants. Orphans are our children.
+    /// The job's process groups, except the child's own. The search starts at this process's children, which include
+    /// the orphans that it has adopted as a subreaper.
     fn others(&self) -> BTreeSet<Pid> {
         let members = descendants::members(descendants::children(getpid()), &self.foreign_groups);
         let groups = members.into_values();
@@ -121,8 +123,8 @@ impl Child {
         members.into_keys().map(describe).collect()
     }
 
-    /// Reaps children. Returns the signal that stopped the leader, with its group, or after the
-    /// leader's exit the same for a stopped orphan.
+    /// Reaps exited children, and returns the signal and the process group of a stop that needs handling. While the
+    /// child lives, only its own stops are returned. After it has exited, the stops of adopted orphans are returned.
     pub(super) fn stopped(&mut self) -> Option<(Signal, Pid)> {
         loop {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED) {
@@ -137,7 +139,8 @@ impl Child {
                     let signal = || status.terminating_signal().map(exit::by_signal);
                     self.code = own.or_else(signal).or(self.code);
                 }
-                // An adopted orphan changed state. It stops when it needs the terminal, or on Ctrl-Z.
+                // An adopted orphan changed state. Record only job-control stops: Ctrl-Z, and terminal access from the
+                // background.
                 Ok(Some((pid, status))) => {
                     use Signal::{SIGTSTP, SIGTTIN, SIGTTOU};
                     let signal = status.stopping_signal();
@@ -151,7 +154,7 @@ impl Child {
                     }
                 }
                 Err(rustix::io::Errno::INTR) => {}
-                // No child has changed state, or none is left.
+                // No more state changes are pending. A stopped orphan is returned only after the child has exited.
                 Ok(None) | Err(_) => {
                     self.code?;
                     return self.stopped.pop_first().map(|(_, stop)| stop);

@@ -9,17 +9,17 @@ use std::fs;
 
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 
-/// Returns the process groups that do not belong to the job: our own, and those of the descendants that this process
-/// has before it starts the child. It inherits such children from a shell that runs it with `exec`. Their process ids
-/// are included too, because each may later create a group with that id.
+/// Returns the process groups that do not belong to the job: this process's own group, and the groups of the
+/// descendants that exist before the child starts. This process inherits such descendants from a shell that runs it
+/// with `exec`. Their process ids are included too, because each descendant may later create a group with its id.
 pub(super) fn foreign_groups() -> BTreeSet<Pid> {
     let before = members(children(getpid()), &BTreeSet::new());
     let both = before.into_iter().flat_map(|(pid, group)| [pid, group]);
     both.chain([getpgrp()]).collect()
 }
 
-/// The processes in `open` and their descendants that are in our session, each with its group.
-/// Members of `foreign_groups` and their descendants are left out. Needs `/proc`.
+/// Returns the processes in `open` and all their descendants, each with its process group. A process in another session
+/// or in one of `foreign_groups` is left out, together with its descendants. Needs `/proc`.
 pub(super) fn members(mut open: Vec<Pid>, foreign_groups: &BTreeSet<Pid>) -> BTreeMap<Pid, Pid> {
     let mut members = BTreeMap::new();
     while let Some(pid) = open.pop() {

@@ -11,13 +11,14 @@ use super::super::holder::Holder;
 use super::super::out::Out;
 use super::plan::Plan;
 
-/// How long the command waits for slow nodes after the job has finished. Keys left on them expire with their TTL.
+/// How long the command waits for slow nodes after the job has finished. A key that stays on a slow node expires with
+/// its TTL.
 const CLEANUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The cleanup timeout after a signal, when the user expects a quick exit.
 const SIGNAL_CLEANUP_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// The label is written only after this delay, so that a short run does not have to wait for its deletion.
+/// The label is written only after this delay. A shorter run writes no label, and so need not wait to delete it.
 const LABEL_DELAY: Duration = Duration::from_millis(100);
 
 /// The label of this run. The library refreshes it while the lock is held.
@@ -29,7 +30,7 @@ pub(super) struct RunLabel {
 }
 
 impl RunLabel {
-    /// The label is written in the background, so that the child does not wait for the nodes.
+    /// Starts a background task that writes the label, so that supervision of the child does not wait for the write.
     pub(super) async fn start(plan: &Plan<'_>, guard: &Guard) -> Self {
         let holder = Holder::here(plan.args.label.as_deref());
         let label = Arc::new(OnceLock::new());
@@ -61,12 +62,12 @@ impl RunLabel {
     }
 }
 
-/// Records a successful run of a scheduled job. Returns the cause if the lock was lost before that.
+/// Records a successful run of a scheduled job. Returns the loss if the lock was lost before the run was recorded.
 pub(super) async fn record(run: JobRun, guard: &Guard, out: Out) -> Option<Loss> {
     match run.finish(guard).await {
         Ok(()) => None,
         Err(JobError::Lost(loss)) => Some(loss),
-        // The command has succeeded, so its status stands.
+        // The child has succeeded, so a failure to record the run is only reported, and the exit status stays 0.
         Err(error) => {
             out.report("unconfirmed", error);
             None
@@ -88,7 +89,7 @@ pub(super) async fn release_or_leave(
             .holder
             .clone()
             .done_until(SystemTime::now() + left);
-        // `leave` gets a zero duration, because the guard's minimum already determines the expiry.
+        // `leave` gets a zero duration, because the minimum hold time from `--at-least` already determines the expiry.
         let label = holder.to_label();
         return match plan.client.leave(guard, Duration::ZERO, &label).await {
             Ok(_) => None,
@@ -105,15 +106,15 @@ pub(super) async fn release_or_leave(
     loss
 }
 
-/// Ends `--at-least` for a lock under which nothing ran, so that another host can do the work.
+/// Cancels the minimum hold time of `--at-least` when the child never started, so that another host can do the work.
 pub(super) async fn waive_minimum(guard: &Guard) {
     if !guard.minimum_left().is_zero() {
-        // This sends nothing, and fails only for a lock that is lost.
+        // Lowering the minimum sends no request, and fails only if the lock is already lost.
         let _ = guard.keep_at_least(Duration::ZERO).await;
     }
 }
 
-/// Releases a lock under which nothing ran.
+/// Releases the lock and closes the client when the child never started.
 pub(super) async fn release(client: &Client, guard: Guard, out: Out) {
     waive_minimum(&guard).await;
     released(guard, out).await;

@@ -1,4 +1,5 @@
-//! `--once-per`, `--once-for` and `--schedule`: the tick that a run stands for, and the report of a skip.
+//! `--once-per`, `--once-for` and `--schedule`: determines the tick (scheduled time) that a run belongs to, and reports
+//! skipped runs.
 
 use std::time::SystemTime;
 
@@ -13,16 +14,16 @@ use super::acquire::report_holder;
 use super::plan::Plan;
 use super::schedule::{DEFAULT_EARLY, Schedule};
 
-/// The tick that this invocation stands for.
+/// One invocation of a scheduled job.
 pub(super) struct Call {
     pub(super) job: Job,
     schedule: Option<Schedule>,
-    /// Whether the call is too long after its scheduled time to come from a punctual timer.
+    /// Whether the command started so long after its scheduled time that a punctual timer cannot have started it.
     is_late: bool,
 }
 
 impl Call {
-    /// Returns `None` for a run that is no scheduled job.
+    /// Returns `None` if the arguments do not describe a scheduled job.
     ///
     /// # Errors
     /// An argument cannot be used.
@@ -68,7 +69,8 @@ fn parse_time(text: &str) -> Result<SystemTime, String> {
     })
 }
 
-/// Explains a skip. Without `--verbose` it does so only if punctual timers would not have caused it.
+/// Reports why a scheduled job was skipped. A routine skip, where hosts start on time and another host has already run
+/// the job, is reported only with `--verbose`.
 pub(super) fn report_skip(plan: &Plan<'_>, mut skip: Skip, out: Out) {
     let call = plan.call.as_ref();
     let is_expected = skip.is_expected() && !call.is_some_and(|it| it.is_late);
@@ -101,8 +103,9 @@ pub(super) fn report_skip(plan: &Plan<'_>, mut skip: Skip, out: Out) {
     out.report_with("skipped", text, fields);
 }
 
-/// Explains a skip at the end of the wait for the lock. Without `--verbose` it does so only if the holder is
-/// not running this tick, which may then be missed.
+/// Reports that a scheduled job was skipped because the lock stayed held for the whole wait. If another host has
+/// started the run for the same scheduled time, the skip is routine and is reported only with `--verbose`. Otherwise
+/// that run may be missed altogether.
 pub(super) async fn report_held(plan: &Plan<'_>, out: Out) {
     let Some(call) = plan.call.as_ref().filter(|_| !plan.args.quiet) else {
         return;

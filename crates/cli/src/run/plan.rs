@@ -12,7 +12,7 @@ use super::super::out::Out;
 use super::super::settings::{effective, find, with_plain_keys};
 use super::job::Call;
 
-/// The longest wait for restarted nodes. By default they have their votes again after 62 s.
+/// The longest wait for restarted nodes to count towards a quorum again. By default that takes 62 s.
 const MAX_VOTE_WAIT: Duration = Duration::from_secs(600);
 
 /// The validated inputs of a run.
@@ -21,7 +21,7 @@ pub(super) struct Plan<'a> {
     pub(super) client: Client,
     /// The lock, set of locks or semaphore to acquire.
     pub(super) lock: Lock,
-    /// For a scheduled job, the tick that this invocation stands for.
+    /// Set if the command is a scheduled job.
     pub(super) call: Option<Call>,
     /// Whether to try only once instead of waiting.
     pub(super) once: bool,
@@ -31,13 +31,13 @@ pub(super) struct Plan<'a> {
     pub(super) max_hold: Option<Duration>,
     /// The time from SIGTERM to SIGKILL.
     pub(super) grace: Duration,
-    /// How long before the end of validity SIGKILL is sent.
+    /// SIGKILL is sent this long before the lock's validity ends.
     pub(super) kill_margin: Duration,
 }
 
 impl<'a> Plan<'a> {
     /// # Errors
-    /// A setting or an argument that cannot be used.
+    /// A setting or an argument is invalid.
     pub(super) fn of(common: &Common, args: &'a Run, out: Out) -> Result<Self, Failure> {
         let wait_flag = args.wait();
         let flags = [("ttl", args.ttl.as_deref()), ("wait", wait_flag.as_deref())];
@@ -81,14 +81,16 @@ impl<'a> Plan<'a> {
             return Err(Failure::new(exit::USAGE, text));
         }
         let patient = args.if_held != Some(IfHeld::Skip) && args.at_least.is_none();
-        // "forever" is not a duration.
+        // `wait = "forever"` does not parse as a duration, and so becomes `None`.
         let wait = effective(&config, "wait").ok();
         let at_once = wait.is_some_and(|wait| wait.is_zero());
         let once = at_once || (wait_flag.is_none() && !patient);
         if once {
             lock = lock.wait(Duration::ZERO);
         }
-        // An explicit wait is a limit. Only a scheduled job exceeds it, since its tick would be lost.
+        // Restarted nodes do not count towards a quorum for a while, and the run may wait for them beyond `wait`. A
+        // wait that is given as a flag is a hard limit, except that a scheduled job exceeds a non-zero wait, because
+        // the run for its scheduled time would otherwise be missed.
         if wait_flag.is_none() || args.is_scheduled() && !at_once {
             lock = lock.wait_for_votes(MAX_VOTE_WAIT);
         }
@@ -123,7 +125,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The resource, and those of `--also`.
+/// The names of the locks to acquire: the resource, followed by each `--also`.
 fn names(args: &Run) -> impl Iterator<Item = &[u8]> {
     let also = args.also.iter().map(|name| name.as_bytes());
     std::iter::once(args.resource.as_bytes()).chain(also)

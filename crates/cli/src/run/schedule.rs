@@ -1,4 +1,4 @@
-//! `--schedule`: the tick of a crontab expression that a call belongs to.
+//! `--schedule`: maps an invocation to a tick, which is one scheduled time of a crontab expression.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,7 +7,7 @@ use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
-/// How early a host may be by default.
+/// The default of `--early`: how long before a scheduled time an invocation already counts for that time.
 pub(super) const DEFAULT_EARLY: Duration = Duration::from_secs(60);
 
 /// A crontab expression in a time zone.
@@ -17,11 +17,12 @@ pub(super) struct Schedule {
     zone: TimeZone,
 }
 
-/// The scheduled time that a call belongs to.
+/// The scheduled time that an invocation belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tick {
     pub(super) time: SystemTime,
-    /// Whether the call is more than a quarter of the way to the next tick. A punctual timer is never that late.
+    /// Whether the invocation comes after more than a quarter of the interval to the next tick. A punctual timer is
+    /// never that late.
     pub(super) is_late: bool,
 }
 
@@ -29,7 +30,7 @@ impl Schedule {
     /// Without `zone` the times are local, as they are for cron.
     ///
     /// # Errors
-    /// A message that names the option.
+    /// The expression or the zone is invalid. The message names the option.
     pub(super) fn new(expression: &str, zone: Option<&str>) -> Result<Self, String> {
         let zone = match zone {
             Some(name) => TimeZone::get(name).map_err(|_| {
@@ -43,12 +44,14 @@ impl Schedule {
         let fields: Vec<_> = expression.split_whitespace().collect();
         let starts_with_star =
             |field: usize| fields.get(field).is_some_and(|it| it.starts_with('*'));
-        // cron(8) moves a job across a change of summer time unless its minute or hour starts with `*`.
+        // When summer time starts or ends, cron(8) still runs a job with a fixed time exactly once. A job has a fixed
+        // time unless its minute or hour field starts with `*`.
         let has_fixed_times = fields.len() == 5 && !starts_with_star(0) && !starts_with_star(1);
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)
-            // In crontab(5) one day field is enough only if neither starts with `*`, which includes `*/2`.
+            // In crontab(5), a day must match both the day of the month and the day of the week if either field starts
+            // with `*`, as `*/2` does. Otherwise one match is enough.
             .dom_and_dow(starts_with_star(2) || starts_with_star(4))
             .fixed_time_rule(match has_fixed_times {
                 true => FixedTimeRule::All,
@@ -64,8 +67,9 @@ impl Schedule {
         Ok(Schedule { cron, zone })
     }
 
-    /// The latest scheduled time up to `now`, or the next one if that is at most `early` away. `early` is
-    /// limited to a quarter of the time between the two, so that a late call keeps its own tick.
+    /// Returns the latest scheduled time up to `now`, or the next scheduled time if it is at most `early` away. `early`
+    /// is capped at a quarter of the interval between these two times, so that a late invocation is not counted for the
+    /// next tick.
     ///
     /// Returns `None` for an expression that never matches.
     pub(super) fn tick(&self, now: SystemTime, early: Duration) -> Option<Tick> {
@@ -87,7 +91,7 @@ impl Schedule {
         next.ok()?.timestamp().try_into().ok()
     }
 
-    /// `time` in the schedule's zone, down to a whole second.
+    /// Converts `time` to the schedule's zone, rounded down to a whole second.
     fn zoned(&self, time: SystemTime) -> Option<ZonedDateTime> {
         let second = Timestamp::try_from(time).ok()?.as_second();
         Some(

@@ -1,7 +1,7 @@
 //! The signal handlers of `run`.
 //!
-//! A signal that is ignored at startup (under `nohup`, or in a script's background job) gets no handler. `exec` resets
-//! handlers to the default action, so the child would no longer ignore the signal.
+//! A signal that is ignored at startup (under `nohup`, or in a script's background job) gets no handler, so that the
+//! child inherits it as ignored. `exec` would reset a handled signal to its default action.
 
 use std::io;
 use std::task::{Context, Poll};

@@ -23,17 +23,17 @@ use super::signals::Signals;
 use super::terminal::{Interrupt, Stop, Terminal};
 use super::watchdog;
 
-/// How often the group is polled after its leader has exited, since the exit of a member that is not
-/// our child raises no SIGCHLD.
+/// How often the job's process group is polled after the child has exited. Polling is needed because SIGCHLD reports
+/// only the exits of this process's own children.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for killed processes to exit. A process that hangs in the kernel may never exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Processes that outlive the child by this long are reported. Shorter stragglers are common in pipelines.
+/// Descendants that outlive the child by this long are reported. In pipelines, processes often outlive it briefly.
 const REPORT_LEFTOVERS_AFTER: Duration = Duration::from_secs(2);
 
-/// How many of them the report names.
+/// The maximum number of leftover processes that the report names.
 const NAMED_LEFTOVERS: usize = 5;
 
 /// The outcome of the job.
@@ -56,10 +56,10 @@ struct Supervisor<'a> {
     child: Child,
     terminal: Terminal,
     phase: Phase,
-    /// How often the child has stopped for a terminal that it can never get.
+    /// How often the child has stopped because it needs a terminal that it can never get.
     refused: usize,
     begun: Instant,
-    /// When the child itself was seen to have exited.
+    /// When the child's own exit was first noticed. Its descendants may still be running.
     exited: Option<Instant>,
     leftovers_reported: bool,
     out: Out,
@@ -125,17 +125,19 @@ pub(super) async fn supervise(
 impl Supervisor<'_> {
     fn over(&mut self) -> bool {
         let stuck = match self.phase {
-            // Keep waiting while the lock is still held, so that it excludes others from the surviving processes.
+            // Killed processes may survive. Supervision goes on for as long as the lock is held, so that no other
+            // client runs alongside them.
             Phase::Killed { since } => since.elapsed() >= KILL_TIMEOUT && !self.guard.is_held(),
             _ => false,
         };
         self.child.is_gone() || stuck
     }
 
-    /// The time until the next call of `check` is due.
+    /// How long the main loop may sleep before it must call `check` again.
     fn pause(&self) -> Duration {
         let (left, plan) = (self.guard.remaining(), self.plan);
-        // Update the watchdog's deadline often, because after a system suspend it acts on the last one it received.
+        // Wake up often enough to keep the watchdog's deadline current. After a system suspend, the watchdog acts on
+        // the last deadline that it received.
         let tell = watchdog::TICK.min(left / 8);
         let due = match self.phase {
             Phase::Running => left.saturating_sub(plan.grace + plan.kill_margin).min(tell),
@@ -151,7 +153,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Updates the watchdog's deadline, and sends SIGTERM or SIGKILL if either is due.
+    /// Updates the watchdog's deadline, and sends SIGTERM or SIGKILL if the remaining validity or grace period requires
+    /// it.
     fn check(&mut self) {
         let (left, plan) = (self.guard.remaining(), self.plan);
         self.child
@@ -165,14 +168,14 @@ impl Supervisor<'_> {
             {
                 self.kill();
             }
-            // A process may have been forked since the last KILL.
+            // Repeat SIGKILL, because a process may have forked since the last signal.
             Phase::Killed { .. } => self.child.signal(Signal::SIGKILL),
             _ => {}
         }
     }
 
-    /// Says once which processes keep the lock after the child has exited. Otherwise later runs of a cron
-    /// job would be skipped without any explanation.
+    /// Reports, once, which descendants keep the lock held after the child has exited. Without this report, later runs
+    /// of a cron job would be skipped with no explanation.
     fn report_leftovers(&mut self) {
         if self.leftovers_reported || self.child.code().is_none() {
             return;
@@ -251,8 +254,8 @@ impl Supervisor<'_> {
             match self.terminal.stopped(signal, group) {
                 Stop::Resume => self.child.signal(Signal::SIGCONT),
                 Stop::Never => {
-                    // Send SIGHUP and SIGCONT, as the kernel does to a stopped orphaned group, and escalate on each
-                    // repeat.
+                    // Send SIGHUP and SIGCONT, as the kernel does to a stopped orphaned group. If the child stops
+                    // again, escalate to SIGTERM and then SIGKILL.
                     let end = [Signal::SIGHUP, Signal::SIGTERM, Signal::SIGKILL];
                     self.child.signal(end[self.refused.min(2)]);
                     self.child.signal(Signal::SIGCONT);
@@ -266,7 +269,8 @@ impl Supervisor<'_> {
                 }
                 Stop::Child => {}
                 Stop::Job => {
-                    // Members that ignore Ctrl-Z must not keep running while the lock is not extended.
+                    // This process is about to stop, and will not extend the lock meanwhile. SIGSTOP also stops the
+                    // job's processes that ignore Ctrl-Z.
                     self.child.signal(Signal::SIGSTOP);
                     self.terminal.stop_job(signal);
                     self.resume();

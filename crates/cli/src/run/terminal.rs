@@ -1,9 +1,9 @@
 //! Job control: which process group is in the foreground of the controlling terminal.
 //!
 //! The child has its own process group, and only the foreground group may read the terminal and receives Ctrl-C. So if
-//! our group is in the foreground, it hands the terminal to the child's group, as a shell does. That happens at once if
-//! both standard input and output are terminals. Otherwise it happens only when the child reads the terminal or changes
-//! its modes (SIGTTIN, SIGTTOU), because in `run … | less` the pager needs it.
+//! our group is in the foreground, this process hands the terminal to the child's group, as a shell does. The handover
+//! happens at once if both standard input and output are terminals. Otherwise it happens only when the child reads the
+//! terminal or changes its modes (SIGTTIN, SIGTTOU), because in `run … | less` the pager needs the terminal.
 //!
 //! When the child stops, this process stops too, so that the calling shell sees a stopped job. After `fg` the child
 //! gets the terminal back.
@@ -17,18 +17,19 @@ use nix::unistd::{Pid, getpgid, getpgrp, getpid, getppid, getsid, tcgetpgrp, tcs
 
 use super::descendants;
 
-/// Our own process group, for `kill`. Its real id may be 1 in a container, and `killpg(1, …)` signals every process.
+/// The id by which `kill` addresses our own process group. The group's real id is not used, because it may be 1 in a
+/// container, and `killpg(1, …)` signals every process.
 const OUR_GROUP: Pid = Pid::from_raw(0);
 
-/// The first process of a container.
+/// PID 1, the init process of the system or container.
 const FIRST: Pid = Pid::from_raw(1);
 
 pub(super) struct Terminal {
     child: Pid,
 }
 
-/// Opens the controlling terminal, if there is one. Callers close it at once, because `ssh` waits at logout until no
-/// process has it open.
+/// Opens the controlling terminal, if there is one. Callers close the file at once, because `ssh` waits at logout until
+/// no process has the terminal open.
 fn device() -> Option<File> {
     let device = OpenOptions::new().read(true).write(true).open("/dev/tty");
     device.ok()
@@ -40,11 +41,12 @@ pub(super) enum Stop {
     Resume,
     /// The child needs the terminal, and can never get it.
     Never,
-    /// The child needs the terminal, which another command of our process group has for now.
+    /// The child needs the terminal, but another command that our process group started is in the foreground. Try again
+    /// later.
     Later,
     /// Stop the whole job, including this process.
     Job,
-    /// Only the child has stopped.
+    /// Leave the child stopped, and keep this process running.
     Child,
 }
 
@@ -71,10 +73,11 @@ impl Terminal {
         }
     }
 
-    /// Takes the terminal back from the child; says whether the child had it.
+    /// Takes the terminal back from the child. Returns whether the child's group was in the foreground.
     pub(super) fn take_back(&self) -> bool {
         let holder = self.holder();
-        // The foreground group is empty if it was a job of an inner shell and was killed with that shell.
+        // Also reclaim the terminal from an empty foreground group. A job of an interactive shell inside the child
+        // leaves such a group behind when it is killed together with that shell.
         if holder.is_some_and(|group| killpg(group, None) == Err(Errno::ESRCH)) {
             self.set(getpgrp());
         }
@@ -95,7 +98,7 @@ impl Terminal {
             return Stop::Resume;
         }
         if !can_stop() && (wants || signal == Signal::SIGTSTP) {
-            // No shell could resume the job after Ctrl-Z, or give it the terminal.
+            // Our group is orphaned, so no shell could resume the job after Ctrl-Z or move it to the foreground.
             let beside = || match descendants::parent(holder) {
                 // The foreground process has just exited, so the terminal will be handed back soon.
                 None => cfg!(target_os = "linux"),
@@ -126,7 +129,7 @@ impl Terminal {
             return;
         }
         // Pass Ctrl-Z on as SIGTSTP. An enclosing `sudo` or `quorumlock run` would react to SIGTTIN by handing over the
-        // terminal instead of stopping.
+        // terminal instead of stopping. Our SIGTSTP handler is removed meanwhile, so that this process stops too.
         let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
         // SAFETY: the default action runs none of our code, and the previous handler is restored afterwards.
         #[allow(unsafe_code)]
@@ -147,7 +150,7 @@ impl Terminal {
         let Some(device) = device() else {
             return false;
         };
-        // A background process gets SIGTTOU for this call, unless the signal is blocked.
+        // A background process gets SIGTTOU when it calls `tcsetpgrp`, unless the signal is blocked.
         let mut set = SigSet::empty();
         set.add(Signal::SIGTTOU);
         let before = set.thread_swap_mask(nix::sys::signal::SigmaskHow::SIG_BLOCK);
@@ -166,8 +169,9 @@ pub(super) struct Interrupt {
 }
 
 impl Interrupt {
-    /// Kills this process with SIGINT, so that a calling shell leaves its loop or script. An exit status alone would
-    /// not make it do so. Returns without effect if our group is not in the foreground, or there is no shell.
+    /// Kills this process with SIGINT, so that a calling shell leaves its loop or script. A shell continues after a
+    /// normal exit, whatever the status. Returns without effect if our group is not in the foreground, or if there is
+    /// no shell.
     pub(super) fn end_process(self) {
         if has_shell() && device().is_some_and(|device| tcgetpgrp(device) == Ok(getpgrp())) {
             if self.of_child {
@@ -178,8 +182,8 @@ impl Interrupt {
     }
 }
 
-/// Whether our process group can be stopped. The kernel does not stop an orphaned group, one with no parent in another
-/// group of the same session.
+/// Whether job control can stop our process group. The kernel does not stop an orphaned group, in which no member has a
+/// parent in another group of the same session.
 fn can_stop() -> bool {
     let (mut around, ours) = (getppid(), getpgrp());
     while around > FIRST && getpgid(Some(around)) == Ok(ours) {
@@ -193,7 +197,8 @@ fn can_stop() -> bool {
     outside && getsid(Some(around)) == getsid(None)
 }
 
-/// Whether a shell with job control may have started this process, judging by a parent in the same session.
+/// Whether a shell with job control may have started this process. That is assumed if the parent is in the same
+/// session, and this process is neither the session leader nor PID 1.
 fn has_shell() -> bool {
     match (getsid(None), getsid(Some(getppid()))) {
         (Ok(ours), Ok(parents)) => ours == parents && ours != getpid() && getpid() != FIRST,

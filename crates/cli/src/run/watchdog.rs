@@ -1,13 +1,13 @@
-//! Kills the child when the command cannot, because the command was killed or stays stopped until the lock expires.
+//! The watchdog is a second process. It kills the job if `quorumlock run` is itself killed, or stays stopped until the
+//! lock expires.
 //!
-//! A second process reads the child's process group and a deadline from a pipe. It kills the job at the
-//! deadline, or when the pipe closes. No job starts before the watchdog has reported that it is ready, and
-//! the child itself sends the group between fork and exec. So no child runs unknown to the watchdog,
-//! however early the command dies.
+//! The watchdog reads the child's process group and a deadline from a pipe. It kills the job at the deadline, or when
+//! the pipe closes. No job starts before the watchdog has reported that it is ready, and the child itself sends its
+//! group id between fork and exec. So the watchdog knows of every running child, however early `quorumlock run` dies.
 //!
-//! The watchdog scans for descendants in other groups at each tick, because they cannot be attributed once
-//! the command is dead. It can therefore miss a process that was orphaned in another group less than a tick
-//! before.
+//! Once `quorumlock run` is dead, its orphans are reparented and can no longer be traced to the job. The watchdog
+//! therefore scans for descendants in other process groups once per `TICK`. It can miss a process in another group that
+//! was orphaned after the last scan.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -28,8 +28,8 @@ use nix::unistd::{Pid, getpgrp, getpid, getppid};
 
 use super::descendants;
 
-/// The name by which this program knows that it is a watchdog. It differs from the command's, so
-/// that killing the command by name spares the watchdog.
+/// The `argv[0]` that makes this program run as a watchdog. It differs from `quorumlock`, so that killing the command
+/// by name does not kill the watchdog.
 const NAME: &str = "lock-watchdog";
 
 /// The message types. `GROUP` carries the child's process group, or zero once that is empty. `UNTIL` carries a deadline
@@ -41,11 +41,11 @@ const OVER: u64 = 2;
 /// The longest interval between the watchdog's clock checks, and between updates of its deadline.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
-/// What the watchdog writes to its standard output once it is ready, and how long that may take.
+/// The byte that the watchdog writes to its standard output once it is ready. It must do so within `START_TIMEOUT`.
 const READY: u8 = 6;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The counterpart of [`read`]. Allocates nothing.
+/// Writes one message for [`read`]. It allocates nothing, because the child calls it between fork and exec.
 fn send(mut pipe: &PipeWriter, what: u64, value: u64) -> io::Result<()> {
     pipe.write_all([what, value].map(u64::to_ne_bytes).as_flattened())
 }
@@ -95,22 +95,24 @@ impl Watchdog {
     /// Sets the deadline to `left` from now.
     pub(super) fn allow(&self, left: Duration) {
         let until = u64::try_from((now() + left).as_nanos()).unwrap_or(u64::MAX);
-        // A watchdog that is stopped reads nothing, and must not hold us up.
+        // Skip the update if the pipe is full. A stopped watchdog reads nothing, and a blocking write would stall the
+        // supervisor.
         let mut room = [PollFd::new(self.pipe.as_fd(), PollFlags::POLLOUT)];
         if poll(&mut room, PollTimeout::ZERO) == Ok(1) {
             let _ = send(&self.pipe, UNTIL, until);
         }
     }
 
-    /// The child's group is empty, so its id may be reused and must not be signalled.
+    /// Tells the watchdog that the child's group is empty. The kernel may reuse the group's id, so the watchdog must no
+    /// longer signal it.
     pub(super) fn forget_group(&self) {
         let _ = send(&self.pipe, GROUP, 0);
     }
 
     /// Ends the watchdog after the job has exited.
     ///
-    /// Waits briefly to reap it, because it would stay a zombie in a container whose init process reaps only its own
-    /// children. The wait is bounded, since the watchdog may be stopped.
+    /// Waits briefly to reap the watchdog, which would otherwise stay a zombie in a container whose init process reaps
+    /// only its own children. The wait is bounded, because the watchdog may be stopped.
     pub(super) fn dismiss(&self) {
         let _ = send(&self.pipe, OVER, 0);
         for _ in 0..250 {
@@ -122,13 +124,13 @@ impl Watchdog {
     }
 }
 
-/// Waits until the watchdog reports that it is ready. A successful spawn does not show that: the
-/// executable may be another program, such as the dynamic loader that has started this one.
+/// Waits until the watchdog reports that it is ready. A successful spawn is not enough: if this program was started
+/// through the dynamic loader, its executable is the loader, and the spawned process is no watchdog.
 fn await_ready(watchdog: &mut Child, program: &Path) -> io::Result<()> {
     let mut output = watchdog.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let deadline = now() + START_TIMEOUT;
     let mut has_answered = false;
-    // A signal interrupts the wait.
+    // Poll in a loop, because a signal can end a single `poll` early.
     while !has_answered && now() < deadline {
         has_answered = is_readable(&output, TICK);
     }
@@ -150,7 +152,7 @@ fn await_ready(watchdog: &mut Child, program: &Path) -> io::Result<()> {
     }))
 }
 
-/// The time since the boot: it goes on while the machine sleeps, and is the same for all processes.
+/// The time since boot. This clock is the same for all processes, and on Linux it keeps running during a suspend.
 fn now() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = ClockId::CLOCK_BOOTTIME;
@@ -164,9 +166,10 @@ pub(crate) fn is_requested() -> bool {
     env::args_os().next().is_some_and(|name| name == NAME)
 }
 
-/// Waits until the child must end, and kills it and its descendants.
+/// The watchdog's main loop. It kills the job when the deadline passes or the pipe closes, unless it is dismissed
+/// first.
 pub(crate) fn watch() {
-    // Block all signals, so that one that shuts the command down gracefully does not kill the watchdog first.
+    // Block all signals, so that a signal meant to shut the command down gracefully does not kill the watchdog first.
     let _ = SigSet::all().thread_block();
     let Ok(pipe) = io::stdin().as_fd().try_clone_to_owned() else {
         return;
@@ -175,7 +178,7 @@ pub(crate) fn watch() {
     let Some(mut job) = Job::given() else {
         return;
     };
-    // This fails only if the command is dead, which the pipe shows next.
+    // The write fails only if the command is dead. The loop below then sees the closed pipe.
     let _ = io::stdout()
         .write_all(&[READY])
         .and_then(|()| io::stdout().flush());
@@ -207,7 +210,7 @@ fn is_readable(pipe: &impl AsFd, within: Duration) -> bool {
     poll(&mut told, PollTimeout::from(pause)) == Ok(1)
 }
 
-/// The next message; `None` when the command is dead.
+/// Reads the next message. Returns `None` when the pipe is closed, which means that the command is dead.
 fn read(pipe: &mut File) -> Option<(u64, u64)> {
     let mut words = [[0; 8]; 2];
     pipe.read_exact(words.as_flattened_mut()).ok()?;
@@ -217,9 +220,10 @@ fn read(pipe: &mut File) -> Option<(u64, u64)> {
 
 /// The processes to kill.
 struct Job {
-    /// The process that runs the command.
+    /// The `quorumlock run` process, which is the watchdog's parent.
     main: Pid,
-    /// The child, while its group is not empty.
+    /// The child's process id, which is also its group's id. `None` before the child starts and once the group is
+    /// empty.
     leader: Option<Pid>,
     /// All descendants of the main process, as of the last scan.
     members: Vec<Pid>,
@@ -227,7 +231,7 @@ struct Job {
 }
 
 impl Job {
-    /// From the arguments that [`Watchdog::of`] has passed.
+    /// Builds the job from the command-line arguments that [`Watchdog::of`] has passed.
     fn given() -> Option<Self> {
         let numbers = env::args().skip(1).filter_map(|number| number.parse().ok());
         let mut numbers = numbers.map(Pid::from_raw);
@@ -249,7 +253,8 @@ impl Job {
 
     fn kill(mut self) {
         self.scan();
-        // Their current groups, and their descendants since the last scan.
+        // Walk the process tree again from the known members. This finds their current process groups, and any
+        // descendants that started after the last scan.
         self.members.extend(self.leader);
         let members = descendants::members(self.members, &self.foreign_groups);
         let groups: BTreeSet<_> = members.into_values().chain(self.leader).collect();

@@ -8,7 +8,8 @@ use crate::common::*;
 use support::helpers::*;
 use support::*;
 
-/// Both minimums outlast any stall of the machine, so the keys' expiries are read and not waited for.
+/// After a short job, the keys must expire `--at-least` after the job's start. The minimums are long enough to outlast
+/// any stall of the machine, so the test reads the keys' TTLs instead of waiting for the expiry.
 #[test]
 fn minimum_counts_from_the_start_of_the_job() {
     let site = Site::start(5);
@@ -38,7 +39,7 @@ fn minimum_counts_from_the_start_of_the_job() {
         let again = run(&["run", "--at-least", &at_least, name, "--", "true"]);
         assert_eq!(again.code(), 75, "{again:?}");
     }
-    // The label ends with the lock.
+    // The label's key must expire together with the lock.
     let done = run(&["run", "--at-least", "500ms", "brief", "sleep", "0.1"]);
     assert_eq!(done.code(), 0, "{done:?}");
     assert!(site.no_key("brief", Duration::from_secs(15)));
@@ -122,7 +123,8 @@ fn job_runs_once_per_period_despite_clock_skew() {
     assert!((179..=240).contains(&(late - early)), "{early} {late}");
 }
 
-/// The server refuses writes when the job ends, so the keys must have been extended before.
+/// The server starts to refuse writes while the job runs. The key must still last for `--at-least`, because it was
+/// extended before the job started.
 #[test]
 fn minimum_holds_although_the_last_write_is_refused() {
     let site = Site::start(1);

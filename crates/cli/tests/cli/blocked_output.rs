@@ -11,7 +11,7 @@ use support::*;
 
 const SHORT: Duration = Duration::from_secs(1);
 
-/// A child that ignores TERM, and writes to a file for as long as it lives.
+/// A shell script that ignores TERM, and appends to a file for as long as it runs.
 const BEATS: &str = "trap '' TERM; while :; do echo . >> beats; sleep 0.02; done";
 
 /// Returns a full pipe, like that of `| less` after the first page.

@@ -15,7 +15,7 @@ use support::*;
 /// The timeout for every wait in these tests.
 pub const LIMIT: Duration = Duration::from_secs(30);
 
-/// The lease in most tests.
+/// The lock TTL in most tests.
 pub const TTL: Duration = Duration::from_secs(2);
 
 /// A set of nodes, and a temporary directory with a configuration file that names them.
@@ -52,7 +52,7 @@ impl Site {
         path
     }
 
-    /// The command with these arguments, in the directory of the site.
+    /// Builds the command with these arguments, to run in the site's directory.
     pub fn command(&self, args: &[&str]) -> Command {
         command(self.dir.path(), args)
     }
@@ -87,7 +87,7 @@ impl Site {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// Waits for a file that a child makes.
+    /// Waits until a child has created the file `name`.
     pub fn await_file(&self, name: &str) {
         let there = eventually(LIMIT, || self.exists(name));
         assert!(there, "the file {name} was not created");
@@ -99,7 +99,7 @@ impl Site {
         let start = key(resource).into_bytes();
         let left = || {
             let mut keys = probe.all_keys().into_iter();
-            // The leader record outlives its lock on purpose, and expires by itself.
+            // Ignore the leader record, which is meant to outlive its lock and expires by itself.
             let outlives = |key: &[u8]| stays(key) || key.ends_with(b"}:leader");
             keys.find(|(_, key)| key.starts_with(&start) && !outlives(key))
         };

@@ -26,7 +26,8 @@ fn has_namespaces() -> bool {
     status.is_ok_and(|status| status.success())
 }
 
-/// `watch` waits for a change. The others wait for a node that never answers.
+/// Each subcommand runs as PID 1 and blocks: `watch` waits for a change, and the others wait for a node that never
+/// answers. SIGTERM and SIGINT must end each subcommand with 128 plus the signal's number.
 #[test]
 fn subcommands_end_on_term_and_int_as_pid_1() {
     if !has_namespaces() {
@@ -67,7 +68,8 @@ fn holder_as_pid_1_forwards_term_and_releases() {
     assert_eq!(site.run(&["status", "job"]).code(), 1);
 }
 
-/// Started through the dynamic loader, the command finds the loader as its own executable.
+/// When the command is started through the dynamic loader, `/proc/self/exe` is the loader, so the watchdog cannot
+/// start. The command must exit with 70 without running the job.
 #[test]
 #[cfg(target_env = "gnu")]
 fn job_is_not_started_without_a_working_watchdog() {
@@ -95,7 +97,8 @@ fn job_is_not_started_without_a_working_watchdog() {
     assert_eq!(site.run(&["status", "job"]).code(), 1);
 }
 
-/// A limit on processes does not apply to root, so an impossible stack size stands in for it.
+/// An impossible stack size makes every thread creation fail. A process limit would do the same, but does not apply to
+/// root.
 #[test]
 fn failure_is_reported_when_no_thread_can_start() {
     let site = Site::start(1);

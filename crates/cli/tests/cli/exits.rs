@@ -113,13 +113,14 @@ fn missing_quorum_exits_69_even_with_skip() {
     assert!(!site.exists("ran"));
 }
 
-/// One node is down, one has a stale key from a dead client, and one is free.
+/// One node is down, one has a stale key from a dead client, and one is free. No client holds the lock, so
+/// `--if-held skip` must fail with 69 instead of skipping silently.
 #[test]
 fn stale_minority_key_does_not_skip_the_job() {
     let site = Site::start(3);
     site.cluster[0].kill();
     let mut node = site.cluster[1].probe();
-    // The key must outlast all three runs, or the last one gets the lock.
+    // The stale key must outlast all three runs. Otherwise the last run would get the lock.
     node.set_raw(key("job"), "ab".repeat(20), Some(4 * LIMIT));
     for names in [
         &["--wait", "0s", "job"][..],
@@ -240,7 +241,7 @@ fn lost_lock_exits_76_even_if_the_child_succeeds() {
 }
 
 /// The job is the first client to contact the nodes after their restart, as a nightly job may be. It must wait until
-/// they have a vote again.
+/// their restart delay has passed, and then run.
 #[test]
 fn job_waits_for_nodes_restarted_with_data() {
     let site = Site::start(3);
@@ -253,7 +254,8 @@ fn job_waits_for_nodes_restarted_with_data() {
     };
     for (file, one_is_down) in [("first", false), ("second", true)] {
         assert_eq!(run(&["run", "job", "--", "true"]).code(), 0);
-        // After their `restart_delay` of 3 s, the nodes no longer count as a new set.
+        // Wait out the `restart_delay` of 3 s. Until then the nodes count as a newly created set, which grants locks
+        // without a restart delay.
         std::thread::sleep(Duration::from_millis(3200));
         let nodes = &site.cluster;
         nodes.iter().for_each(|node| node.restart_with_data());

@@ -152,7 +152,7 @@ fn kubernetes_example_configures_all_five_nodes() {
         .map(|index| format!("{name}-{index}.{service}:6379"))
         .collect();
     assert_eq!(nodes, expected);
-    // A rolling update must not go on before the last node has its vote again.
+    // A rolling update must not restart the next node before the previous node's restart delay has passed.
     let delay = rows
         .iter()
         .find(|row| row["name"] == "restart_delay")

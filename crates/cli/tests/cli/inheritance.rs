@@ -191,7 +191,7 @@ fn no_file_descriptor_leaks_to_the_child() {
     );
 }
 
-/// A password that no other test uses, because this test searches the command lines of all processes.
+/// The nodes' password. It must be unique to this test, which searches the command lines of all processes for it.
 const SECRET: &str = "of-the-nodes-in-passing";
 
 #[test]
@@ -242,7 +242,7 @@ fn double_dash_before_the_program_is_optional() {
     let site = Site::start(3);
     for (args, out) in [
         (&["run", "job", "echo", "hi"][..], "hi\n"),
-        // After the program's name, options belong to the child even if the command has one of the same name.
+        // After the program's name, options go to the child, even if `quorumlock run` has an option of the same name.
         (
             &["run", "job", "echo", "--json", "--wait"],
             "--json --wait\n",

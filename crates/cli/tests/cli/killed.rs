@@ -42,13 +42,14 @@ fn sigkill_also_ends_the_childs_process_group() {
     }
 }
 
-/// There is no window during the child's startup in which killing the command leaves the child running.
+/// The command is killed at random moments around the start of its child. No round may leave the child running.
 #[test]
 fn sigkill_during_spawn_leaves_no_child() {
     let site = Site::with(3, Duration::from_secs(10));
     let mut dice = Dice::new();
     let (rounds, mut met) = (pick(30, 1000), 0);
-    // A busy machine may start no child in time, and gets more rounds with longer delays.
+    // On a busy machine, the command may always be killed before it starts a child. Extra rounds with longer delays
+    // then run until one round has started a child.
     for round in 0..rounds + 200 {
         if round >= rounds && met > 0 {
             break;
@@ -71,8 +72,8 @@ fn sigkill_during_spawn_leaves_no_child() {
     assert!(met > 0, "no child was started in any round");
 }
 
-/// `timeout` creates its own process group and its parent has exited, so neither group nor parent links it to the
-/// child.
+/// `timeout` creates its own process group, and its parent exits, so neither group nor parent links it to the child.
+/// The watchdog must still kill it when the command is killed or stopped.
 #[test]
 fn orphan_in_another_group_dies_with_the_command() {
     let site = Site::start(3);
@@ -96,8 +97,8 @@ fn orphan_in_another_group_dies_with_the_command() {
     }
 }
 
-/// When a shell replaces itself with the command by `exec`, the command inherits the shell's children. It must not kill
-/// them.
+/// When a shell replaces itself with the command by `exec`, the command inherits the shell's children. They are not
+/// part of the job, and must survive when the command is terminated or killed.
 #[test]
 fn children_inherited_by_exec_are_not_killed() {
     let site = Site::with(3, Duration::from_secs(10));
@@ -128,7 +129,8 @@ fn children_inherited_by_exec_are_not_killed() {
     }
 }
 
-/// A watchdog that resumes, as after a system suspend, must read the newest deadline before it acts on an old one.
+/// The watchdog is stopped past its deadline, as in a system suspend, while the lock is still extended. When it
+/// resumes, it must read the newer deadlines from its pipe instead of killing the child.
 #[test]
 fn resumed_watchdog_ignores_a_stale_deadline() {
     let site = Site::start(3);

@@ -6,8 +6,8 @@ use crate::common::*;
 use support::helpers::*;
 use support::*;
 
-/// A grandchild that ignores TERM and leaves a heartbeat, on the boot clock, every few
-/// milliseconds.
+/// A shell script whose background subshell ignores TERM, and appends the system's uptime to a file every few
+/// milliseconds as a heartbeat.
 const BEATS: &str = "(trap '' TERM; while :; do cut -d' ' -f1 /proc/uptime >> beats-$N; done) & \
                      trap '' TERM; touch up-$N; wait; sleep 60";
 
@@ -98,7 +98,8 @@ fn reaching_max_hold_is_reported_as_the_cause() {
     assert!(done.err.contains("max_hold = 500ms"), "{done:?}");
 }
 
-/// `timeout` runs its program in a separate process group.
+/// `timeout` runs its program in a separate process group. That program must die when the lock is lost, and when the
+/// command is terminated, killed or stopped.
 #[test]
 fn process_in_another_group_never_outlives_the_lock() {
     let site = Site::with(3, Duration::from_secs(2));

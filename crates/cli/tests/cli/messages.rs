@@ -11,7 +11,8 @@ use crate::common::*;
 
 const PASSWORD: &str = "wrong-hunter2";
 
-/// Three nodes that have served a lock. A test breaks the first two, and the last one stays healthy.
+/// Starts three nodes and takes one lock on them. Each test then breaks the first two nodes, and leaves the third
+/// healthy.
 fn site() -> Site {
     let site = Site::with(3, Duration::from_secs(10));
     configure(&site, &site.cluster.urls());
@@ -20,7 +21,7 @@ fn site() -> Site {
     site
 }
 
-/// With this `max_ttl`, a node that has lost its vote stays without it until the test ends.
+/// Writes the configuration file. Its long `max_ttl` keeps a restarted node out of the quorum until the test ends.
 fn configure(site: &Site, urls: &[String]) {
     let text =
         format!("nodes = {urls:?}\nttl = \"10s\"\nmax_ttl = \"1h\"\nnode_timeout = \"2s\"\n");
@@ -32,8 +33,8 @@ fn redirect(site: &Site, url: impl Fn(usize) -> String) {
     configure(site, &[url(0), url(1), site.cluster[2].url()]);
 }
 
-/// The subcommands that take a lock. The error of a single try is that of `Lock::acquire`. Each has a lock
-/// of its own, because they run side by side and must not contend.
+/// The subcommands that acquire a lock. With `-n`, the message is the error of `Lock::acquire`. Each uses a different
+/// lock, because they run concurrently and must not contend.
 const TAKERS: [&[&str]; 4] = [
     &["run", "-n", "tried", "true"],
     &["run", "--wait", "1s", "awaited", "true"],
@@ -47,7 +48,7 @@ const OTHERS: [&[&str]; 3] = [
     &["release", "--force", "job"],
 ];
 
-/// Runs these subcommands side by side. Each must end with 69 and name `cause`.
+/// Runs these subcommands concurrently, and asserts that each exits with 69 and names `cause`.
 fn assert_fail(site: &Site, commands: &[&[&str]], cause: &str) {
     let runs: Vec<_> = commands
         .iter()
@@ -60,7 +61,7 @@ fn assert_fail(site: &Site, commands: &[&[&str]], cause: &str) {
     }
 }
 
-/// Returns the first line of a subcommand that does not end by itself.
+/// Starts a subcommand that does not exit by itself, and returns its output once the first line is complete.
 fn first_line(site: &Site, args: &[&str]) -> String {
     let name = args.join("-");
     let file = File::create(site.path(&name)).expect("a file");
@@ -81,7 +82,7 @@ fn first_line(site: &Site, args: &[&str]) -> String {
 const WATCH: &[&str] = &["watch", "job"];
 const WAIT: &[&str] = &["run", "--wait", "1m", "waiting", "true"];
 
-/// Every subcommand fails, and names `cause`.
+/// Asserts that every subcommand reports `cause`.
 fn assert_all_fail(site: &Site, cause: &str) {
     thread::scope(|scope| {
         for args in [WATCH, WAIT] {
@@ -156,7 +157,8 @@ fn unknown_error_is_quoted() {
     assert_all_fail(&site, "identifying the server: ERR monthly quota exceeded");
 }
 
-/// The stubs answer the first script as Apache Kvrocks does.
+/// Two stubs answer the handshake script as Apache Kvrocks does. The command must report the incompatibility instead of
+/// waiting.
 #[test]
 fn incompatible_server_is_refused_at_once() {
     use StubReply::{Array, Int, Nil};
@@ -199,7 +201,8 @@ fn replica_is_named() {
     assert_all_fail(&site, "read-only replica");
 }
 
-/// All servers are healthy, and the new primary waits for its vote.
+/// After a failover all servers are healthy, but the new primary may not grant locks until its restart delay has
+/// passed. `run`, `watch` and `status` must all say so.
 #[test]
 #[ignore = "waits for a failover"]
 fn slow_wait_after_a_failover_is_explained() {
@@ -220,7 +223,8 @@ fn slow_wait_after_a_failover_is_explained() {
     }
 }
 
-/// The lock can be read and is free, so only the failed grants show why the wait goes on.
+/// Two nodes refuse writes but serve reads, so the lock's status is free. The messages must take the cause from the
+/// failed acquire attempts.
 #[test]
 fn refused_writes_are_named() {
     let site = site();
@@ -235,7 +239,8 @@ fn refused_writes_are_named() {
     });
 }
 
-/// The two dead nodes decide the outcome while the third is still connecting.
+/// Two dead nodes make the attempt fail while the third node is still connecting. The message must count only two
+/// failures.
 #[test]
 fn node_that_is_still_connecting_is_not_blamed() {
     let site = site();

@@ -82,7 +82,7 @@ fn unusable_period_or_combination_is_wrong_usage() {
     assert!(!site.exists("ran"));
 }
 
-/// Runs `touch ran` with these options. Returns whether it ran, and what the command said.
+/// Runs `touch ran` with these options. Returns whether it ran, and the command's standard error.
 fn call(site: &Site, flags: &[&str]) -> (bool, String) {
     let args = [&["run"], flags, &["job", "touch", "ran"]].concat();
     let done = site.spawn_patient(&args).finish();

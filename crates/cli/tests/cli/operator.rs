@@ -10,7 +10,7 @@ fn json(done: &Done) -> Value {
     serde_json::from_str(&done.out).unwrap_or_else(|error| panic!("{error}: {done:?}"))
 }
 
-/// A child that waits for a file.
+/// A shell script that creates the file `up`, and runs until the file `enough` exists.
 const UNTIL_ENOUGH: &str = "touch up; while [ ! -e enough ]; do sleep 0.01; done";
 
 #[test]
@@ -138,7 +138,8 @@ fn holder_does_not_restore_a_force_released_lock() {
     }
 }
 
-/// With two nodes, deleting the key on one is enough to break the lock, although one node is not a quorum.
+/// With two nodes the holder needs both, so deleting the key on one node breaks the lock. The release must succeed
+/// although one node is not a quorum.
 #[test]
 fn forced_release_succeeds_on_one_of_two_nodes() {
     let site = Site::start(2);
@@ -158,7 +159,8 @@ fn check_exit_status_reflects_node_health() {
     assert!([0, 1].contains(&good.code()), "{good:?}");
     assert!(good.out.starts_with("3 nodes, quorum 2"), "{good:?}");
     assert_eq!(json(&report)["nodes"].as_array().map(Vec::len), Some(3));
-    // New nodes get a vote only once all of them have answered, so turn the restart guard off before killing one.
+    // The restart guard admits new nodes only after all of them have answered. Turn it off, since a node is killed
+    // next.
     let check = || {
         let mut command = site.command(&["check"]);
         command.env("QUORUMLOCK_RESTART_GUARD", "off");

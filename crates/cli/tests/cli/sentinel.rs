@@ -1,4 +1,4 @@
-//! What `check` says of a Sentinel service is true for `run`.
+//! Tests that the findings of `check` about a Sentinel service match how `run` behaves.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::common::{Done, Running, command};
 
-/// The sentinels never fail over by themselves.
+/// A failure-detection timeout so long that the sentinels never start a failover by themselves.
 const NEVER: Duration = Duration::from_secs(600);
 
 /// A `ttl` at which `run` tolerates an outage of several seconds.
@@ -36,7 +36,7 @@ impl Site {
         command
     }
 
-    /// Runs `check`, and returns its result with the finding that has these words.
+    /// Runs `check`, and returns its result and the text of the finding that contains `words`.
     fn finding(&self, words: &str) -> (Done, String) {
         let done = Running::start(self.command(&["check", "--json"])).finish();
         let report: serde_json::Value = serde_json::from_str(&done.out).expect("a report");
@@ -48,7 +48,8 @@ impl Site {
     }
 }
 
-/// The old primary rejoins only after some ten seconds, and until then the new one refuses every extension.
+/// The primary needs one replica for writes, and has only one. After a failover the new primary would refuse every
+/// extension until the old primary rejoins, about ten seconds later. `check` must warn of this.
 #[test]
 fn check_warns_of_min_replicas_without_a_spare_replica() {
     let site = Site::start();
@@ -59,7 +60,8 @@ fn check_warns_of_min_replicas_without_a_spare_replica() {
     assert_ne!(done.code(), 0);
 }
 
-/// The jobs start at different moments, so that the outage meets one of them just before its extension.
+/// The primary is down for almost as long as `check` says that `run` tolerates, and all jobs must keep their locks.
+/// Their starts are staggered, so that the outage begins just before one job's extension.
 #[test]
 #[ignore = "waits for an outage and a TTL"]
 fn slow_jobs_survive_the_outage_that_check_promises() {
@@ -79,7 +81,7 @@ fn slow_jobs_survive_the_outage_that_check_promises() {
     let jobs: Vec<_> = (0..8).map(start).collect();
     sleep(TTL / 3);
 
-    // The margin is for the server's start, on a busy machine.
+    // Restart one second early, to give the server time to start on a busy machine.
     let primary = &site.service.servers[0];
     let began = Instant::now();
     primary.stop();

@@ -120,7 +120,8 @@ fn status_of_a_semaphore_shows_its_permits() {
 fn permits_that_cannot_be_read_are_not_called_free() {
     let site = Site::start(1);
     site.occupy("up/1", LIMIT * 2);
-    // The semaphore's own name and its first permit stay readable, and so do the nodes' own keys.
+    // Deny access to all permits but the first. The semaphore's bare name and the library's bookkeeping keys stay
+    // readable.
     let readable = [
         "~quorumlock:{up}*",
         "~quorumlock:{up/0}*",

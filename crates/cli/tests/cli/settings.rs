@@ -143,7 +143,7 @@ fn small_max_ttl_needs_no_other_setting() {
     for (args, code) in [(&["status", "job"][..], 1), (&["run", "job", "true"], 0)] {
         let mut command = command(site.dir.path(), args);
         command.env("QUORUMLOCK_NODES", site.cluster.urls().join(","));
-        // An empty file overrides the site's configuration file.
+        // Name an empty configuration file, so that the site's `quorumlock.toml` is not read.
         command.env("QUORUMLOCK_CONFIG", "/dev/null");
         command.env("QUORUMLOCK_MAX_TTL", "2s");
         let done = Running::start(command).finish();
@@ -151,7 +151,8 @@ fn small_max_ttl_needs_no_other_setting() {
     }
 }
 
-/// `HOME` may be unusable, as under `sudo -u`, where it can belong to another user.
+/// `HOME` may be unusable, as under `sudo -u`, where it can belong to another user. The command must then work as if
+/// there were no configuration file in it.
 #[test]
 fn home_that_is_not_a_directory_is_ignored() {
     let dir = tempfile::tempdir().expect("a directory");

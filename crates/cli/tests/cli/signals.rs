@@ -6,7 +6,7 @@ use crate::common::*;
 use support::helpers::*;
 use support::*;
 
-/// Every signal that the command forwards, with its name for `trap`.
+/// The terminating signals that the command forwards, each with its name for `trap`.
 const PASSED: [(i32, &str); 6] = [
     (libc::SIGTERM, "TERM"),
     (libc::SIGINT, "INT"),

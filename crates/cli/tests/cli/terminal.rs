@@ -9,7 +9,7 @@ use support::helpers::*;
 
 const LONG: Duration = Duration::from_secs(5);
 
-/// An interactive shell in the site, with the command in the variable `ql`.
+/// Starts an interactive shell in the site's directory. The shell variable `ql` holds the path of the command.
 pub fn shell(site: &Site) -> Session {
     let ours = site.command(&[]);
     let mut command = Command::new("bash");
@@ -141,7 +141,8 @@ fn orphan_in_a_pipeline_can_read_the_terminal() {
     assert!(site.no_key("job", LIMIT));
 }
 
-/// The orphan has its own process group, and reads the terminal either before or after the child has exited.
+/// An orphan in its own process group reads the terminal, once before and once after the child has exited. It must get
+/// the input both times.
 #[test]
 fn orphan_in_its_own_group_can_read_the_terminal() {
     for first in ["0", "0.6"] {
@@ -179,7 +180,8 @@ fn ctrl_z_stops_orphans_and_nested_runs() {
 fn resumed_job_is_not_stopped_again_by_its_orphan() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
-    // The orphan stops at once, and the group leader a little later.
+    // On Ctrl-Z the orphan stops at once, and the child 0.2 s later. After `fg`, the orphan's earlier stop must not
+    // stop the job again.
     let script = "(sleep 3 &); trap \"sleep 0.2; kill -STOP \\$\\$\" TSTP; \
                   echo u\"\"p; sleep 2 & wait; exit 6";
     session.type_in(&format!("$ql run job -- bash -c '{script}'\n"));
@@ -194,13 +196,13 @@ fn resumed_job_is_not_stopped_again_by_its_orphan() {
 fn run_ignores_a_stop_that_has_already_ended() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
-    // The orphan dies while it is stopped.
+    // First case: an orphan is stopped, and then killed. Its stop must not stop the job when the child exits.
     let script = "(sleep 60 & echo $! >pid); kill -TSTP $(cat pid); sleep 0.3; \
                   kill -KILL $(cat pid); sleep 0.2; exit 6";
     session.type_in(&format!("$ql run job -- bash -c '{script}'\n"));
     session.pause(800 * MS);
     session.last_status(6);
-    // The child is an interactive shell, and resumes its own stopped job.
+    // Second case: the child is an interactive shell, which stops and resumes a job of its own.
     session.type_in("$ql run job -- bash --norc -i\n");
     session.pause(500 * MS);
     session.type_in("sh -c '(sleep 1 &); echo u''p; exec sleep 1'\n");
@@ -270,7 +272,8 @@ fn ctrl_c_ends_the_calling_loop_or_script() {
     assert!(site.no_key("job", SLACK));
 }
 
-/// The interrupt arrives after the child has exited, while the command still waits for a hung node.
+/// Ctrl-C arrives after the child has exited, while the command still waits for a hung node. It must end the shell's
+/// loop.
 #[test]
 fn interrupt_after_the_commands_exit_still_ends_the_script() {
     let site = Site::with(5, LONG);
@@ -287,7 +290,8 @@ fn interrupt_after_the_commands_exit_still_ends_the_script() {
     assert_eq!(shown.matches("\nup").count(), 1, "{shown}");
 }
 
-/// In both cases the terminal sends the interrupt to the script and the command, not to the child's group.
+/// The command either has its output redirected or still waits for the lock. In both cases the child's group is not in
+/// the foreground, so Ctrl-C goes to the script and the command, and must end the script.
 #[test]
 fn ctrl_c_ends_a_redirected_or_waiting_script() {
     let site = Site::with(3, LONG);
@@ -320,7 +324,8 @@ fn ctrl_c_ends_a_redirected_or_waiting_script() {
     assert!(!shown.contains("went-42"), "{shown}");
 }
 
-/// The calling script continues, because no interrupt occurred.
+/// The child exits with 130, the status that usually means Ctrl-C. No signal was sent, so the calling script must
+/// continue.
 #[test]
 fn exit_130_without_a_signal_does_not_end_the_script() {
     let site = Site::with(3, LONG);
@@ -334,7 +339,8 @@ fn exit_130_without_a_signal_does_not_end_the_script() {
     }
 }
 
-/// A program such as sshd closes its connection only once no process has the terminal open.
+/// A background run with all streams redirected must have no descriptor of the terminal, because sshd closes its
+/// connection only once no process has the terminal open.
 #[test]
 fn redirected_run_does_not_keep_the_terminal_open() {
     let site = Site::with(3, LONG);
@@ -370,14 +376,14 @@ fn pager_regains_the_terminal_after_fg() {
     session.sees("ready> ");
 }
 
-/// No shell can bring an orphaned process group to the foreground. Without the command the read would fail, so the job
-/// must not stay stopped forever.
+/// The job reads the terminal while the command is in an orphaned process group, which no shell can bring to the
+/// foreground. A plain orphaned process would get a read error, so the job must end instead of staying stopped forever.
 #[test]
 fn orphaned_run_exits_on_terminal_read() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
     let run = "$ql run job -- sh -c 'touch up; read a </dev/tty'";
-    // The command is orphaned by itself, and then as part of an orphaned script.
+    // In the first round the command alone is orphaned. In the second it runs inside an orphaned subshell.
     for job in [run.to_owned(), format!("{{ {run}; :; }}")] {
         session.type_in(&format!("({job} &)\n"));
         site.await_file("up");
@@ -402,7 +408,8 @@ fn colour_is_for_terminals_only() {
     assert!(!session.shown().contains('\u{1b}'));
 }
 
-/// In a container the shell's process group may be 1, and `kill(-1)` signals every process.
+/// In a container the shell's process group may be 1, and signalling that group by id is `kill(-1)`, which reaches
+/// every process. Ctrl-C must leave an unrelated background process alive.
 #[test]
 fn ctrl_c_in_a_container_signals_only_the_job() {
     let container = "unshare --map-root-user --pid --fork --kill-child --mount-proc";

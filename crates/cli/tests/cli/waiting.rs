@@ -40,7 +40,8 @@ fn signal_ends_the_wait_immediately() {
     }
 }
 
-/// SIGTERM arrives just as the lock is released. The full tier runs this 200 times.
+/// SIGTERM arrives just before the lock is released. The command must start no child and leave no key. The full tier
+/// runs this 200 times.
 #[test]
 fn signal_racing_a_release_starts_no_child() {
     let site = Site::start(5);
@@ -79,7 +80,8 @@ fn signal_racing_a_release_starts_no_child() {
     }
 }
 
-/// The command is stopped while the grant and the signal arrive, so both are pending when it resumes.
+/// The command is stopped while the grant and SIGTERM arrive, so both are pending when it resumes. It must exit without
+/// starting the child.
 #[test]
 fn signal_wins_over_a_simultaneous_grant() {
     let site = Site::start(3);
@@ -88,7 +90,8 @@ fn signal_wins_over_a_simultaneous_grant() {
     site.configure("behind.toml", &urls);
     let mut met = 0;
     let rounds = pick(3, 40);
-    // A busy machine may miss the moment, and gets more rounds.
+    // On a busy machine, SIGSTOP may come too late in every round. Extra rounds then run until one stops the command in
+    // time.
     for round in 0..rounds + 100 {
         if round >= rounds && met > 0 {
             break;
@@ -123,7 +126,7 @@ fn signal_wins_over_a_simultaneous_grant() {
         });
         run.signal(libc::SIGSTOP);
         if not_yet_granted.elapsed() >= 60 * MS {
-            // The answer may have arrived before the stop, and then the child may run. This round shows nothing.
+            // The grant may have reached the command before SIGSTOP, in which case the child may run. Skip this round.
             proxies.iter().for_each(Proxy::heal);
             run.signal(libc::SIGTERM);
             run.signal(libc::SIGCONT);

@@ -22,7 +22,7 @@ fn times<const N: usize>(expression: &str, zone: &str, from: &str, format: &str)
     })
 }
 
-/// January 2027 begins on a Friday.
+/// Checks the first four days on which each expression fires in 2027, which begins on a Friday.
 #[test]
 fn day_fields_have_the_meaning_of_crontab() {
     for (expression, days) in [
@@ -32,9 +32,9 @@ fn day_fields_have_the_meaning_of_crontab() {
         ("0 3 * * 7", ["03", "10", "17", "24"]),
         ("0 3 * * 6-7", ["02", "03", "09", "10"]),
         ("0 3 */10 jan *", ["01", "11", "21", "31"]),
-        // Either field is enough if both are restricted.
+        // If both day fields are restricted, a day needs to match only one of them.
         ("30 4 2,13 * 5", ["01", "02", "08", "13"]),
-        // A field that starts with a star does not count as restricted, so both must match.
+        // If a day field starts with a star, a day must match both day fields.
         ("0 3 */2 * 1", ["11", "25", "01", "15"]),
         ("0 3 1-7 * */7", ["03", "07", "07", "04"]),
         ("@weekly", ["03", "10", "17", "24"]),
@@ -44,7 +44,8 @@ fn day_fields_have_the_meaning_of_crontab() {
     }
 }
 
-/// In Berlin 02:00 to 03:00 is left out on 28 March 2027, and comes twice on 31 October.
+/// In Berlin the hour from 02:00 to 03:00 is skipped on 28 March 2027, and occurs twice on 31 October. A job with a
+/// fixed time must run once on both days, while an hourly job follows the hours that really occur.
 #[test]
 fn summer_time_moves_fixed_times_as_cron_does() {
     let (spring, autumn) = ("2027-03-28T01:00:00+01:00", "2027-10-31T01:00:00+02:00");

@@ -17,7 +17,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// A job that runs at 02:30, which summer time leaves out once and repeats once.
+/// A job that runs at 02:30. The changes of summer time skip that time once a year, and repeat it once.
 struct Case {
     /// `None` for `once_per(DAY)`.
     expression: Option<&'static str>,
@@ -43,7 +43,7 @@ const CASES: [Case; 4] = [
     },
 ];
 
-/// What happens to the runs of one tick.
+/// The simulated outcome of the runs for one scheduled time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fate {
     Succeeds,
@@ -51,10 +51,10 @@ enum Fate {
     Stuck(Duration),
 }
 
-/// What the hosts saw of one tick.
+/// The outcomes that the hosts observed for one scheduled time.
 #[derive(Default)]
 struct Seen {
-    /// When its successful runs started.
+    /// The start time of each successful run.
     successes: Vec<SystemTime>,
     skips: Vec<Skip>,
 }
@@ -72,7 +72,8 @@ struct Year {
 impl Year {
     fn new(seed: u64, case: &Case) -> Self {
         let world = World::new(seed, 3, false);
-        // A client in the nodes' queue checks every few seconds, which is too much to simulate for days.
+        // A client that waits in the nodes' queue rechecks every few seconds. Simulating days of these checks would be
+        // too slow, so the queue is off.
         let config = world.cluster().config().queue(false);
         let config = || config.clone().ttl(6 * HOUR).max_ttl(6 * HOUR);
         let hosts = [(); 3].map(|()| world.client(config()).unwrap());
@@ -124,7 +125,7 @@ impl Year {
         days.map(fires).collect()
     }
 
-    /// Makes one call for the tick with this number, as the command does.
+    /// Starts the job on `host` for the tick with this number, as one invocation of the command would.
     async fn call(self, host: usize, number: usize, fate: Fate) {
         let lock = self.hosts[host].1.lock("job").wait_forever();
         let job = match &self.schedule {
@@ -157,11 +158,11 @@ impl Year {
             sleep.await;
             year.call(host, number, fate).await;
         });
-        // The outcome goes to `seen`.
+        // The task's handle is not needed, because `call` records the outcome in `seen`.
         drop(task);
     }
 
-    /// Makes the calls of every tick, and runs the world to the end. Returns each tick's fate.
+    /// Schedules each host's invocation for every tick, and runs the simulation to its end. Returns each tick's fate.
     fn run(&self, timers: &[SystemTime]) -> Vec<Fate> {
         let (world, mut fates) = (&self.world, Vec::new());
         let mut stuck_until = self.origin;
@@ -175,7 +176,7 @@ impl Year {
             };
             self.seen.borrow_mut().push(Seen::default());
             for host in 0..3 {
-                // Early by up to a minute, or late by up to twenty.
+                // Each host starts the job between one minute early and twenty minutes late.
                 let offset = world.span(Duration::ZERO, [MINUTE, 3 * MINUTE, 21 * MINUTE][host]);
                 self.call_at(timer - MINUTE + offset, host, number, fate);
             }
@@ -183,7 +184,8 @@ impl Year {
                 Fate::Succeeds => {}
                 Fate::Stuck(took) => stuck_until = timer + took + HOUR,
                 Fate::Fails => {
-                    // A period cannot tell a repeat in its last quarter from the next tick.
+                    // `once_per` would count a manual retry in the last quarter of the period as the next tick, so its
+                    // retries come earlier.
                     let latest = match self.schedule {
                         Some(_) => gap - 2 * MINUTE,
                         None => 17 * HOUR,
@@ -203,7 +205,8 @@ impl Year {
     }
 }
 
-/// Returns how many ticks failed, were stuck, and were covered by the run for another tick.
+/// Simulates one case, and asserts that no tick ran twice or was missed. Returns the numbers of ticks that failed, that
+/// were stuck, and that were covered by a later tick's run.
 fn simulate(seed: u64, case: &Case, days: usize) -> [usize; 3] {
     let year = Year::new(seed, case);
     let timers = year.timers(case, days);
@@ -221,11 +224,12 @@ fn simulate(seed: u64, case: &Case, days: usize) -> [usize; 3] {
         assert!(tick.successes.len() <= 1, "repeated: {context}");
         if timer > stuck_until {
             assert_eq!(tick.successes.len(), 1, "skipped: {context}");
-            // The hosts that waited for a stuck run may get the lock after those of a later tick.
+            // After a stuck run, this tick's waiting hosts may get the lock after the hosts of a later tick. Only then
+            // may they report an unexpected skip.
             let is_silent = tick.skips.iter().all(Skip::is_expected);
             assert!(is_silent || matches!(fate, Fate::Stuck(_)), "{context}");
         } else if tick.successes.is_empty() {
-            // The documented exception: a tick that waits behind a stuck run is covered by a later run.
+            // As documented, a tick that waits behind a stuck run may be skipped, provided that a later run covers it.
             covered += 1;
             assert!(
                 starts.iter().any(|start| *start + MINUTE >= timer),
@@ -263,7 +267,7 @@ fn simulate_all(seeds: std::ops::Range<u64>, days: usize) {
     assert!(!totals.contains(&0), "the year lacks a kind of event");
 }
 
-/// The world begins in November, so these days reach the start of summer time.
+/// The simulation begins in November, so 135 days include the start of summer time.
 #[test]
 fn winter_of_jobs_neither_skips_nor_repeats() {
     simulate_all(0..1, 135);
