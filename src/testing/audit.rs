@@ -10,17 +10,18 @@ use crate::clock::Instant;
 use crate::proto::side_keys::readers_key;
 use crate::store::redis::Script;
 
-/// The records of one server. Nothing is recorded unless it is enabled.
+/// The audit records of one server. Commands are recorded only if `enabled` is set.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     /// Whether recording is enabled.
     pub(super) enabled: bool,
-    /// The server has two addresses, so a client's requests may arrive in any order.
+    /// Whether the server is reachable under two addresses. A client then has two connections to it, so the client's
+    /// requests may arrive in any order.
     pub(super) twice: bool,
     /// The first protocol violation by a client.
     pub(super) offence: Option<String>,
-    /// For each client and owner token, the sequence number of the packet with its release. Packets of different
-    /// clients are not ordered.
+    /// For each client and owner token, the sequence number of the packet that released the token. The client is part
+    /// of the key because the packets of different clients have no defined order.
     released: BTreeMap<(ClientId, Vec<u8>), u64>,
     /// When each client's owner token was last written or extended.
     written: BTreeMap<(ClientId, Vec<u8>), Instant>,
@@ -52,7 +53,7 @@ impl Audit {
             return;
         };
         if matches!(script, Script::Release | Script::ReleaseBatch) {
-            // The owner tokens are a release's only arguments.
+            // Every argument of a release script is an owner token, and a batch release has several.
             for owner in words.iter().skip_while(|word| **word != owner) {
                 let release = (client, owner.to_vec());
                 self.released.entry(release).or_insert(order);
@@ -99,7 +100,8 @@ fn shares(redis: &Redis, key: &[u8], owner: &[u8]) -> bool {
     matches!(readers.map(|entry| &entry.value), Some(Value::Scores(all)) if all.contains_key(owner))
 }
 
-/// The operation, key and owner token of a command. `None` if it concerns no lock, or only a writer intent.
+/// Extracts the lock operation, key and owner token from a command. Returns `None` if the command does not concern a
+/// lock, or concerns only a writer intent (the key by which a waiting writer blocks new readers).
 fn asked<'a>(words: &[&'a [u8]]) -> Option<(Script, &'a [u8], &'a [u8])> {
     match words {
         [_, _, _, key, ..] if key.ends_with(b":wish") => None,

@@ -1,4 +1,4 @@
-//! The in-memory server without its network, for `tests/servers/redis/in_memory_twin.rs` only.
+//! The in-memory server without its simulated network. Only `tests/servers/redis/in_memory_twin.rs` uses it.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ pub use super::rng::Rng as Chance;
 use crate::clock::Instant;
 use crate::store::redis::Script;
 
-/// The connection that [`Bare::listen`] subscribes.
+/// The id of the second connection, which [`Bare::listen`] subscribes to channels.
 const LISTENER: u64 = u64::MAX;
 
-/// The text of the library's script with this name, as it is sent. It is empty for an unknown name.
+/// The Lua source of the library's script with this name, as it is sent to a server. It is empty for an unknown name.
 #[must_use]
 pub fn script_text(name: &str) -> &'static str {
     let script = Script::ALL.into_iter().find(|it| format!("{it:?}") == name);
@@ -61,7 +61,8 @@ impl Bare {
         out
     }
 
-    /// The reply to one command, with its notifications, executed at the Unix time `time`.
+    /// Executes one command at the Unix time `time`. Returns the encoded reply, with any push messages for this
+    /// connection.
     #[must_use]
     pub fn answer(&mut self, mut command: &[u8], time: Duration) -> Vec<u8> {
         let at = Instant::from_nanos(0).after(time);

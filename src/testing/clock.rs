@@ -46,11 +46,11 @@ impl Clock {
         }
     }
 
-    /// Advances the clock. Timers that fall due within `by` fire late, as after a suspend.
+    /// Advances the clock by `by` in one jump. Timers that expire within the jump fire late, as after a system suspend.
     ///
-    /// To let extensions be sent in time, advance in small steps, and after each await a call of the client, such as
-    /// [`Client::nodes`](crate::Client::nodes). The client runs on its own thread, and has seen the new time when that
-    /// call returns.
+    /// To let the client send its extensions on time, advance in small steps. After each step, await a call on the
+    /// client, such as [`Client::nodes`](crate::Client::nodes). The client runs on its own thread, and has seen the new
+    /// time when that call returns.
     ///
     /// Fencing tokens also follow this clock, so a resource that outlives the test may refuse the next test's smaller
     /// tokens.

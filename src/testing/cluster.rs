@@ -20,8 +20,8 @@ use crate::quorum::nodes::MAX_NODES;
 
 /// In-memory nodes, which have no latency and no faults until a test injects them.
 ///
-/// Each client of a cluster stands for a separate process, and has its own connections. The nodes
-/// count as long-running, so the restart guard lets them vote at once.
+/// Each client of a cluster acts as a separate process, and has its own connections. The nodes appear to have been
+/// running for a day, so their grants count at once, with no restart delay.
 ///
 /// ```
 /// # futures::executor::block_on(async {
@@ -74,12 +74,11 @@ impl Cluster {
     /// as tasks of the current runtime, and leases, waits and the periods of jobs follow that runtime's
     /// clock.
     ///
-    /// `tokio::time::sleep` lets everything happen at its time, including extensions.
-    /// `tokio::time::advance` jumps, so it acts like a pause of the process: a lease that is shorter than
-    /// the jump is lost.
+    /// During `tokio::time::sleep`, every timer fires on time, so locks are extended. `tokio::time::advance` jumps
+    /// instead, and acts like a pause of the process: a lease that is shorter than the jump is lost.
     ///
-    /// Every extension takes some real time. To hold a lock for days, give the client a long `ttl`.
-    /// Do not block the runtime's thread on a lock, as the [`blocking`](crate::blocking) calls would.
+    /// Every extension costs some real time. To hold a lock for simulated days, give the client a long `ttl`. Do not
+    /// block the runtime's thread on a lock, as the [`blocking`](crate::blocking) calls would.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -105,8 +104,8 @@ impl Cluster {
         Cluster::by(nodes, clock, 0, &Journal::default()).today()
     }
 
-    /// Sets the servers' clocks to the current date, so that tokens increase from one cluster to the next. A program's
-    /// data may outlive a cluster.
+    /// Sets the servers' clocks to the current date. Fencing tokens derive from these clocks, so a new cluster's tokens
+    /// exceed those of an earlier cluster. This matters when the fenced data outlives a cluster.
     fn today(self) -> Self {
         let today = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let today = today.unwrap_or_default();
@@ -141,8 +140,8 @@ impl Cluster {
         client.expect("the defaults are good settings")
     }
 
-    /// A client of these nodes with the settings of `config`. The URLs in `config` are never contacted. If there are as
-    /// many as the cluster has nodes, they name the nodes in errors.
+    /// A client of these nodes with the settings of `config`. The URLs in `config` are never contacted. If `config` has
+    /// one URL for each node of the cluster, error messages use those URLs as the nodes' names.
     ///
     /// # Errors
     /// If a setting is invalid.
@@ -188,7 +187,8 @@ impl Cluster {
             peers: self.nodes.iter().map(peer).collect(),
             names: self.names(&settings),
             start,
-            // The address identifies this cluster, because it cannot be reused while a client keeps the server alive.
+            // The first server's memory address identifies this cluster. The address cannot be reused while a client
+            // keeps the server alive.
             set: Arc::as_ptr(&self.nodes[0].server).addr().to_string().into(),
             seed: client as u64,
         };

@@ -13,7 +13,7 @@ pub(super) enum Value {
     Scores(BTreeMap<Vec<u8>, f64>),
 }
 
-/// One key.
+/// The value and expiry of one key.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
     pub(super) value: Value,
@@ -21,7 +21,7 @@ pub(super) struct Entry {
     pub(super) expires: Option<Millis>,
 }
 
-/// All keys of a server, whose clients use one database.
+/// All keys of a server. Only one database is modelled.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Data {
     keys: BTreeMap<Vec<u8>, Entry>,
@@ -63,7 +63,7 @@ impl Data {
         self.command += 1;
     }
 
-    /// Undoes the last command that wrote, which a server that syncs once a second may lose.
+    /// Undoes the last writing command. This simulates the crash of a server that syncs to disk only once a second.
     pub(super) fn undo(&mut self) {
         let last = self.replaced.back().map(|(command, ..)| *command);
         while self.replaced.back().map(|(command, ..)| *command) == last
@@ -78,7 +78,7 @@ impl Data {
 }
 
 impl Entry {
-    /// A key is there for the whole of its last millisecond.
+    /// A key expires only after the millisecond in `expires` has fully passed.
     fn is_unexpired(&self, now: Millis) -> bool {
         self.expires.is_none_or(|expires| now <= expires)
     }

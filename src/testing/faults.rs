@@ -13,13 +13,13 @@ use crate::proto::{FaultKind, key};
 /// What happens to the commands in flight when a connection is reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reset {
-    /// None of them is executed.
+    /// No command in flight is executed.
     Before,
-    /// All are executed, but the replies are lost.
+    /// All commands in flight are executed, but their replies are lost.
     After,
-    /// This many are executed. The rest and all replies are lost.
+    /// This many commands are executed. The remaining commands and all replies are lost.
     Amid(usize),
-    /// All are executed after this delay, when the next connection may already be in use.
+    /// All commands in flight are executed after this delay, when the client may already be using a new connection.
     Later(Duration),
 }
 
@@ -37,7 +37,7 @@ pub enum Restart {
 }
 
 impl Server {
-    /// Pauses the process. Its machine still accepts connections and bytes, but nothing runs before
+    /// Pauses the server process. Connections and bytes are still accepted, but no command runs until
     /// [`Server::resume`].
     pub(crate) fn hang(&mut self, now: Instant) {
         self.fault(now);
@@ -86,7 +86,7 @@ impl Server {
         self.busy_until = now;
     }
 
-    /// `FLUSHALL`
+    /// Deletes all data, like `FLUSHALL`.
     pub(crate) fn wipe(&mut self, now: Instant) {
         self.copy(Data::default(), now);
     }
@@ -97,7 +97,7 @@ impl Server {
         self.saved = self.redis.data.clone();
     }
 
-    /// Takes the data of another server: `REPLICAOF`, and then `REPLICAOF NO ONE`.
+    /// Replaces the data with another server's, like `REPLICAOF` followed by `REPLICAOF NO ONE`.
     pub(crate) fn copy(&mut self, data: Data, now: Instant) {
         self.fault(now);
         self.redis.data = data;
@@ -155,8 +155,8 @@ impl Server {
         mine.map(|(id, _)| *id).collect()
     }
 
-    /// Silently drops all traffic on the connections of `client`, like a firewall that has lost their state. New
-    /// connections work.
+    /// Silently drops all traffic on the existing connections of `client`, like a firewall that has lost its connection
+    /// table. New connections work.
     pub(crate) fn silence(&mut self, client: ClientId, now: Instant) {
         self.fault(now);
         for id in self.conns_of(client) {
@@ -197,13 +197,14 @@ impl Server {
         self.wake();
     }
 
-    /// Prepares for a fault by first running everything that is due.
+    /// Processes all packets that have arrived by `now`, so that the fault affects only later packets.
     fn fault(&mut self, now: Instant) {
         self.run(now);
         self.events += 1;
     }
 
-    /// Writes a marker that makes the data a day old, unless a marker exists or the server has lost data.
+    /// Writes the marker key, from which clients learn since when a node has had its data, with a time one day ago.
+    /// Clients then apply no restart delay. Does nothing if a marker exists or the server has lost data.
     pub(crate) fn age(&mut self, marker_key: &[u8], now: Instant) {
         let millis = self.redis.look_at_clock(now);
         if self.lost_data || self.redis.stored(marker_key).is_some() {
@@ -217,7 +218,7 @@ impl Server {
         self.redis.data.put(marker_key, marker);
     }
 
-    /// Runs everything that is due, and returns the unexpired keys.
+    /// Processes all packets that have arrived by `now`, and returns the unexpired keys.
     pub(super) fn keys(&mut self, now: Instant) -> impl Iterator<Item = (&Vec<u8>, &Entry)> {
         self.run(now);
         let millis = self.redis.look_at_clock(now);
@@ -231,7 +232,8 @@ impl Server {
         Some((key.clone(), entry.clone()))
     }
 
-    /// Replaces an existing lock key by the value and TTL in `by`, or deletes it, as an operator or an eviction would.
+    /// Overwrites an existing lock key with the value and TTL in `by`. If `by` is `None`, deletes the key, as an
+    /// operator or an eviction would.
     pub(super) fn replace(&mut self, resource: &str, by: Option<(&str, Duration)>, now: Instant) {
         if let Some((key, _)) = self.find(resource.as_bytes(), now) {
             let entry = by.map(|(value, ttl)| Entry {

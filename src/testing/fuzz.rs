@@ -1,4 +1,4 @@
-//! An entry to the reply parser, for `tests/fuzz/` and the fuzz corpus test only.
+//! The fuzzing entry point for the reply parser. Only `tests/fuzz/` and the fuzz corpus test use it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,12 +29,14 @@ pub fn replies(data: &[u8]) {
     }
 }
 
-/// The replies to the handshake: an error for `HELLO`, the introduction, and the time.
+/// The server's replies to the handshake: an error for `HELLO`, the result of the script that identifies the server,
+/// and the result of `TIME`.
 const INTRODUCTION: &[u8] = b"-ERR\r\n\
     *7\r\n:1000\r\n$7\r\n1 a 0 0\r\n$0\r\n\r\n$0\r\n\r\n$0\r\n\r\n:1\r\n$8\r\nrun_id:a\r\n\
     *2\r\n$1\r\n1\r\n$1\r\n0\r\n";
 
-/// The events of a connection with one pending request of each kind that receives `bytes` in chunks of `piece`.
+/// Sends each request of `ops` over a new connection, feeds `bytes` to it in chunks of `piece` bytes, and returns the
+/// resulting events.
 fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
     let now = Instant::from_nanos(0);
     let settings = Settings {

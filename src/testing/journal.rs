@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::clock::Instant;
 
-/// A log with timestamps. A disabled one formats nothing.
+/// A log with timestamps. If the log is disabled, its lines are not even formatted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal(Option<Arc<Mutex<String>>>);
 

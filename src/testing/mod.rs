@@ -1,4 +1,4 @@
-//! Nodes in memory and a clock that tests move: for tests of services that hold locks.
+//! In-memory nodes and a manual clock, for testing services that use locks.
 //!
 //! Needs the feature `test-util`. Everything but the servers and the network is the real library:
 //! the same queues, rounds, extensions and errors.

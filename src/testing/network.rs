@@ -1,4 +1,4 @@
-//! The packets in flight between a client and a server. They arrive late, but in order.
+//! The packets in flight between a client and a server. Packets are delayed, but each direction keeps its order.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) struct Direction {
     packets: VecDeque<Packet>,
     /// The number of bytes in flight.
     pub(super) bytes: usize,
-    /// When its last packet arrives.
+    /// The arrival time of the most recently sent packet. No later packet may arrive before it.
     last: Option<Instant>,
 }
 
@@ -39,9 +39,10 @@ pub(super) struct Packet {
 pub(super) enum Path {
     #[default]
     Open,
-    /// Nothing has arrived since this moment. It will once the path heals, because TCP retransmits.
+    /// Packets that would arrive after this instant are held back. They arrive once the path heals, as TCP would
+    /// retransmit them.
     Held(Instant),
-    /// Whatever is sent is lost permanently, and so is the connection.
+    /// Every packet is lost, and a connection that has lost a packet never delivers anything again.
     Blackhole,
 }
 
@@ -57,7 +58,7 @@ impl Direction {
         });
     }
 
-    /// The packet that arrives next, unless the path is cut.
+    /// The next packet to arrive, or `None` if there is none or the path holds it back.
     pub(super) fn first(&self, path: Path) -> Option<&Packet> {
         let first = self.packets.front()?;
         match path {
@@ -80,7 +81,7 @@ impl Direction {
         !lost.is_empty()
     }
 
-    /// Nothing arrives before `moment`.
+    /// Delays the packets in flight, so that none arrives before `moment`.
     pub(super) fn delay(&mut self, moment: Instant) {
         for packet in &mut self.packets {
             packet.arrives = packet.arrives.max(moment);

@@ -9,7 +9,7 @@ use super::server::Server;
 use crate::clock::{Clock, Instant};
 use crate::proto::FaultKind;
 
-/// One node of a [`Cluster`](super::Cluster). Clones are the same node.
+/// One node of a [`Cluster`](super::Cluster). Clones refer to the same node.
 ///
 /// ```
 /// # futures::executor::block_on(async {
@@ -99,13 +99,13 @@ impl Node {
         self.act("is killed", Server::kill);
     }
 
-    /// Restarts the node without its data. It has no vote until the setting `restart_delay` has passed, unless the
-    /// setting `restart_guard` is off.
+    /// Restarts the node without its data. Its grants do not count towards a quorum until the setting `restart_delay`
+    /// has passed, unless the setting `restart_guard` is off.
     pub fn restart_empty(&self) {
         self.restart(Restart::Empty);
     }
 
-    /// Restarts the node with its data. It loses its vote as with [`Node::restart_empty`].
+    /// Restarts the node with its data. The restart delay applies as with [`Node::restart_empty`].
     pub fn restart_with_data(&self) {
         self.restart(Restart::WithData);
     }
@@ -125,8 +125,9 @@ impl Node {
         self.act("", |server, _| server.latency = (latency, latency));
     }
 
-    /// Fails every command to which `kind` applies, until [`Node::heal`]. A fault that is not an error reply, such as
-    /// [`FaultKind::ConnectionLost`], closes the connection instead.
+    /// Fails commands with `kind` until [`Node::heal`]. Some kinds affect only some commands: for example, a read-only
+    /// node fails only writes. A fault that is not an error reply, such as [`FaultKind::ConnectionLost`], closes the
+    /// connection instead.
     pub fn fail_with(&self, kind: FaultKind) {
         self.fail_next(kind, u64::MAX);
     }
@@ -140,7 +141,8 @@ impl Node {
 
     /// Ends all faults and delays of the node. Lost data stays lost.
     ///
-    /// After [`Node::kill`] this acts like the end of a network outage: the node votes at once, unlike a restarted one.
+    /// After [`Node::kill`], this acts like the end of a network outage: the node's grants count at once, with no
+    /// restart delay.
     pub fn heal(&self) {
         self.act("is healed", |server, now| {
             server.heal(now);
@@ -148,8 +150,8 @@ impl Node {
         });
     }
 
-    /// The node's keys, as text. The marker, the founding record, tickets' records and the fencing registers outlive
-    /// their locks, and are omitted.
+    /// The node's keys, as text. Bookkeeping keys that outlive their locks are omitted: the marker and the founding
+    /// record, which serve to detect restarts, the records of tickets, and the registers that store fencing tokens.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
         self.act("", |server, now| {

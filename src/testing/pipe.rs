@@ -23,11 +23,12 @@ pub(super) fn read(node: &mut Connection, mut bytes: &[u8], now: Instant) {
     }
 }
 
-/// The server has no thread of its own. It runs whenever one of its clients polls its pipe.
+/// A client's connection to an in-memory server. The server has no thread of its own: it runs whenever one of its
+/// clients polls a pipe.
 pub(super) struct Pipe {
     node: Node,
     id: ConnId,
-    /// What has arrived and was not read yet.
+    /// The bytes that have arrived but have not been read yet.
     unread: Vec<u8>,
 }
 

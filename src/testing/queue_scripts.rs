@@ -1,4 +1,4 @@
-//! The scripts of the queue of waiting clients, line by line in Rust.
+//! A line-by-line Rust port of the Lua scripts that manage the queue of waiting clients.
 
 use super::redis::{Answer, Error};
 use super::resp::Reply;
@@ -14,7 +14,7 @@ const MAX_SWEEP: usize = 1000;
 
 type Script = fn(&mut Call<'_>, &[&[u8]], &[&[u8]]) -> Answer;
 
-/// A member of the queue, and its rank.
+/// A member of the queue and its rank, which is its score in the sorted set.
 type Entry = (Vec<u8>, i64);
 
 fn is_reader(rank: i64) -> bool {
@@ -28,14 +28,14 @@ fn turn_ms(member: &[u8], rank: i64) -> i64 {
     }
 }
 
-/// A script that is being run on one lock and its queue.
+/// The context of a running script that works on one lock and its queue.
 struct Queue<'a, 'b> {
     script: &'a mut Call<'b>,
     lock: &'a [u8],
     key: &'a [u8],
 }
 
-/// The client id at the end of a member or of a reservation.
+/// Extracts the client id, the last 16 bytes, from a queue member or from the value that reserves a lock for a client.
 fn id(text: &[u8]) -> &[u8] {
     &text[text.len().saturating_sub(16)..]
 }
@@ -148,7 +148,8 @@ impl<'a, 'b> Queue<'a, 'b> {
         Ok(())
     }
 
-    /// Returns whether the client is new in the queue, or `None` if the lock's key is not a string.
+    /// Adds the client to the queue. Returns whether it was not queued before, or `None`, without adding it, if the
+    /// lock's key is not a string.
     fn enter(&mut self, me: &[u8], rank: &[u8], is_text: bool) -> Result<Option<bool>, Error> {
         self.entry(0)?;
         self.remove(b"")?;
@@ -251,7 +252,8 @@ pub(super) fn release_batch(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]
     Ok(Reply::Array(results))
 }
 
-/// `grant` is the script that is wrapped. It takes an empty key for one that is `false` in Lua.
+/// Wraps the script `grant` with the queue's logic. Where the Lua version passes `false` as a key, this port passes an
+/// empty key.
 pub(super) fn queue_grant(
     script: &mut Call<'_>,
     keys: &[&[u8]],

@@ -15,7 +15,7 @@ use crate::clock::Instant;
 use crate::proto::FaultKind;
 use crate::store::redis::Script;
 
-/// Names a connection.
+/// Identifies a connection.
 pub(super) type ConnId = u64;
 
 /// The text of an error: a code and an explanation.
@@ -23,7 +23,7 @@ pub(super) type Error = Cow<'static, str>;
 
 pub(super) type Answer = Result<Reply, Error>;
 
-/// What a server knows of a connection.
+/// The server's state for one connection.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     pub(super) id: ConnId,
@@ -42,10 +42,10 @@ pub(super) struct Redis {
     pub(super) data: Data,
     pub(super) wall_clock: WallClock,
     pub(super) run_id: String,
-    /// When the process was started, in seconds of its own clock.
+    /// When the process started, in seconds since 1970 by its own wall clock.
     pub(super) started_at: u64,
     pub(super) version: String,
-    /// Subscriptions are refused.
+    /// Whether the server refuses subscriptions.
     pub(super) mute: bool,
     /// The injected fault, and how many more commands it affects.
     pub(super) injected_fault: Option<(FaultKind, u64)>,
@@ -99,7 +99,7 @@ impl Redis {
         (self.now / 1_000_000) as Millis
     }
 
-    /// Executes what a client has sent, and writes the replies.
+    /// Executes one client command, and appends its reply and any push messages for this connection to `out`.
     pub(super) fn answer(
         &mut self,
         session: &mut Session,
@@ -257,7 +257,8 @@ impl Redis {
         }
         self.injected_fault = (left > 1).then_some((kind, left - 1));
         Err(match kind {
-            // An unknown command would be a permanent fault. This error repeats the arguments, too.
+            // A client would treat "unknown command" as a permanent fault, so the wording is changed. The message still
+            // quotes the command's arguments.
             FaultKind::ServerError => unknown(words)
                 .replacen("unknown command", "cannot run", 1)
                 .into(),
@@ -297,7 +298,7 @@ impl Redis {
         )
     }
 
-    /// What is under `key`.
+    /// The entry of `key`, unless it is missing or expired.
     pub(super) fn stored(&self, key: &[u8]) -> Option<&Entry> {
         self.data.get(key, self.millis())
     }
@@ -350,7 +351,7 @@ impl Redis {
         Ok(Reply::Int(1))
     }
 
-    /// `SCAN cursor [MATCH pattern] [COUNT count]`: here the cursor is the number of keys before it.
+    /// `SCAN cursor [MATCH pattern] [COUNT count]`. In this server the cursor is an index into the sorted keys.
     fn scan(&self, cursor: i64, options: &[&[u8]]) -> Answer {
         let (mut pattern, mut count) = (&b"*"[..], 10);
         for pair in options.chunks(2) {

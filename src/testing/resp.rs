@@ -16,7 +16,7 @@ pub(super) enum Reply {
     /// A verbatim string in RESP3, and a bulk string in RESP2.
     Text(String),
     Array(Vec<Reply>),
-    /// Keys and values in turn.
+    /// A map, stored as alternating keys and values.
     Map(Vec<Reply>),
     Push(Vec<Reply>),
 }
@@ -28,7 +28,7 @@ impl Reply {
         Reply::Bulk(bytes.as_ref().to_vec())
     }
 
-    /// Writes it in RESP3, or in RESP2.
+    /// Appends the encoded reply to `out`, in RESP3 if `resp3` is set and otherwise in RESP2.
     pub(super) fn write(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
             Reply::Status(text) => line(out, b'+', text.as_bytes()),
@@ -44,7 +44,8 @@ impl Reply {
             Reply::Array(items) => list(out, (b'*', items.len()), items, resp3),
             Reply::Map(items) if resp3 => list(out, (b'%', items.len() / 2), items, resp3),
             Reply::Map(items) => list(out, (b'*', items.len()), items, resp3),
-            // An empty push stands for no reply, for commands that are confirmed by push messages.
+            // An empty push writes nothing. `SUBSCRIBE` and `UNSUBSCRIBE` return it, because separate push messages
+            // confirm them.
             Reply::Push(items) if items.is_empty() => {}
             Reply::Push(items) if resp3 => list(out, (b'>', items.len()), items, resp3),
             Reply::Push(items) => list(out, (b'*', items.len()), items, resp3),
@@ -83,7 +84,7 @@ pub(super) fn command<'a>(bytes: &mut &'a [u8]) -> Option<Words<'a>> {
     (0..count).map(word).collect()
 }
 
-/// `<kind><number>\r\n`
+/// Consumes a header of the form `<kind><number>\r\n`, and returns the number.
 fn length(bytes: &mut &[u8], kind: u8) -> Option<usize> {
     let end = bytes.iter().position(|&byte| byte == b'\r')?;
     let (line, rest) = bytes.split_at(end);

@@ -1,4 +1,4 @@
-//! Random numbers that come out the same on every machine and in every release.
+//! Seeded random numbers that are the same on every machine and in every release.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Rng {
         ((u128::from(self.draw()) * u128::from(limit)) >> 64) as u64
     }
 
-    /// A span from `least` up to `most`.
+    /// A random duration from `least` to `most`, inclusive.
     pub fn between(&mut self, least: Duration, most: Duration) -> Duration {
         let nanos = most.saturating_sub(least).as_nanos();
         let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);

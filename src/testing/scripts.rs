@@ -1,4 +1,4 @@
-//! The scripts of this library, line by line in Rust: a server in memory has no Lua.
+//! A line-by-line Rust port of the library's Lua scripts, because the in-memory server cannot run Lua.
 
 use super::queue_scripts::{leave, queue_grant, queue_release, release_batch, requeue};
 use super::redis::{Answer, Error, Redis, Session};
@@ -6,7 +6,7 @@ use super::resp::Reply;
 use crate::proto::record::Record;
 use crate::store::redis::Script;
 
-/// A script that is being run.
+/// The context of a running script: the server, and the connection that called the script.
 pub(super) struct Call<'a> {
     pub(super) redis: &'a mut Redis,
     pub(super) session: &'a mut Session,
@@ -39,12 +39,12 @@ pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8
 }
 
 impl Call<'_> {
-    /// `redis.call`. An error ends the script; what was written stays.
+    /// The equivalent of `redis.call`. An error ends the script, but does not undo its earlier writes.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Answer {
         self.redis.call(self.session, words)
     }
 
-    /// The first 41 bytes of a key's value, which is one more than an owner token has.
+    /// The first 41 bytes of a key's value. An owner token has 40 bytes, so a longer value never equals a token.
     pub(super) fn owner(&mut self, key: &[u8]) -> Result<Vec<u8>, Error> {
         Ok(text(self.call(&[b"GETRANGE", key, b"0", b"40"])?))
     }
@@ -289,7 +289,7 @@ fn label(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     Ok(Reply::Int(1))
 }
 
-/// A server in memory has no replicas and no statistics, so only some lines of `INFO` exist.
+/// The handshake script. The in-memory server has no replicas and no statistics, so it reports only some `INFO` fields.
 fn observe(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
     let now = script.millis()? as i64;
     let info = script.call(&[b"INFO"]).map(text);
@@ -335,7 +335,7 @@ fn mark(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
 }
 
 impl Call<'_> {
-    /// `redis.call('TIME')`
+    /// The equivalent of `redis.call('TIME')`: seconds and microseconds.
     fn time(&mut self) -> Result<[f64; 2], Error> {
         match self.call(&[b"TIME"])? {
             Reply::Array(parts) => Ok([0, 1].map(|part| number(&text(parts[part].clone())))),
@@ -375,7 +375,7 @@ pub(super) fn int(reply: &Reply) -> i64 {
     }
 }
 
-/// `tonumber`
+/// The equivalent of Lua's `tonumber`, except that invalid text yields 0.
 pub(super) fn number(text: &[u8]) -> f64 {
     let text = std::str::from_utf8(text).unwrap_or_default();
     text.parse().unwrap_or(0.0)

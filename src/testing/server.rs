@@ -1,4 +1,4 @@
-//! A server and the network around it: bytes of many connections go in, and bytes come out.
+//! An in-memory server together with the simulated network that connects its clients to it.
 //!
 //! ```text
 //!   connect, send ─► on its way ─(latency)─► run(now) ─► Redis
@@ -6,7 +6,8 @@
 //!   receive       ◄─ on its way ◄──(latency)─────┘
 //! ```
 //!
-//! Commands are executed at their time of arrival and in that order, no matter when [`Server::run`] is called.
+//! Commands are executed in order of arrival, and see their arrival time as the current time, no matter when
+//! [`Server::run`] is called.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -23,7 +24,7 @@ use super::rng::Rng;
 use crate::clock::Instant;
 use crate::proto::FaultKind;
 
-/// Names a client: all of its connections share one path through the network.
+/// Identifies a client. All connections of one client share one network path.
 pub(crate) type ClientId = usize;
 
 /// One connection.
@@ -33,7 +34,7 @@ pub(super) struct Conn {
     session: Session,
     pub(super) to_server: Direction,
     pub(super) to_client: Direction,
-    /// A packet was lost, so nothing gets through any more, and neither side is notified.
+    /// Whether a packet was lost. The connection then delivers nothing more, and neither side is notified.
     pub(super) silent: bool,
     /// Whether each side has closed the connection.
     pub(super) server_left: bool,
@@ -46,9 +47,9 @@ pub(super) struct Conn {
 pub(crate) struct Server {
     pub(super) index: usize,
     pub(super) redis: Redis,
-    /// The last snapshot on its disk.
+    /// The server's last snapshot on disk.
     pub(super) saved: Data,
-    /// Whether its data was ever lost.
+    /// Whether the server has ever lost data.
     pub(super) lost_data: bool,
     pub(super) rng: Rng,
     pub(super) conns: BTreeMap<ConnId, Conn>,
@@ -66,9 +67,9 @@ pub(crate) struct Server {
     pub(super) latencies: BTreeMap<ClientId, Latency>,
     pub(super) journal: Journal,
     pub(super) audit: Audit,
-    /// How many commands it has carried out.
+    /// The number of commands executed so far.
     pub(crate) served: u64,
-    /// How many events it has seen: commands, packets, connections opened and closed, and faults.
+    /// The number of events so far: commands, packets, connections opened and closed, and faults.
     pub(crate) events: u64,
     order: u64,
 }
@@ -205,12 +206,12 @@ impl Server {
         self.conns.iter().filter_map(due).min()
     }
 
-    /// When [`Server::run`] has something to do.
+    /// The next time at which [`Server::run`] has a packet to process.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.next().map(|(due, ..)| due)
     }
 
-    /// Carries out what has arrived by `now`.
+    /// Processes all packets that have arrived by `now`.
     pub(crate) fn run(&mut self, now: Instant) {
         while let Some((due, _, id)) = self.next().filter(|(due, ..)| *due <= now) {
             self.take(id, due, usize::MAX);
@@ -292,7 +293,7 @@ impl Server {
         count
     }
 
-    /// Wakes every client: something may be due earlier than it was.
+    /// Wakes every client, because a packet may now be ready earlier than the client last computed.
     pub(super) fn wake(&mut self) {
         let wakers = self.conns.values_mut().filter_map(|conn| conn.waker.take());
         wakers.for_each(Waker::wake);
@@ -312,7 +313,7 @@ impl Server {
         }
     }
 
-    /// The server ends a connection.
+    /// Closes the server's side of a connection.
     pub(super) fn end(&mut self, id: ConnId, now: Instant) {
         self.redis.forget(id);
         self.put(id, Item::End(FaultKind::ConnectionLost), now, false);

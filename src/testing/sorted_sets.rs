@@ -1,4 +1,5 @@
-//! Sorted sets, which store the fencing registers and the readers of a lock.
+//! The sorted-set commands. Sorted sets store the highest fencing tokens, the readers of a lock, and the queues of
+//! waiting clients.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ type Scores = BTreeMap<Vec<u8>, f64>;
 impl Redis {
     /// A command on a sorted set.
     pub(super) fn sorted(&mut self, name: &str, key: &[u8], args: &[&[u8]]) -> Answer {
-        // A server checks the options before it looks at the key.
+        // A real server validates the options before it checks the key's type.
         if matches!((name, args), ("ZADD", [b"GT", b"NX", ..])) && !self.version.starts_with("6.0")
         {
             return Err("ERR GT, LT, and/or NX options at the same time are not compatible".into());

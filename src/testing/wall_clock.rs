@@ -1,4 +1,4 @@
-//! A server's own wall clock: it may run fast or slow, and be set.
+//! A simulated server's wall clock, which can drift and can be stepped forward or back.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::clock::Instant;
 pub(crate) struct WallClock {
     /// The true time at which the clock was last adjusted.
     since: Instant,
-    /// What it showed at that time.
+    /// The clock's reading at `since`.
     shown: u64,
-    /// Its drift since then, in parts per million.
+    /// The clock's drift after `since`, in parts per million.
     fast: i64,
 }
 
@@ -27,7 +27,7 @@ impl WallClock {
         }
     }
 
-    /// What it shows at the true time `now`, in nanoseconds.
+    /// The clock's reading at the true time `now`, in nanoseconds since 1970.
     pub(crate) fn at(&self, now: Instant) -> u64 {
         let passed = now.as_nanos().saturating_sub(self.since.as_nanos());
         let gained = i128::from(passed) * i128::from(self.fast) / 1_000_000;
@@ -42,7 +42,7 @@ impl WallClock {
         self.fast = fast;
     }
 
-    /// Sets it forward, or back.
+    /// Steps the clock forward or back by `by`.
     pub(crate) fn step(&mut self, by: Duration, forward: bool) {
         let by = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         self.shown = match forward {

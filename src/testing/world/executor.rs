@@ -82,7 +82,7 @@ impl Executor {
         }
     }
 
-    /// Polls the first task that was woken and may run. `false` if there is none.
+    /// Polls the first woken task whose process is not frozen. Returns `false` if there is no such task.
     pub(super) fn poll_one(&self, frozen: impl Fn(ProcessId) -> bool) -> bool {
         let (id, body, ready) = {
             let mut inner = self.0.borrow_mut();
@@ -172,7 +172,7 @@ impl<T> Task<T> {
         self.output.borrow_mut().take()
     }
 
-    /// Whether it has ended, and its output was not taken yet.
+    /// Whether the task has ended and its output has not been taken yet.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.output.borrow().is_some()
@@ -190,7 +190,7 @@ impl<T> Task<T> {
 /// A future that completes at a time of the world's clock.
 pub struct Sleep {
     until: Instant,
-    /// Its key in `sleepers`. Waking removes that entry.
+    /// This future's key in `sleepers`, set by the first poll. When the timer fires, the executor removes that entry.
     place: Option<(Instant, u64)>,
     executor: Executor,
 }

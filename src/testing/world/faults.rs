@@ -49,12 +49,12 @@ impl Server {
         self.0.restart(how);
     }
 
-    /// Writes a snapshot of its data to its disk.
+    /// Saves a snapshot of the server's data, for a later restart with old data.
     pub fn save(&self) {
         self.act("", server::Server::save);
     }
 
-    /// Takes the data of another server, as a replica that is made a master.
+    /// Replaces the server's data with that of `other`, as if it had replicated `other` and then been promoted.
     pub fn copy_data_of(&self, other: &Server) {
         let data = other.act("", |server, _| server.redis.data.clone());
         self.act("has another's data", |server, now| server.copy(data, now));
@@ -67,7 +67,7 @@ impl Server {
         });
     }
 
-    /// Sends half of its next reply, and then nothing more over that connection.
+    /// Makes the server send only half of its next reply, and then nothing more over that connection.
     pub fn cut_reply(&self) {
         self.act("cuts its next reply", |server, _| server.cut = true);
     }
@@ -89,14 +89,14 @@ impl Server {
         });
     }
 
-    /// Its clock is set forward.
+    /// Steps the server's clock forward.
     pub fn step_forward(&self, by: Duration) {
         self.act("has its clock set forward", |server, _| {
             server.redis.wall_clock.step(by, true)
         });
     }
 
-    /// Its clock is set back.
+    /// Steps the server's clock back.
     pub fn step_back(&self, by: Duration) {
         self.act("has its clock set back", |server, _| {
             server.redis.wall_clock.step(by, false)
@@ -152,13 +152,13 @@ impl Server {
         })
     }
 
-    /// The number of its events: connections opened and closed, packets, commands and faults.
+    /// The number of events at this server so far: connections opened and closed, packets, commands and faults.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.act("", |server, _| server.events)
     }
 
-    /// How many commands it has carried out.
+    /// The number of commands that the server has executed.
     #[must_use]
     pub fn served(&self) -> u64 {
         self.act("", |server, _| server.served)
@@ -210,7 +210,7 @@ impl Link {
         });
     }
 
-    /// Whatever is sent is lost permanently, and so is the connection.
+    /// Drops all traffic until the link is healed. A connection that has lost a packet never delivers anything again.
     pub fn swallow(&self) {
         self.act("swallows", |server, process, now| {
             server.part(process, true, now)
@@ -222,12 +222,12 @@ impl Link {
         self.act("is whole", server::Server::mend);
     }
 
-    /// Its connection silently drops everything, in both directions. New connections work.
+    /// Makes the link's existing connections silently drop all traffic in both directions. New connections work.
     pub fn silence(&self) {
         self.act("falls silent", server::Server::silence);
     }
 
-    /// The connection is reset.
+    /// Resets the link's connections. `how` decides what happens to the commands in flight.
     pub fn reset(&self, how: Reset) {
         let what = format!("is reset: {how:?}");
         self.act(&what, |server, process, now| {

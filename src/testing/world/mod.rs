@@ -1,19 +1,19 @@
-//! A seeded world in one thread: several processes with the real client code, servers and
-//! networks in memory, virtual time. **Unstable:** it serves this library's own tests, and
-//! changes with them.
+//! A deterministic, single-threaded simulation. Several simulated processes run the real client code against in-memory
+//! servers and networks, in virtual time. **Unstable:** this module serves the library's own tests, and changes with
+//! them.
 //!
 //! ```text
 //!   step: poll a task │ let a server work │ turn a hub │ move the clock
 //!         in this order of preference, one thing at a time, each with its number
 //! ```
 //!
-//! Every source of nondeterminism is controlled, so that one seed gives one history, to the byte:
+//! Every source of nondeterminism is controlled, so the same seed always gives a byte-identical history:
 //!
 //! - owner tokens, jitter of retries, extensions and reconnects: from the seed, for each process;
 //! - network latency, torn packets, run ids: from the seed, for each server;
-//! - the order of tasks: first woken, first polled; processes and servers by their number;
+//! - the order of tasks: they are polled in the order of their wake-ups; processes and servers run by index;
 //! - clocks: all derive from the world's clock; tests set each server's drift and steps;
-//! - hash maps: none is iterated where the order shows;
+//! - hash maps: none is iterated where the order could affect the result;
 //! - a test's own random choices: [`World::chance`].
 
 use std::cell::{Cell, RefCell};
@@ -52,17 +52,17 @@ pub type ProcessId = usize;
 pub enum Step {
     /// A task was polled.
     Polled,
-    /// The hub of a process had its turn.
+    /// A process ran one iteration of its client's event loop.
     Turned,
-    /// A server carried out what had arrived.
+    /// A server processed the packets that had arrived.
     Served,
-    /// The clock was moved to the next moment at which something is due.
+    /// The clock was advanced to the next scheduled event.
     Advanced,
-    /// There is nothing left to happen before the limit.
+    /// No event is scheduled before the time limit.
     Idle,
 }
 
-/// The world. Clones are handles on the same one.
+/// The whole simulation: servers, processes, tasks and the clock. Clones refer to the same world.
 #[derive(Clone)]
 pub struct World(Rc<Inner>);
 
@@ -87,7 +87,7 @@ impl World {
         World::with(seed, nodes, logged, false)
     }
 
-    /// A world in which the last address is a second address of the first server.
+    /// A world in which the first and the last node are the same server under two addresses.
     #[must_use]
     pub fn with_twins(seed: u64, nodes: usize, logged: bool) -> Self {
         World::with(seed, nodes, logged, true)
@@ -132,7 +132,7 @@ impl World {
         Ok((id, client))
     }
 
-    /// The servers through the public test API.
+    /// The world's servers as a `Cluster` of the public test API.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.0.cluster
@@ -144,7 +144,7 @@ impl World {
         self.0.cluster.nodes.len()
     }
 
-    /// How many processes there are, or were.
+    /// The number of processes created so far, including those that have ended.
     #[must_use]
     pub fn processes(&self) -> usize {
         self.0.processes.borrow().len()
@@ -188,7 +188,7 @@ impl World {
         self.0.rng.borrow_mut().below(limit)
     }
 
-    /// A draw from `least` up to `most`.
+    /// A random duration from `least` to `most`, inclusive.
     #[must_use]
     pub fn span(&self, least: Duration, most: Duration) -> Duration {
         self.0.rng.borrow_mut().between(least, most)
@@ -222,8 +222,8 @@ impl World {
         self.0.checks.borrow_mut().push(Rc::new(check));
     }
 
-    /// Stops a process for `span`: neither its tasks nor its hub do anything meanwhile. The
-    /// network goes on.
+    /// Pauses a process for `span`. Neither its tasks nor its client's event loop run meanwhile, but packets in the
+    /// network still travel.
     pub fn freeze(&self, process: ProcessId, span: Duration) {
         let until = self.now().after(span);
         self.note(|| format!("c{process} stands still for {span:?}"));
@@ -252,8 +252,8 @@ impl World {
         nodes.find_map(|node| node.server().audit.offence.clone())
     }
 
-    /// The largest number of distinct servers that have written the same owner token of `process` within the last
-    /// `span`.
+    /// Counts, for each owner token of `process`, the distinct servers that wrote or extended it within the last
+    /// `span`. Returns the highest count.
     #[must_use]
     pub fn servers_behind(&self, process: ProcessId, span: Duration) -> usize {
         let since = self.now().before(span);
@@ -270,7 +270,7 @@ impl World {
         votes.into_values().max().unwrap_or(0)
     }
 
-    /// When a server last told `process` that a key has another owner.
+    /// When a server last refused a request of `process` because of another owner, or sent it a notification.
     #[must_use]
     pub fn last_refusal(&self, process: ProcessId) -> Option<Duration> {
         let nodes = self.0.cluster.nodes.iter();
@@ -293,8 +293,8 @@ impl World {
     }
 }
 
-/// Whether a hold is valid, without side effects. [`Held::is_held`] ends an expired hold, which would hide whether the
-/// library ends it in time.
+/// Whether a hold is valid, without side effects. [`Held::is_held`] marks an expired hold as lost, so a test that
+/// called it could not tell whether the library detects the expiry by itself.
 #[must_use]
 pub fn is_held(held: &Held) -> bool {
     held.peek()

@@ -1,4 +1,5 @@
-//! One process of a world: the hub of its client, run by the world instead of a thread.
+//! One simulated process. The world runs its client's hub (the engine and its connections), which otherwise has a
+//! thread of its own.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ type StartRequest = (Setup, UnboundedReceiver<Command>);
 pub(super) struct Process {
     id: ClientId,
     nodes: Arc<[Node]>,
-    /// The hubs that its client has asked to start.
+    /// The client's pending requests to start a hub.
     start_requests: UnboundedReceiver<StartRequest>,
     running: Vec<Running>,
     rng: Rng,
@@ -34,7 +35,7 @@ pub(super) struct Process {
 struct Running {
     hub: Hub,
     commands: UnboundedReceiver<Command>,
-    /// The command channel still has senders.
+    /// Whether the command channel still has senders.
     called: bool,
     conns: Vec<Option<ConnId>>,
 }
@@ -60,7 +61,7 @@ impl Process {
         (process, Arc::new(start))
     }
 
-    /// Runs one hub that is due. Returns `false` if there is none.
+    /// Runs one iteration of a hub that has work at `now`. Returns `false` if no hub has any.
     pub(super) fn turn(&mut self, now: Instant) -> bool {
         if self.frozen_until > now {
             return false;
@@ -92,7 +93,7 @@ impl Process {
         true
     }
 
-    /// When it has something to do, as far as is known at `now`.
+    /// The next time at which this process has work, as far as is known at `now`.
     pub(super) fn due(&self, now: Instant) -> Option<Instant> {
         if self.frozen_until > now {
             return Some(self.frozen_until);

@@ -9,7 +9,7 @@ use crate::clock::Instant;
 const MAX_STEPS: u32 = 100_000;
 
 impl World {
-    /// Takes the next step, unless it is due after `limit`, counted from the start of the world.
+    /// Takes the next step, unless it is scheduled after `limit`, which is counted from the start of the world.
     ///
     /// # Errors
     ///
