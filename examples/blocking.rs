@@ -15,7 +15,7 @@ use std::time::Duration;
 use quorumlock::blocking::Client;
 use quorumlock::{AcquireError, Held, RunError};
 
-/// How many pages the report has, and how long a page takes.
+/// The number of pages in the report. Writing each page takes `PAGE`.
 const PAGES: u32 = 5;
 const PAGE: Duration = Duration::from_millis(100);
 
@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         Err(error) => return Err(error.into()),
     }
 
-    // Or without a closure. The guard releases the lock when it goes out of scope.
+    // A lock can also be held through a guard, which releases the lock when it goes out of scope.
     let guard = client.lock("index").acquire()?;
     println!("indexing, token {}", guard.fencing_token());
     guard.release()?;

@@ -6,7 +6,8 @@
 //! cargo run --features serde --example check locks.toml
 //! ```
 //!
-//! Exits with 0 if all is well, with 1 if a finding needs action, and with 2 if the settings are invalid.
+//! Exits with 0 if the nodes and settings are healthy, with 1 if a finding needs action, and with 2 if the settings are
+//! invalid.
 
 use std::error::Error;
 use std::process::ExitCode;

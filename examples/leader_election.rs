@@ -1,4 +1,4 @@
-//! Leader election: one of several processes leads. When it ends, another one takes over.
+//! Leader election: one of several processes is the leader. When the leader exits, another process takes over.
 //!
 //! ```text
 //! scripts/cluster up
@@ -6,12 +6,13 @@
 //! cargo run --example leader_election -- bob      # in another terminal; then end one of them
 //! ```
 //!
-//! The nodes are those of `scripts/cluster up`, or those in `QUORUMLOCK_NODES`. If the leader is
-//! interrupted with Ctrl-C, the next one takes over at once. If it dies, that takes up to a TTL.
+//! The example uses the nodes in `QUORUMLOCK_NODES`, or else the nodes of `scripts/cluster up`. If the leader is
+//! interrupted with Ctrl-C, another process takes over at once. If the leader crashes, the takeover needs up to one
+//! TTL.
 //!
-//! A leader that was paused may do one more thing before it notices that it no longer leads. So each
-//! of its orders carries the term, a fencing token that grows from leader to leader, and its receiver
-//! refuses a smaller term than it has seen (`quorumlock::fence`).
+//! A leader that was paused may send one more request before it notices that it has lost the lock. So each request
+//! should carry the term, a fencing token that grows from leader to leader. The receiver then refuses any term below
+//! the highest that it has seen (`quorumlock::fence`).
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -20,10 +21,10 @@ use std::time::Duration;
 use quorumlock::{Client, Config, Leader, Leadership, Watcher};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How long it takes at most until a dead leader is replaced.
+/// The longest time until a dead leader is replaced.
 const TTL: Duration = Duration::from_secs(3);
 
-/// How often a leader works.
+/// The interval between two steps of the leader's work.
 const PERIOD: Duration = Duration::from_secs(1);
 
 #[tokio::main(flavor = "current_thread")]
@@ -43,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminated = signal(SignalKind::terminate())?;
     println!("{name} stands");
     tokio::select! {
-        // Dropping this on a signal stops the work and releases the lock.
+        // When a signal arrives, `select!` drops the campaign, which stops the work and releases the lock.
         Err(error) = campaign => return Err(error.into()),
         interrupted = tokio::signal::ctrl_c() => interrupted?,
         _ = terminated.recv() => {}
@@ -59,7 +60,7 @@ async fn work(leader: Leader, name: &str) -> Infallible {
     println!("{name} leads, term {term}");
     loop {
         tokio::time::sleep(PERIOD).await;
-        // Check before each step that matters: the process may have been paused.
+        // Check the lock before each important step, because it may have expired while the process was paused.
         if leader.is_held() {
             println!("{name} is at work, term {term}");
         }

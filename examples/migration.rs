@@ -5,12 +5,12 @@
 //! cargo run --example migration
 //! ```
 //!
-//! The nodes are those of `scripts/cluster up`, or those in `QUORUMLOCK_NODES`. The workers and the
+//! The example uses the nodes in `QUORUMLOCK_NODES`, or else the nodes of `scripts/cluster up`. The workers and the
 //! migration are tasks here, each with a client of its own, as if they ran on different hosts.
 //!
-//! The workers share the lock `accounts`, and do not wait for each other. The migration takes the same
-//! lock exclusively: it begins when the last worker has released it, and new work waits for it. When it has moved
-//! the data, it shares the lock, too: the workers go on while it still checks its result.
+//! The workers hold the lock `accounts` as readers, and do not wait for each other. The migration takes the same lock
+//! exclusively, so it begins when the last worker has released the lock, and new work has to wait. After moving the
+//! data, the migration downgrades to a shared lock, so that the workers can continue while it checks its result.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Writes until some accounts were written in the new format.
+/// Writes accounts under the shared lock, until this worker has written one in the new format.
 async fn work(client: &Client, accounts: &Accounts) -> Result<(), RunError> {
     let lock = client.lock("accounts").shared();
     for _ in 0..1_000 {

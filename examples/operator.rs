@@ -6,9 +6,8 @@
 //! cargo run --example operator -- force-release nightly
 //! ```
 //!
-//! The nodes are those of `scripts/cluster up`, or those that `QUORUMLOCK_NODES` names. It exits
-//! with 0 for a lock that is held or was freed, with 1 for one that is free, and with 2 if too
-//! few nodes answer to tell.
+//! The example uses the nodes in `QUORUMLOCK_NODES`, or else the nodes of `scripts/cluster up`. It exits with 0 if the
+//! lock is held or was released, with 1 if the lock is free, and with 2 if too few nodes answer.
 
 use std::error::Error;
 use std::process::ExitCode;

@@ -6,8 +6,8 @@
 //! curl http://127.0.0.1:9464/metrics
 //! ```
 //!
-//! The nodes are those of `scripts/cluster up`, or those that `QUORUMLOCK_NODES` names; the other
-//! settings are read from the environment, too. `scripts/demo --observe` runs it under Prometheus.
+//! The example uses the nodes in `QUORUMLOCK_NODES`, with the other settings from the environment too, or else the
+//! nodes of `scripts/cluster up`. `scripts/demo --observe` runs it under Prometheus.
 //!
 //! The order matters: install the recorder, call [`quorumlock::metrics::describe`], and only then create the client.
 //! Configure buckets, because the exporter otherwise produces summaries, which cannot be aggregated over instances.

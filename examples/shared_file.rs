@@ -25,7 +25,7 @@ use quorumlock::{Client, Config, FencingToken};
 
 type Failure = Box<dyn Error>;
 
-/// How long a paused writer keeps the other one out.
+/// The lock's TTL, which is how long a paused writer blocks the other writer.
 const TTL: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
@@ -60,7 +60,8 @@ async fn write_twice(name: &str) -> Result<(), Failure> {
         }
         // The lock was held a moment ago, but the process can be paused between that check and the write.
         println!("ready {}", u64::from(token));
-        // The writer waits for the parent here, and this is where the parent stops it.
+        // The writer waits here for the parent's go-ahead. The parent sends SIGSTOP at this point to simulate the
+        // pause.
         if orders.next().transpose()?.is_none() {
             break;
         }

@@ -1,4 +1,4 @@
-//! Money moves between two accounts: both are locked, in whichever order the callers name them.
+//! Transfers money between two accounts under both accounts' locks. Callers may name the accounts in any order.
 //!
 //! ```text
 //! scripts/cluster up
@@ -6,8 +6,8 @@
 //! cargo run --example transfer --features test-util      # without servers: nodes in memory
 //! ```
 //!
-//! Two clients send money to each other at the same time. With one lock after the other, each could hold
-//! the account that the other one needs. `lock_all` has both accounts or none.
+//! Two tasks transfer money in opposite directions at the same time. If they took the locks one by one, each could hold
+//! the lock that the other task needs, and deadlock. `lock_all` acquires both locks or neither.
 
 use std::error::Error;
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use quorumlock::fence::Highest;
 use quorumlock::{Client, RunError};
 
-/// An account, which refuses a stale token.
+/// An account that refuses writes with a stale fencing token.
 struct Account {
     name: &'static str,
     cents: Mutex<i64>,
@@ -75,8 +75,8 @@ async fn transfer(
         let (left, more) = (from.cents() - cents, to.cents() + cents);
         // However long this takes, no other client changes the two accounts while the lock is held.
         tokio::task::yield_now().await;
-        // One token covers both accounts. Each refuses a token smaller than one it has seen, and nothing is written
-        // until both have accepted. In a database this would be one transaction.
+        // One token covers both accounts. Each account refuses a token below the highest that it has seen, and nothing
+        // is written until both have accepted. In a database this would be one transaction.
         let token = held.fencing_token();
         let set = || (from.set(left), to.set(more));
         // All transfers check the accounts in the same order, to avoid a deadlock.

@@ -1,4 +1,4 @@
-//! Three uploads at a time, however many processes there are.
+//! A distributed semaphore that allows three uploads at a time across all processes.
 //!
 //! ```text
 //! scripts/cluster up
@@ -6,8 +6,8 @@
 //! cargo run --example uploads --features test-util      # without servers: nodes in memory
 //! ```
 //!
-//! As with `tokio::sync::Semaphore`, a task waits for a permit and gives it back by dropping it. Here the
-//! permits are shared by all hosts, and one that a dead process had is free again after its `ttl`.
+//! As with `tokio::sync::Semaphore`, a task waits for a permit and returns it by dropping it. Here all hosts share the
+//! permits, and the permit of a dead process becomes free after its `ttl`.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

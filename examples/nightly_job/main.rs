@@ -10,7 +10,7 @@
 //! workers.rs, nodes.rs, news.rs    worker processes, nodes, and the events on the pipes
 //! ```
 //!
-//! It exits with 0 only if each step went as it should, and otherwise names the step that failed.
+//! The program exits with 0 only if every step had the expected result. Otherwise it names the step that failed.
 
 use std::env;
 use std::process::ExitCode;

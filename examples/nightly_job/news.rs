@@ -21,11 +21,11 @@ pub enum What {
     Page(Duration),
     /// The job is done; the lock is released next.
     Done,
-    /// The worker noticed the loss `spare` before another client could have acquired the lock.
+    /// The worker lost the lock, and noticed the loss while no other client could acquire the lock for another `spare`.
     Lost { spare: Duration, why: String },
     /// The worker noticed the loss only after another client could have acquired the lock.
     LostLate { by: Duration },
-    /// An acquire failed after this time because no quorum answered.
+    /// An acquire failed after the duration `after`, because no quorum answered.
     Unavailable { after: Duration, why: String },
     /// The worker process exited. The text quotes its last unparsable line, if any.
     Gone(String),
@@ -37,7 +37,7 @@ impl News {
     }
 }
 
-/// The machine's clock.
+/// The current Unix time.
 pub fn clock() -> Duration {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     now.unwrap_or_default()

@@ -27,7 +27,7 @@ impl Nodes {
         self.run("kill", nodes).await
     }
 
-    /// Starts these nodes with the data that they had.
+    /// Restarts these nodes with their previous data.
     pub async fn restart(&self, nodes: &[&str]) -> Result<(), String> {
         self.run("restart", nodes).await
     }

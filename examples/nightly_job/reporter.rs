@@ -18,7 +18,7 @@ static COMPLETE: AtomicBool = AtomicBool::new(false);
 const DRIFT_ALLOWANCE: Duration =
     Duration::from_millis(TTL.as_millis() as u64 / 100).saturating_add(MARGIN);
 
-/// Reports a worker's events to the parent, and learns from it when the job is complete.
+/// Reports a worker's events to the parent process, and receives the parent's message that the job is complete.
 pub struct Reporter {
     /// The end of the lock's validity, as last observed.
     valid_until: Cell<Duration>,
@@ -60,8 +60,8 @@ impl Reporter {
         self.tell(What::Done);
     }
 
-    /// Reports a loss and whether it came in time. The validity ends one drift allowance before the keys expire on the
-    /// nodes, and no other client can get the lock before they do.
+    /// Reports a lost lock, and whether the worker noticed the loss before another client could acquire the lock. That
+    /// becomes possible when the keys expire on the nodes, one drift allowance after the validity ends.
     pub fn lost(&self, loss: Loss) {
         let keys_end = self.valid_until.get() + DRIFT_ALLOWANCE;
         let now = clock();
@@ -87,7 +87,7 @@ impl Reporter {
     }
 
     fn tell(&self, what: What) {
-        // The parent has exited.
+        // A failed write means that the parent has exited, so the worker exits too.
         if writeln!(io::stdout(), "{}", News::now(what)).is_err() {
             exit(0);
         }

@@ -13,14 +13,14 @@ use crate::workers::{WORKERS, Workers};
 /// The default `node_timeout`: a twentieth of the TTL.
 const NODE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The default for the longest pause between two tries of a waiting worker.
+/// The default `retry.max_delay`: the longest pause between two attempts of a waiting worker.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The allowance that every time limit gets for a busy machine.
+/// The extra time that is added to every time limit, to allow for a busy machine.
 const SLACK: Duration = Duration::from_secs(2);
 
-/// The default time for which a restarted node has no vote: `max_ttl` plus 1 %, rounded up to whole seconds, plus one
-/// second.
+/// The default time for which a restarted node's grants do not count: `max_ttl` plus 1 %, rounded up to whole seconds,
+/// plus one second.
 fn restart_delay() -> Duration {
     let millis = (MAX_TTL.as_millis() * 101).div_ceil(100);
     Duration::from_secs(u64::try_from(millis.div_ceil(1000)).unwrap_or(u64::MAX) + 1)
@@ -30,7 +30,7 @@ fn restart_delay() -> Duration {
 ///
 /// # Errors
 ///
-/// Names the step that failed, and how.
+/// A step failed. The message names the step and the cause.
 pub async fn run() -> Result<(), String> {
     let nodes = Nodes::from_env()?;
     let mut scenario = Scenario {
@@ -281,7 +281,8 @@ impl Scenario {
         Err(format!("worker {} has not ended", dead + 1))
     }
 
-    /// Waits for the first event that `wanted` accepts, and passes all events to the witness.
+    /// Waits for the first event that `wanted` accepts. Every event is also passed to the `Witness`, which checks
+    /// mutual exclusion.
     async fn wait_for<T>(
         &mut self,
         what: &str,

@@ -1,4 +1,4 @@
-//! Checks from the workers' events alone that no two work at the same time.
+//! Checks, using only the workers' events, that no two workers run the job at the same time.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ impl Witness {
         Ok(())
     }
 
-    /// Ends the worker's current shift at `at`.
+    /// Records that the worker's current interval of work ended at `at`.
     pub fn ends(&mut self, worker: usize, at: Duration) {
         let open = |shift: &&mut Shift| shift.worker == worker && shift.to.is_none();
         if let Some(shift) = self.shifts.iter_mut().find(open) {
@@ -76,11 +76,11 @@ impl Witness {
         self.valid_until[worker]
     }
 
-    /// Returns the number of shifts.
+    /// Checks that no two intervals of work overlap, and returns their number.
     ///
     /// # Errors
     ///
-    /// Two shifts overlapped.
+    /// Two workers ran the job at the same time.
     pub fn verdict(&self) -> Result<usize, String> {
         let mut shifts = self.shifts.clone();
         shifts.sort_by_key(|shift| shift.from);

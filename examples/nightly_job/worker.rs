@@ -1,4 +1,5 @@
-//! One worker, as a service would write it. This file is the example; the others inject faults and check the result.
+//! One worker, written as in a real service. This file shows how to use the library; the other files inject faults and
+//! check the result.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -8,11 +9,11 @@ use tokio::time::sleep;
 
 use crate::reporter::Reporter;
 
-/// How long the lease of a worker that dies keeps the others out.
+/// The lease duration, which is how long a dead worker blocks the other workers.
 pub const TTL: Duration = Duration::from_secs(2);
 
-/// The longest TTL that any client uses on these nodes. A restarted node may have forgotten leases, so it has no vote
-/// until all of them have expired, which takes 5 s here.
+/// The longest TTL that any client uses on these nodes. A restarted node may have forgotten leases, so its grants do
+/// not count until every such lease has expired, which takes 5 s here.
 pub const MAX_TTL: Duration = Duration::from_secs(3);
 
 /// The margin that is subtracted from the lease for clock drift. It is far more than clocks need, because it also gives
@@ -25,7 +26,7 @@ pub const WAIT: Duration = Duration::from_secs(1);
 /// The pause between two reports.
 const NIGHT: Duration = Duration::from_secs(1);
 
-/// Does the nightly report, night after night, whenever no other worker does it.
+/// Competes for the lock in a loop, and writes the nightly report each time that this worker gets it.
 pub async fn serve(reporter: &Reporter) -> Result<(), Box<dyn Error>> {
     // The nodes are in QUORUMLOCK_NODES.
     let config = Config::from_env()?
@@ -41,7 +42,7 @@ pub async fn serve(reporter: &Reporter) -> Result<(), Box<dyn Error>> {
             .await
         {
             Ok(()) => sleep(NIGHT).await,
-            // Another worker has the job. Wait again: it may die before it is done.
+            // Another worker holds the lock. Try again, because that worker may die before it finishes.
             Err(RunError::Acquire(AcquireError::Contended(_))) => {}
             // Too few nodes answer, so no worker can start. The error names each node's fault.
             Err(RunError::Acquire(AcquireError::Unavailable(attempt))) => {
@@ -54,8 +55,8 @@ pub async fn serve(reporter: &Reporter) -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// The job itself, which does not have to check the lock. Before an irreversible step, a job should call
-/// `held.is_held()`.
+/// The job itself. It need not check the lock, because `Lock::run` cancels it when the lock is lost. Before an
+/// irreversible step, a job should still call `held.is_held()`.
 async fn write_pages(held: Held, reporter: &Reporter) {
     reporter.begin(held.remaining());
     while !reporter.is_complete() {

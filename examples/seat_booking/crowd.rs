@@ -13,7 +13,7 @@ use crate::database::{Booking, Theatre};
 use crate::shop::{LEASE, Outcome, Shop};
 use crate::tally::Tally;
 
-/// The seats that the crowd wants.
+/// The number of seats on sale to the concurrent buyers.
 pub const SEATS: i32 = 24;
 
 /// The number of concurrent buyers, each with its own database connection.
@@ -48,7 +48,7 @@ impl Payment {
     }
 }
 
-/// Sells all the crowd's seats, and returns the counts of the outcomes.
+/// Runs the buyers and the box office until all seats are sold, and returns the counts of the outcomes.
 pub async fn come(theatre: &Theatre, client: &Client) -> Result<Tally, Failure> {
     println!("Then the doors open: {LINES} lines of buyers for {SEATS} seats.");
     let mut lines = Vec::new();
@@ -67,7 +67,7 @@ pub async fn come(theatre: &Theatre, client: &Client) -> Result<Tally, Failure> 
     Ok(all)
 }
 
-/// One buyer after the other, until every seat is sold.
+/// Serves one buyer after another, until every seat is sold.
 async fn stand_in_line(mut shop: Shop, line: usize) -> Result<Tally, Failure> {
     let mut tally = Tally::default();
     for number in 1.. {

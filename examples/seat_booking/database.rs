@@ -1,4 +1,4 @@
-//! The database: seats, bookings, and the highest token of each seat.
+//! The database: seats, bookings, and the highest fencing token seen for each seat.
 
 use quorumlock::FencingToken;
 use quorumlock::fence::{Stale, postgres};
@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::crowd;
 use crate::scenes;
 
-/// All the seats, in a schema that is dropped at the end.
+/// The theatre's tables, in a database schema that is dropped when the example ends.
 pub struct Theatre {
     database: String,
     schema: String,
@@ -39,7 +39,7 @@ impl Theatre {
         Ok(theatre)
     }
 
-    /// How many seats there are: one for each scene, and those of the crowd.
+    /// The total number of seats: one for each scripted scene, plus the seats for the concurrent buyers.
     pub fn seats(&self) -> i32 {
         scenes::SEATS + crowd::SEATS
     }
@@ -90,7 +90,7 @@ pub enum Booking {
     ConstraintRefused,
 }
 
-/// The name of a seat, for its lock and for its tokens.
+/// The seat's resource name, which is used both for its lock and for its row in the table of fencing tokens.
 pub fn name(seat: i32) -> String {
     format!("seat/{seat}")
 }

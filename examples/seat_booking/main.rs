@@ -17,18 +17,16 @@
 //! tally.rs      what each layer caught, and what buyers were told
 //! ```
 //!
-//! Three layers stand between a seat and its second buyer, and each catches what the one before
-//! cannot:
+//! Three layers keep a seat from being sold twice, and each catches a case that the previous layer cannot:
 //!
-//! - the **lock** keeps a seat off the market while somebody pays for it, for a limited time. It
-//!   saves people from paying for what they will not get; it cannot stop a payment that comes after
-//!   its time;
-//! - the **token** refuses such a payment once somebody else has begun to buy. It cannot stop a
-//!   writer that sends no token;
+//! - the **lock** reserves a seat for a limited time while a buyer pays, so that nobody else pays for the same seat. It
+//!   cannot stop a payment that arrives after the lock has expired;
+//! - the **fencing token** rejects that late payment once another buyer has reserved the seat. It cannot stop a writer
+//!   that sends no token;
 //! - the **unique constraint** refuses any second booking, even one made without lock or token.
 //!
-//! It works in a schema of its own, which it drops at the end. It exits with 0 only if no seat was
-//! sold twice, every abandoned seat was sold in the end, and every layer has caught something.
+//! The example works in a schema of its own, which it drops at the end. It exits with 0 only if no seat was sold twice,
+//! every abandoned seat was sold in the end, and every layer has rejected at least one purchase.
 
 use std::env;
 use std::error::Error;
@@ -62,7 +60,7 @@ async fn run() -> Result<(), Failure> {
     let database = env::var("QUORUMLOCK_POSTGRES").map_err(
         |_| "set QUORUMLOCK_POSTGRES to a PostgreSQL database: a URL, or key=value pairs",
     )?;
-    // The store of the locks is in QUORUMLOCK_NODES. Reservations are for a limited time: no extensions.
+    // QUORUMLOCK_NODES names the lock store. A seat is reserved for a limited time, so locks are not extended.
     let config = Config::from_env()?.ttl(shop::LEASE).auto_extend(false);
     let config = config.node_timeout(shop::PATIENCE);
     let client = Client::with_config(config)?;

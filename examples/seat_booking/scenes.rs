@@ -1,4 +1,4 @@
-//! One scene for each thing that can go wrong, on a seat of its own.
+//! Scripted scenes, one for each thing that can go wrong. Each scene uses a different seat.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::database::{Booking, Theatre};
 use crate::shop::{LEASE, Outcome, Reserved, Shop};
 use crate::tally::Tally;
 
-/// One for each scene.
+/// The number of seats that the scenes use, one each.
 pub const SEATS: i32 = 4;
 
 /// The lease in scenes where it must not expire, however slow the machine is.

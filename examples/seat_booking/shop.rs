@@ -1,4 +1,4 @@
-//! A shop that sells seats, as a service would write it: this file is the example.
+//! A shop that sells seats, written as in a real service. This file shows how to use the library.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Counts what each layer refused, and checks that buyers were told the truth.
+//! Counts the purchases that the lock, the token and the constraint refused, and checks that the confirmed bookings
+//! match the database.
 
 use std::collections::BTreeSet;
 

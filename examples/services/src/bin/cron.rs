@@ -1,4 +1,4 @@
-//! A nightly job in a service that runs on every host, done by one of them.
+//! A nightly job inside a service that runs on several hosts. Only one host runs the job each night.
 //!
 //! ```text
 //! scripts/cluster up
@@ -6,10 +6,10 @@
 //! PERIOD=10 CRON='*/10 * * * * *' cargo run --manifest-path examples/services/Cargo.toml --bin cron -- web-2
 //! ```
 //!
-//! The scheduler fires on every host at about the same time. One host does the job and marks it as
-//! done. The others wait for it, and take over if it fails or dies.
+//! The scheduler fires on every host at about the same time. One host runs the job and marks it as done. The other
+//! hosts wait for that host, and take over if it fails or dies.
 //!
-//! For a job that is a program of its own see `quorumlock run --once-per`.
+//! If the job is a separate program, use `quorumlock run --once-per` instead.
 
 use std::env;
 use std::error::Error;
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     services::told_to_end().await?;
     scheduler.shutdown().await?;
-    // This stops a job that is still running, and another host takes over.
+    // Closing the client stops a job that is still running, so that another host can take over.
     Ok(client.close().await?)
 }
 

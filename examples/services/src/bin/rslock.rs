@@ -1,7 +1,7 @@
-//! A service that still locks with rslock. While it holds `nightly`, `quorumlock run --plain nightly` waits, and the
-//! other way round.
+//! A service that locks with the rslock crate. While it holds `nightly`, `quorumlock run --plain nightly` waits, and
+//! while that command holds the lock, this program is refused.
 //!
-//! It tries the lock once, and holds it until its standard input ends.
+//! The program tries to acquire the lock once, and holds it until standard input is closed.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Fenced writes with sqlx: the database refuses a holder that writes after its lock has passed to another.
+//! Fenced writes with sqlx: the database refuses a write from a former holder after the lock has passed to another
+//! client.
 //!
 //! ```text
 //! scripts/cluster up
@@ -39,14 +40,14 @@ async fn book(pool: &PgPool, token: FencingToken, buyer: &str) -> Result<bool, B
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL to a PostgreSQL URL")?;
     let pool = PgPool::connect(&url).await?;
-    // A real service has these in its migrations.
+    // A real service would create these tables in its migrations.
     sqlx::query(fence::sql::CREATE_TABLE).execute(&pool).await?;
     let bookings =
         "CREATE TABLE IF NOT EXISTS booking (seat text PRIMARY KEY, buyer text NOT NULL)";
     sqlx::query(bookings).execute(&pool).await?;
 
     let lock = services::client()?.lock(SEAT);
-    // Ada's process is paused before it writes, until its lock is gone.
+    // Simulate a holder, Ada, that is paused until its lock is gone: keep her token, but drop her guard.
     let paused = lock.acquire().await?.fencing_token();
     let guard = lock.acquire().await?;
     book(&pool, guard.fencing_token(), "bob").await?;

@@ -35,7 +35,7 @@ use crate::settings::Settings;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let settings = Settings::load()?;
-    // This does no I/O, so the service starts while its nodes are down.
+    // Creating a client does no I/O, so the service can start even while its nodes are down.
     let client = Client::with_config(settings.locks)?;
     let routes = Router::new()
         .route("/ready", get(ready))
@@ -66,7 +66,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(client.close().await?)
 }
 
-/// The readiness probe. The error names the nodes, so it goes to the log and not to the caller.
+/// The readiness probe. The error contains node addresses, so it is logged instead of being sent to the HTTP client.
 async fn ready(State(client): State<Client>) -> StatusCode {
     match client.ready().await {
         Ok(()) => StatusCode::OK,

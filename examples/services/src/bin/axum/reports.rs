@@ -1,4 +1,4 @@
-//! A report is written by one request at a time, whichever instance gets it.
+//! A handler that lets only one request at a time write a report, across all instances of the service.
 //!
 //! | answer | when |
 //! |---|---|
@@ -102,7 +102,7 @@ impl IntoResponse for Refusal {
     }
 }
 
-// Lock errors name the nodes and their addresses. So they go to the log, and never to the caller.
+// Lock errors contain node names and addresses, so they are logged and never sent to the HTTP client.
 
 fn broken(cause: &dyn Error) -> Response {
     println!("internal error: {cause}");

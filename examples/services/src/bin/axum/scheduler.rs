@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 
 const PERIOD: Duration = Duration::from_secs(3600);
 
-/// Campaigns until `shutdown`. Dropping the campaign resigns, so another instance takes over at once
-/// instead of after the TTL.
+/// Campaigns for leadership until `shutdown` is cancelled. Dropping the campaign releases the lock, so another instance
+/// takes over at once instead of after the TTL.
 pub async fn run(
     client: &Client,
     address: &str,
@@ -21,7 +21,8 @@ pub async fn run(
         let mut ticks = tokio::time::interval(PERIOD);
         loop {
             ticks.tick().await;
-            // A new leader ticks at once. `once_per` skips that tick if its predecessor has done it.
+            // A new leader's first tick fires at once. `once_per` skips it if the previous leader has already sent this
+            // period's digest.
             let job = client.lock("digest").once_per(PERIOD);
             let sent = job.run(async |_held| {
                 send_digest(leader.term());
@@ -51,7 +52,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn digest_is_sent_once_an_hour_across_a_change_of_leader() {
         let cluster = Cluster::with_tokio_clock(3);
-        // Every extension takes real time, and a long TTL makes them rare.
+        // Even with a paused clock, each extension costs real time. A long TTL keeps extensions rare.
         let config = cluster.config().max_ttl(PERIOD).ttl(PERIOD);
         let (sent, mut digests) = mpsc::unbounded_channel();
         let begin = Instant::now();

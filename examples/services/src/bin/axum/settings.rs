@@ -1,4 +1,4 @@
-//! The service's settings, with those of its locks as one section.
+//! The service's settings, which include the lock settings as one section.
 
 use std::net::SocketAddr;
 
