@@ -263,7 +263,7 @@ fn unconfirmed_release_keeps_the_result_of_run() {
     assert!(eventually(TTL + SLACK, || copies(&probe, &key("job")) == 0));
 }
 
-/// A drop does not wait for the nodes, wherever it happens.
+/// Dropping a guard does not wait for the nodes, even on a thread without a runtime.
 #[test]
 fn drop_does_not_block_on_silent_nodes() {
     let cluster = Cluster::start(3);

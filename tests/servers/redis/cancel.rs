@@ -24,7 +24,8 @@ struct Scene {
     rival: Client,
 }
 
-/// Connects both clients to all nodes first, because a new set has no votes until every node has answered.
+/// Starts five nodes and two clients, and takes a first lock with each client. Newly started nodes cannot grant a lock
+/// until the client has heard from enough of them, and that delay must not affect the test.
 async fn scene() -> Scene {
     let cluster = Cluster::start(5);
     let proxies = Proxy::in_front_of_all(cluster.ports());

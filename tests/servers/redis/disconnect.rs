@@ -29,7 +29,8 @@ async fn reconnect_backs_off_if_node_closes_at_once() {
         }
     });
     let client = open(settings([url], TTL));
-    // This call starts the engine. No caller needs the node afterwards, so only reconnects reach it.
+    // This call starts the client's thread. No further call follows, so every later connection is an automatic
+    // reconnect.
     assert!(client.lock("tried on").try_acquire().await.is_err());
     let tried = || served.load(Ordering::SeqCst) >= 8;
     let tried_on = eventually_async(Duration::from_secs(20), tried).await;

@@ -277,7 +277,7 @@ fn offers() -> impl Strategy<Value = Vec<Offer>> {
         1_u64..6,
         1..=u64::MAX,
         (1_u64 << 53)..(1 << 53) + 4,
-        // Tokens of readers, with those of writers between them.
+        // Multiples of 128 are the tokens of readers, and the numbers just above them are tokens of writers.
         (1_u64..6).prop_map(|block| block * 128),
         (1_u64..6).prop_map(|block| block * 128 + 1),
     ];

@@ -16,12 +16,13 @@ const REGISTERS: [&[u8]; 3] = [
     b"quorumlock:{13}:t",
     b"quorumlock:{b}",
 ];
-/// The extra keys of the first lock while it is shared.
+/// The additional keys of the first lock when it is used as a read-write lock: its set of readers and the writer
+/// intent.
 const SHARED: [&[u8]; 2] = [b"quorumlock:{a}:readers", b"quorumlock:{a}:wish"];
 const MARKER: &[u8] = b"quorumlock:since";
 const OWNERS: [&[u8]; 3] = [&[b'a'; 40], &[b'b'; 40], b"somebody"];
 
-/// Both servers.
+/// A real server and an in-memory server, which receive the same commands.
 struct Pair {
     real: Probe,
     memory: Bare,
@@ -66,8 +67,9 @@ impl Pair {
         Duration::from_secs(parts[0]) + Duration::from_micros(parts[1])
     }
 
-    /// Sends a command to both servers. The in-memory server runs it twice, at the times just before and just after the
-    /// real server did. The real reply must lie between those two replies.
+    /// Sends a command to both servers and compares the replies. The in-memory server runs the command twice: with its
+    /// clock set to just before the real server ran it, and to just after. The real reply must lie between those two
+    /// replies.
     fn check(&mut self, words: &[&[u8]]) {
         let before = self.time();
         let real = self.real.command(words);
@@ -177,7 +179,7 @@ impl Pair {
         }
     }
 
-    /// The commands of readers, and of writers that wait for them.
+    /// Runs a random command of a reader, or of a writer that waits for the readers.
     fn share(&mut self, owner: &[u8], ttl: &[u8], number: &[u8]) {
         let [share, release, raise] = [SHARE, RELEASE, RAISE].map(bare);
         let [share, release, raise] = [&share, &release, &raise].map(|text| text.as_bytes());
@@ -284,8 +286,8 @@ impl Pair {
     }
 }
 
-/// Whether `real` matches two replies. A time may lie between them, give or take `slack`. Any other value must equal
-/// one of them.
+/// Whether `real` is consistent with the replies `first` and `second`. A time may lie between their values, give or
+/// take `slack` milliseconds. Any other value must equal the value in `first` or in `second`.
 fn between(first: &Real, real: &Real, second: &Real, slack: i64) -> bool {
     match (first, real, second) {
         (Real::Array(first), Real::Array(real), Real::Array(second))
@@ -335,7 +337,7 @@ const RECORD: &str = include_str!("../../../src/store/redis/record.lua");
 const LABEL: &str = include_str!("../../../src/store/redis/label.lua");
 const MARK: &str = include_str!("../../../src/store/redis/mark.lua");
 
-/// A script as it is sent: without comments and indentation.
+/// Returns a script as the client sends it, without comments and indentation.
 fn bare(text: &str) -> String {
     let lines = text.lines().map(str::trim);
     let code: Vec<_> = lines

@@ -1,4 +1,5 @@
-//! A loss wakes every future that waits for it, even after other such futures of the same task were dropped or moved.
+//! A lock's loss wakes every pending `lost()` future, even after the same task has dropped or moved other `lost()`
+//! futures.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,8 @@ use support::*;
 
 const TTL: Duration = Duration::from_secs(10);
 
-/// Returns a holder that extends often, and so notices a loss quickly, and a second client.
+/// Returns two clients: a holder that extends often, and so notices a loss quickly, and a client for the forced
+/// release.
 fn clients(cluster: &Cluster) -> (Client, Client) {
     let holder = settings(cluster.urls(), TTL).extend_every(300 * MS);
     (open(holder), client(cluster, TTL))

@@ -1,4 +1,4 @@
-//! Plain keys: one lock, shared with other Redlock libraries (P39).
+//! Tests of `plain_keys`, which stores a lock under its bare name so that other Redlock libraries can share it (P39).
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -80,7 +80,7 @@ async fn expiring_foreign_string_counts_as_a_holder() {
             assert_eq!(nodes[0].probe().get("job").as_deref(), Some(value));
         }
     }
-    // Other libraries publish no notification when they release.
+    // Other libraries publish no notification when they release, but a waiter must still get the lock.
     let lock = plain(&nodes).lock("job");
     let release = async {
         tokio::time::sleep(200 * MS).await;
@@ -140,7 +140,8 @@ fn plain_keys_are_refused_where_they_cannot_work() {
     }
 }
 
-/// Starts a program that tries the lock `nightly` once, says `held` or `refused`, and holds it until its input ends.
+/// Starts another library's program, and returns the process and its first line. The program tries the lock `nightly`
+/// once, prints `held` or `refused`, and keeps the lock until its standard input is closed.
 fn try_with(mut command: Command, nodes: &Cluster) -> (Child, String) {
     command.env("QUORUMLOCK_NODES", nodes.urls().join(","));
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -171,7 +172,7 @@ async fn assert_mutual_exclusion(program: impl Fn() -> Command, nodes: &Cluster)
 
     let (mut other, said) = try_with(program(), nodes);
     assert_eq!((&*said, other.wait().unwrap().success()), ("refused", true));
-    // The other library's rollback has left our keys alone.
+    // The other library has rolled back its failed attempt, which must not have deleted this client's keys.
     guard.extend().await.unwrap();
     guard.release().await.unwrap();
     let (mut next, said) = try_with(program(), nodes);

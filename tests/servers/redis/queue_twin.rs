@@ -12,8 +12,9 @@ const QUEUE: &str = "q:{a}:queue";
 const REGISTER: &str = "q:{1}:t";
 const LONG: &str = "10000000";
 
-/// Makes all readers end at the same time, as they do in memory. Otherwise the real time between two joins would
-/// decide whether a release shortens the lock enough to notify.
+/// A script that gives all readers on the real server the same expiry, as they have on the in-memory server, whose
+/// clock does not advance. Otherwise the real time between two joins would decide whether a reader's release shortens
+/// the lock enough to notify a waiter.
 const RENEW_READERS: &str = "
     local ends = redis.call('TIME')[1] * 1000 + 500 + ARGV[1]
     for _, reader in ipairs(redis.call('ZRANGE', KEYS[2], 0, -1)) do
@@ -21,14 +22,15 @@ const RENEW_READERS: &str = "
     end
     redis.call('PEXPIRE', KEYS[1], ARGV[1])";
 
-/// The queue member of a client. Every second client has the mark that tells the scripts to read the length of its turn
-/// from its rank.
+/// The name under which a client is stored in the queue. Every second client's id begins with `7e1a`, which tells the
+/// scripts that the client's rank also encodes the length of its turn.
 fn member(client: u64) -> String {
     let mark = ["0000", "7e1a"][client as usize % 2];
     format!("q:client:{mark}{client:012x}")
 }
 
-/// The owner token of a client. Client 5 imitates version 0.1.0, whose tokens have no mark.
+/// The owner token of a client. The digits `51e0e1` announce that the owner's release wakes the queue. Client 5
+/// imitates version 0.1.0, whose tokens lack them.
 fn owner(client: u64) -> String {
     let mark = if client == 5 { "000001" } else { "51e0e1" };
     format!("abcdef01{mark}{client:026x}")
@@ -56,7 +58,8 @@ impl Pair {
 
     /// Runs a command on both servers, and compares its reply, the resulting state and the messages.
     ///
-    /// Time does not advance in memory. The real server runs one transaction, which also makes a reservation last.
+    /// Time does not advance on the in-memory server. To match that, the real server runs all commands in one
+    /// transaction, which also extends the lock's key, so that a short reservation for a waiter does not expire.
     fn check(&mut self, words: &[&str]) {
         let commands: [&[&str]; 7] = [
             words,
@@ -175,7 +178,8 @@ fn in_memory_queue_scripts_match_real_server() {
     compare(6, 20, pick(1_500, 50_000));
 }
 
-/// The scripts read a long queue in pages, and treat the clients behind its front differently.
+/// Uses a queue of up to 90 clients. The scripts read a long queue in pages, and treat clients beyond the first 16
+/// differently.
 #[test]
 fn in_memory_long_reader_queue_matches_real_server() {
     compare(90, 48, pick(600, 20_000));

@@ -7,7 +7,8 @@ use support::*;
 
 const TTL: Duration = Duration::from_secs(20);
 
-/// Another client's slow script makes the servers answer BUSY for a while.
+/// Another client's slow script makes the servers answer the release with `BUSY`. The client must retry the release, so
+/// that the lock is free soon after the script ends.
 #[tokio::test]
 async fn release_is_retried_after_busy_error() {
     let cluster = Cluster::with(3, |_, server| server.args(["--busy-reply-threshold", "50"]));
@@ -39,7 +40,7 @@ async fn release_is_retried_after_busy_error() {
 #[tokio::test]
 async fn release_is_not_overtaken_by_the_next_grant() {
     let cluster = Cluster::start(1);
-    // Local handoffs are off, so that every acquisition goes to the node.
+    // Handovers within the client are disabled, so that every acquire goes to the node.
     let client = open(patient(cluster.urls(), TTL).cohort_max_handoffs(0));
     let mut probe = cluster[0].probe();
     let mut guard = take(&client, "job").await;
@@ -51,7 +52,7 @@ async fn release_is_not_overtaken_by_the_next_grant() {
     }
 }
 
-/// Takes and releases a set of 40 locks several times. Returns the script calls of the last release.
+/// Takes and releases a set of 40 locks several times. Returns the number of script calls in the last release.
 async fn script_calls_to_release_a_set(server: &Server) -> u64 {
     let client = open(patient([server.url()], TTL));
     let mut probe = server.probe();
@@ -79,7 +80,8 @@ async fn concurrent_releases_share_script_calls() {
     assert!((1..40).contains(&calls), "{calls}");
 }
 
-/// A cluster with one shard works with a `redis://` URL, but rejects a script whose keys are in different slots.
+/// A cluster with one shard works with a `redis://` URL, but rejects a script whose keys are in different slots. So
+/// each lock must be released by a separate script call.
 #[tokio::test]
 async fn releases_are_not_batched_in_cluster_mode() {
     let server = Server::builder().args(["--cluster-enabled", "yes"]).start();

@@ -1,5 +1,5 @@
-//! Servers as hosting providers and administrators run them: with commands disabled, behind proxies, or as sentinels or
-//! cluster members that the user lists as plain nodes (P38).
+//! Tests of restricted or misconfigured servers: servers with commands disabled (P38), servers behind proxies, and
+//! sentinels or cluster members that the user lists as plain nodes.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,7 +20,7 @@ fn client(urls: Vec<String>) -> Client {
     open(patient(urls, TTL).node_timeout(2000 * MS))
 }
 
-/// Takes a lock in both modes, with a waiter behind it, and returns the findings of `check`.
+/// Takes a lock exclusively and shared, and hands it to a waiter. Returns the findings of a final `check`.
 async fn use_every_script(urls: Vec<String>) -> String {
     let (one, other) = (client(urls.clone()), client(urls));
     let mut writer = one.lock("job").acquire().await.unwrap();
@@ -95,7 +95,7 @@ async fn check_says_what_each_missing_command_costs() {
     }
 }
 
-/// Returns the error of an acquire that must be rejected instead of using its 30-second wait.
+/// Asserts that an acquire is rejected, instead of retrying for its 30-second wait, and returns the error's text.
 async fn rejection(client: &Client) -> String {
     let error = client.lock("job").acquire().await.unwrap_err();
     assert!(matches!(error, AcquireError::Rejected(_)), "{error}");

@@ -13,7 +13,7 @@ use support::{
     SentinelService, Server, ShardedCluster, cut_replication, primary_and_replica, replicate,
 };
 
-/// So long that no failover happens unless a test asks for it.
+/// A failure-detection timeout so long that a failover happens only when a test triggers it.
 const NEVER: Duration = Duration::from_secs(600);
 const WAIT: Duration = Duration::from_secs(30);
 
@@ -40,7 +40,8 @@ async fn rejection(config: Config) -> String {
     error.to_string()
 }
 
-/// The outcome of the first single try that reaches the nodes. On a busy machine a new client may need several.
+/// Repeats `try_acquire` until the nodes answer, and returns that outcome. On a busy machine a new client's first tries
+/// may time out.
 async fn first_answer(client: &Client, name: &str) -> Result<Guard, AcquireError> {
     let deadline = Instant::now() + WAIT;
     loop {
@@ -71,8 +72,8 @@ async fn refusal(client: &Client, name: &str) -> AcquireError {
 
 /// Exercises the main operations. The contract suite covers more, but runs on these topologies only in the full tier.
 async fn every_kind_of_lock_works(url: &str) {
-    // Without a notification, a waiter retries after a third of the TTL. That is longer than its wait, so only a
-    // notification can give it the lock.
+    // Without a notification, a waiter retries after a third of the TTL. With this TTL the wait ends sooner than that,
+    // so the waiter gets the lock only if it is notified.
     let config = || {
         Config::new([url])
             .max_ttl(120_000 * MS)
@@ -146,7 +147,8 @@ async fn sentinels_and_data_servers_have_separate_credentials() {
             .command(&["ACL", "SETUSER", "locker", "on", ">data", "~*", "+@all"]);
     }
     for sentinel in &service.sentinels {
-        // Without the second rule nothing tells a new set-up from a restart, and the first lock would wait.
+        // The second rule allows `SENTINEL MASTER`. Without that command the client cannot distinguish a new service
+        // from a restarted one, and the first lock would wait for the restart delay.
         let (rule, records) = ("+sentinel|get-master-addr-by-name", "+sentinel|master");
         sentinel
             .probe()
@@ -180,7 +182,8 @@ async fn missing_sentinel_password_names_its_setting() {
     assert!(error.contains("named by sentinel_password_env"), "{error}");
 }
 
-/// Without the back-off there would be seven attempts in ten seconds. A busy machine only makes them fewer.
+/// A sentinel rejects the client's password, and the client must reconnect less and less often. Without the back-off
+/// there would be seven attempts in ten seconds. A busy machine can only lower the count.
 #[tokio::test]
 #[ignore = "runs in scripts/test --full"]
 async fn slow_witness_login_failures_back_off() {
@@ -234,7 +237,8 @@ async fn sentinel_failover_keeps_locks_and_pauses_grants() {
     held.release().await.expect("a release on the new primary");
 }
 
-/// Asserts that a new client gets no lock because the primary may have missed it.
+/// Asserts that a new client is refused the lock because the primary is a promoted replica, which may have missed an
+/// earlier grant.
 async fn assert_waits_for_its_first_vote(client: &Client) {
     let refused = refusal(client, "job").await.to_string();
     assert!(
@@ -248,7 +252,8 @@ async fn promoted_replica_without_marker_has_no_vote() {
     let service = service();
     service.await_healthy();
     cut_replication(&service.servers[0], &service.servers[1]);
-    // The holder must not be the first to meet the new primary, so it cannot reach it.
+    // Hide the replica from the holder, so that the holder is not the first client to connect to it after its
+    // promotion.
     let hidden = service.servers[1].port();
     let config = Config::new([service.url()]).ttl(60_000 * MS);
     let holder = open(
@@ -261,7 +266,8 @@ async fn promoted_replica_without_marker_has_no_vote() {
     service.fail_over_from(0);
     assert!(service.servers[1].probe().keys("*").is_empty());
 
-    // The second client finds the marker that the first one has written.
+    // The first new client finds no marker key on the promoted replica, and writes one. The second finds that marker.
+    // Both must be refused.
     for _ in 0..2 {
         let client = open(Config::new([service.url()]));
         assert_waits_for_its_first_vote(&client).await;
@@ -285,7 +291,7 @@ async fn promoted_replica_without_marker_has_no_vote() {
 async fn slow_old_failover_delays_only_if_age_is_unknown() {
     let service = service();
     service.fail_over();
-    // With this `max_ttl`, the handover and `restart_delay` take just over five seconds.
+    // With this `max_ttl`, the switchover to a new primary and `restart_delay` together take just over five seconds.
     let config = |prefix: &str| {
         let config = Config::new([service.url()]).prefix(prefix);
         config
@@ -295,7 +301,8 @@ async fn slow_old_failover_delays_only_if_age_is_unknown() {
     };
     let has_switched = || (0..3).all(|sentinel| service.named_by(sentinel) == 1);
     assert!(support::eventually(WAIT, has_switched));
-    // The sentinel that leads a failover names the new primary before it resets its record.
+    // The sentinel that leads a failover names the new primary before it resets the time for which it has reported that
+    // primary. So sleep first, because that time may still refer to the old primary.
     tokio::time::sleep(6_000 * MS).await;
     assert!(support::eventually(WAIT, || service.tenure() > 6_000 * MS));
     let votes_at_once = async |config| first_answer(&open(config), "job").await.is_ok();
@@ -317,7 +324,8 @@ async fn slow_old_failover_delays_only_if_age_is_unknown() {
     );
 }
 
-/// Once such a server has a replica of its own, it no longer reports a second replication id.
+/// A replica is promoted before its first sync, and must not be mistaken for a new server. Once such a server has a
+/// replica of its own, it no longer reports the second replication id that would reveal the promotion.
 #[tokio::test]
 async fn replica_promoted_before_first_sync_is_not_new() {
     let service = service();
@@ -387,7 +395,8 @@ mod tls {
         reply.error().is_none()
     }
 
-    /// Takes a lock with both spellings of the URL. In the full tier it is kept over a failover.
+    /// Takes a lock over TLS, using both the `rediss+` and the `valkeys+` form of the URL. In the full tier, the lock
+    /// must also survive a failover.
     async fn assert_locks_over_tls(url: String, fail_over: impl FnOnce()) {
         let client = |node| open(Config::default().node(node).ttl(60_000 * MS).wait(WAIT));
         let holder = client(certified(url.clone()));
@@ -453,7 +462,8 @@ mod tls {
     }
 }
 
-/// No client sees the other server as the primary, so only the replication id shows what happened.
+/// The primary becomes a replica and is promoted again while no client is connected, so only its replication id shows
+/// what happened. A later client must treat it as restarted.
 #[tokio::test]
 async fn repromoted_primary_has_no_vote() {
     let service = service();
@@ -515,8 +525,9 @@ async fn cluster_serves_locks_and_check_sees_migrations() {
     );
 }
 
-/// A successful `CLUSTER ADDSLOTS` shows that a cluster is new. One that a start script repeats after a restart fails,
-/// but is counted in the statistics too.
+/// The client takes a successful `CLUSTER ADDSLOTS` in the server's command statistics as evidence of a new cluster. A
+/// start script may repeat the command after a restart. That call fails but is counted too, and must not be taken as
+/// such evidence.
 #[tokio::test]
 async fn restarted_member_has_no_vote_although_its_start_script_adds_slots_again() {
     let cluster = ShardedCluster::one_shard(&Server::builder(), NEVER);
@@ -533,7 +544,8 @@ async fn restarted_member_has_no_vote_although_its_start_script_adds_slots_again
     assert!(refused.to_string().contains("no vote"), "{refused}");
 }
 
-/// The lock's key is stranded on the migration target, which for the slot is the same as a deletion.
+/// An aborted migration strands the lock's key on the target, so the slot's primary sees the key as deleted. The other
+/// two slots must keep the lock held.
 #[tokio::test]
 async fn aborted_slot_migration_keeps_the_lock() {
     let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
@@ -591,7 +603,8 @@ async fn cluster_primary_crash_does_not_interrupt_locking() {
     );
     cluster.await_new_owner(slot, 0);
 
-    // The wait is less than half of `restart_delay`.
+    // The client waits for less than half of `restart_delay`, so the lock must come from the two slots that did not
+    // fail over.
     drop(other.lock("after it").acquire().await.expect("two slots"));
     held.extend().await.expect("an extension");
     let refused = other.lock("job").try_acquire().await;
@@ -613,13 +626,14 @@ async fn holder_follows_its_address_to_a_late_replica() {
     let (old, new) = (server.start(), Server::start());
     let attach = || {
         replicate(&new, old.port());
-        // A server is asked for its replicas at most once a second.
+        // The client checks a server for new replicas at most once a second, so wait until it will check again.
         std::thread::sleep(1000 * MS);
     };
     assert_holder_follows_its_address(&old, &new, attach).await;
 }
 
-/// Simulates a proxy or DNS name: new connections reach the new primary, while existing ones stay with the old.
+/// Asserts that a holder moves to the new primary when its address is redirected. The test simulates a proxy or DNS
+/// name: new connections reach the new primary, while existing connections stay with the old one.
 async fn assert_holder_follows_its_address(old: &Server, new: &Server, once_held: impl FnOnce()) {
     let leads_to = Arc::new(AtomicU16::new(old.port()));
     let port = Arc::clone(&leads_to);

@@ -7,7 +7,7 @@ use quorumlock::{Client, Config};
 use support::helpers::{MS, open};
 use support::{Proxy, SentinelService, Server, ShardedCluster};
 
-/// So long that no failover happens unless a test asks for it.
+/// A failure-detection timeout so long that a failover happens only when a test triggers it.
 const NEVER: Duration = Duration::from_secs(600);
 const WAIT: Duration = Duration::from_secs(60);
 
@@ -17,7 +17,8 @@ fn client(url: String) -> Client {
     open(config.wait(WAIT))
 }
 
-/// Waits until every node of `client` is connected to the expected server, and every witness names that one.
+/// Waits until each node of `client` is connected to the primary at the matching port, and no sentinel or cluster
+/// member names a different primary.
 async fn await_primaries(client: &Client, ports: &[u16]) {
     let deadline = Instant::now() + WAIT;
     loop {
@@ -38,7 +39,8 @@ fn primary_ports(cluster: &ShardedCluster) -> Vec<u16> {
     cluster.servers[..3].iter().map(Server::port).collect()
 }
 
-/// `redis-cli --cluster del-node` resets a member and leaves its process running, so the connection to it stays.
+/// `redis-cli --cluster del-node` resets a member but leaves its process running, so the client's connection to the
+/// member stays open. The client must still dial its endpoint again to reach another member.
 #[tokio::test]
 async fn endpoint_is_dialled_again_when_its_member_is_removed() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
@@ -50,7 +52,7 @@ async fn endpoint_is_dialled_again_when_its_member_is_removed() {
     endpoint.lead_to(cluster.servers[0].port());
     let reset = removed.patient_probe().command(&["CLUSTER", "RESET"]);
     assert_eq!(reset.error(), None);
-    // After this pause, answers from before the removal have expired.
+    // After this pause, the client no longer relies on any answer that the member gave before its removal.
     tokio::time::sleep(2_000 * MS).await;
 
     await_primaries(&client, &primary_ports(&cluster)).await;
@@ -58,7 +60,8 @@ async fn endpoint_is_dialled_again_when_its_member_is_removed() {
     drop(client.lock("other").acquire().await.expect("a new lock"));
 }
 
-/// The sentinel never answers with an error: it goes on naming the old primary, which the client cannot reach.
+/// An isolated sentinel never answers with an error, and keeps naming the old primary, which the client cannot reach.
+/// The client must dial its endpoint again to reach another sentinel.
 #[tokio::test]
 #[ignore = "waits for a Sentinel election"]
 async fn slow_endpoint_of_isolated_sentinel_is_redialled() {
@@ -77,7 +80,8 @@ async fn slow_endpoint_of_isolated_sentinel_is_redialled() {
     await_primaries(&client, &[service.announced_port(1)]).await;
 }
 
-/// One slot without a primary makes the client dial again. The other two still need the old connection.
+/// One slot loses its primary, so the client dials its endpoint again, and the endpoint refuses new connections. The
+/// client must keep its old connection, which it needs to confirm the primaries of the other two slots.
 #[tokio::test]
 #[ignore = "waits for several redials"]
 async fn slow_witness_connection_survives_refused_redials() {

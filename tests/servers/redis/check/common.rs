@@ -11,10 +11,10 @@ pub const MS: Duration = Duration::from_millis(1);
 /// The allowance that every time limit gets for a busy machine.
 pub const SLACK: Duration = Duration::from_secs(3);
 
-/// A password that must appear nowhere.
+/// A password that must not appear in any report.
 pub const PASSWORD: &str = "hunter2";
 
-/// Settings with a small `max_ttl`, so that new servers vote soon.
+/// Settings with a small `max_ttl`, so that the restart guard counts the grants of newly started servers soon.
 pub fn settings<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Config {
     Config::new(urls)
         .ttl(1000 * MS)
@@ -61,7 +61,7 @@ pub fn is_critical(finding: &Finding) -> bool {
     finding.severity == Severity::Critical
 }
 
-/// The name of a server in messages.
+/// The name by which reports and errors refer to `server`.
 pub fn name(server: &Server) -> String {
     format!("127.0.0.1:{}", server.port())
 }

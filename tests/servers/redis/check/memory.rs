@@ -53,7 +53,8 @@ fn nodes_reports_each_state() {
     let why = nodes[4].state().why().expect("a reason").kind();
     assert_eq!(why, FaultKind::ConnectionRefused);
 
-    // Node 0 hangs. Its pending request doubles as the probe that detects its recovery.
+    // Node 0 hangs. The client later detects its recovery from the reply to a pending request, without a separate
+    // probe.
     cluster.node(0).hang();
     drop(block_on(lock.acquire()).expect("three nodes"));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Settings that do not fit the network.
+//! `Client::check` reports a `node_timeout` that is too short for the network's latency.
 
 use quorumlock::Severity;
 

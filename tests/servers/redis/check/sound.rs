@@ -1,4 +1,4 @@
-//! Checks of healthy nodes.
+//! Tests of `Client::check` on healthy nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -178,7 +178,8 @@ async fn missing_lock_permission_is_reported() {
 async fn resolved_fault_is_not_reported() {
     let cluster = Cluster::start(3);
     let client = Client::with_config(settings(cluster.urls())).expect("usable settings");
-    // Connect first: a server that is out of memory cannot store its first marker, so its handshake would fail.
+    // Connect before lowering the memory limit. The first handshake writes the restart guard's marker key, which a
+    // server that is out of memory would refuse.
     client.ready().await.expect("a new set");
     assert!(client.check().await.good);
     let limit = |bytes| {
@@ -188,7 +189,7 @@ async fn resolved_fault_is_not_reported() {
     };
     limit("1");
     drop(client.lock("job").acquire().await.expect("two nodes"));
-    // The failing node's reply may arrive after the grant.
+    // The acquire may return before the failing node's error arrives, so wait until the client has seen that error.
     let begin = std::time::Instant::now();
     while client.nodes().await[0].votes() {
         assert!(

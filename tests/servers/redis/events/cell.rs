@@ -1,4 +1,4 @@
-//! One cell: an event strikes a set-up while its clients run.
+//! Runs one cell of the event matrix: one event is injected into one set-up while its clients run.
 
 use std::fmt;
 use std::thread::sleep;
@@ -11,7 +11,8 @@ use super::clients::{GrantLog, Recorder, TTL, VOTE_DELAY, client, operator_sees_
 use super::event::Event;
 use super::setup::{Deployment, Setup};
 
-/// How long the clients run before the event. By then the set-up is not new any more.
+/// How long the clients run before the event. After this time the servers no longer count as a newly started set, which
+/// the restart guard would exempt from its wait.
 const LEAD: Duration = Duration::from_secs(4);
 
 /// How long clients may take to notice a change and reconnect, on a busy machine.
@@ -22,17 +23,18 @@ pub(super) struct Outcome {
     pub(super) had_two_holders: bool,
     /// Whether the holder still had its lock more than a TTL after the event.
     pub(super) was_kept: bool,
-    /// `None` if new locks did not come back.
+    /// How long new locks were unavailable, or `None` if they never became available again.
     pub(super) stop: Option<Stop>,
-    /// What else went wrong for a client.
+    /// Descriptions of any other failures that the clients saw.
     pub(super) complaints: Vec<String>,
 }
 
-/// The longest time without a new lock, for the running client or for the later process.
+/// The longest time in which no new lock was granted, either to the client that ran throughout or to the client that
+/// started after the event.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
     pub(super) total: Duration,
-    /// The same, counted from when the servers were in order again.
+    /// Like `total`, but counting only the time after the event had ended.
     pub(super) after_event: Duration,
 }
 
@@ -65,7 +67,7 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
         let first = client(&urls);
         drop(first.lock("first").acquire().await.expect("a first lock"));
     });
-    // Replicas copy the marker meanwhile.
+    // Give the replicas time to copy the restart guard's marker key, which the first lock has written.
     sleep(500 * MS);
     event.prepare(&deployment);
 
@@ -93,7 +95,7 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let ended = Instant::now();
     runtime.block_on(client(&operator_urls).check());
 
-    // A lock that is not extended any more ends within a TTL.
+    // Wait for more than a TTL, so that the lock has expired if the event stopped its extensions.
     sleep((ended + TTL + 1_000 * MS).saturating_duration_since(Instant::now()));
     let limit = (ended + VOTE_DELAY + REACTION).saturating_duration_since(Instant::now());
     let have_resumed = eventually(limit, || {
@@ -104,7 +106,8 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     });
     let mut stop = have_resumed.then(|| longest_stop(&recorder.record(), struck, ended));
     if let (Event::OldFailover, Some(stop)) = (event, &mut stop) {
-        // The holder was the first client after this event.
+        // This event happened before any client started, so the holder's wait for its first lock counts as an outage
+        // too.
         (stop.total, stop.after_event) =
             (stop.total.max(first_wait), stop.after_event.max(first_wait));
     }

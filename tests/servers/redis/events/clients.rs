@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use quorumlock::{Client, Config, Guard};
 use support::helpers::{MS, open};
 
-/// The `ttl` and `max_ttl`. A lock needs this much to outlast a handover on a busy machine.
+/// The `ttl` and `max_ttl` of all clients. A lock needs a TTL this long to outlast the switchover to a new primary on a
+/// busy machine.
 pub(super) const TTL: Duration = Duration::from_secs(9);
 
-/// `restart_delay` for that `max_ttl`, plus the handover, rounded up.
+/// How long a new primary grants no locks: the switchover plus the `restart_delay` for this `max_ttl`, rounded up.
 pub(super) const VOTE_DELAY: Duration = Duration::from_millis(13_100);
 
-/// The lock that the holder, the waiter and the later process all want.
+/// The lock that the holder, the waiter and the client that starts after the event all compete for.
 pub(super) const JOB: &str = "job";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -26,11 +27,11 @@ pub(super) fn client(urls: &[String]) -> Client {
 pub(super) struct GrantLog {
     /// The guards of [`JOB`], in the order of their grants. They are kept until the cell releases them.
     pub(super) guards: Vec<Guard>,
-    /// Whether two of them were valid at once.
+    /// Whether two of those guards were ever valid at the same time.
     pub(super) had_two_holders: bool,
-    /// When the running client was granted a free lock.
+    /// The times at which the client that runs throughout the cell was granted an uncontended lock.
     pub(super) grants: Vec<Instant>,
-    /// When the later process was granted a free lock, or the error that ended its wait.
+    /// When the client that starts after the event was granted an uncontended lock, or the error that ended its wait.
     pub(super) later_grant: Option<Result<Instant, String>>,
 }
 
@@ -42,7 +43,7 @@ impl Recorder {
         self.0.lock().expect("no panic while recording")
     }
 
-    /// Waits for [`JOB`], through any error, and keeps it.
+    /// Acquires [`JOB`], retrying after any error, and stores the guard in the log.
     pub(super) async fn take_job(self, client: Client) {
         let guard = loop {
             match client.lock(JOB).acquire().await {
@@ -51,12 +52,13 @@ impl Recorder {
             }
         };
         let mut record = self.record();
-        // A guard never becomes valid again, so an older one that is valid now was so at this grant.
+        // A guard never becomes valid again after a loss. So if an older guard is valid now, it was also valid when the
+        // new one was granted.
         record.had_two_holders |= record.guards.iter().any(Guard::is_held);
         record.guards.push(guard);
     }
 
-    /// Keeps trying locks that nobody holds.
+    /// Repeatedly tries uncontended locks, and records the time of each grant.
     pub(super) async fn try_free_locks(self, client: Client) {
         for number in 0_u64.. {
             if let Ok(guard) = client.lock(format!("free-{number}")).try_acquire().await {
@@ -67,7 +69,7 @@ impl Recorder {
         }
     }
 
-    /// Waits once for a lock that nobody holds, as a job that has just started does.
+    /// Makes one waiting acquire of an uncontended lock, as a newly started job would, and records the result.
     pub(super) async fn wait_for_free_lock(self, client: Client) {
         let granted = client.lock("later").acquire().await;
         let granted = granted.map(|_| Instant::now());
@@ -75,7 +77,7 @@ impl Recorder {
     }
 }
 
-/// Runs `status` and `list` as a new process. Returns whether both show that [`JOB`] is held.
+/// Runs `status` and `list` on a new client. Returns whether both show that [`JOB`] is held.
 pub(super) async fn operator_sees_holder(urls: &[String]) -> bool {
     let operator = client(urls);
     let status = operator.status(JOB).await.expect("a valid name");

@@ -108,7 +108,8 @@ fn table_shows_every_cell_with_a_second_holder() {
     }
 }
 
-/// The exceptions that cite the matrix are exactly those that its cells need.
+/// The exceptions to mutual exclusion in `docs/guarantees.md` that cite this matrix must be exactly the exceptions that
+/// its cells expect.
 #[test]
 fn exceptions_agree_with_the_matrix() {
     let opening = |exception| match exception {

@@ -1,4 +1,4 @@
-//! The events of the matrix. A cell calls the methods of its event in the order in which they stand here.
+//! The events of the matrix. A cell calls the methods of its event in the order in which they are defined here.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -13,9 +13,10 @@ use super::setup::{Deployment, command};
 pub(super) enum Event {
     /// A primary restarts with its append-only file, too quickly for a failover.
     RestartWithAof,
-    /// The same without persistence.
+    /// A primary restarts without its data, too quickly for a failover.
     RestartEmpty,
-    /// A replica that is in sync is promoted. Behind one address, the waiter is left on the old primary.
+    /// A replica that is in sync is promoted. In the `OneAddress` set-up, the waiter stays connected to the old
+    /// primary.
     PlannedFailover,
     /// A primary dies, and a replica that is in sync takes over, if there is one.
     Crash,
@@ -23,25 +24,26 @@ pub(super) enum Event {
     LossyFailover,
     /// `FLUSHALL` on a primary.
     FlushAll,
-    /// A node's address begins to lead to a replica with `replica-read-only no`.
+    /// A node's address starts to lead to a replica that accepts writes (`replica-read-only no`).
     WritableReplica,
-    /// `FAILOVER` makes the primary a replica, and its address follows a little later.
+    /// `FAILOVER` makes the primary a replica, and the clients' address switches to the new primary only a little
+    /// later.
     AddressLags,
-    /// The cluster member to which the only address in the URL has led is removed.
+    /// The URL has a single address, and the cluster member behind that address is removed from the cluster.
     EndpointMemberRemoved,
     /// One member has restarted under a new IP address, and the primary of another shard dies.
     MemberHasNewAddress,
-    /// An operator with `INFO` looks at the locks of an application without it.
+    /// An operator who may run `INFO` inspects the locks of an application whose user may not.
     OperatorWithInfo,
-    /// An operator looks at the locks while the servers refuse writes.
+    /// An operator inspects the locks while the servers refuse writes.
     WritesRefused,
     /// A primary that was promoted earlier frees its replication backlog.
     BacklogExpiry,
-    /// Clients start long after a planned failover that no client has seen.
+    /// The first clients start long after a planned failover, so no client has seen the failover happen.
     OldFailover,
 }
 
-/// How long a condition lasts that ends by itself.
+/// How long a temporary condition lasts, such as an address that still leads to the old primary.
 const INTERLUDE: Duration = Duration::from_secs(1);
 
 impl Event {
@@ -91,20 +93,21 @@ impl Event {
             }
             (Event::MemberHasNewAddress, Deployment::Cluster(cluster, _)) => {
                 cluster.restart_with_stale_own_address(0);
-                // The restart costs that member its vote.
+                // The restart guard ignores the grants of the restarted member for a while, so wait until they count
+                // again.
                 sleep(VOTE_DELAY);
             }
             _ => {}
         }
     }
 
-    /// What happens after the first use, while no client runs.
+    /// Runs the steps that precede the event. It is called after the first lock, while no client is running.
     pub(super) fn prepare(self, deployment: &Deployment) {
         match self {
             Event::LossyFailover => cut_replication(deployment.primary(), deployment.replica()),
             Event::BacklogExpiry => {
                 deployment.force_failover();
-                // A primary keeps its backlog while it has a replica.
+                // A primary keeps its backlog while it has a replica, so cut off all replicas of the promoted server.
                 for other in &deployment.servers()[2..] {
                     cut_replication(deployment.replica(), other);
                 }
@@ -120,7 +123,7 @@ impl Event {
         }
     }
 
-    /// The event itself, while the holder and the waiter run. The later process and the operator start after it.
+    /// Injects the event while the holder and the waiter run. Another client and the operator start after this returns.
     pub(super) fn strike(self, deployment: &Deployment) {
         let primary = deployment.primary();
         match self {
@@ -144,7 +147,8 @@ impl Event {
             Event::MemberHasNewAddress => deployment.servers()[1].kill(),
             Event::WritesRefused => require_replicas(deployment, 9),
             Event::BacklogExpiry => {
-                // With a shorter time a promotion could hide behind the expiry, and a pause would be justified.
+                // Freeing the backlog erases the evidence of a promotion. With a shorter backlog TTL, the client could
+                // not rule out a recent promotion, and would be right to pause new locks.
                 let seconds = 2 * VOTE_DELAY.as_secs();
                 let promoted = deployment.replica();
                 assert_eq!(replication(promoted, "repl_backlog_active"), "1");
@@ -155,7 +159,7 @@ impl Event {
         }
     }
 
-    /// Ends a condition that is temporary.
+    /// Ends the event, if it is a temporary condition.
     pub(super) fn finish(self, deployment: &Deployment) {
         match self {
             Event::AddressLags => {

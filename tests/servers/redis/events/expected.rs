@@ -9,25 +9,26 @@ use super::setup::Setup;
 pub(super) enum Expected {
     /// There is never a second holder.
     Safe(HeldLock, NewLocks),
-    /// There may be a second holder, depending on which client comes first. New locks come back.
+    /// There may be a second holder, depending on which client reaches the server first. New locks must become
+    /// available again.
     Unsafe(Exception),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeldLock {
     Kept,
-    /// Kept if the failover is quick enough.
+    /// The lock is kept only if the failover is quick enough, so either outcome is accepted.
     AtRisk,
     Lost,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NewLocks {
-    /// They are granted as soon as the servers are in order.
+    /// New locks are granted as soon as the event has ended.
     GoOn,
-    /// They stop until every lock that the server may have missed has expired.
+    /// New locks are refused until every lock that the server may have missed has expired.
     Pause,
-    /// A process that starts now reaches no usable server.
+    /// New locks stay unavailable, because a client that starts after the event reaches no usable server.
     Stop,
 }
 
@@ -38,7 +39,7 @@ pub(super) enum Exception {
     KeysDeleted,
 }
 
-/// `None` where the event cannot happen to the set-up.
+/// The expected outcome of `event` in `setup`, or `None` if that event cannot happen in that set-up.
 pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
     use Event::*;
     use Expected::{Safe, Unsafe};
@@ -58,17 +59,19 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
         (OneServer, Crash) => Safe(Lost, Stop),
         (OneAddress, PlannedFailover | Crash | AddressLags | OldFailover) => no_effect,
         (OneAddress, LossyFailover) => Unsafe(Exception::OnlyAddressForgets),
-        // Clients that are connected to the primary stay there (P31).
+        // Clients that are already connected to the primary keep using it, but new clients reach only the replica
+        // (P31).
         (OneAddress, WritableReplica) => Safe(Kept, Stop),
         (OneServer | OneAddress, FlushAll) => Unsafe(Exception::KeysDeleted),
 
         (Sentinel | OneShard, RestartWithAof | PlannedFailover) => Safe(Kept, Pause),
-        // The holder sets its key again, which counts although the server has no vote (P7).
+        // The holder's next extension restores its key. That extension counts, although the server may not grant new
+        // locks yet (P7).
         (Sentinel | OneShard, RestartEmpty | FlushAll) => Safe(Kept, Pause),
         (Sentinel | OneShard, Crash | LossyFailover) => Safe(AtRisk, Pause),
         (Sentinel | OneShard, BacklogExpiry) => no_effect,
         (Sentinel, OldFailover) => no_effect,
-        // A cluster does not say when it failed over, so the pause begins with the first client.
+        // A cluster does not report when it failed over, so the pause is counted from the arrival of the first client.
         (OneShard, OldFailover) => Safe(Kept, Pause),
         (OneShard | ThreeShards, EndpointMemberRemoved) => no_effect,
 
@@ -80,7 +83,7 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
 }
 
 impl Expected {
-    /// Whether the outcome has a second holder that no exception allows.
+    /// Whether the outcome had two holders in a cell that is expected to be safe.
     pub(super) fn is_unsafe(self, outcome: &Outcome) -> bool {
         outcome.had_two_holders && matches!(self, Expected::Safe(..))
     }

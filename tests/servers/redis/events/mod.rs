@@ -1,8 +1,8 @@
 //! The event matrix: each Redis set-up under each restart, failover and operator action that can happen to it.
 //!
-//! In every cell a holder, a waiter, a process that starts later and an operator use real servers. The cell records
-//! whether there were two holders, whether the lock was kept, and for how long new locks stopped. `expected.rs` has what
-//! each cell must show, and `docs.rs` keeps the documentation in agreement with that.
+//! In every cell a holder, a waiter, a client that starts after the event, and an operator use real servers. The cell
+//! records whether there were two holders, whether the lock was kept, and for how long no new locks were granted.
+//! `expected.rs` defines the expected outcome of each cell, and `docs.rs` checks that the documentation agrees with it.
 //!
 //! ```text
 //! cargo test --all-features --test servers -- --ignored --nocapture events::slow_            # all cells
@@ -27,11 +27,11 @@ use self::event::Event;
 use self::expected::expected;
 use self::setup::Setup;
 
-/// How many cells of all rows run at once. They mostly wait, but each has up to six servers and five clients.
+/// How many cells run at once, over all set-ups. A cell mostly waits, but has up to six servers and five clients.
 const SIDE_BY_SIDE: u32 = 10;
 static MACHINE: Semaphore = Semaphore::const_new(SIDE_BY_SIDE as usize);
 
-/// The events that `QUORUMLOCK_EVENT` names, or all.
+/// The events that `QUORUMLOCK_EVENT` names, or all events if the variable is not set.
 fn chosen_events() -> Vec<Event> {
     let Ok(names) = std::env::var("QUORUMLOCK_EVENT") else {
         return Event::ALL.to_vec();
@@ -43,8 +43,8 @@ fn chosen_events() -> Vec<Event> {
     names.split(',').map(event).collect()
 }
 
-/// Runs the cells side by side, each with `share` permits of the machine, and prints their outcomes. A cell that panics
-/// has none.
+/// Runs the cells concurrently, and prints and returns their outcomes. Each cell takes `share` permits of `MACHINE`.
+/// The outcome of a cell that panics is `None`.
 fn run_cells(setup: Setup, events: &[Event], share: u32) -> Vec<Option<Outcome>> {
     let start = |&event: &Event| {
         let permits = block_on(MACHINE.acquire_many(share)).expect("it is never closed");
@@ -70,7 +70,7 @@ fn run_cells(setup: Setup, events: &[Event], share: u32) -> Vec<Option<Outcome>>
     outcomes
 }
 
-/// Runs the row of one set-up, and compares it with the expectations.
+/// Runs all cells of one set-up, and asserts that each has its expected outcome.
 fn assert_row(setup: Setup) {
     let mut events = chosen_events();
     events.retain(|event| expected(setup, *event).is_some());
@@ -78,8 +78,8 @@ fn assert_row(setup: Setup) {
     let mut failures = Vec::new();
     for (event, mut outcome) in events.into_iter().zip(outcomes) {
         let expected = expected(setup, event).expect("a cell");
-        // A busy machine can cost a lock or stretch a pause, so such a cell runs again with fewer beside it. Nothing excuses a
-        // second holder.
+        // On a busy machine a lock may be lost or a pause may last too long, so a failed cell is retried with fewer
+        // cells running beside it. A cell that had an unexpected second holder is never retried.
         if !(outcome.as_ref()).is_some_and(|it| expected.admits(it) || expected.is_unsafe(it)) {
             outcome = run_cells(setup, &[event], SIDE_BY_SIDE / 2).remove(0);
         }

@@ -1,17 +1,17 @@
-//! The set-ups of the matrix, and what can be done to their servers.
+//! The set-ups of the matrix, with methods to fail over or crash their servers.
 
 use std::time::Duration;
 
 use support::helpers::MS;
 use support::{Proxy, SentinelService, Server, ServerBuilder, ShardedCluster, replicate};
 
-/// So long that no failover happens unless an event asks for it.
+/// A failure-detection timeout so long that a failover happens only when an event triggers it.
 const NEVER: Duration = Duration::from_secs(600);
 
 /// How long a crashed primary is silent before it is replaced.
 const DOWN_AFTER: Duration = Duration::from_secs(1);
 
-/// The slot whose primary the events strike.
+/// The cluster slot whose primary is the target of the events.
 const SLOT: u16 = ShardedCluster::SLOTS[0];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,8 @@ pub(super) enum Setup {
     OneServer,
     ThreeServers,
     FiveServers,
-    /// A primary and a replica behind a proxy, which leaves open connections where they are.
+    /// A primary and a replica behind one proxy address. When the proxy switches to the replica, open connections stay
+    /// with the old primary.
     OneAddress,
     /// A primary, a replica and three sentinels.
     Sentinel,
@@ -41,13 +42,13 @@ impl Setup {
     ];
 }
 
-/// The running servers of a set-up. The first is a primary, and the one that events strike.
+/// The running servers of a set-up. The first server is a primary, and is the target of the events.
 #[expect(clippy::large_enum_variant, reason = "each case has one")]
 pub(super) enum Deployment {
     Independent(Vec<Server>),
     OneAddress([Server; 2], Proxy),
     Sentinel(Box<SentinelService>),
-    /// With a proxy, the URL has only that endpoint.
+    /// A Redis Cluster. If there is a proxy, it is the only address in the clients' URL.
     Cluster(ShardedCluster, Option<Proxy>),
 }
 
@@ -144,8 +145,8 @@ impl Deployment {
         }
     }
 
-    /// Kills the first server and promotes its replica by command, whether or not that is in sync. One shard has no
-    /// other failover, since no primaries are left to elect one.
+    /// Kills the first server and promotes its replica by command, whether or not the replica is in sync. A cluster
+    /// with one shard can fail over only in this way, because no other primary is left to elect the replica.
     pub(super) fn force_failover(&self) {
         self.primary().kill();
         match self {

@@ -1,6 +1,6 @@
-//! Four processes compete for one lock while nodes crash, restart and lose their registers. Occasionally a holder is
-//! stopped until its lease has expired, and its write after resuming must be refused. The test runs 100 grants, or
-//! 2,000 in the full tier.
+//! Four processes compete for one lock while nodes crash, restart and lose their fencing token registers. Occasionally
+//! a holder is stopped until its lease has expired, and its write after resuming must be refused. The test runs 100
+//! grants, or 2,000 in the full tier.
 //!
 //! Each holder appends its token to a list on a separate server while it holds the lock. That list defines the order of
 //! grants, so no clock is involved.
@@ -80,14 +80,14 @@ fn disturb(cluster: &Cluster, over: &AtomicBool) -> usize {
             1 => [one, two].into_iter().for_each(delete_registers),
             2 => [one, two].into_iter().for_each(Server::restart_empty),
             _ => {
-                // The two nodes miss some grants and come back with stale registers.
+                // The two nodes miss some grants, and come back with outdated fencing token registers.
                 [one, two].into_iter().for_each(Server::kill);
                 std::thread::sleep(500 * MS);
                 [one, two].into_iter().for_each(Server::restart_with_data);
             }
         }
         troubles += 1;
-        // After this pause both nodes vote again.
+        // Wait out the restart delay, so that both nodes count towards the quorum again before the next fault.
         let calm = writer::RESTART_DELAY + 300 * MS;
         let _ = eventually(calm, || troubles >= least && over.load(Ordering::SeqCst));
     }
@@ -103,8 +103,8 @@ fn delete_registers(server: &Server) {
 
 /// Stops one holder after another until the goals for grants and stops are met. Returns the number of stops.
 ///
-/// A holder that finds the key `pause` records its process id and token, and stops itself. This function resumes it
-/// after a successor has written, and the holder then attempts its stale write.
+/// A holder that finds the key `pause` records its process id and token, and stops itself. This function resumes the
+/// holder after a successor has written, and the holder then attempts its stale write.
 fn stop_holders(ledger: &Server, resources: usize) -> usize {
     let (grants, _, stops) = goals();
     let deadline = Instant::now() + Duration::from_secs(pick(120, 1200));
@@ -136,8 +136,8 @@ fn stop_holders(ledger: &Server, resources: usize) -> usize {
     stopped
 }
 
-/// Returns the process id and token of each grant, in order. Omits a grant whose guard was lost before the list
-/// recorded it, because a successor may have been recorded first.
+/// Returns the process id and token of each grant, in order. A grant is omitted if its guard was lost before the list
+/// recorded it, because the next holder's grant may then have been recorded first.
 fn grants(probe: &mut Probe) -> Vec<(String, u64)> {
     let late: HashSet<String> = list(probe, "late").into_iter().collect();
     let split = |line: &String| {

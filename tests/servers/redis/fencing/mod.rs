@@ -1,4 +1,4 @@
-//! The fencing tokens that clients get, while nodes die and come back.
+//! Tests of the fencing tokens that clients get, also while nodes crash and restart.
 
 mod churn;
 mod slots;

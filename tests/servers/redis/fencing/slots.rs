@@ -1,5 +1,6 @@
-//! A lock and its register share a hash slot for any name, and there is at most one register per slot however many
-//! names are used. The test uses 20,000 names, or a million in the full tier.
+//! A register is the key that stores the highest fencing token of a group of locks. For any lock name, the lock and its
+//! register share a hash slot, and there is at most one register per slot however many names are used. The test uses
+//! 20,000 names, or a million in the full tier.
 
 use std::time::Duration;
 
@@ -49,7 +50,8 @@ async fn lock_and_register_share_a_slot_for_any_name() {
         // All names are held at once, which shows that no two share a key.
         assert_eq!(held.len(), NAMES.len());
     }
-    // One register for each slot that a lock has used.
+    // There is one fencing token register for each slot that a lock has used, so there are no more registers than
+    // locks.
     let registers = servers[0].probe().keys("*}:t");
     assert!((1..=4 * NAMES.len()).contains(&registers.len()));
 }
@@ -77,7 +79,8 @@ async fn register_count_is_bounded_by_slot_count() {
     for server in cluster.iter() {
         let mut probe = server.probe();
         let keys = probe.command(&["DBSIZE"]).int().expect("a number");
-        // The two extra keys are the restart guard's marker and founding record.
+        // Each slot has at most one register. The two extra keys belong to the restart guard: the marker, which dates
+        // the node's data, and the founding record, which lists the nodes of a new set.
         assert!(keys <= 16_384 + 2, "{keys} keys after {names} names");
         let register = probe.keys("*}:t").pop().expect("a register");
         let bytes = probe

@@ -1,4 +1,4 @@
-//! The tokens that guards carry.
+//! Tests of the fencing tokens of guards and tickets.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ async fn each_reader_has_its_own_token_bound_to_its_ticket() {
     let config = Config::new(cluster.urls()).node_timeout(3 * TTL);
     let client = Client::with_config(config).unwrap();
     let mut first = client.lock("seat").acquire().await.unwrap();
-    // The round trip through a ticket leaves a ticket record that predates the downgrade.
+    // Detach and attach the lock once, so that the nodes have a record of a ticket from before the downgrade.
     first = client.attach(&first.detach().await.unwrap()).await.unwrap();
     first.downgrade().await.unwrap();
     let second = client.lock("seat").shared().acquire().await.unwrap();
@@ -129,7 +129,8 @@ async fn corrupt_register_never_breaks_token_order() {
     }
 }
 
-/// When all nodes lose their data at once, only their clocks keep the tokens increasing.
+/// All nodes lose their data at once, and the next token must still be larger. Tokens are derived from the servers'
+/// clocks, which is all that keeps them increasing here.
 #[tokio::test]
 async fn token_grows_after_all_nodes_lose_their_data() {
     let cluster = Cluster::start(5);

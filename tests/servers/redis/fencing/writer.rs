@@ -13,7 +13,7 @@ use support::*;
 /// The lock that all writers compete for.
 pub const NAME: &str = "ledger";
 pub const TTL: Duration = Duration::from_millis(600);
-/// max_ttl is 1 s in these settings: ⌈1 s × 1.01⌉ + 1 s.
+/// The restart delay for the writers' `max_ttl` of 1 s: ⌈1 s × 1.01⌉ + 1 s.
 pub const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 /// The test's handle to the fenced resources.
@@ -103,7 +103,7 @@ impl Writer {
     async fn stop_and_write(&mut self, token: FencingToken) {
         let me = format!("{} {token}", std::process::id());
         self.notes.set_raw("stopped", me, None);
-        // SAFETY: a signal to ourselves touches no memory.
+        // SAFETY: raising SIGSTOP in this process accesses no memory.
         unsafe { libc::raise(libc::SIGSTOP) };
         for said in self.write(token).await {
             self.note("stale", &said);

@@ -9,7 +9,8 @@ use support::*;
 
 const TTL: Duration = Duration::from_secs(3);
 
-/// Force-releases a held lock while `down` nodes are down, and checks the old holder and the next one.
+/// Force-releases a held lock while `down` nodes are down. The holder must notice the loss, and the next holder must
+/// get a larger token.
 async fn freed_with(down: usize) {
     let cluster = Cluster::start(5);
     let (holder, operator) = (client(&cluster, TTL), client(&cluster, TTL));
@@ -133,8 +134,8 @@ async fn forced_release_without_quorum_is_unconfirmed() {
     assert!(!text.contains("ababababa"), "{text}");
 }
 
-/// A call that is dropped before its first poll sends nothing. One that is dropped later may have deleted any number of
-/// the keys.
+/// A forced release that is dropped before its first poll sends nothing. If it is dropped later, it may have deleted
+/// any number of the keys, and a second call must delete the remaining ones.
 #[tokio::test]
 async fn cancelled_forced_release_can_be_retried() {
     let cluster = Cluster::start(3);

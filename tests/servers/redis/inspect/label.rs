@@ -67,7 +67,8 @@ async fn leave_sets_the_remaining_time() {
         let status = client.status(name).await.expect("a name");
         assert_eq!(status.label.as_deref(), Some("done"));
         let told = status.state.left().expect("it is held");
-        // The TTL is rounded up to whole milliseconds, and a fast machine reads it within the same millisecond.
+        // The remaining time may exceed the requested time by less than 1 ms, because the TTL is rounded up to whole
+        // milliseconds and a fast machine reads it back within the same millisecond.
         assert!(
             told < left + MS && told > left - 1000 * MS,
             "{name}: {told:?}"

@@ -141,7 +141,8 @@ async fn list_skips_non_locks_and_scans_in_pages() {
     assert_eq!(state("split"), Some((LockState::Split, 4)));
     let mut probe = cluster[0].probe();
     assert_eq!(probe.commandstats("keys"), 0);
-    // The probe has sent no SCAN to this server, so all of these came from the client.
+    // The listing must have scanned in many pages. The probe has sent no `SCAN` to this server, so all counted calls
+    // came from the client.
     assert!(probe.commandstats("scan") >= 20);
 }
 
@@ -150,7 +151,8 @@ async fn list_is_complete_while_a_quorum_answers() {
     let cluster = Cluster::start(5);
     let client = client(&cluster, TTL);
     put(&cluster, &[0, 1, 2, 3, 4], &key("job"), "ab");
-    // Contact all nodes first, so that the client knows them as a new set that cannot have lost locks.
+    // Contact all nodes first, so that the client recognizes them as newly started servers that cannot have lost any
+    // lock.
     assert!(client.list("").await.complete);
     cluster[0].kill();
     cluster[1].pause();

@@ -138,7 +138,7 @@ async fn status_is_unknown_without_a_quorum() {
         assert_eq!(fault_on(&status.nodes[node]), Some(FaultKind::Timeout));
     }
     assert_eq!(status.nodes[3].state, KeyState::Absent);
-    // The nodes are asked concurrently, so the call takes only one connect timeout.
+    // The nodes are queried concurrently, so three paused nodes cost only one connect timeout.
     assert!(took < 2000 * MS + SLACK * 2, "{took:?}");
     for node in 0..3 {
         cluster[node].resume();
@@ -177,7 +177,7 @@ async fn fingerprint_depends_on_nodes_but_not_their_order() {
     let other = of(&["redis://127.0.0.1:1", "redis://127.0.0.1:3"]).await;
     assert_eq!((one.len(), &one), (8, &turned));
     assert_ne!(one, other);
-    // printf '127.0.0.1:1\n127.0.0.1:2\n' | sha1sum
+    // The expected value is the start of the output of `printf '127.0.0.1:1\n127.0.0.1:2\n' | sha1sum`.
     assert_eq!(one, FINGERPRINT);
 }
 

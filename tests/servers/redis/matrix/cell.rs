@@ -79,7 +79,7 @@ impl Cell {
         site.inflict(self.fault, self.bad, false);
         let mut begin = Instant::now();
         if self.bad * 2 < NODES {
-            // Two tries: one that discovers the fault, and one after the client knows of it.
+            // Try twice. The first try discovers the fault, and the second runs when the client already knows of it.
             match lock.try_acquire().await {
                 Ok(guard) => drop(guard.release().await),
                 Err(error) => return Seen::new(begin, Err(error.to_string())),
@@ -125,7 +125,7 @@ impl Cell {
         let everywhere = || stored(&probe, &self.name()).len() == NODES;
         assert!(eventually_async(SLACK, everywhere).await);
         guard.extend().await.expect("five good nodes");
-        // Wait until the last replies have arrived and the next clock sample is due.
+        // Wait until the last replies have arrived, and until the client is ready to sample the nodes' clocks again.
         sleep(Duration::from_millis(150)).await;
         guard
     }
@@ -194,7 +194,8 @@ impl Cell {
         Seen::new(begin, outcome)
     }
 
-    /// After the fault is healed, checks that the keys are deleted or remain, as `left` demands.
+    /// Runs after the fault is healed. Checks that the lock's keys are gone, except on the faulty nodes if `left`
+    /// expects them to remain there.
     async fn sweep(&self, site: &Site, left: Left) -> Result<(), String> {
         let probe = site.probe();
         let keys = || stored(&probe, &self.name());

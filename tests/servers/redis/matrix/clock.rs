@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use support::ServerBuilder;
 
-/// The compiled library, in a directory that lives as long as the process.
+/// Compiles `clock.c` on the first call, and returns the path of the preload library, or `None` if the build fails.
 fn library() -> Option<&'static PathBuf> {
     static BUILT: OnceLock<Option<(TempDir, PathBuf)>> = OnceLock::new();
     let built = BUILT.get_or_init(|| {

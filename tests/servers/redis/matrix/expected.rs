@@ -10,7 +10,7 @@ use super::fault::{Fault, Phase};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Granted,
-    /// Each bad node is named with this fault.
+    /// The acquire fails as unavailable, and its error reports this fault for each bad node.
     Unavailable(FaultKind),
     Rejected(FaultKind),
     /// A quorum extended the lease after the fault began.
@@ -19,12 +19,13 @@ pub enum Outcome {
     Extended,
     /// The first extension is not confirmed, a later one is; the lock is held throughout.
     ExtendedLater,
-    /// The lock is held until its old deadline.
+    /// No extension is confirmed, and the lock stays held until its old deadline.
     Unextended,
     Released,
     Unreleased,
-    /// The release finds that a quorum of nodes no longer has the key. It reports the loss only if enough of those
-    /// nodes are among the first quorum to answer, because it does not wait for the rest.
+    /// The release finds that a quorum of nodes no longer has the key, and reports this loss. A release returns after
+    /// the first quorum of replies, so it sees the loss only if enough of those replies come from nodes without the
+    /// key.
     FoundGone(Loss),
 }
 
@@ -39,7 +40,7 @@ pub enum Bound {
     Validity,
 }
 
-/// What is left of the lock's keys once the fault is over.
+/// Which of the lock's keys remain on the nodes after the fault is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
     Nothing,
@@ -59,7 +60,8 @@ pub fn expected(fault: Fault, bad: usize, phase: Phase) -> Expected {
         1 | 2 => (with_quorum(phase), Bound::Prompt),
         _ => without_quorum(fault, phase),
     };
-    // A replica answers the delete with READONLY. That counts as an answer, so the release is not retried.
+    // A replica refuses the delete with `READONLY`. The client treats that reply as final and does not retry the
+    // release, so the key stays until it expires.
     let left = match (fault, phase) {
         (Fault::Replica, Phase::Hold | Phase::Extend | Phase::Release) => Left::UntilTtl,
         _ => Left::Nothing,
@@ -76,7 +78,7 @@ pub fn expected(fault: Fault, bad: usize, phase: Phase) -> Expected {
     }
 }
 
-/// With a quorum of good nodes.
+/// The outcome while a quorum of nodes is healthy, which is success in every phase.
 fn with_quorum(phase: Phase) -> Outcome {
     match phase {
         Phase::Acquire => Outcome::Granted,
@@ -106,10 +108,12 @@ fn without_quorum(fault: Fault, phase: Phase) -> (Outcome, Bound) {
         Fault::Stopped | Fault::Blackholed => silent(FaultKind::Timeout),
         Fault::RestartedEmpty => [
             (Unavailable(FaultKind::Restarting), Budget),
-            // The restored keys count, because the holder restores them while its lease is still valid.
+            // The holder's extension restores the keys on the restarted nodes. Those keys count, because the lease is
+            // still valid at that time.
             (Held, Budget),
             (Extended, Prompt),
-            // The restarted nodes have no votes, so they cannot have granted the lock to another client.
+            // The release reports no loss. The restart guard ignores the grants of the restarted nodes, so no other
+            // client can have acquired the lock.
             (Released, Prompt),
         ],
         Fault::RestartedWithAof => [
@@ -150,7 +154,8 @@ fn without_quorum(fault: Fault, phase: Phase) -> (Outcome, Bound) {
             (Lost(Loss::Deleted), Prompt),
             (FoundGone(Loss::Deleted), Prompt),
         ],
-        // The client cannot distinguish a jump of a quorum of clocks from a pause of its own.
+        // When a quorum of the servers' clocks jumps forward, the client cannot tell that apart from having been paused
+        // itself, so it reports the lock as lost.
         Fault::Forward => [
             (Granted, Prompt),
             (Lost(Loss::Frozen), Budget),

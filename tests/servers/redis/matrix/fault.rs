@@ -63,7 +63,8 @@ impl Fault {
         }
     }
 
-    /// Whether the fault involves the restart guard. If so, all nodes must have their votes before the cell starts.
+    /// Whether the fault involves the restart guard. If so, all nodes must be old enough for the guard to count their
+    /// grants before the cell starts.
     pub fn is_guarded(self) -> bool {
         self.restarts() || self.step().is_some()
     }

@@ -8,10 +8,11 @@ use super::fault::{FAULTS, Fault, PHASES};
 use super::site::Site;
 use support::full;
 
-/// Each site has five servers and runs one cell at a time.
+/// How many sites run in parallel. A site is a set of five servers that runs one cell at a time.
 const SITES: usize = 6;
 
-/// All cells in the full tier. Otherwise a third of them, which covers each pair of fault and phase once.
+/// Returns the cells to run: all of them in the full tier, and otherwise a third, which covers each pair of fault and
+/// phase once.
 fn cells() -> Vec<Cell> {
     let mut cells = Vec::new();
     for (row, fault) in FAULTS.into_iter().enumerate() {

@@ -16,12 +16,14 @@ use super::site::stored;
 use support::{Cluster, Witness, boot_nanos, check, eventually, pick};
 
 const TTL: Duration = Duration::from_millis(1900);
-/// The restart delay (⌈1.9 s × 1.01⌉ + 1 s), plus a margin because servers report uptime in whole seconds.
+/// The time between two restarts: the restart delay (⌈1.9 s × 1.01⌉ + 1 s), plus a margin because servers report uptime
+/// in whole seconds.
 const APART: Duration = Duration::from_millis(3000 + 1200);
 const WAIT: Duration = Duration::from_secs(20);
 const CLIENTS: usize = 4;
 
-/// A locked resource, with a witness that detects overlapping holders and the fencing tokens in order of grant.
+/// A resource that the workers lock. `witness` logs each hold so that overlaps can be detected, and `tokens` lists the
+/// fencing tokens in order of grant.
 struct Resource {
     name: String,
     notes: PathBuf,
@@ -105,7 +107,8 @@ async fn rolling_restart_keeps_locks_held_and_exclusive() {
     let (nodes, count, workers) = pick((2, 12, 6), (5, 50, 20));
     let cluster = Arc::new(Cluster::start(5));
     let clients: Vec<Client> = (0..CLIENTS).map(|_| client(&cluster)).collect();
-    // Each client must contact all nodes of the new set first, so that it counts their votes at once.
+    // Each client contacts all nodes before the first restart. It then recognizes them as newly started servers, and
+    // counts their grants without waiting for the restart delay.
     for (number, client) in clients.iter().enumerate() {
         let name = format!("first-{number}");
         let guard = client.lock(&name).acquire().await;

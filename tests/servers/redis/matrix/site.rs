@@ -13,7 +13,7 @@ use support::{Cluster, ClusterProbe, Probe, Proxy, Reply, Server, eventually};
 
 pub const NODES: usize = 5;
 
-/// Long enough for a busy machine.
+/// The clients' node timeout, which is long enough for a busy machine.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The TTL in cells that wait for an expiry or use the restart guard.
@@ -22,7 +22,7 @@ pub const SHORT: Duration = Duration::from_secs(3);
 /// The TTL in all other cells. It is so long that a key which disappears must have been deleted.
 pub const LONG: Duration = Duration::from_secs(20);
 
-/// ⌈3 s × 1.01⌉ + 1 s.
+/// The restart delay for a `max_ttl` of `SHORT`: ⌈3 s × 1.01⌉ + 1 s.
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 /// The allowance that every time limit gets for a busy machine.
@@ -38,12 +38,13 @@ pub struct Site {
     base: i64,
     /// Connections that were opened before any password change, and so stay authenticated.
     admins: Mutex<Vec<Probe>>,
-    /// When a node last started or lost its data, or `None` once all nodes are old enough to vote.
+    /// When a node last started or lost its data, or `None` once all nodes have outlasted the restart delay.
     born: Option<Instant>,
 }
 
 impl Site {
-    /// Starts the servers and takes a first lock, which writes the markers that the age of the data is counted from.
+    /// Starts the servers and takes a first lock. That lock writes each node's marker key, from which the restart guard
+    /// computes the age of the node's data.
     pub async fn start() -> Site {
         let start = || {
             let clocks: Option<Vec<_>> = (0..NODES).map(|_| Clock::new()).collect();
@@ -97,8 +98,8 @@ impl Site {
 
     /// Takes a lock on all five nodes, so that `client` is connected to each.
     pub async fn meets_all(&self, client: &Client, name: &str) {
-        // This is the set-up of a cell, not its subject. A node that an earlier cell has disturbed may get its new
-        // marker only now, and then waits for its vote.
+        // This lock only prepares a cell, so the wait is generous. A node that an earlier cell has disturbed may get
+        // its new marker key only now, and its grants then do not count until the restart delay has passed.
         let lock = client.lock(name).wait(OF_AGE + NODE_TIMEOUT + SLACK);
         let guard = lock.acquire().await.expect("five good nodes");
         let (probe, begin) = (self.probe(), Instant::now());
@@ -145,7 +146,8 @@ impl Site {
             Fault::Evicts => {
                 self.tell(node, &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl"]);
                 self.tell(node, &["CONFIG", "SET", "maxmemory", "100kb"]);
-                // The marker has no expiry, and stays.
+                // Wait until the lock keys are evicted. The restart guard's marker key has no expiry, so this policy
+                // keeps it.
                 let keys = || server.probe().keys("*}").len();
                 assert!(eventually(SLACK, || keys() == 0), "nothing was evicted");
             }
@@ -192,7 +194,8 @@ impl Site {
     }
 }
 
-/// Whether a client has connected since the server started, in which case the marker holds the current `run_id`.
+/// Whether a client has connected since the server started. If so, the restart guard's marker key contains the server's
+/// current `run_id`.
 fn is_met(server: &Server) -> bool {
     let mut probe = server.probe();
     let marker = probe.get("quorumlock:since").unwrap_or_default();
@@ -200,7 +203,7 @@ fn is_met(server: &Server) -> bool {
     String::from_utf8_lossy(&marker).contains(&run_id)
 }
 
-/// The nodes that store something for the lock on `name`.
+/// The indices of the nodes that have a key for the lock `name`.
 pub fn stored(probe: &ClusterProbe, name: &str) -> Vec<usize> {
     let owners = probe.owners(format!("quorumlock:{{{name}}}"));
     (0..owners.len())

@@ -12,7 +12,7 @@ use support::{Server, eventually_async};
 
 const HOUR: i64 = 3600;
 
-/// Five nodes that are old enough to vote, or `None` if clocks cannot be stepped on this machine.
+/// Starts five nodes that are older than the restart delay. Returns `None` if clocks cannot be stepped on this machine.
 async fn site() -> Option<Site> {
     let mut site = Site::start().await;
     site.come_of_age().await;
@@ -25,7 +25,7 @@ fn client(site: &Site, extend_every: Duration) -> Client {
     Client::with_config(config).expect("usable settings")
 }
 
-/// Whether the client has taken the node's vote away.
+/// Waits up to `SLACK` for the client to stop counting the node's grants, and returns whether it has stopped.
 async fn lost_its_vote(client: &Client, node: usize) -> bool {
     let begin = Instant::now();
     while begin.elapsed() < SLACK {
@@ -68,7 +68,8 @@ async fn minority_clock_jump_costs_votes_but_not_the_lock() {
         }
         assert!(lost_its_vote(&holder, node).await);
     }
-    // The holder's client counts neither stepped node, so one more failure leaves it without a quorum.
+    // The holder's client no longer counts the two nodes whose clocks jumped, so one more failed node leaves it without
+    // a quorum.
     site.inflict_on(2, Fault::Refused, false);
     let error = holder.lock("other").wait(Duration::ZERO).acquire().await;
     let error = error.expect_err("two votes");
@@ -117,7 +118,8 @@ async fn clock_jump_before_first_extension_is_detected() {
     let lock = holder.lock("job").auto_extend(false);
     let mut held = lock.acquire().await.expect("a free lock");
     let everywhere = || stored(&site.probe(), "job").len() == NODES;
-    // On a busy machine the grant may miss a node, and no automatic extension repairs that here, so retry.
+    // On a busy machine the grant may miss a node. Automatic extension, which would add the missing key, is off here,
+    // so acquire again until all nodes have the key.
     for _ in 0..10 {
         if eventually_async(SHORT / 4, everywhere).await {
             break;
@@ -145,7 +147,8 @@ async fn release_reports_loss_if_majority_of_keys_expired() {
     let everywhere = || stored(&site.probe(), "job").len() == NODES;
     assert!(eventually_async(SLACK, everywhere).await);
     (0..3).for_each(|node| site.step(node, HOUR));
-    // The two healthy nodes answer first, and stepped node 0 completes the quorum.
+    // Delay nodes 1 and 2, so that the first quorum of replies comes from the two healthy nodes and from node 0, whose
+    // key has expired.
     (1..3).for_each(|node| site.inflict_on(node, Fault::Delayed20, false));
     let released = held.release().await;
     assert!(

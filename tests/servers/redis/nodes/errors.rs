@@ -111,7 +111,7 @@ async fn error_lists_mixed_votes_per_node() {
     let said = said(&error);
     let dead = Said::Failed(FaultKind::ConnectionRefused);
     assert_eq!(said[..3], [Said::Held, Said::Held, dead], "{error}");
-    // The outcome may be decided before the two grants arrive.
+    // The acquire may fail before the two free nodes have answered, so each of them shows either a grant or no reply.
     let rest = count(&said, Said::Granted) + count(&said, Said::Nothing);
     assert_eq!(rest, 2, "{error}");
 }
@@ -123,7 +123,7 @@ async fn missing_credentials_reject_the_lock_at_once() {
         _ => server,
     };
     let cluster = Cluster::with(5, closed);
-    // Without a password, and with one that is wrong.
+    // Try once without a password, and once with a wrong one.
     for user in ["", ":not-the-one@"] {
         let urls = cluster.urls().into_iter().enumerate().map(|(node, url)| {
             let url = url.replace("redis://", &format!("redis://{user}"));

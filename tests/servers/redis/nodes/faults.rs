@@ -1,4 +1,4 @@
-//! No fault lets the work run without the lock.
+//! `Lock::run` never runs its work without the lock, whichever fault the nodes have.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -25,7 +25,7 @@ fn fault<N: Send + 'static>(kind: FaultKind, make: impl Fn() -> N, url: fn(&N) -
     }
 }
 
-/// Servers that answer everything with `reply`.
+/// Three stub servers that answer every request with `reply`.
 fn scripted(kind: FaultKind, reply: StubReply) -> Fault {
     let make = || {
         let reply = reply.clone();
@@ -68,7 +68,7 @@ async fn work_never_runs_with_a_faulty_majority() {
     for fault in every_fault(good[0].port()) {
         let urls = fault.urls.iter().cloned().chain(good.urls());
         let lock = client(settings(urls).node_timeout(300 * MS)).lock("foreign");
-        // The first try uses a new client. In the second, the client already knows its nodes.
+        // The first acquire runs on a new client, and the second on a client that has already seen the faults.
         for wait in [0, 1] {
             let lock = lock.clone().wait(wait * 700 * MS);
             let outcome = lock.run(async |_held| {

@@ -11,7 +11,7 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 const NOTICED: Duration = Duration::from_millis(5 * 300);
 
 /// The open connections to two of three nodes go silent. The network recovers before the client notices, but the old
-/// sockets stay dead.
+/// sockets stay dead, so the client must replace them.
 #[tokio::test]
 async fn half_open_connection_is_replaced() {
     let cluster = Cluster::start(3);
@@ -22,7 +22,8 @@ async fn half_open_connection_is_replaced() {
     }
     let client = client(brisk(urls).node_timeout(NODE_TIMEOUT));
     let probe = cluster.probe();
-    // A node that connected late gets the key with the next extension.
+    // Wait until all three nodes have the key, which shows that all are connected. A node that connected late gets the
+    // key with the next extension.
     let warm = client.lock("warm").acquire().await.expect("a free lock");
     assert!(eventually_async(SLACK, || stored(&probe, "warm") == 3).await);
     warm.release().await.expect("a quorum");

@@ -25,7 +25,7 @@ fn reach(port: u16) -> io::Result<TcpStream> {
     TcpStream::connect((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Adds a hook that connects the nodes of `names` to these local ports.
+/// Adds a connect hook that maps the n-th URL from `names` to the n-th of these local ports.
 fn by_way_of(config: Config, ports: Vec<u16>) -> Config {
     config.connect_with(move |host, port| {
         let index = usize::from(port) - 1;
@@ -84,7 +84,8 @@ async fn connect_hook_is_used_to_reconnect() {
     assert!(guard.expect("a way back").is_held());
 }
 
-/// Four hooks fail, panic, hang and block their thread. The fifth node must stay usable throughout.
+/// The connect hooks of four nodes misbehave: one fails, one panics, one never completes, and one blocks its thread.
+/// The fifth node must stay usable throughout.
 #[tokio::test]
 async fn broken_connect_hook_affects_only_its_node() {
     let node = Server::start();

@@ -7,7 +7,7 @@ use quorumlock::{Client, FaultKind, NodeState};
 use support::nodes::{MS, SLACK, client, settings};
 use support::{Cluster, Proxy, Server, median};
 
-/// Long enough for a busy machine to answer in, short enough to wait for.
+/// The node timeout. It is long enough for a busy machine, and short enough to keep the tests fast.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The deadline for a recovered node to become ready again.
@@ -73,7 +73,7 @@ async fn unusable_nodes_are_excluded_with_a_reason() {
     urls[3] = format!("redis://:wrong@127.0.0.1:{}", cluster[3].port());
     urls.extend([replica.url(), again.url()]);
     let client = client(settings(urls));
-    // Four of six are needed, and three have a vote.
+    // The quorum is four of the six nodes, but only three are usable.
     let refused = client.lock("job").try_acquire().await;
     assert!(refused.is_err());
     let reasons = [

@@ -127,8 +127,8 @@ async fn unix_socket_and_ipv6_addresses_work() {
 #[tokio::test]
 async fn maxclients_error_is_reported() {
     let server = Server::start();
-    // The limit is set at run time. Set at startup, it could refuse this probe while the server still counts the
-    // connection of the readiness check.
+    // The limit is set at run time. If it were set at startup, the server could refuse this probe while it still counts
+    // the connection of the readiness check.
     let mut probe = server.probe();
     let limited = probe.command(&["CONFIG", "SET", "maxclients", "1"]);
     assert_eq!(limited, Reply::Simple("OK".into()));

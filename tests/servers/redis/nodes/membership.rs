@@ -33,7 +33,7 @@ async fn quorum_is_a_majority_of_1_2_and_4_nodes() {
 #[tokio::test]
 async fn one_server_under_two_addresses_has_one_vote() {
     let cluster = Cluster::start(2);
-    // A quorum is two of these three, and the first two are one server.
+    // The quorum is two of these three addresses, but the first two lead to the same server.
     let alias = Proxy::in_front_of(cluster[0].port());
     let urls = [cluster[0].url(), alias.url(), cluster[1].url()];
     let client = client(settings(urls));

@@ -23,8 +23,8 @@ fn inside() {
     runtime.expect("a runtime").block_on(moved());
 }
 
-/// A lookup that outlasts one connection attempt must serve the next attempt. Lookups take 5 s, for example, when the
-/// first of several name servers is down.
+/// If a DNS lookup outlasts one connection attempt, the next attempt must use its result. Lookups take 5 s, for
+/// example, when the first of several name servers is down.
 #[test]
 fn delayed_dns_answer_serves_the_next_attempt() {
     let name = "redis::nodes::moved_name::delayed_dns_answer_serves_the_next_attempt";
@@ -80,11 +80,12 @@ fn answer(question: &[u8], address: Ipv4Addr) -> Vec<u8> {
     let name_end = HEADER + name.expect("a name ends with an empty label") + 1;
     let wants_address = question[name_end..name_end + 2] == [0, 1];
     let mut answer = question[..2].to_vec();
-    // An answer to one question, without an error, and with one record or none.
+    // The rest of the header: a response without an error, with one question and with one answer record or none.
     answer.extend([0x81, 0x80, 0, 1, 0, u8::from(wants_address), 0, 0, 0, 0]);
     answer.extend(&question[HEADER..name_end + 4]);
     if wants_address {
-        // The name from the question; type A, class IN, no time to live, four bytes.
+        // The answer record: a pointer to the question's name, type A, class IN, a TTL of zero, and a data length of
+        // four bytes.
         answer.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
         answer.extend(address.octets());
     }

@@ -100,7 +100,8 @@ async fn unusual_names_are_distinct_locks() {
         all_differ(&client, &ODD_NAMES).await;
     }
     let probe = cluster.probe();
-    // The marker and the fencing registers outlive their locks.
+    // Ignore the keys that outlive locks by design: the restart guard's marker and founding record, and the fencing
+    // token registers.
     let stays = |key: &[u8]| {
         key.ends_with(b"since") || key.ends_with(b"}:t") || key.ends_with(b"}:founders")
     };

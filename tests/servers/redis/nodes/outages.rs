@@ -34,7 +34,8 @@ async fn locks_work_with_two_of_five_nodes_dead() {
         assert_eq!(said(&error)[1], unresolved, "{error}");
     }
 
-    // The node restarts. The same client works again, within a second on an idle machine.
+    // The third node restarts, and the same client must get a lock again. On an idle machine that takes less than a
+    // second.
     cluster[2].restart_empty();
     let begin = Instant::now();
     let guard = client.lock("job").acquire().await.expect("a quorum again");

@@ -8,7 +8,8 @@ use quorumlock::{AcquireError, Client, Config, FaultKind, Node};
 use support::nodes::{MS, Said, client, said, settings};
 use support::{Cluster, Reply};
 
-/// A client whose user is denied `forbidden` on the first `count` nodes. It uses the default user on the others.
+/// A client whose user may not run the command `forbidden` on the first `count` nodes. On the other nodes the client
+/// logs in as the default user.
 fn restricted(cluster: &Cluster, count: usize, forbidden: &str) -> Client {
     let user = ["ACL", "SETUSER", "locker", "on", ">pw", "~*", "+@all"];
     let mut config: Config = settings([""; 0]);

@@ -12,10 +12,11 @@ use support::nodes::{EXTEND_EVERY, MS, SLACK, Said, client, key, said};
 use support::{Cluster, Proxy, Server, eventually_async};
 
 const TTL: Duration = Duration::from_millis(2900);
-/// ⌈2.9 s × 1.01⌉ + 1 s.
+/// The restart delay for this TTL: ⌈2.9 s × 1.01⌉ + 1 s.
 const RESTART_DELAY: Duration = Duration::from_secs(4);
 
-/// With the guard off, the holder extends late, so that the rival acquires first even on a busy machine.
+/// The TTL when the restart guard is off. The holder then extends late, so that even on a busy machine the rival
+/// acquires before the holder restores its key.
 const SLOW_TTL: Duration = Duration::from_millis(4000);
 const SLOW_EXTENSION: Duration = Duration::from_millis(3000);
 
@@ -42,7 +43,7 @@ impl Fixture {
         Fixture { cluster, proxies }
     }
 
-    /// Servers that have been in use for long enough to vote.
+    /// Servers that have been in use for longer than the restart delay, so that their grants count.
     async fn of_age() -> Fixture {
         let cluster = Cluster::start(5);
         let first = client(settings(cluster.urls(), RestartGuard::Auto));
@@ -53,7 +54,8 @@ impl Fixture {
         Fixture { cluster, proxies }
     }
 
-    /// A client whose links to the nodes in `cut` go through proxies that refuse.
+    /// A client that cannot reach the nodes in `cut`, because it connects to them through proxies that refuse
+    /// connections.
     fn client(&self, cut: &[usize], guard: RestartGuard) -> Client {
         let mut urls = self.cluster.urls();
         for &node in cut {
@@ -63,7 +65,7 @@ impl Fixture {
         client(settings(urls, guard))
     }
 
-    /// Returns a guard that holds n1 to n3, from a client that is cut off from n4 and n5.
+    /// Returns a guard whose key is only on the first three nodes, because its client cannot reach the last two.
     async fn held_on_three(&self, guard: RestartGuard) -> Guard {
         let lock = self.client(&[3, 4], guard).lock("job");
         let held = lock.acquire().await.expect("three nodes");
@@ -83,8 +85,9 @@ async fn try_for(client: &Client, limit: Duration) -> Result<Guard, Vec<AcquireE
             Ok(guard) => return Ok(guard),
             Err(error) => errors.push(error),
         }
-        // Until it is rolled back, the rival's key on a non-voting node keeps the holder from restoring its own key
-        // there. Without this pause the rival would starve a holder that has only three nodes.
+        // A failed try leaves the rival's key on the restarted node until the rollback arrives, and meanwhile the
+        // holder cannot restore its own key there. Without this pause the rival would starve a holder that reaches only
+        // three nodes.
         tokio::time::sleep(100 * MS).await;
     }
     Err(errors)
@@ -99,7 +102,8 @@ async fn empty_restart_does_not_allow_a_second_holder() {
     let errors = try_for(&rival, RESTART_DELAY + 500 * MS).await;
     let errors = errors.expect_err("it is held");
     assert!(held.is_held(), "{:?}", held.loss());
-    // During the restart delay, n3 must have been reported as restarting and not counted.
+    // During the restart delay, the errors must have reported the third node as restarting instead of counting its
+    // grant.
     let young = |error: &AcquireError| said(error)[2] == Said::Failed(FaultKind::Restarting);
     assert!(errors.iter().any(young), "{}", errors[0]);
     let text = errors.iter().find(|it| young(it)).map(ToString::to_string);
@@ -117,11 +121,11 @@ async fn empty_restart_suspends_vote_for_restart_delay() {
     fixture.cluster[2].kill();
     let dead = Instant::now();
     fixture.cluster[2].restart_empty();
-    // Nobody holds the lock, and n3 would grant it.
+    // The lock is free, but the rival needs the restarted node for a quorum, and so must wait for the restart delay.
     let guard = try_for(&rival, 3 * RESTART_DELAY).await;
     assert!(guard.is_ok_and(|guard| guard.is_held()));
     let waited = dead.elapsed();
-    // By now every lease that was granted before the restart has expired.
+    // The grant must come only after every lease from before the restart has expired.
     assert!(waited >= TTL + TTL / 100, "granted after {waited:?}");
     assert!(waited >= RESTART_DELAY, "granted after {waited:?}");
     assert!(waited < RESTART_DELAY + 1000 * MS + SLACK, "{waited:?}");
@@ -185,7 +189,8 @@ async fn flush_does_not_allow_a_second_holder() {
     assert!(guard.expect("it is free, and n3 has its vote").is_held());
 }
 
-/// After `REPLICAOF <other>` and `REPLICAOF NO ONE`, a node has the other node's keys and marker instead of its own.
+/// After `REPLICAOF <other>` and `REPLICAOF NO ONE`, a node has the other node's data instead of its own. The restart
+/// guard must treat that as data loss, so that a rival does not get the held lock.
 #[tokio::test]
 async fn former_replica_waits_for_its_vote() {
     let fixture = Fixture::of_age().await;
@@ -234,7 +239,8 @@ async fn new_set_tolerates_two_dead_nodes_with_minimal_acl() {
     cluster[0].kill();
     cluster[1].kill();
 
-    // The wait is a third of the default `restart_delay`.
+    // The client waits for only a third of the default `restart_delay`, so it succeeds only if the three remaining
+    // nodes count at once.
     let later = client(config).lock("job").acquire().await;
     assert!(later.expect("three founders").is_held());
 }

@@ -15,10 +15,11 @@ use support::nodes::{SLACK, Said, client, count, said, settings};
 
 const INSIDE: &str = "TEST_INSIDE_NAMESPACES";
 
-/// Longer than the connect timeout, so that the last rounds can report the cause.
+/// How long an acquire waits. This is longer than the connect timeout, so that the last attempts can report why the
+/// connection failed.
 const WAIT: Duration = Duration::from_secs(4);
 
-/// A silent node costs one node timeout per round.
+/// The node timeout, which is how long each attempt waits for a silent node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn namespaces(command: &str) -> Command {
@@ -115,7 +116,7 @@ async fn with_three_names() {
 
 /// Brings up the loopback interface, which is down in a new network namespace.
 fn loopback_up() {
-    // SAFETY: the request is ours, and large enough for what the calls read and write.
+    // SAFETY: `request` is a local, zero-initialized `ifreq`, which is the type that both ioctls read and write.
     let done = unsafe {
         let socket = libc::socket(libc::AF_INET, libc::SOCK_DGRAM, 0);
         let mut request: libc::ifreq = std::mem::zeroed();

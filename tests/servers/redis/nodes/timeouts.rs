@@ -9,14 +9,15 @@ use quorumlock::{AcquireError, Client, FaultKind, Node};
 use support::nodes::{MS, SLACK, Said, client, said, settings};
 use support::{Cluster, Proxy, Server, eventually_async, pick};
 
-/// Longer than the connect timeout (2 s with these settings). A plaintext server does not answer a TLS handshake, so
-/// the cause is known only when that timeout expires.
+/// How long an acquire waits. This is longer than the connect timeout (2 s with these settings), because a plaintext
+/// server does not answer a TLS handshake, and the client learns the cause only when that timeout expires.
 const WAIT: Duration = Duration::from_secs(4);
 
-/// A silent node costs one node timeout per round.
+/// The node timeout, which is how long each attempt waits for a silent node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A tar pit, a plain port where TLS is expected, a wrong password, and two healthy nodes.
+/// Five nodes: a tar pit that accepts connections and never answers, a plaintext port that is addressed with TLS, a
+/// server that refuses the client's password, and two healthy servers.
 struct SetUp {
     cluster: Cluster,
     tar_pit: Proxy,
@@ -77,7 +78,7 @@ async fn connect_failures_end_in_time_and_are_named() {
         assert_eq!(said(&error)[..3], expected.map(Said::Failed), "{error}");
         assert!(!error.to_string().contains("wrong\""), "{error}");
     }
-    // Dropped clients leave no connection behind, the half-open ones included.
+    // The dropped clients must have closed all their connections, including those to the tar pit.
     let closed = || set_up.tar_pit.connections() == 0 && connections(&set_up.cluster[2]) == 0;
     assert!(eventually_async(5000 * MS, closed).await);
 }
@@ -108,7 +109,7 @@ async fn calls_end_in_time_when_nodes_stall() {
         assert_eq!(said(&error)[..2], [Said::Failed(FaultKind::Timeout); 2]);
         cluster[0].resume();
         cluster[1].resume();
-        // The releases that were in flight are still delivered.
+        // The lock must become free, because the releases that were in flight reach the nodes after they resume.
         let next = client.lock("job").wait(20_000 * MS).acquire().await;
         drop(next.expect("all nodes run again"));
     }

@@ -24,11 +24,12 @@ fn tasks() -> usize {
     pick(everyday, 50_000)
 }
 
-/// Five nodes, and an unrelated lock that must be extended meanwhile.
+/// Starts five nodes and a client, and takes an unrelated lock, which the client must keep extending during the burst.
 async fn scene() -> (Cluster, Client, Guard) {
     let cluster = Cluster::start(5);
     let client = open(quorumlock::Config::new(cluster.urls()).ttl(TTL));
-    // An extension waits for the requests in flight. Without optimisation, on busy cores, those take over a second.
+    // An extension waits behind the requests that are in flight. In a debug build on busy cores those requests take
+    // over a second, so the TTL is longer there.
     let ttl = if cfg!(debug_assertions) { 5000 } else { 1000 };
     let other = client.lock("other").ttl(ttl * MS).acquire().await;
     let other = other.expect("a free lock");
@@ -106,8 +107,8 @@ async fn mass_cancellation_does_not_delay_other_locks() {
     assert_eq!(other.loss(), None);
 }
 
-/// Repeatedly takes an unrelated lock and checks the latency while `crowd_ends` runs. Continues for another second,
-/// because the client may still be cleaning up.
+/// Repeatedly takes an unrelated lock while the future `crowd_ends` runs, and asserts that each acquire is fast. The
+/// calls continue for another second, because the client may still be cleaning up.
 async fn beside_other_calls(client: Client, crowd_ends: impl Future<Output = ()>) {
     let (going_on, is_over) = mpsc::channel::<()>();
     // The calls run on their own thread, because the runtime is busy ending thousands of tasks.

@@ -1,4 +1,4 @@
-//! The commands that a waiting client's periodic check costs the server, counted on a real one.
+//! Counts, on a real server, the commands that a waiting client's periodic check of the queue executes.
 
 use quorumlock::testing::bare::script_text;
 use support::{Probe, Server};
@@ -11,7 +11,7 @@ fn member(client: u64) -> String {
     format!("q:client:{client:016x}")
 }
 
-/// Lets each of `count` readers ask for the lock, and expects that all are queued.
+/// Runs the acquire script once for each of `count` readers, and asserts that each reader is queued.
 fn ask(probe: &mut Probe, count: u64) {
     let (readers, queue) = ("q:{a}:readers", "q:{a}:queue");
     let keys = ["6", LOCK, readers, INTENT, "q:{1}:t", readers, queue];
@@ -40,8 +40,9 @@ fn commands_per_check(count: u64, holder: &str) -> u64 {
     commands.parse::<u64>().unwrap() / count
 }
 
-/// A reader must not scan the whole queue for a writer. In the second case readers hold the lock, and a writer outside
-/// the queue blocks new ones.
+/// A waiting reader's check must not scan the whole queue for a writer, so its cost must not grow with the queue. In
+/// the first case a writer holds the lock. In the second, readers hold it, and a writer outside the queue blocks new
+/// readers.
 #[test]
 fn waiting_reader_costs_the_same_in_a_long_queue() {
     for holder in ["ab".repeat(20), "00".repeat(20)] {

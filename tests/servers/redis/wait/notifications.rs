@@ -9,8 +9,8 @@ use support::*;
 
 const TTL: Duration = Duration::from_secs(20);
 
-/// The commands that clients have sent since `monitor` started, except reads of the clock and the marker and this
-/// test's own queries.
+/// The commands that clients have sent since `monitor` started. Reads of the clock and of the restart guard's marker
+/// key are left out, and so are this test's own queries.
 fn requests(monitor: &Monitor) -> Vec<String> {
     let seen = monitor.seen().into_iter().filter(|seen| seen.from != "lua");
     let names = seen.map(|seen| seen.name());
@@ -18,17 +18,19 @@ fn requests(monitor: &Monitor) -> Vec<String> {
     names.filter(|name| !looks.contains(&&**name)).collect()
 }
 
-/// Whether the server has seen the last round of a waiter's arrival, which follows its subscription (P12).
+/// Whether the server has seen a `SUBSCRIBE` followed by another request. A new waiter subscribes, tries the lock once
+/// more, and then sends nothing until it is notified (P12).
 fn asked_after_subscribing(monitor: &Monitor) -> bool {
     let mut sent = requests(monitor).into_iter();
     sent.any(|name| name == "SUBSCRIBE") && sent.any(|name| name != "SUBSCRIBE")
 }
 
-/// Waits for a second in which no server gets a request, and returns the monitors that watched it.
+/// Waits for a whole second in which no server gets a request, and returns the monitors that observed that second.
 ///
-/// A node that answers a round late gets that round's rollback afterwards, so on a busy machine the arrival of a waiter
-/// has no visible end. A waiter that polled would send ten rounds in every second. The simulation checks the exact
-/// requests, in `waiter_sends_nothing_until_notified`.
+/// The function tries several seconds, because a node that answers an attempt late gets that attempt's rollback
+/// afterwards. On a busy machine the test therefore cannot tell when a new waiter has sent its last request. A waiter
+/// that polled would send ten attempts in every second. The simulation checks the exact requests, in
+/// `waiter_sends_nothing_until_notified`.
 async fn silent_second(cluster: &Cluster) -> Vec<Monitor> {
     let mut heard = Vec::new();
     for _ in 0..4 {
@@ -43,7 +45,7 @@ async fn silent_second(cluster: &Cluster) -> Vec<Monitor> {
     panic!("the waiter sent requests in every second: {heard:?}");
 }
 
-/// How many clients each server would wake, in the lock's queue or on its channel.
+/// For each server, the number of clients that are in the lock's queue or subscribed to its channel.
 fn listeners(cluster: &Cluster, name: &str) -> Vec<i64> {
     let count = |server: &Server| {
         let mut probe = server.probe();
@@ -54,7 +56,8 @@ fn listeners(cluster: &Cluster, name: &str) -> Vec<i64> {
     cluster.iter().map(count).collect()
 }
 
-/// Returns a client that is connected to every node. An earlier round would skip nodes that are still connecting.
+/// Returns a client that is connected to every node. Before that point, an acquire would skip the nodes that are still
+/// connecting.
 async fn connected(config: quorumlock::Config) -> Client {
     let client = open(config);
     let name = format!("own-{}", Dice::new().0);
@@ -88,7 +91,8 @@ async fn waiter_is_silent_until_notified() {
         let (holder, me) = (connected(config.clone()).await, connected(config).await);
         let name = format!("notes-{fencing}");
         let guard = take(&holder, &name).await;
-        // Otherwise the waiter could win a node, and would have to release it.
+        // Wait until the holder has its key on every node. Otherwise the waiter could get a grant from one node, and
+        // would have to send a release for it.
         let held_everywhere = || copies(&cluster.probe(), &key(&name)) == 5;
         assert!(eventually_async(EVENTS_LIMIT, held_everywhere).await);
         let arrival: Vec<_> = cluster.ports().into_iter().map(Monitor::on).collect();
@@ -114,7 +118,7 @@ async fn waiter_is_silent_until_notified() {
     }
 }
 
-/// Hands the lock over once, and says how long that took.
+/// Hands the lock from `holder` to the waiting client `me`, and returns the time from the release to the grant.
 async fn hand_over(holder: &Client, me: &Client, name: &str) -> Duration {
     let guard = take(holder, name).await;
     let waiting = waiter(me, name);
@@ -153,7 +157,7 @@ fn users(cluster: &Cluster, lines: usize) -> quorumlock::Config {
     let all = PAGE.lines();
     let all: Vec<&str> = all
         .filter(|it| it.starts_with("ACL SETUSER locker"))
-        // That line is for a sharded cluster only.
+        // Skip the line that only a Redis Cluster needs.
         .filter(|it| !it.contains("+cluster|slots"))
         .collect();
     assert_eq!(all.len(), 4);
@@ -173,7 +177,8 @@ fn users(cluster: &Cluster, lines: usize) -> quorumlock::Config {
 #[tokio::test]
 async fn documented_permissions_are_sufficient() {
     let cluster = Cluster::start(3);
-    // This user can neither subscribe nor publish, so the waiter has to poll, whichever side the user is on.
+    // The user of `deaf` can neither subscribe nor publish. So the waiter has to poll, whether `deaf` is the waiter or
+    // the holder.
     let (deaf, other) = (open(users(&cluster, 1)), client(&cluster, TTL));
     let took = hand_over(&other, &deaf, "deaf-waits").await;
     assert!(took < PAUSE + node_timeout(TTL) + SLACK, "{took:?}");
@@ -186,7 +191,7 @@ async fn documented_permissions_are_sufficient() {
     let took = hand_over(&holder, &me, "permitted").await;
     assert!(took < SLACK, "{took:?}");
 
-    // A holder that may not read the queue still wakes a client that waits there.
+    // A holder whose user may not read the queue must still wake a client that waits in the queue.
     let cluster = Cluster::start(3);
     let holder = open(users(&cluster, 3));
     let took = hand_over(&holder, &client(&cluster, TTL), "queued").await;
@@ -219,7 +224,8 @@ async fn documented_permissions_allow_fifo_order() {
     }
 }
 
-/// An operator deletes the key by hand, which sends no notification.
+/// An operator deletes the key by hand, which sends no notification. The waiter's periodic check must find the lock
+/// free.
 #[tokio::test]
 async fn periodic_check_finds_a_silently_freed_lock() {
     let cluster = Cluster::start(5);
