@@ -1,6 +1,6 @@
 //! Locks stay extended while the caller's runtime, the log or the metrics recorder is blocked, or a caller is starved.
 //!
-//! The runtime's test runs once, and 50 times in the full tier.
+//! The test with a blocked runtime runs once, or 50 times in the full tier.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use support::*;
 
 const TTL: Duration = Duration::from_secs(2);
 
-/// Keeps a core busy, as work without an await does.
+/// Keeps a core busy for `span`, like CPU-bound work that never yields.
 fn spin(span: Duration) {
     let began = Instant::now();
     while began.elapsed() < span {
@@ -74,7 +74,7 @@ impl Scene {
     }
 }
 
-/// Asserts that the guard is still held, and that it says so without blocking.
+/// Asserts that the guard is still held, and that `is_held` and `remaining` return without blocking.
 fn look(guard: Guard) -> Guard {
     let began = Instant::now();
     let (held, left) = (guard.is_held(), guard.remaining());
@@ -91,7 +91,8 @@ fn lock_survives_a_blocked_runtime() {
             scene.hold_through(|guard| {
                 let runtime = Builder::new_multi_thread().worker_threads(2).build();
                 let runtime = runtime.expect("a runtime");
-                // Spawn the tasks one after the other, or one worker thread might queue both.
+                // Wait until the first task runs before spawning the second. Otherwise both might be queued on the same
+                // worker thread.
                 let (began, has_begun) = std::sync::mpsc::channel();
                 let idle = runtime.spawn(async move {
                     began.send(()).expect("the test waits for it");
@@ -117,7 +118,8 @@ async fn both_of<T>(
     guard.expect("no panic")
 }
 
-/// One of five nodes goes down, and the log subscriber blocks forever on the warning.
+/// One of five nodes goes down, and the log subscriber blocks forever on the resulting warning. The client must still
+/// extend and acquire locks, and report a loss in time.
 #[test]
 fn blocked_log_delays_no_lock_or_loss() {
     hold_beside("log");
@@ -206,7 +208,8 @@ fn holder_with_blocked_telemetry() {
     });
 }
 
-/// On busy cores a SCHED_IDLE thread rarely runs, and may be preempted for long at any point of a call.
+/// A caller with `SCHED_IDLE` priority rarely runs on busy cores, and may be preempted for a long time at any point of
+/// a call. It must not delay the client's other callers, its extensions, or its report of a loss.
 #[test]
 fn idle_priority_caller_blocks_no_other_caller() {
     let cluster = Cluster::start(5);
@@ -218,7 +221,7 @@ fn idle_priority_caller_blocks_no_other_caller() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let idle = libc::sched_param { sched_priority: 0 };
-            // SAFETY: the call reads `idle`, and concerns this thread alone.
+            // SAFETY: the call only reads `idle`, and affects only the calling thread.
             let set = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &idle) };
             assert_eq!(set, 0);
             // The deadline ends this thread even if the test fails.

@@ -1,4 +1,4 @@
-//! The end of a client: closed, dropped, or kept in a static from one runtime to the next.
+//! Tests of a client's lifetime: it is closed, dropped, or kept in a static while runtimes come and go.
 
 use std::sync::{Barrier, OnceLock};
 use std::time::{Duration, Instant};
@@ -31,7 +31,7 @@ async fn close_releases_all_locks_and_fails_waiters() {
     let waiting = client.lock("theirs").wait_forever();
     let waiting = tokio::spawn(async move { waiting.acquire().await });
     tokio::time::sleep(20 * MS).await;
-    // These releases are still on their way.
+    // Drop half of the guards, so that their releases are in flight when `close` is called.
     drop(guards);
     client.close().await.expect("all confirmed");
 
@@ -124,7 +124,8 @@ async fn close_times_out_and_counts_unconfirmed_releases() {
     assert!(took < limit, "{took:?}");
 }
 
-/// In a process of its own, since threads are counted.
+/// Dropping the last handle of a client releases its locks and ends its thread. The client runs in a separate process,
+/// because the test counts threads.
 #[test]
 fn last_drop_releases_keys_and_ends_thread() {
     let cluster = Cluster::start(5);
@@ -159,7 +160,8 @@ fn dropping_worker() {
     assert!(eventually(Duration::from_secs(5), || threads() == 0));
 }
 
-/// The process ends right after its guard is dropped, and nothing ever drops the client.
+/// The client is in a static and is never dropped, and the process exits right after dropping its guard. The release
+/// must still reach the server.
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn guard_of_a_static_client_is_released_when_main_exits() {
@@ -171,7 +173,7 @@ fn guard_of_a_static_client_is_released_when_main_exits() {
         let worker = Worker::start(entry, &[("WORKER_URLS", &urls)]);
         let (status, said) = worker.finish(Duration::from_secs(20));
         assert!(status.success(), "{said:#?}");
-        // Far less than the worker's TTL.
+        // This limit is a tenth of the worker's TTL, so the key must have been released and cannot have expired.
         assert!(eventually(TTL, || lock_keys(&probe).is_empty()));
     }
 }
@@ -183,10 +185,11 @@ fn static_client_worker() {
     let main = || {
         let client = CLIENT.get_or_init(|| open(settings(told_urls(), 10 * TTL)));
         drop(block_on(client.lock("job").acquire()).expect("a lock"));
-        // This is what follows the return from `main`.
+        // Exit from this thread, as a program does when `main` returns.
         std::process::exit(0);
     };
-    // The harness keeps the real main thread, and the library knows that thread by its name.
+    // The test harness occupies the real main thread. The library recognizes the main thread by its name, so a thread
+    // named `main` can take its place.
     let thread = std::thread::Builder::new().name("main".into());
     thread
         .spawn(main)
@@ -195,7 +198,7 @@ fn static_client_worker() {
         .expect("no panic");
 }
 
-/// The clients' own threads in this process.
+/// Counts the background threads that clients have started in this process.
 fn threads() -> usize {
     let tasks = std::fs::read_dir("/proc/self/task").expect("the threads");
     let names = tasks.flatten().map(|task| {

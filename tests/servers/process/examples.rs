@@ -1,4 +1,4 @@
-//! Runs the examples that need servers, on servers of their own, so that they cannot rot.
+//! Runs the examples that need servers, so that an example that stops working fails a test.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use support::{Cluster, Postgres, eventually, send_signal, spawn_tied};
 
-/// The path of an example's binary. It is built with this test's features and profile, in case only this test was
-/// built.
+/// Returns the path of an example's binary. Cargo may have built only this test, so the example is built first, with
+/// this test's features and profile.
 ///
-/// `scripts/test` builds all examples first and sets a variable, because a build here would wait for its linter.
+/// `scripts/test` builds all examples in advance and sets `QUORUMLOCK_EXAMPLES_BUILT` to skip this build, which would
+/// otherwise have to wait for the linter that the script runs.
 fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("this program");
     let directory = test
@@ -33,7 +34,7 @@ fn program(name: &str) -> PathBuf {
         .arg("--target-dir")
         .arg(directory.parent().expect("a target directory"));
     build.current_dir(env!("CARGO_MANIFEST_DIR"));
-    // Remove the variables that cargo sets for tests. A build script that reads them would run again.
+    // Remove the variables that cargo sets for tests. Otherwise cargo would rerun every build script that reads them.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CARGO_MANIFEST")
             || name.to_string_lossy().starts_with("CARGO_PKG")
@@ -46,7 +47,7 @@ fn program(name: &str) -> PathBuf {
     program
 }
 
-/// The features of this build, so that nothing is built twice.
+/// The features that this test was built with. Building an example with the same features reuses the compiled library.
 fn features() -> Vec<&'static str> {
     let all = [
         ("etcd", cfg!(feature = "etcd")),
@@ -297,7 +298,7 @@ fn prometheus_example_exports_every_metric() {
     let url = lines.next().expect("a line").expect("text");
     let address = url.strip_prefix("http://").expect("a URL");
     let address = address.strip_suffix("/metrics").expect("a path").to_owned();
-    // The extension of the held lock is the last metric to appear.
+    // The counter of extensions is the last metric to appear, so wait until it is above zero.
     let extended = "quorumlock_extensions_total{outcome=\"renewed\"} ";
     let counted = || {
         let told = scrape(&address);

@@ -85,7 +85,8 @@ fn parent_of_eight() {
     for child in 0..8 {
         match fork() {
             0 => {
-                // Half of the children try to release the inherited guard. The others leave it alone.
+                // Half of the children try to release the guard that they inherited, which must fail. The other half do
+                // not use it.
                 let kept = (child % 2 == 1).then_some(guard);
                 run_child(
                     || take_many(&client, &format!("child-{child}"), count),
@@ -104,7 +105,7 @@ fn parent_of_eight() {
     for pid in children {
         assert_eq!(wait_for(pid), 0, "a child failed");
     }
-    // Wait past the next extension, which is due every 2 s.
+    // Sleep until the lock, which is extended every 2 s, has been extended once more.
     std::thread::sleep(TTL + TTL / 4);
     assert_eq!(guard.loss(), None);
     eprintln!("still held");
@@ -118,7 +119,7 @@ fn child_does_not_extend_a_dead_parents_lock() {
     let probe = cluster.probe();
     let mut parent = family("process::forked::parent_of_an_orphan", &cluster);
     parent.hear("child holds", Duration::from_secs(10));
-    // Both have been extended by now.
+    // After this sleep, the parent's lock and the child's lock have both been extended.
     std::thread::sleep(TTL);
     let holder = |name| probe.holder_by_quorum(key(name));
     let (parents, childs) = (holder("parents"), holder("childs"));
@@ -151,8 +152,8 @@ fn parent_of_an_orphan() {
     std::thread::sleep(LONG);
 }
 
-/// A process's first lock initializes lookup tables. A child must not wait for a thread that was initializing them at
-/// the fork.
+/// The first acquire in a process initializes lookup tables. A child that is forked at that moment must not wait for
+/// the initializing thread, which does not exist in the child.
 #[test]
 fn fork_during_first_acquire_does_not_hang() {
     let cluster = Cluster::start(1);
@@ -180,8 +181,9 @@ fn parent_forking_during_acquire() {
     }
 }
 
-/// A daemon closes its inherited descriptors. The number of the descriptor that wakes the client's thread may then
-/// belong to another file.
+/// A forked daemon closes its inherited file descriptors, including the one that wakes the client's thread. That
+/// descriptor's number may then be reused for another file, so the child must be able to drop the client without using
+/// it.
 #[test]
 fn child_drops_client_after_closing_descriptors() {
     let cluster = Cluster::start(3);
@@ -219,8 +221,8 @@ fn parent_of_a_daemon() {
 
 /// Runs `life` in a forked child, and exits. `kept` is the inherited guard, whose release must fail.
 fn run_child(life: impl Fn(), kept: Option<Guard>) -> ! {
-    // A child that hangs must not stay for ever.
-    // SAFETY: alarm(2) and _exit(2) touch nothing of ours.
+    // The alarm kills a child that hangs.
+    // SAFETY: alarm(2) accesses no memory of this process.
     unsafe { libc::alarm(100) };
     let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         life();
@@ -230,7 +232,7 @@ fn run_child(life: impl Fn(), kept: Option<Guard>) -> ! {
             assert!(lost, "released what the parent holds: {refused:?}");
         }
     }));
-    // SAFETY: as above.
+    // SAFETY: _exit(2) accesses no memory of this process.
     unsafe { libc::_exit(i32::from(lived.is_err())) }
 }
 
@@ -247,21 +249,21 @@ fn take_many(client: &Client, who: &str, count: u32) {
 
 /// Forks a child that is able to start threads.
 ///
-/// The standard library holds a mutex while a thread starts or ends. A child that inherits it locked can never start
-/// a thread, and `docs/limits.md` promises nothing for it. So each child first starts an empty thread, before it uses
-/// quorumlock. A child that cannot is replaced by another.
+/// The standard library holds a mutex while a thread starts or ends. A child that inherits this mutex in the locked
+/// state can never start a thread, and `docs/limits.md` promises nothing for that case. So each child first starts an
+/// empty thread, before it uses quorumlock. If that fails, the child exits and another one is forked.
 fn fork() -> libc::pid_t {
     for _ in 0..20 {
         let (mut reader, mut writer) = std::io::pipe().expect("a pipe");
-        // SAFETY: the child goes on with this thread alone. It uses the allocator, which glibc keeps
-        // usable over a fork, and no lock of this library that another thread may have held.
+        // SAFETY: only the calling thread continues in the child. The child uses the allocator, which glibc keeps
+        // usable across a fork, and takes no mutex of this library that another thread may have held.
         let pid = unsafe { libc::fork() };
         assert!(pid >= 0, "no fork: {}", std::io::Error::last_os_error());
         if pid == 0 {
             if can_start_threads() && writer.write_all(&[0]).is_ok() {
                 return 0;
             }
-            // SAFETY: _exit(2) touches nothing of ours.
+            // SAFETY: _exit(2) accesses no memory of this process.
             unsafe { libc::_exit(1) }
         }
         drop(writer);
@@ -273,14 +275,14 @@ fn fork() -> libc::pid_t {
     panic!("20 children in a row could not start a thread");
 }
 
-/// On a busy machine this may wrongly return false, which only costs another fork.
+/// Whether a new thread starts in time. On a busy machine this may wrongly return false, which only costs another fork.
 fn can_start_threads() -> bool {
     let (started, has_started) = std::sync::mpsc::channel();
     std::thread::spawn(move || started.send(()));
     has_started.recv_timeout(SLACK).is_ok()
 }
 
-/// The exit code of a child; 128 for one that died of a signal.
+/// Waits for a child and returns its exit code, or 128 if a signal killed it.
 fn wait_for(pid: libc::pid_t) -> i32 {
     let mut status = 0;
     // SAFETY: `status` outlives the call.

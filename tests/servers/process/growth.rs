@@ -23,7 +23,7 @@ fn many_cycles_leak_no_resources() {
         proxies[tenth % 5].reset();
     }
     let grown = worker.hear("grown ", limit);
-    // While the worker still runs, it has at most two connections to each node.
+    // The worker is still running, and must have at most two connections to each node.
     for proxy in &proxies {
         assert!(proxy.connections() <= 2, "{}", proxy.connections());
     }
@@ -52,7 +52,8 @@ fn cycler() {
     let client = open(patient(told_urls(), TTL));
     let tenth = cycles / 10;
     block_on(async {
-        // The first two tenths are the warm-up, which covers every name and every kind of cycle.
+        // The first two tenths are the warm-up, which covers every name and every kind of cycle. The baseline is
+        // measured after them.
         let mut before = (0, 0);
         for part in 0..10 {
             for cycle in part * tenth..(part + 1) * tenth {

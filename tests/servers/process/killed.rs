@@ -22,7 +22,7 @@ fn waiter_acquires_when_killed_holders_lease_ends() {
         holder.hear("held", Duration::from_secs(10));
         let lock = waiter.lock(&name).wait(3 * TTL);
         let waiting = std::thread::spawn(move || (block_on(lock.acquire()), Instant::now()));
-        // Between two extensions, or in the middle of one.
+        // Kill the holder at a random time, which may fall between two extensions or during one.
         std::thread::sleep(30 * MS + dice.span(TTL / 2));
         assert!(!waiting.is_finished(), "the waiter acquired a held lock");
         holder.kill();
@@ -32,7 +32,8 @@ fn waiter_acquires_when_killed_holders_lease_ends() {
         let guard = guard.unwrap_or_else(|error| panic!("not served: {error}"));
         let limit = TTL + PAUSE + 2 * node_timeout(TTL) + SLACK;
         assert!(at - killed < limit, "{:?} after the kill", at - killed);
-        // The servers round to whole milliseconds.
+        // The waiter must not get the lock before the old keys expire. Allow 2 ms, because the servers round expiry
+        // times to whole milliseconds.
         let early = free.saturating_duration_since(at + 2 * MS);
         assert!(early.is_zero(), "served {early:?} before the end");
         block_on(guard.release()).expect("released");

@@ -1,4 +1,5 @@
-//! Each size limit of `docs/limits.md`, on each store: a client goes to the limit and is killed there.
+//! Tests each size limit of `docs/limits.md` on each store. A client takes locks up to the limit, and is killed while
+//! it holds them.
 //!
 //! The store must then free the client's locks, survive a restart that replays what the client wrote, and
 //! grant the same locks again.
@@ -10,7 +11,8 @@ use support::helpers::*;
 
 use crate::contract::fixture::{Fixture, soon};
 
-/// These tests are about size, not speed. Both TTLs are near the longest session of the ZooKeeper fixture.
+/// The TTLs are long because these tests are about size, not speed. Both are close to the longest session that the
+/// ZooKeeper fixture allows.
 const TTL: Duration = Duration::from_secs(45);
 const LONGER_TTL: Duration = Duration::from_secs(52);
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -22,7 +24,7 @@ const MAX_SET: usize = 1_000;
 const MAX_LISTED: usize = 10_000;
 const TEN_YEARS: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
-/// A brace takes the most room in a key, because it is escaped.
+/// The character that takes the most room in a key. Braces in lock names are escaped.
 const WIDEST: &str = "{";
 
 /// How many braces fit into a name of maximum length on etcd, where a key is limited to 150 KiB.
@@ -33,16 +35,17 @@ fn config(urls: Vec<String>, prefix: &str) -> Config {
     config.node_timeout(TTL / 3).wait(PATIENCE)
 }
 
-/// A prefix of the greatest length that no other test uses.
+/// A key prefix of the maximum length, with a random part so that no other test uses it.
 fn longest_prefix() -> String {
     let unique = format!("{:016x}", getrandom::u64().expect("randomness"));
     WIDEST.repeat(MAX_PREFIX - unique.len()) + &unique
 }
 
-/// The locks of a case, on the store at `url`.
+/// The locks that the test case named `case` takes, sized for the store at `url`.
 fn locks(client: &Client, case: &str, url: &str) -> Vec<Lock> {
     let label = "l".repeat(MAX_LABEL);
-    // etcd has a lower limit for keys, and ZooKeeper for all the locks of one client.
+    // etcd has a lower limit on the size of a key, and ZooKeeper has a lower limit on the total size of one client's
+    // locks.
     let wide = if url.starts_with("etcd") {
         MAX_ETCD_WIDE
     } else {
@@ -126,7 +129,8 @@ fn holder() {
         if case == "name" {
             let status = client.status(guards[0].resource()).await.expect("a name");
             assert!(status.state.is_held(), "{status}");
-            // On etcd and ZooKeeper this moves the lock, which is their largest request.
+            // On etcd and ZooKeeper a longer TTL moves the lock to a new lease or session, which is the largest request
+            // that the client sends to these stores.
             guards[0].extend_to(LONGER_TTL).await.expect("a longer TTL");
         }
         // Administrative requests share the connections with the locks, and must not cause a lock to be lost.

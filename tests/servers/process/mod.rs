@@ -1,4 +1,4 @@
-//! Clients in processes of their own, which are killed, stopped or forked, and the examples.
+//! Tests that run a client in a separate process in order to kill, stop or fork it, and tests of the example programs.
 
 mod blocked;
 mod close;

@@ -12,7 +12,7 @@ use support::helpers::*;
 use support::*;
 
 const TTL: Duration = Duration::from_secs(20);
-/// The node timeout.
+/// The node timeout: how long the client waits for a silent node.
 const SILENT: Duration = Duration::from_secs(5);
 /// The time limit for a drop: far more than it needs, and less than the node timeout.
 const AT_ONCE: Duration = Duration::from_secs(4);
@@ -22,19 +22,20 @@ fn runtime() -> Runtime {
     builder.worker_threads(2).enable_all().build().expect("ok")
 }
 
-/// Takes a lock, and lets `drop_it` drop the guard and the runtime while all nodes are paused, which exposes a drop
-/// that waits for a node. The lock must be released once the nodes resume.
+/// Takes a lock, and lets `drop_it` drop the guard and the runtime while all nodes are paused. A drop that waited for a
+/// node would block and fail the test. The lock must be released once the nodes resume.
 fn dropped_by(drop_it: impl Fn(Guard, Runtime)) {
     let cluster = Cluster::start(5);
     let client = open(settings(cluster.urls(), TTL).node_timeout(SILENT));
     let probe = cluster.probe();
-    // This waits for all connections. A node that connects after the first round would get no key.
+    // `status` waits until all nodes are connected. A node that connected only after the first acquire would not get
+    // the key.
     block_on(client.status("alone")).expect("a name");
     for run in 0..pick(2, 100) {
         let runtime = runtime();
         let guard = runtime.block_on(client.lock("alone").acquire());
         let guard = guard.unwrap_or_else(|error| panic!("run {run}: {error}"));
-        // Two of the grants may arrive after the quorum.
+        // The acquire returns after three grants, so wait for the other two.
         assert!(eventually(SILENT, || copies(&probe, &key("alone")) == 5));
         cluster.iter().for_each(Server::pause);
         drop_it(guard, runtime);
@@ -108,7 +109,7 @@ fn holder_in_a_static() {
     }
 }
 
-/// The guard and the client are the last values that the program drops before it exits.
+/// A program drops its guards and its client, and exits at once. The releases must still reach the nodes.
 #[test]
 fn locks_dropped_just_before_exit_are_released() {
     let cluster = Cluster::start(5);

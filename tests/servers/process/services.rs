@@ -126,7 +126,7 @@ fn start_axum(nodes: &Cluster) -> (Service, String) {
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/services"));
     command.env("SERVICE_LISTEN", "127.0.0.1:0");
     command.env("SERVICE_LOCKS__NODES", nodes.urls().join(","));
-    // Longer than `PATIENCE`, so that no test passes because a lease has expired.
+    // The TTL is longer than `PATIENCE`, so that no test can pass merely because a lease has expired.
     command.env("SERVICE_LOCKS__TTL", "60s");
     let mut service = Service::start(command, nodes);
     let address = service.says("listening on ").replace("listening on ", "");
@@ -174,7 +174,7 @@ fn slow_axum_example_maps_lock_outcomes_to_http_statuses() {
         "{text}"
     );
 
-    // Another client holds the lock for longer than a request waits.
+    // The first request holds the lock for an hour, so a second request times out and gets status 409.
     let gone = ask(address, 3_600_000);
     let held = || {
         nodes
@@ -194,7 +194,7 @@ fn slow_axum_example_maps_lock_outcomes_to_http_statuses() {
     assert!(eventually(PATIENCE, || held() == 0));
     assert_eq!(answer(ask(address, 0)).0, 200);
 
-    // Three of five nodes are silent.
+    // With three of five nodes paused, a request gets status 503.
     nodes.iter().take(3).for_each(support::Server::pause);
     let (status, text) = answer(ask(address, 0));
     assert!(status == 503 && text.contains("retry-after: 5"), "{text}");
@@ -211,7 +211,8 @@ fn slow_cron_example_runs_once_per_period_among_three_processes() {
     let nodes = Cluster::start(5);
     let host = |name: &str| {
         let mut command = Command::new(&program);
-        // The period divides a minute. Otherwise the tick at the full minute comes early, and is skipped.
+        // The period must divide a minute evenly. Otherwise the cron tick at each full minute would come early, and the
+        // job would skip it.
         command
             .arg(name)
             .env("CRON", "*/10 * * * * *")
@@ -222,7 +223,7 @@ fn slow_cron_example_runs_once_per_period_among_three_processes() {
     hosts
         .iter_mut()
         .for_each(|host| drop(host.says(" waits for ")));
-    // Every host reports every period, and exactly one of them runs the job.
+    // In each period, every host prints that it ran or skipped the job, and exactly one host must have run it.
     let periods = |host: &mut Service| {
         let ends = [" is done", " skips: done elsewhere"];
         let of = |line: &&String| ends.iter().any(|end| line.contains(end));

@@ -68,8 +68,8 @@ fn sleeper() {
     }
 }
 
-/// Replies arrive over slow links while the process is paused, and the node timeout has passed when it resumes. The
-/// replies must still count.
+/// The process is paused while a request is in flight, and the replies arrive during the pause. When the process
+/// resumes, the node timeout has passed, but the client must read those replies instead of reporting a timeout.
 #[test]
 fn paused_process_reads_replies_before_timing_out() {
     let cluster = Cluster::start(5);
@@ -100,7 +100,7 @@ fn paused_process_reads_replies_before_timing_out() {
 #[test]
 #[ignore = "a process of the test above"]
 fn delayed_link_worker() {
-    // A node timeout of half a second.
+    // With this TTL, the node timeout is half a second.
     let ttl = Duration::from_secs(10);
     let client = open(settings(told_urls(), ttl).extend_every(9 * TTL));
     block_on(async {
@@ -125,7 +125,8 @@ fn thousands_of_locks_outlive_four_seconds_without_a_quorum() {
     Busy::and_idle(hold_without_a_quorum);
 }
 
-/// Holds 1,000 locks, or 20,000 in the full tier.
+/// Pauses three of five nodes for four seconds while 1,000 locks are held, or 20,000 in the full tier. No lock may be
+/// lost.
 fn hold_without_a_quorum() {
     let cluster = Cluster::start(5);
     let client = open(Config::new(cluster.urls()));

@@ -37,7 +37,7 @@ fn sequential_holds_are_linearizable() {
     let ops = [
         grant(A, 1, 0, 10),
         end(A, 1, 20, 30),
-        // B asks while A holds the lock, and is granted before A's release returns.
+        // B requests the lock while A holds it, and is granted it before A's release returns.
         grant(B, 5, 5, 25),
         end(B, 5, 40, OPEN),
         grant(A, 6, 41, 50),
@@ -129,7 +129,7 @@ fn successful_release_after_next_grant_is_detected() {
     assert!(matches!(found, Err(Violation::Overtaken(..))), "{found:?}");
 }
 
-/// Both checkers agree on small random histories, many of which are slightly wrong.
+/// The fast checker and the exhaustive search must agree on small random histories, many of which are slightly invalid.
 #[test]
 fn checker_agrees_with_exhaustive_search() {
     let mut dice = Dice(8);
@@ -140,7 +140,8 @@ fn checker_agrees_with_exhaustive_search() {
         let mut ops = Vec::new();
         for token in 1..=holds {
             let process = u32::try_from(dice.below(3)).expect("small");
-            // Choose the true times, then intervals around them that are sometimes too narrow.
+            // Choose the true times of the grant and the release, then an interval around each. Some intervals miss the
+            // true time.
             let (taken, over) = (now + dice.below(4), now + 4 + dice.below(4));
             let around = |dice: &mut Dice, at: u64| {
                 let from = (at + dice.below(2)).saturating_sub(dice.below(6));
@@ -168,7 +169,8 @@ fn checker_agrees_with_exhaustive_search() {
 
 #[test]
 fn local_handover_counts_as_the_original_grant() {
-    // Token 90 is granted after 10. The first lease is then handed over locally as 11, which is later but smaller.
+    // Process 1 is granted token 10, and process 2 then gets token 90. Afterwards process 1 hands its lease to another
+    // of its callers with token 11, which is later than 90 but smaller.
     let text = "\ngrant 1 10 5 9 .\n\nheld 1 10 10 00100 .\n\ngrant 2 90 20 30 .\n\n\
         held 2 90 31 00300 .\n\ngrant 1 11 40 50 .\n\nheld 1 11 51 00100 .\n";
     let history = History::of(text);
@@ -193,7 +195,7 @@ fn killed_workers_hold_ends_with_its_validity() {
         .map(|op| (op.token, op.from, op.to))
         .collect();
     assert_eq!(ends, [(10, 110, OPEN), (11, 70, 80), (12, 96, OPEN)]);
-    // 11 was granted at 60 at the latest, and 10 was valid until 110.
+    // Token 11 was granted by time 60, but the hold with token 10 was valid until time 110.
     let found = check(&history.ops, Promise::Lock);
     assert!(matches!(found, Err(Violation::TwoHolders(..))), "{found:?}");
 }

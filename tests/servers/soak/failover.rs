@@ -26,8 +26,8 @@ const DOWN_AFTER: Duration = Duration::from_millis(1000);
 /// The failure timeout between injected faults. It is long, so that a busy machine causes no failover.
 const PATIENT: Duration = Duration::from_secs(60);
 
-/// The minimum hold time. A lock that is nearly always held exposes a second holder best, and leaves the CPU to the
-/// servers.
+/// The minimum hold time. A second holder is easiest to detect when the lock is nearly always held, and long holds also
+/// leave the CPU to the servers.
 const MIN_HOLD: Duration = Duration::from_millis(50);
 
 /// Clients that take one lock again and again, each on a thread of its own.
@@ -72,9 +72,10 @@ impl Load {
         assert!(granted, "locks are no longer granted");
     }
 
-    /// Lets the clients run until every node has its vote back, and then for some more grants.
+    /// Lets the clients run until the new primary may grant locks, and then until it has granted some more.
     fn outlast_the_failover(&self) {
-        // Two seconds for the witnesses, two for the handover, and three of `restart_delay`.
+        // Clients need up to two seconds to learn of the new primary. Then follow two seconds of switchover and three
+        // of `restart_delay`.
         std::thread::sleep(7_000 * MS);
         self.await_grants();
     }
@@ -120,7 +121,8 @@ async fn contend(config: Config, path: &Path, stop: &AtomicBool, grants: &Atomic
     }
 }
 
-/// Divides `faults` among concurrent deployments, since a failover mostly waits. Each call of `set_up` gets its share.
+/// Divides `faults` among up to `set_ups` deployments that run concurrently, because a failover consists mostly of
+/// waiting. Each call of `set_up` gets the number of faults that it must inject.
 fn side_by_side(faults: usize, set_ups: usize, set_up: impl Fn(usize) + Sync) {
     let set_ups = set_ups.min(faults);
     std::thread::scope(|scope| {
@@ -131,12 +133,12 @@ fn side_by_side(faults: usize, set_ups: usize, set_up: impl Fn(usize) + Sync) {
     });
 }
 
-/// How many faults of each kind there are.
+/// How many faults each test injects.
 fn faults() -> usize {
     pick(1, 50)
 }
 
-/// The old primary is cut off together with one client and one sentinel.
+/// The old primary is cut off together with one client and one sentinel. The history must stay linearizable.
 #[test]
 fn sentinel_with_a_partitioned_primary() {
     side_by_side(faults(), 3, |share| {
@@ -148,7 +150,8 @@ fn partition_a_service() {
     let service = SentinelService::start(&Server::builder(), PATIENT);
     let (announced, primary) = (service.announced_port(0), service.servers[0].port());
     let sentinel = service.sentinels[0].port();
-    // This client reaches the others through proxies of its own, which go silent with the partition.
+    // The isolated client reaches the other two sentinels and the replica through its own proxies, which go silent when
+    // the partition begins.
     let others = [
         &service.sentinels[1],
         &service.sentinels[2],
@@ -171,7 +174,8 @@ fn partition_a_service() {
     service.partition(DOWN_AFTER);
     proxies.iter().for_each(support::Proxy::blackhole);
     service.await_primary(1);
-    // Watch the owner on the new primary. The count of grants would also grow if the isolated client got them all.
+    // Wait until the lock changes owner on the new primary. The count of grants is not enough, because it would also
+    // grow if the isolated client got all of them.
     let owner = || {
         std::thread::sleep(MIN_HOLD);
         let reply = service.servers[1]
@@ -187,7 +191,7 @@ fn partition_a_service() {
     load.check();
 }
 
-/// Every second failover returns to the former primary, which has kept its `run_id`.
+/// Runs planned failovers under load. Every second failover returns to the former primary, which has kept its `run_id`.
 #[test]
 #[ignore = "runs in scripts/test --full"]
 fn sentinel_with_planned_failovers() {
@@ -234,11 +238,13 @@ fn on_clusters(
     });
 }
 
-/// Each failover follows the last one as soon as the cluster allows, well within `restart_delay`.
+/// Each slot fails over and straight back. The second failover follows as soon as the cluster allows, well within
+/// `restart_delay`.
 #[test]
 #[ignore = "runs in scripts/test --full"]
 fn cluster_with_a_planned_failover_and_back() {
-    // Primaries vote in one shard only once in two node timeouts.
+    // The cluster's primaries vote for a failover of the same shard only once in two node timeouts, so that timeout is
+    // short here.
     on_clusters(&Server::builder(), 2 * DOWN_AFTER, |cluster, slot| {
         cluster.fail_over(slot);
         cluster.fail_over(slot);
@@ -259,7 +265,8 @@ fn cluster_with_crashed_primaries() {
     });
 }
 
-/// With one slot as the only node, no other vote can mask a fault. The full tier also runs with all three slots.
+/// Migrates a slot under load. The clients use that slot as their only node, so no other node can mask a fault. The
+/// full tier also runs with all three slots as nodes.
 #[test]
 fn cluster_with_a_slot_moved_key_by_key() {
     let slot = ShardedCluster::SLOTS[0];

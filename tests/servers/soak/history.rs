@@ -9,10 +9,10 @@
 //! left     <pid> <token> <at> <how>                  the outcome of the release
 //! ```
 //!
-//! The end of a hold takes effect no earlier than the start of its release or the last validity that the guard
-//! reported, whichever comes first. This also covers a killed worker. If the guard reported an early loss, the last
-//! time at which it was seen to be held replaces that validity. A confirmed release takes effect before it returns.
-//! Other ends have no upper bound.
+//! The checker needs an interval in which each hold ended. The interval begins at the start of the release or at the
+//! end of the last validity that the guard reported, whichever comes first. For a killed worker, only the validity is
+//! known. If the guard reported a loss before its validity ran out, the last time at which it was seen to be held
+//! replaces that validity. The interval ends when a confirmed release returns, and otherwise has no upper bound.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{File, OpenOptions};
@@ -104,7 +104,7 @@ pub struct History {
     pub ends: BTreeMap<How, usize>,
     /// The number of holds without a `left` record.
     pub killed: usize,
-    /// Holds of each process.
+    /// The number of holds of each process, by process id.
     pub by_process: HashMap<u32, usize>,
     /// The number of truncated records.
     pub torn: usize,
@@ -118,7 +118,8 @@ impl History {
 
     pub fn of(text: &str) -> History {
         let mut history = History::default();
-        // The key includes the process, so that the checker sees a token that two processes were granted.
+        // The key includes the process id. If two processes were granted the same token, the checker then sees both
+        // grants.
         let mut holds: BTreeMap<(u64, u32), Seen> = BTreeMap::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
             if take_in(line, &mut holds).is_none() {
@@ -133,8 +134,9 @@ impl History {
 
     /// The operations of each lease's first holder.
     ///
-    /// A local handover continues the tokens of the original grant. If clock jumps let another client acquire the lock
-    /// meanwhile, those tokens are later but smaller, so they are left out.
+    /// When a client hands a lease to another of its own callers, the new holder's token continues from the original
+    /// grant. If clock jumps let another client acquire the lock meanwhile, that token is later than the other client's
+    /// but smaller. So the operations of handed-over holds are left out.
     pub fn leases(&self) -> Vec<Op> {
         let grants = self.ops.iter().filter(|op| op.what == What::Grant);
         let granted: HashSet<_> = grants.map(|op| (op.token, op.process)).collect();
@@ -176,7 +178,7 @@ impl History {
     }
 }
 
-/// `None` for a line that is not whole.
+/// Adds one record to `holds`. Returns `None` if the line is truncated or malformed.
 fn take_in(line: &str, holds: &mut BTreeMap<(u64, u32), Seen>) -> Option<()> {
     let fields: Vec<_> = line.split(' ').collect();
     let [what, pid, token, at, more, "."] = fields[..] else {

@@ -15,9 +15,9 @@
 //! grant. Giving each operation the earliest possible point is optimal, because a later one only constrains its
 //! successors. `checker_tests.rs` compares the two algorithms.
 //!
-//! A grant is missing from the history if its worker was killed before recording it. That causes no false alarm: the
-//! specification allows gaps between tokens and no other process can end that grant, so a linearizable history stays
-//! linearizable without it.
+//! A grant is missing from the history if its worker was killed before recording it. A missing grant causes no false
+//! alarm. The specification allows gaps between tokens, and no other process can end that grant, so a linearizable
+//! history stays linearizable without it.
 
 use std::fmt;
 
@@ -30,8 +30,8 @@ pub enum What {
     End,
 }
 
-/// One operation: it took effect at some moment from `from` to `to`, in nanoseconds of the boot
-/// clock. One whose `to` is [`OPEN`] may not have taken effect at all.
+/// An operation that took effect at some moment between `from` and `to`, in nanoseconds of the boot clock. If `to` is
+/// [`OPEN`], the operation may not have taken effect at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Op {
     pub what: What,
@@ -55,11 +55,12 @@ pub enum Promise {
 pub enum Violation {
     /// A token was granted twice.
     Repeated(Op, Op),
-    /// The second was granted before the first hold had ended.
+    /// The second operation is a grant that completed before the hold of the first operation had ended.
     TwoHolders(Op, Op),
-    /// The first was granted before the second was asked for, and has the larger token.
+    /// The first grant completed before the second was requested, but has the larger token.
     Backwards(Op, Op),
-    /// The first, a release, was confirmed before the second operation, which must precede it, had begun.
+    /// The first operation is a release that was confirmed before the second operation began, although the second must
+    /// precede it.
     Overtaken(Op, Op),
     /// A hold was ended twice, or by a process that was not granted it.
     Stray(Op),
@@ -79,7 +80,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A grant and what ended it.
+/// A grant, and the operation that ended its hold, if any.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     grant: Op,
@@ -94,7 +95,8 @@ struct Hold {
 pub fn check(ops: &[Op], promise: Promise) -> Result<usize, Violation> {
     let holds = holds(ops)?;
     let mut now = 0;
-    // The operation that the next grant must follow, and its kind.
+    // The operation that the next grant must follow, and whether the constraint comes from a grant or from the end of a
+    // hold.
     let mut predecessor: Option<(Op, What)> = None;
     for hold in &holds {
         if let Some((before, what)) = predecessor
@@ -129,7 +131,7 @@ pub fn check(ops: &[Op], promise: Promise) -> Result<usize, Violation> {
     Ok(holds.len())
 }
 
-/// The grants by their tokens, each with its end.
+/// Pairs each grant with its end, and returns the holds sorted by token.
 fn holds(ops: &[Op]) -> Result<Vec<Hold>, Violation> {
     let mut sorted = ops.to_vec();
     sorted.sort_by_key(|op| (op.token, op.what == What::End));

@@ -9,14 +9,15 @@ use support::*;
 
 pub const NODES: usize = 5;
 
-/// A restarted node votes again after this time: the restart guard's 3 s, plus its rounding to whole seconds.
+/// How long after a restart a node's grants count again: the restart delay of 3 s, plus a margin because uptime is
+/// reported in whole seconds.
 const VOTES_AGAIN_AFTER: Duration = Duration::from_millis(4200);
 
-/// How many nodes may be under the restart guard at once. With more, the set could be mistaken for a new one, a case
-/// that the guard's `auto` mode does not cover.
+/// How many nodes may be waiting out their restart delay at once. With more, a client could mistake the nodes for a
+/// newly started set, whose grants count at once in the restart guard's `auto` mode.
 const MAX_RESTARTING: usize = 2;
 
-/// The usual limit of faulty nodes. With more there is no quorum.
+/// The usual limit on the number of faulty nodes. More would leave no quorum, which the test allows only occasionally.
 const MAX_FAULTY: usize = 2;
 
 /// The action that ends a fault.
@@ -47,7 +48,8 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// With `clocks`, nodes are never restarted, because nothing is promised for data loss combined with clock jumps.
+    /// Starts the servers and the workers. With `clocks`, clock jumps replace node restarts, because the library
+    /// promises nothing for data loss combined with clock jumps.
     pub fn new(
         job: &'static str,
         workers: usize,
@@ -100,8 +102,8 @@ impl Scene {
         self.cure(end + Duration::from_secs(3600));
     }
 
-    /// Runs for `span`, and then until `enough` holds. On a busy machine the workers may be killed before they make
-    /// progress, so each extra run begins with a second without faults.
+    /// Injects faults for `span`, and then in shorter runs until `enough` returns true. On a busy machine the workers
+    /// may be killed before they make progress, so each extra run begins with one second without faults.
     pub fn run_until(&mut self, span: Duration, enough: impl Fn(&Scene) -> bool) {
         self.run(span);
         let deadline = Instant::now() + EVENTS_LIMIT.max(5 * span);
@@ -113,7 +115,7 @@ impl Scene {
         }
     }
 
-    /// Ends the workers.
+    /// Kills the workers.
     pub fn over(&mut self) {
         self.workers.clear();
     }
@@ -122,7 +124,7 @@ impl Scene {
         *self.done.entry(what).or_default() += 1;
     }
 
-    /// Ends the faults that are due to end by `now`.
+    /// Ends the faults whose scheduled end is at or before `now`.
     fn cure(&mut self, now: Instant) {
         if let Some((worker, _)) = self.stopped.filter(|(_, until)| *until <= now) {
             self.workers[worker].signal(libc::SIGCONT);
@@ -157,7 +159,7 @@ impl Scene {
             self.workers[worker] = self.worker();
             self.count("worker killed");
         } else if self.stopped.is_none() {
-            // Up to twice the TTL, so that some paused holders lose their lock.
+            // The pause lasts up to twice the TTL, so that some paused holders lose their lock.
             let until = Instant::now() + self.dice.span(1200 * MS);
             self.workers[worker].signal(libc::SIGSTOP);
             self.stopped = Some((worker, until));
@@ -202,7 +204,7 @@ impl Scene {
 
     fn kill_or_set_clock(&mut self, node: usize) {
         if let Some(clocks) = &self.clocks {
-            // Up to three seconds in either direction, so that keys expire early or late.
+            // Step the clock by up to three seconds in either direction, so that keys expire early or late.
             let seconds = self.dice.below(7).cast_signed() - 3;
             clocks[node].set(seconds);
             let until = Instant::now() + self.dice.span(900 * MS);

@@ -144,7 +144,8 @@ fn checker_detects_two_real_holders() {
     let read = |book: &Book| History::read(&book.path()).expect("notes").ops;
     let ops = [read(&book), read(&other)].concat();
     let found = check(&ops, Promise::Lock).expect_err("two holders");
-    // Within the same second, the empty nodes may also issue the same token again.
+    // The restarted nodes have also lost their token registers, so within the same second they may issue the same token
+    // again. Either violation shows two holders.
     let two = matches!(found, Violation::TwoHolders(..) | Violation::Repeated(..));
     assert!(two, "{found}");
 }

@@ -1,7 +1,7 @@
 //! A generic linearizability search, which cross-checks the fast checker on small histories.
 //!
-//! Any operation may come next unless another pending one ended before it began (Wing and Gong). Visited states are
-//! memoized (Lowe).
+//! An operation may be linearized next unless another remaining operation ended before it began (Wing and Gong).
+//! Visited states are memoized (Lowe).
 
 use std::collections::HashSet;
 

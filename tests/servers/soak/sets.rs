@@ -1,5 +1,5 @@
-//! Lock sets, semaphore permits and plain locks together, on real servers. Each name's history must be linearizable,
-//! which rules out a partly held set and surplus permits.
+//! Workers take lock sets, semaphore permits and plain locks at the same time, on real servers. Each name's history
+//! must be linearizable, which rules out a partly held set and more holders than permits.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use support::*;
 const PROCESSES: usize = 8;
 const PERMITS: usize = 3;
 
-/// The number of tasks in each process. With several, locks are also handed over locally.
+/// The number of tasks in each process. With several tasks, locks are also handed over within a client.
 const TASKS: usize = 3;
 
 /// All lock names, including those of the permits.
@@ -34,7 +34,8 @@ const SETS: [&[&str]; 6] = [
     &["p/1", "a"],
 ];
 
-/// The kinds of request, which a worker makes in turn. Each kind also has a file of records, to count its holds.
+/// The kinds of lock that a worker requests in turn. Each kind also has its own file of records, from which its holds
+/// are counted.
 const KINDS: [&str; 3] = ["plain", "set", "permit"];
 
 fn notes_of(book: &Path, name: &str) -> PathBuf {
@@ -100,7 +101,7 @@ fn judge(book: &Path) -> HashMap<u32, usize> {
     holds
 }
 
-/// How often each kind was held.
+/// The number of holds of each kind, in the order of `KINDS`.
 fn holds_by_kind(book: &Path) -> [usize; 3] {
     KINDS.map(|kind| {
         let history = History::read(&notes_of(book, kind)).unwrap_or_default();
@@ -108,7 +109,7 @@ fn holds_by_kind(book: &Path) -> [usize; 3] {
     })
 }
 
-/// Runs until each kind has been held often enough: 10,000 times in the full tier.
+/// Runs until each kind of lock has been held 10 times, or 10,000 times in the full tier.
 #[test]
 fn sets_and_permits_are_linearizable_under_faults() {
     let book = Book::new();

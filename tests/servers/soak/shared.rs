@@ -13,7 +13,7 @@ use super::worker::{MAX_TTL, NAME, TTL};
 use support::boot_nanos;
 use support::helpers::*;
 
-/// The number of tasks in each process. They also share the lock with each other.
+/// The number of tasks in each process. With several tasks, readers of the same client also hold the lock together.
 const TASKS: usize = 3;
 
 #[test]
@@ -51,14 +51,14 @@ fn worker() {
     block_on(async { drop(futures::future::join_all((0..TASKS).map(task)).await) });
 }
 
-/// Records at some moments that the lock is held.
+/// Checks the guard up to three times, a few milliseconds apart, and records each time at which it is still held.
 async fn hold(guard: &Guard, is_writer: bool, name: &str, mut notes: &File, dice: &mut Dice) {
     for _ in 0..1 + dice.below(3) {
         let now = boot_nanos();
         if !guard.is_held() {
             return;
         }
-        // The full stop shows a record that was cut off by a kill.
+        // The final full stop lets the reader recognize a record that a kill has truncated.
         let line = format!("\n{name} {} {now} .\n", u8::from(is_writer));
         notes.write_all(line.as_bytes()).expect("noted");
         tokio::time::sleep(dice.span(8 * MS)).await;
@@ -101,7 +101,8 @@ fn count(holds: &BTreeMap<&str, Hold>) -> (usize, usize) {
 fn together(holds: &BTreeMap<&str, Hold>) -> Option<(Hold, Hold)> {
     let mut holds: Vec<Hold> = holds.values().copied().collect();
     holds.sort_by_key(|hold| hold.from);
-    // Of the holds that began earlier, the exclusive one that ends last, and the one of any kind that ends last.
+    // Among the holds seen so far, `writer` is the exclusive hold that ends last, and `any` is the hold of either kind
+    // that ends last.
     let (mut writer, mut any): (Option<Hold>, Option<Hold>) = (None, None);
     for hold in holds {
         let before = if hold.is_writer { any } else { writer };

@@ -12,7 +12,8 @@ use support::helpers::*;
 
 const WORKERS: usize = 4;
 
-/// Kills and stops the store, its members and the workers, at random.
+/// Runs workers while it kills and pauses the store, its members and the workers at random. Asserts that the history is
+/// linearizable.
 fn soaked(fixture: &Fixture) {
     let book = Book::new();
     let (urls, notes) = (fixture.urls().join(" "), book.path());
@@ -46,7 +47,8 @@ fn soaked(fixture: &Fixture) {
     block_on(async { drop(take(&client, NAME).await) });
     let took = began.elapsed();
     assert!(took < Duration::from_secs(20), "{took:?}");
-    // The random faults may have left the workers too little time for enough holds.
+    // The faults may have left the workers little time to take the lock, so let them run until the history is long
+    // enough.
     let enough = || History::read(&book.path()).is_ok_and(|history| history.ops.len() > 50);
     let enough = eventually(EVENTS_LIMIT, enough);
     drop(workers);

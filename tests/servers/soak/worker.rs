@@ -8,24 +8,25 @@ use super::history::{How, Notes};
 use support::boot_nanos;
 use support::helpers::*;
 
-/// The workers' TTL. With their `MAX_TTL`, the restart guard waits 3 s.
+/// The workers' TTL. Their `MAX_TTL` gives a restart delay of 3 s.
 pub const TTL: Duration = Duration::from_millis(600);
 pub const MAX_TTL: Duration = Duration::from_millis(1000);
 
 /// The name of the contended lock.
 pub const NAME: &str = "soaked";
 
-/// Each process has some tasks, so that the lock is also handed over inside it.
+/// The number of tasks in each process. With several tasks, the lock is also handed over within a client.
 const TASKS: usize = 2;
 
-/// The path of the worker's entry point among the tests.
+/// The name of the ignored test that serves as the worker's entry point.
 pub const WORKER: &str = "soak::worker::worker";
 
 #[test]
 #[ignore = "a process of the tests in runs.rs"]
 fn worker() {
     let urls = told_urls();
-    // A store is a single node, so no other node makes up for a late reply.
+    // A store other than Redis counts as a single node, so no other node can make up for a late reply. It gets longer
+    // timeouts.
     let config = match urls[0].starts_with("redis") {
         true => settings(urls, TTL),
         false => patient(urls, TTL),
