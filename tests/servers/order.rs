@@ -12,11 +12,12 @@ use tokio::task::JoinHandle;
 
 use crate::contract::fixture::{Fixture, TTL, soon};
 
-/// No lease, session or entry of these tests expires in less than this, so expiry cannot stand in for the queue.
+/// The TTL and session length in these tests. It is long, so that a waiter that is served promptly was served by the
+/// queue and not because a lease expired.
 const LONG: Duration = Duration::from_secs(30);
 
-/// A waiter that gets no processor during its turn is rightly overtaken. So on a busy machine one of this many
-/// attempts must show the exact order. Without a queue, one attempt in 120 would.
+/// How many attempts a test gets to observe the exact order. On a busy machine a waiter may not be scheduled during its
+/// turn, and is then correctly overtaken. Without a queue, only one attempt in 120 would show the order by chance.
 const ATTEMPTS: usize = 4;
 
 macro_rules! on_stores {
@@ -64,7 +65,7 @@ on_stores! {
     on_zookeeper Fixture::zookeeper(), Fixture::zookeeper();
 }
 
-/// A server with a TCP port, which a proxy needs.
+/// Starts PostgreSQL on a TCP port, because the test proxy cannot forward to a Unix socket.
 #[cfg(feature = "postgres")]
 fn postgres_on_tcp() -> Fixture {
     let file = |name| crate::contract::fixture::certificates().join(name);
@@ -106,12 +107,12 @@ async fn await_waiters(observer: &Client, name: &str, count: usize) {
     soon(async || observer.status(name).await.expect("a name").waiting == Some(count)).await;
 }
 
-/// The numbers of the clients that have had a lock, in order.
+/// The numbers of the clients that have acquired a lock, in order of acquisition.
 #[derive(Clone, Default)]
 struct Turns(Arc<Mutex<Vec<usize>>>);
 
 impl Turns {
-    /// Takes the lock once, in a task of its own.
+    /// Spawns a task that acquires the lock, records `number`, and releases the lock.
     fn spawn(&self, number: usize, client: &Client, name: &str) -> JoinHandle<()> {
         let (lock, turns) = (client.lock(name).wait(2 * LONG), self.clone());
         tokio::spawn(async move {
@@ -129,7 +130,8 @@ impl Turns {
     }
 }
 
-/// Five clients queue, and the second gives up. The holder asks again as soon as it has released.
+/// Five clients queue behind a holder, and the second of them gives up. The holder releases and at once waits again.
+/// The four remaining waiters must be served in order of arrival, and the former holder last.
 fn in_order_of_arrival(fixture: &Fixture) {
     let clients: Vec<_> = (0..6).map(|_| client(fixture)).collect();
     let attempt = async |name: &str| {
@@ -140,7 +142,7 @@ fn in_order_of_arrival(fixture: &Fixture) {
             await_waiters(&clients[0], name, number).await;
         }
         tasks.remove(1).abort();
-        // A client counts its own entry too.
+        // Ask a client that is itself waiting, to check that its `status` counts its own queue entry too.
         await_waiters(&clients[1], name, 4).await;
         guard.release().await.expect("in time");
         tasks.push(turns.spawn(0, &clients[0], name));
@@ -161,7 +163,8 @@ fn expect_order(expected: &[usize], attempt: impl AsyncFn(&str) -> Vec<usize>) {
     });
 }
 
-/// The first waiter is a process that gets `signal`.
+/// The first of two waiters is a separate process, which is stopped or killed by `signal`. The second waiter must still
+/// get the lock soon after its release.
 fn past_a_stopped_waiter(fixture: &Fixture, signal: i32) {
     let (name, urls) = (format!("stopped-{signal}"), fixture.urls().join(" "));
     let (holder, behind) = (client(fixture), client(fixture));
@@ -182,9 +185,10 @@ fn past_a_stopped_waiter(fixture: &Fixture, signal: i32) {
         guard.release().await.expect("in time");
         let released = Instant::now();
         served.await.expect("no panic");
-        // The shortest lease of an entry, on etcd, has at least 7 s left.
+        // The second waiter must not have waited for the first one's queue entry to expire. Entries expire soonest on
+        // etcd, and even there at least 7 s were left.
         assert!(released.elapsed() < 6 * TTL, "{:?}", released.elapsed());
-        // The entry is gone, so it delays nobody a second time.
+        // The stopped waiter's entry has been removed from the queue, so it cannot delay a later waiter.
         await_waiters(&holder, &name, 0).await;
     });
     if signal == libc::SIGSTOP {
@@ -254,7 +258,8 @@ fn distant_waiter_keeps_its_turn(fixture: &Fixture) {
     });
 }
 
-/// Clients without the queue wait as those of 0.1.1 do (P33). Nobody stops asking before all have had ten turns.
+/// Three clients use the queue, and two wait without it, as clients of version 0.1.1 do. Neither group may starve
+/// (P33), so all clients keep competing until each has held the lock ten times.
 fn inside_and_outside_the_queue(fixture: &Fixture) {
     let queues = [true, true, true, false, false];
     let clients = queues.map(|queue| open(config(fixture.urls(), prefix(fixture)).queue(queue)));

@@ -52,7 +52,8 @@ pub fn release_wakes_the_waiter_promptly(fixture: &Fixture) {
             let lock = there.lock("job").wait(PLENTY);
             let waiter =
                 tokio::spawn(async move { lock.acquire().await.map(|it| (it, Instant::now())) });
-            // The waiter has normally subscribed by now. If not, it finds the lock free.
+            // The waiter has normally subscribed to release notifications by the end of this sleep. If it has not, its
+            // next attempt finds the lock free.
             tokio::time::sleep(TTL / 4).await;
             guard.release().await.expect("in time");
             let released = Instant::now();
@@ -60,7 +61,7 @@ pub fn release_wakes_the_waiter_promptly(fixture: &Fixture) {
             soonest = soonest.min(at.saturating_duration_since(released));
             guard.release().await.expect("in time");
         }
-        // No waiter polls this often, so it must have been notified.
+        // A waiter does not poll this often, so a handover this fast shows that the waiter was notified.
         assert!(soonest < TTL / 4, "{soonest:?} after the release");
     });
 }
@@ -93,7 +94,8 @@ pub fn abandoned_lock_expires_with_its_lease(fixture: &Fixture) {
         let guard = lock.acquire().await.expect("it is free");
         let (begun, valid) = (Instant::now(), guard.remaining());
         let token = guard.fencing_token();
-        // Not `mem::forget`: the leaked client would keep connecting to these ports after other tests have reused them.
+        // Keep the guard in a variable instead of calling `mem::forget`. A leaked client would keep connecting to these
+        // ports after other tests have reused them.
         let _never_extended = guard;
         let guard = there.lock("job").wait(PLENTY).acquire().await;
         let guard = guard.expect("it comes free");
@@ -135,7 +137,8 @@ pub fn arbitrary_byte_names_are_distinct_locks(fixture: &Fixture) {
     });
 }
 
-/// The read and the write are separate steps, so a second holder between them would lose an update.
+/// Tasks of several clients increment a counter under the lock. The read and the write are separate steps, so
+/// overlapping holders would lose an update.
 pub fn counter_loses_no_update_and_tokens_grow(fixture: &Fixture) {
     const CLIENTS: usize = 4;
     const TASKS: usize = 3;

@@ -1,4 +1,5 @@
-//! One host name with two addresses. The first leads to a real server that accepts connections but cannot serve.
+//! Tests of a host name that resolves to two addresses. One address leads to a real server that accepts connections but
+//! cannot serve requests, so the client must move on to the second address.
 //!
 //! The client needs its own hosts file, so it runs in a mount namespace. The tests are skipped if the system does not
 //! allow namespaces.
@@ -29,7 +30,7 @@ fn in_namespace(command: &str) -> Command {
     unshare
 }
 
-/// Listeners on the same port of both addresses.
+/// Binds one listener on each of the two addresses, both with the same port, and returns that port too.
 fn listen() -> (u16, [TcpListener; 2]) {
     let bind = |_| {
         let first = TcpListener::bind((ADDRESSES[0], 0)).ok()?;
@@ -58,7 +59,8 @@ async fn forward(listener: TcpListener, server: String) -> io::Result<()> {
 }
 
 impl NamedStore {
-    /// `url` has `HOST` in place of the host and port.
+    /// Starts the client process, and a forwarder to each of `servers`. `url` has the placeholder `HOST` in place of
+    /// the host and port. Returns `None` if the system does not allow namespaces.
     fn start(url: &str, servers: [String; 2]) -> Option<NamedStore> {
         let allowed = in_namespace("true").output();
         if !allowed.is_ok_and(|output| output.status.success()) {
@@ -119,7 +121,8 @@ fn client() {
     }
 }
 
-/// The name resolves to two followers. Each is stopped in turn, while its kernel keeps accepting connections.
+/// Makes the host name resolve to two followers, and pauses each in turn. The kernel keeps accepting connections for
+/// the paused follower, but the client must still get its lock.
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 fn followers_hang_in_turn(url: &str, hosts: &[String], leader: usize, signal: impl Fn(usize, i32)) {
     let followers = [1, 2].map(|offset| (leader + offset) % 3);

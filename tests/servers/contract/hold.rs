@@ -50,17 +50,19 @@ pub fn ticket_with_a_forged_token_is_refused(fixture: &Fixture) {
     block_on(async {
         let mut guard = take(&here, "seat").await;
         let token = u64::from(guard.fencing_token());
-        // In the second iteration the ticket comes from a lease that was itself attached.
+        // In the second iteration, the guard that is detached was itself obtained by attaching a ticket.
         for client in [&there, &here] {
             let ticket = guard.detach().await.expect("it is held");
-            // Tokens count 2^-20 seconds, and a grant has a block of 128.
+            // Fencing tokens count time in units of 2^-20 seconds, and each grant owns a block of 128 tokens. So the
+            // forged tokens are either adjacent to the real one or an hour away.
             let hour = 3_600 << 20;
             for forged in [token + hour, token + 1, token - 1, token - hour, 0] {
                 assert_refused(client, &ticket, token, forged).await;
             }
             guard = client.attach(&ticket).await.expect("the lease stands");
             assert_eq!(u64::from(guard.fencing_token()), token);
-            // On ZooKeeper the lock has moved to another session by now.
+            // A forged ticket must also be refused after the attach, which on ZooKeeper has moved the lock to another
+            // session.
             assert_refused(&fixture.steady_client(), &ticket, token, token - 1).await;
         }
     });
@@ -164,7 +166,7 @@ pub fn leave_keeps_the_lock_for_the_given_time(fixture: &Fixture) {
         let next = there.lock("hourly").wait(10 * TTL).acquire().await;
         drop(next.expect("it comes free"));
         let waited = begun.elapsed();
-        // The original lease of 5 × TTL would have lasted longer.
+        // The lock must stay for the time given to `leave`, and expire well before its original lease of 5 × TTL ends.
         assert!(
             waited > TTL * 3 / 2 - 10 * MS && waited < 3 * TTL + fixture.lag(),
             "{waited:?}"

@@ -14,12 +14,14 @@ use super::fixture::{Fixture, TTL};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A client whose watchers poll only every 10 s, so any change that they see sooner was pushed.
+/// A client whose watchers poll only every 10 s. If a watcher sees a change sooner, the store must have pushed a
+/// notification.
 fn observer(fixture: &Fixture) -> Client {
     fixture.client_with(|config| config.max_ttl(30 * TTL).ttl(30 * TTL))
 }
 
-/// Shorter than an observer's interval, and than the TTL of the locks that it observes.
+/// The time limit for a pushed notification. It is shorter than the polling interval of an `observer` and than the
+/// lock's TTL, so neither polling nor expiry can make a test pass.
 const PUSHED: Duration = Duration::from_secs(6);
 
 pub fn job_runs_once_and_failed_run_is_taken_over(fixture: &Fixture) {
@@ -83,7 +85,7 @@ pub fn marks_are_listed_forgotten_and_expire(fixture: &Fixture) {
         assert_eq!(names("").await, ["mail/b", "other"]);
         assert!(runs(hourly("mail/{a}*")).await);
 
-        // A run without an expiry makes the mark permanent again.
+        // A job's mark records its last run. A later run without `expire_after` makes an expiring mark permanent again.
         let at = |name, hour| {
             client
                 .lock(name)

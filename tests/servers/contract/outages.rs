@@ -46,7 +46,7 @@ pub fn tokens_grow_across_store_crashes(fixture: &Fixture) {
             assert!(matches!(refused, AcquireError::Unavailable(_)), "{refused}");
             assert!(client.ready().await.is_err());
             fixture.restart();
-            // Restarted Redis nodes have no vote until `max_ttl` has passed.
+            // The wait is long because the grants of a restarted Redis node do not count until `max_ttl` has passed.
             let lock = client.lock("job").wait(Duration::from_secs(20));
             let guard = lock.acquire().await.expect("the store is back");
             assert!(guard.fencing_token() > last);
@@ -57,7 +57,8 @@ pub fn tokens_grow_across_store_crashes(fixture: &Fixture) {
     });
 }
 
-/// After an outage some stores restart the full TTL of every lock, so the client must retry its release.
+/// A lock is released while the store is down, and must be free soon after the store is back. After an outage some
+/// stores restart the full TTL of every lock, so the client must retry its release.
 pub fn release_during_an_outage_takes_effect_after_it(fixture: &Fixture) {
     let client = fixture.steady_client();
     block_on(async {

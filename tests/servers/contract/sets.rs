@@ -58,7 +58,8 @@ pub fn semaphore_admits_one_holder_per_permit(fixture: &Fixture) {
 }
 
 pub fn simultaneous_tries_have_one_winner(fixture: &Fixture) {
-    // A busy machine must not use up the time limit within which a split is resolved.
+    // Competing tries resolve a split vote within one node timeout. That timeout is long here, so that a busy machine
+    // does not use it up.
     let client =
         |_| fixture.client_with(|it| it.max_ttl(10 * TTL).ttl(10 * TTL).node_timeout(3 * TTL));
     let clients: Vec<_> = (0..4).map(client).collect();

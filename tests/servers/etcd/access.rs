@@ -30,7 +30,8 @@ fn app(hosts: &[String]) -> Client {
     open(patient(hosts.iter().map(url), 2 * TTL))
 }
 
-/// The client cannot detect the mismatch if one member answers late, so this retries until both answer in time.
+/// Asserts that a client refuses two hosts that belong to different clusters. The client cannot detect the mismatch if
+/// one host answers late, so this retries until both answer in time.
 async fn assert_two_clusters_are_refused(hosts: [&String; 2]) {
     soon(async || {
         let client = app(&hosts.map(String::clone));

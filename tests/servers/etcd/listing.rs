@@ -11,7 +11,7 @@ use support::{Etcd, Proxy};
 
 const TTL: Duration = Duration::from_secs(60);
 
-/// A server, a proxy in front of it, and a client that connects through the proxy.
+/// Starts an etcd server, a proxy in front of it, and a client that connects through the proxy.
 fn behind_proxy() -> (Etcd, Proxy, Client) {
     let etcd = etcd(1, &[]);
     let port = etcd.hosts()[0].rsplit_once(':').expect("a port").1.parse();
@@ -20,7 +20,8 @@ fn behind_proxy() -> (Etcd, Proxy, Client) {
     (etcd, proxy, client)
 }
 
-/// With its default window, h2 closes the connection when about 150 small replies arrive together.
+/// A proxy delivers the replies to a large listing in bursts, and the connection must survive. With its default
+/// flow-control window, the `h2` crate closes the connection when about 150 small replies arrive together.
 #[test]
 fn burst_of_small_replies_keeps_the_connection() {
     const LOCKS: usize = 400;
@@ -53,7 +54,8 @@ fn listing_without_states_is_incomplete() {
     let (_etcd, proxy, client) = behind_proxy();
     block_on(async {
         let _guard = take(&client, "job").await;
-        // Only the request for the lock's state contains the lock's full name.
+        // Make the read of the lock's state fail. That is the only request of the listing that contains the lock's full
+        // name.
         proxy.reset_before_request("{job}");
         let listing = client.list("").await;
         assert_eq!(listing.locks[0].state, LockState::Unknown);

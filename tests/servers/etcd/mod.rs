@@ -17,7 +17,8 @@ mod unreadable;
 
 const PLENTY: Duration = Duration::from_secs(30);
 
-/// Locking continues on the two remaining members, and a held lock survives each election.
+/// Kills the leader twice. Locking must continue on the two remaining members, and a held lock must survive each
+/// election.
 #[test]
 fn locks_stay_exclusive_when_the_leader_is_killed() {
     let Fixture::Etcd(etcd) = Fixture::etcd() else {
@@ -70,7 +71,8 @@ fn locks_stay_exclusive_when_the_leader_is_killed() {
     });
 }
 
-/// The leader is paused while a new one is elected. After resuming, it briefly believes that it still leads.
+/// The leader is paused while a new one is elected. After resuming, the old leader briefly believes that it still
+/// leads. An extension that arrives then must not leave the holder's guard valid once a rival has the lock.
 #[test]
 fn deposed_leader_cannot_extend_a_lease() {
     let etcd = etcd(5, &[]);
@@ -102,7 +104,8 @@ fn deposed_leader_cannot_extend_a_lease() {
     });
 }
 
-/// Each watch takes a round trip to be confirmed. Many of them must not delay the extensions of a held lock.
+/// A client waits for many locks over a slow link while it holds another lock. Each waiter's watch takes a round trip
+/// to be confirmed, and those round trips must not delay the extensions of the held lock.
 #[test]
 fn many_waits_on_a_slow_link_keep_a_held_lock() {
     const TAKEN: usize = 150;
@@ -133,7 +136,7 @@ fn many_waits_on_a_slow_link_keep_a_held_lock() {
     });
 }
 
-/// Two unrelated clusters would each grant the same lock.
+/// The client must refuse members of two unrelated clusters, because each cluster could grant the same lock.
 #[test]
 fn members_of_different_clusters_are_refused() {
     let (one, other) = (etcd(1, &[]), etcd(1, &[]));
@@ -228,7 +231,8 @@ fn silent_member_does_not_hide_an_auth_error() {
     assert_eq!(kind(&refused), Some(FaultKind::Auth), "{refused}");
 }
 
-/// The account `lock` has the minimal permissions for locking, and `none` has no permissions.
+/// `check` must accept the account `lock`, which has the minimal permissions for locking, and report a permission fault
+/// for the account `none`, which has no permissions.
 #[test]
 fn check_verifies_account_permissions() {
     let etcd = etcd(1, &[]);
@@ -261,14 +265,16 @@ fn check_verifies_account_permissions() {
     });
 }
 
-/// This lets operators give clients their credentials before they enable authentication.
+/// A client with a password can lock on a cluster that has authentication disabled. Operators can therefore give
+/// clients their credentials before they enable authentication.
 #[test]
 fn password_is_ignored_while_auth_is_disabled() {
     let etcd = etcd(1, &[]);
     drop(block_on(take(&client(&etcd, ODD), "job")));
 }
 
-/// The next connection fetches the new password, and no waiter is rejected in between.
+/// The password changes while a lock is held. The client's next connection fetches the new password from the
+/// credentials hook, so the lock stays held and a waiting acquire is not rejected.
 #[test]
 fn password_change_keeps_held_locks() {
     let etcd = with_auth(&[]);
@@ -306,7 +312,8 @@ fn password_change_keeps_held_locks() {
     });
 }
 
-/// By default an auth token expires five minutes after its last use.
+/// The auth token of an idle client expires, and its next `try_acquire` must still succeed. By default etcd expires a
+/// token five minutes after its last use; here it does so after one second.
 #[test]
 fn expired_auth_token_does_not_fail_a_try() {
     let etcd = with_auth(&["--auth-token-ttl", "1"]);
@@ -327,8 +334,8 @@ fn expired_auth_token_does_not_fail_a_try() {
     });
 }
 
-/// Another application has filled the store. The test then follows the operator's procedure: compact, defragment, and
-/// disarm the alarm.
+/// Another application fills the store. New locks must fail, but a held lock can still be extended. A waiter must get
+/// the lock after the operator's usual recovery: compact, defragment, and disarm the alarm.
 #[test]
 fn full_store_keeps_locks_and_recovers() {
     let etcd = etcd(1, &["--quota-backend-bytes", "4000000"]);
@@ -371,7 +378,8 @@ fn full_store_keeps_locks_and_recovers() {
 
 #[test]
 fn member_removal_loses_no_lock() {
-    // With the strict check, a member can be removed only some seconds after the cluster has started.
+    // Disable etcd's strict reconfiguration check, which refuses to remove a member in the first seconds after the
+    // cluster has started.
     let etcd = etcd(3, &["--strict-reconfig-check=false"]);
     let clients = [(); 3].map(|()| open(patient(urls(&etcd), 3 * TTL)));
     block_on(async {
@@ -421,7 +429,8 @@ fn members_form_one_node_and_exclude_other_stores() {
     assert!(error.contains("name one store only"), "{error}");
 }
 
-/// A lock's auxiliary keys share its lease, and a longer TTL needs a new lease.
+/// A lock's auxiliary keys, such as its label, share its etcd lease. Extending to a longer TTL needs a new lease, and
+/// all those keys must move to it.
 #[test]
 fn auxiliary_keys_move_to_the_new_lease() {
     let etcd = etcd(1, &[]);
@@ -441,7 +450,7 @@ fn auxiliary_keys_move_to_the_new_lease() {
         let guard = there.attach(&ticket).await.expect("the lease stands");
         let label = there.label(&guard).await.expect("it is held");
         assert_eq!(label.write("web-3").await, 1);
-        // The five keys are the lock, its register, the label, the leader record and the ticket record.
+        // The five keys are the lock, its fencing token register, the label, the leader record and the ticket record.
         soon(async || count().as_deref() == Some("5")).await;
         guard.extend_to(60 * TTL).await.expect("it is held");
         let leases = || etcd.ask(&etcd.hosts()[0], "POST /v3/lease/leases", "{}");

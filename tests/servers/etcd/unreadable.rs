@@ -8,16 +8,17 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::contract::fixture::TTL;
 use support::helpers::*;
 
-/// A `ResponseHeader` with a cluster id. By itself it is the `RangeResponse` for an absent key.
+/// An encoded response that has only a header with a cluster id. This is the `RangeResponse` for an absent key.
 const HEADER: &[u8] = b"\x0a\x02\x08\x07";
 
-/// A gRPC message whose prefix claims `missing` more bytes than follow.
+/// Frames `message` for gRPC. The length prefix claims `missing` more bytes than follow it.
 fn framed(message: &[u8], missing: usize) -> Vec<u8> {
     let length = (message.len() + missing) as u32;
     [&[0][..], &length.to_be_bytes(), message].concat()
 }
 
-/// Lets a client connect, and answers each read of a key with the default prefix with `body`.
+/// Serves one connection. A request for a key under the default prefix gets `body` as its reply, and any other request
+/// gets a valid empty reply.
 async fn serve(socket: TcpStream, body: Vec<u8>) -> Result<(), h2::Error> {
     let mut connection = h2::server::handshake(socket).await?;
     while let Some((request, mut respond)) = connection.accept().await.transpose()? {
@@ -25,7 +26,7 @@ async fn serve(socket: TcpStream, body: Vec<u8>) -> Result<(), h2::Error> {
         tokio::spawn(async move {
             let mut stream = respond.send_response(http::Response::new(()), false)?;
             let (mut request, mut message) = (request.into_body(), Vec::new());
-            // The stream of watches never ends, and so stays open here.
+            // Read the whole request. The client's watch stream never ends, so its task stays in this loop.
             while let Some(data) = request.data().await {
                 message.extend(data?);
             }
@@ -39,7 +40,8 @@ async fn serve(socket: TcpStream, body: Vec<u8>) -> Result<(), h2::Error> {
     Ok(())
 }
 
-/// Returns the lock's state, whether the listing is complete, and the listing's text.
+/// Runs `status` and `list` against a mock that replies with `body`. Returns the lock's state, whether the listing is
+/// complete, and the listing's text.
 async fn read_from_mock(body: Vec<u8>) -> (LockState, bool, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("etcd://{}", listener.local_addr().expect("an address"));

@@ -9,7 +9,8 @@ use support::helpers::block_on;
 use support::{PgBouncer, Postgres};
 use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
 
-/// Lists the session state of a server connection. For an untouched one, the result is only the isolation level.
+/// A query that lists the session state of a server connection. If no client has changed that state, the result is only
+/// the isolation level.
 pub const SESSION_STATE: &str = "
     SELECT concat_ws(' ', current_setting('transaction_isolation'),
         (SELECT string_agg(name, ' ') FROM pg_settings
@@ -23,7 +24,7 @@ pub async fn connect(url: &str) -> Result<Client, Error> {
     Ok(client)
 }
 
-/// The first value of a query.
+/// Runs a query, and returns the first column of its first row.
 pub async fn ask(client: &Client, sql: &str) -> Result<String, Error> {
     let reply = client.simple_query(sql).await?;
     let value = reply.iter().find_map(|message| match message {
@@ -33,8 +34,8 @@ pub async fn ask(client: &Client, sql: &str) -> Result<String, Error> {
     Ok(value.unwrap_or_default().to_owned())
 }
 
-/// PgBouncer in transaction mode, with an application on it. Dropping it fails the test if the
-/// application has seen a connection whose state was changed.
+/// PgBouncer in transaction mode, with an application that keeps its connections busy. Dropping this value fails the
+/// test if the application has seen a connection whose session state was changed.
 pub struct BusyPool {
     pooler: PgBouncer,
     stop: Arc<AtomicBool>,

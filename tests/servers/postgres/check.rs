@@ -37,7 +37,8 @@ fn second_table_shows_in_check_and_fingerprints() {
         assert_eq!(fingerprints(&worker).await.as_ref(), Some(&shared));
         assert_eq!(finding(&web, "schema").await, None);
         server.psql(&format!("SET ROLE worker; {}", quorumlock::POSTGRES_TABLE));
-        // The connected client resolves the table's name to the new table, as new clients do.
+        // The worker's client is already connected, but must switch to the new table in its own schema, as a new client
+        // would.
         let differ = |(nodes, settings)| nodes != shared.0 && settings != shared.1;
         soon(async || fingerprints(&worker).await.is_some_and(differ)).await;
         let warning = Some(Severity::Warning);
@@ -132,7 +133,7 @@ fn check_reports_unsafe_replication() {
         server.psql("SELECT pg_reload_conf()");
         soon(async || finding(&client, "standby").await.is_none()).await;
 
-        // A real standby comes first in the list of hosts.
+        // A client whose list of hosts begins with the standby must skip it and lock on the primary.
         let hosts = [&standby, &server].map(|it| it.dir().display().to_string());
         let both = format!("host={} user=locker dbname=postgres", hosts.join(","));
         let both = open(patient([both], 10 * TTL));
@@ -162,7 +163,7 @@ fn listing_pages_past_rows_that_are_not_locks() {
     });
 }
 
-/// Asserts that a grant fails, and that `check` fails with this cause.
+/// Asserts that `check` reports a fault of this kind whose text contains `cause`, and that an acquire fails too.
 async fn assert_check_fails(client: &Client, kind: FaultKind, cause: &str) {
     let report = client.check().await;
     let fault = report.nodes[0].fault.as_ref();
@@ -175,7 +176,8 @@ async fn assert_check_fails(client: &Client, kind: FaultKind, cause: &str) {
         .expect_err("no lock can be had");
 }
 
-/// A migration waits behind a long backup, and every later statement waits behind the migration.
+/// A migration waits for a table lock behind a long backup, and every later statement waits behind the migration.
+/// `check` must name both processes.
 #[test]
 fn check_names_the_process_that_locks_the_table() {
     let server = server();
@@ -209,7 +211,8 @@ fn check_names_the_process_that_locks_the_table() {
     });
 }
 
-/// None of these causes is visible in the catalogs that `check` reads. A trigger simulates a full disk.
+/// `check` must fail when the table refuses new rows, even though the catalogs that it reads do not show the cause. A
+/// trigger simulates a full disk.
 #[test]
 fn check_fails_when_a_new_row_is_refused() {
     let server = server();
@@ -261,8 +264,9 @@ fn check_stores_nothing_and_leaves_locks_alone() {
     });
 }
 
-/// The standby stays connected, so the catalogs show nothing. A commit that waits for it keeps its server
-/// process even after the client has gone, so repeated checks must not each leave one.
+/// The synchronous standby is paused but stays connected, so the catalogs show no problem. `check` must still name the
+/// standby. A commit that waits for the standby occupies its server process even after the client has disconnected, so
+/// repeated checks must not each leave such a process behind.
 #[test]
 #[ignore = "starts a standby, and waits for timeouts"]
 fn slow_check_names_a_stalled_synchronous_standby() {

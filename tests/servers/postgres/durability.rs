@@ -47,13 +47,14 @@ fn leases_survive_a_crash_with_asynchronous_commit() {
     });
 }
 
-/// The server reports such a commit as a success, with a warning.
+/// A grant's commit waits for a synchronous standby, and that wait is cancelled. The server reports the commit as a
+/// success with a warning, but the client must not count it as a grant.
 #[test]
 fn grant_with_cancelled_standby_wait_does_not_count() {
     let server = super::faults::server();
     server.psql("ALTER ROLE postgres SET synchronous_commit = local");
     reload(&server, "synchronous_standby_names", "absent");
-    // The checkpointer passes the setting on to committing sessions.
+    // Sessions learn of the new setting through the checkpointer process, so wait for a checkpoint.
     server.psql("CHECKPOINT");
     let client = open(patient([server.url("postgres")], LONG));
     block_on(async {

@@ -66,7 +66,8 @@ fn later_grant_abandoned_in_commit_is_released() {
     });
 }
 
-/// The first host is in turn read-only, hung and dead.
+/// The URL lists two hosts. The first is made read-only, then paused, then killed, and each time a new client must take
+/// its lock on the second.
 #[test]
 fn failover_uses_the_next_host_of_the_url() {
     let (first, second) = (server(), server());
@@ -98,7 +99,8 @@ fn failover_uses_the_next_host_of_the_url() {
     });
 }
 
-/// Simulates a failover to a standby that lacks the latest grants, before any rival has taken the lock.
+/// Simulates a failover to a standby that lacks the latest grants. The next extension must report the lock as lost,
+/// even though no rival has taken it.
 #[test]
 fn extension_detects_a_lock_lost_in_failover() {
     let server = server();
@@ -115,7 +117,8 @@ fn extension_detects_a_lock_lost_in_failover() {
     });
 }
 
-/// The holder's sessions are terminated repeatedly, as by an operator or a server-side timeout.
+/// The holder's sessions are terminated repeatedly, as by an operator or a server-side timeout. The lock must stay
+/// held.
 #[test]
 fn lock_survives_terminated_sessions() {
     let server = server();
@@ -155,7 +158,8 @@ fn acquire_waits_out_the_connection_limit() {
     });
 }
 
-/// The primary becomes read-only under a live connection, as a managed service does before a failover.
+/// The primary becomes read-only while a client is connected, as happens on a managed service before a failover. A
+/// waiter must get its lock once writes are allowed again, and a held lock must survive.
 #[test]
 fn acquire_waits_out_a_read_only_period() {
     let server = server();
@@ -187,7 +191,8 @@ fn acquire_waits_out_a_read_only_period() {
     });
 }
 
-/// Setting the clock back by an hour is simulated by moving all expiry times an hour ahead.
+/// Released locks must stay free when the server's clock is set back by an hour. The test simulates that step by moving
+/// all expiry times an hour ahead.
 #[test]
 fn free_lock_stays_free_when_the_clock_steps_back() {
     let server = server();
@@ -241,7 +246,8 @@ fn unusual_credentials_work_and_stay_secret() {
     });
 }
 
-/// The server serializes commits that contain a NOTIFY, and another application's commit of that kind hangs.
+/// PostgreSQL serializes all commits that contain a `NOTIFY`. Another application's commit with a `NOTIFY` hangs, and a
+/// release that has a waiter to notify must still complete.
 #[test]
 fn release_works_while_notify_is_blocked() {
     let server = server();
@@ -266,13 +272,15 @@ fn release_works_while_notify_is_blocked() {
         let hangs = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
         soon(async || server.psql(hangs) == "1").await;
         guard.release().await.expect("in time");
-        // Grants wait for the standby too, so commits must resume. The waiter polls long before the lease would expire.
+        // Let commits continue, because the waiter's grant would wait for the standby too. The waiter polls, so it
+        // finds the lock free long before the lease would have expired.
         stall_commits(&server, false);
         waiter.await.expect("no panic").expect("its turn");
     });
 }
 
-/// A stale `wanted` mark would make the client notify itself, and yield its turn to a waiter that has left.
+/// A waiter sets the row's `wanted` column to request a notification of the release. If the column stayed set after the
+/// last waiter has left, the holder would notify only itself, and yield its turn to a waiter that no longer exists.
 #[test]
 fn wanted_mark_clears_after_the_last_waiter_leaves() {
     let server = server();
@@ -293,8 +301,9 @@ fn wanted_mark_clears_after_the_last_waiter_leaves() {
     });
 }
 
-/// For example, `VACUUM FULL` waits behind a dump. A server process that waits for a table lock does not notice that
-/// its client has disconnected.
+/// The lease table is locked for a long time, as when `VACUUM FULL` waits behind a dump. A server process that waits
+/// for a table lock does not notice that its client has disconnected, so the client's retries must not each leave one
+/// behind.
 #[test]
 fn locked_table_does_not_pile_up_connections() {
     let server = server();

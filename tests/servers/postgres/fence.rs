@@ -18,7 +18,7 @@ fn token(number: u64) -> FencingToken {
     FencingToken::from_u64(number)
 }
 
-/// A database of one test, on the server that the tests share.
+/// A database that belongs to a single test, on the server that all these tests share.
 #[derive(Clone)]
 struct Database {
     server: Arc<Postgres>,
@@ -125,7 +125,8 @@ async fn rollback_keeps_the_previous_highest_token() {
     assert_eq!(written(&client, "seat").await, [3, 4]);
 }
 
-/// A check blocks while an earlier check's transaction is open. Its result depends on whether that one commits.
+/// A check blocks while the transaction of a check with a larger token is open. The blocked check fails if that
+/// transaction commits, and passes if it rolls back.
 #[tokio::test]
 async fn check_waits_for_an_open_transaction() {
     let database = Database::new().await;
@@ -174,8 +175,8 @@ async fn check_in_a_separate_transaction_protects_nothing() {
     assert_eq!(written(&current, "seat").await, [34, 33], "33 went past 34");
 }
 
-/// Twenty connections write with interleaved tokens, and every fifth transaction rolls back. Log entries are numbered
-/// under the row lock, so the log shows the order of the transactions.
+/// Twenty connections write with interleaved tokens, and every fifth transaction rolls back. The tokens in the log must
+/// never decrease. Log entries are numbered under the row lock, so the log shows the order of the transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_stale_write_commits_under_concurrency() {
     let database = Database::new().await;
@@ -238,7 +239,8 @@ async fn readers_write_concurrently_but_not_after_a_later_writer() {
     assert_eq!(highest(&client, "seat").await, Some(512));
 }
 
-/// If the snapshot predates the newer holder's commit, PostgreSQL itself reports a serialization failure.
+/// If a stale writer's snapshot predates the newer holder's commit, PostgreSQL itself refuses the check with a
+/// serialization failure.
 #[tokio::test]
 async fn old_snapshot_gets_a_serialization_failure() {
     let database = Database::new().await;
@@ -396,7 +398,8 @@ async fn update_without_row_or_guard_is_an_error() {
     assert_eq!(row(&client).await, (None, 0, 0));
 }
 
-/// Without any lock, the version check lets exactly one of the concurrent updates succeed.
+/// Several tasks update the same version of a row without taking a lock. The version check must let exactly one
+/// succeed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_one_update_of_a_version_succeeds() {
     let database = Database::new().await;

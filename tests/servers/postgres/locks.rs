@@ -84,7 +84,8 @@ fn redis_only_setting_is_a_warning() {
     assert!(error.contains("decides by itself"), "{error}");
 }
 
-/// The holder never extends, so only the table records its lease.
+/// A lock must still be held after the server has crashed and restarted. The holder never extends the lock, so it
+/// cannot have written the lease again.
 #[test]
 fn grant_survives_a_server_crash() {
     let Fixture::Postgres(server) = Fixture::postgres() else {
@@ -115,7 +116,8 @@ fn guard_survives_a_server_restart() {
     });
 }
 
-/// An operator has locked some rows with `SELECT ... FOR UPDATE` and left the transaction open.
+/// An operator has locked some rows with `SELECT ... FOR UPDATE` and left the transaction open. The client's locks in
+/// other rows must stay held.
 #[test]
 fn locked_row_does_not_affect_other_locks() {
     let Fixture::Postgres(server) = Fixture::postgres() else {
@@ -139,7 +141,7 @@ fn locked_row_does_not_affect_other_locks() {
         let lock = "BEGIN; SELECT FROM quorumlock_lease \
                     WHERE name LIKE 'quorumlock:{blocked%' FOR UPDATE";
         operator.batch_execute(lock).await.expect("a row");
-        // The other locked rows belong to free locks, which the client now waits for.
+        // The operator has also locked the rows of several free locks. Make the client wait for those locks too.
         for name in names {
             let lock = client.lock(name).wait(PLENTY);
             tokio::spawn(async move { lock.acquire().await.map(drop) });
@@ -153,7 +155,8 @@ fn locked_row_does_not_affect_other_locks() {
     });
 }
 
-/// The table contains extreme values that were inserted by hand.
+/// Some rows contain extreme values that were inserted by hand. Other locks that are requested at the same time must
+/// still work.
 #[test]
 fn corrupt_row_does_not_affect_other_locks() {
     let Fixture::Postgres(server) = Fixture::postgres() else {
@@ -193,6 +196,7 @@ fn corrupt_row_does_not_affect_other_locks() {
 }
 
 /// A service moves from five Redis nodes to PostgreSQL: all instances stop, `max_ttl` passes, and all start again.
+/// Every token from PostgreSQL must be larger than every token from Redis.
 #[test]
 fn tokens_grow_over_a_move_from_redis() {
     let (redis, postgres) = (Cluster::start(5), Fixture::postgres());
@@ -247,7 +251,8 @@ fn tls_verifies_the_server_certificate() {
     });
 }
 
-/// A rolling migration in three releases of a service: the middle release takes the lock on both stores.
+/// A service moves from Redis to PostgreSQL over three versions, and the middle version takes the lock on both stores.
+/// Consecutive versions must exclude each other.
 #[test]
 fn rolling_move_from_redis_stays_exclusive() {
     let (redis, postgres) = (Cluster::start(3), Fixture::postgres());

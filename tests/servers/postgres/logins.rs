@@ -14,11 +14,11 @@ use crate::contract::fixture::{TTL, certificates, kind};
 #[derive(Clone, Copy)]
 enum Outcome {
     Works,
-    /// Both fail. Our error has this kind and contains this text.
+    /// Both quorumlock and psql fail. The error of quorumlock has this kind and contains this text.
     Fails(FaultKind, &'static str),
-    /// Only psql connects.
+    /// psql connects, but quorumlock fails with a TLS error that contains this text.
     Stricter(&'static str),
-    /// psql does not know the parameter or value.
+    /// Only quorumlock connects, because psql does not know the parameter or its value.
     Extension,
 }
 
@@ -57,7 +57,8 @@ fn write(file: &Path, text: &str, mode: u32) {
     fs::set_permissions(file, fs::Permissions::from_mode(mode)).expect("its mode");
 }
 
-/// Each case overrides parameters of a login by password. `~` stands for the server's directory.
+/// Tries each case with both clients, and asserts its outcome. A case lists parameters that override those of a basic
+/// login by password, and `~` in them stands for the server's directory.
 fn try_all(server: &Postgres, cases: &[(&str, Outcome)]) {
     for (index, (parameters, outcome)) in cases.iter().enumerate() {
         let (port, dir) = (server.port(), server.dir().display().to_string());
@@ -142,7 +143,8 @@ fn sslmodes_and_logins_work_as_in_psql() {
                 "sslmode=verify-ca sslrootcert=~/missing.pem",
                 Fails(Tls, "missing.pem"),
             ),
-            // The login without TLS that follows is refused, and must not hide the cause.
+            // After TLS has failed, the client falls back to a login without TLS, which the server refuses. The error
+            // must still name the TLS failure.
             ("sslrootcert=~/other-root.pem", Fails(Tls, "not trusted")),
             (
                 "user=plain sslmode=disable channel_binding=require",
@@ -168,7 +170,8 @@ fn sslmodes_and_logins_work_as_in_psql() {
     );
 }
 
-/// The client has default settings. A busy machine only causes further attempts, so it does not fail the test.
+/// A client with default settings must be able to lock over a link with a round trip of 250 ms. A busy machine only
+/// causes further attempts, so it does not fail the test.
 #[test]
 fn locks_work_at_250_ms_a_round_trip() {
     let server = server("self-signed.pem", "self-signed.key");
@@ -180,7 +183,8 @@ fn locks_work_at_250_ms_a_round_trip() {
     );
     let client = open(quorumlock::Config::new([url]));
     block_on(async {
-        // The second request waits for the batch of the first, and so takes two round trips.
+        // The second lock is requested while the release of the first is in flight. The request waits for that batch,
+        // and so takes two round trips.
         let later = async {
             tokio::time::sleep(10 * MS).await;
             client.lock("second").acquire().await

@@ -11,7 +11,7 @@ use support::*;
 /// A generous limit for waits that should end much sooner.
 const PLENTY: Duration = Duration::from_secs(20);
 
-/// Takes, awaits, inspects and releases a lock from two clients.
+/// Hands a lock from one client to a waiting one. On the way, it also extends the lock and runs `list` and `check`.
 async fn hand_over(server: &Postgres, url: &str) {
     let [here, there] = [(); 2].map(|()| open(patient([url.to_owned()], 10 * TTL)));
     let guard = take(&here, "job").await;
@@ -30,7 +30,7 @@ async fn hand_over(server: &Postgres, url: &str) {
 fn transaction_pooler_keeps_no_state_of_ours() {
     let server = server();
     server.psql("ALTER DATABASE postgres SET default_transaction_isolation = serializable");
-    // With one server connection, the application gets the very one that the locks have used.
+    // The pool has a single server connection, so the application gets the same connection that the lock clients used.
     let pooler = PgBouncer::start(&server, "transaction", 1);
     block_on(async {
         hand_over(&server, &pooler.url()).await;

@@ -1,21 +1,22 @@
-//! The table of certificates. Each case changes a sound set-up in one respect.
+//! The table of certificate test cases. Each case changes a valid set-up in one respect.
 
 use super::der::{self, flags, oid, sequence, tagged};
 use super::pki::Member::*;
 use super::pki::*;
 
-/// What becomes of a case. The texts are parts of our message.
+/// The expected result of a case. The text in a variant must appear in quorumlock's error message.
 #[derive(Clone, Copy, Debug)]
 pub enum Outcome {
     Accepted,
-    /// Refused only where the host name is checked.
+    /// The certificate is refused only in modes that verify the host name.
     WrongName,
     Refused(&'static str),
-    /// Accepted with `ca_file`. Refused with `sslrootcert`, as by psql.
+    /// The certificate is accepted if the root file is given as `ca_file`. With `sslrootcert`, both quorumlock and psql
+    /// refuse it.
     NeedsCaFile(&'static str),
-    /// psql accepts it. docs/tls.md lists these cases.
+    /// quorumlock refuses the certificate, although psql accepts it. docs/tls.md lists these cases.
     Stricter(&'static str),
-    /// psql accepts its name. docs/tls.md lists these cases too.
+    /// quorumlock refuses the certificate's host name, although psql accepts it. docs/tls.md lists these cases too.
     StricterOnName,
 }
 
@@ -40,13 +41,13 @@ fn named(setup: &mut Setup, name: der::Der) {
     setup.server.set(ALTERNATIVE_NAMES, sequence(&[name]));
 }
 
-/// Names the host in the common name alone.
+/// Puts `name` in the server certificate's common name, and removes its subject alternative names.
 fn by_common_name(setup: &mut Setup, name: &'static str) {
     setup.server.remove(ALTERNATIVE_NAMES);
     setup.server.common_name = name;
 }
 
-/// What `openssl req -x509` makes.
+/// Makes the server's certificate a trusted, self-signed CA certificate, like the output of `openssl req -x509`.
 fn self_signed(setup: &mut Setup) {
     setup.chain = vec![Server];
     setup.trusted = vec![Server];
@@ -65,7 +66,7 @@ fn critical(profile: &mut Profile, extension: &'static str, value: der::Der) {
     profile.extensions.insert(extension, (true, value));
 }
 
-/// Cases that need neither a name service nor revocation lists, and so run on every store.
+/// Cases that need neither DNS nor revocation lists, and so can run on every store.
 #[rustfmt::skip]
 pub const COMMON: &[Case] = &[
     ("sound", Accepted, |_| {}),
@@ -90,7 +91,7 @@ pub const COMMON: &[Case] = &[
     }),
 ];
 
-/// Cases that run against psql only.
+/// Cases that run only in the comparison with psql.
 #[rustfmt::skip]
 pub const RARE: &[Case] = &[
     // Validity.
@@ -119,7 +120,7 @@ pub const RARE: &[Case] = &[
     // Versions.
     ("version 1 root", Accepted, |it| it.root.is_version_1 = true),
     ("version 1 intermediate", Refused("not trusted"), |it| it.lower.is_version_1 = true),
-    // What a certificate is for.
+    // Basic constraints, key usage and critical extensions.
     ("server is an authority", Stricter("CA:FALSE"), |it| it.server.make_authority(None)),
     ("intermediate with CA:FALSE", Refused("may not sign"), |it| it.lower.set(BASIC_CONSTRAINTS, sequence(&[]))),
     ("root without basic constraints", Refused("may not sign"), |it| {
@@ -141,7 +142,7 @@ pub const RARE: &[Case] = &[
     ("critical policy constraints", Stricter("critical"), |it| {
         critical(&mut it.server, "2.5.29.36", sequence(&[tagged(0x81, &[1])]));
     }),
-    // Constraints.
+    // Path length and name constraints.
     ("root allows one intermediate", Accepted, |it| it.root.make_authority(Some(1))),
     ("root allows no intermediate", Refused("path length"), |it| it.root.make_authority(Some(0))),
     ("name inside the constraints", Accepted, |it| it.root.constrain(true, dns("localhost"))),

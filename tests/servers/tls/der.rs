@@ -1,4 +1,4 @@
-//! Just enough of a DER encoder to write certificates, including those that no library would make.
+//! A minimal DER encoder for certificates, including invalid ones that a certificate library would refuse to create.
 
 use base64::Engine;
 
@@ -20,7 +20,7 @@ pub fn sequence(fields: &[Der]) -> Der {
     tagged(0x30, &fields.concat())
 }
 
-/// `number` must be below 128.
+/// Encodes an INTEGER. `number` must be below 128.
 pub fn integer(number: u8) -> Der {
     tagged(2, &[number])
 }
@@ -33,7 +33,7 @@ pub fn bit_string(bytes: &[u8]) -> Der {
     tagged(3, &[&[0], bytes].concat())
 }
 
-/// A set of up to eight flags, without the unused bits at its end.
+/// Encodes up to eight flags as a BIT STRING, with the trailing zero bits marked as unused.
 pub fn flags(bits: u8) -> Der {
     tagged(3, &[bits.trailing_zeros() as u8, bits])
 }
@@ -43,7 +43,7 @@ pub fn oid(dotted: &str) -> Der {
     tagged(6, oid.as_bytes())
 }
 
-/// The first moment of a year.
+/// Encodes midnight on 1 January of `year`.
 pub fn time(year: u16) -> Der {
     match year {
         ..2050 => tagged(0x17, format!("{:02}0101000000Z", year % 100).as_bytes()),

@@ -1,4 +1,5 @@
-//! TLS, with generated certificates: the same results on every store, and none weaker than psql's.
+//! TLS tests with generated certificates. Every store must give the same results, and quorumlock must not accept a
+//! certificate that psql refuses.
 
 mod cases;
 mod der;
@@ -17,7 +18,7 @@ use support::helpers::*;
 use crate::contract::fixture::{TTL, certificates, kind};
 use pki::Files;
 
-/// Takes and releases a lock. An error is the message of a TLS fault.
+/// Takes and releases a lock at `url`. If TLS fails, returns the error's message.
 fn connect(url: &str) -> Result<(), String> {
     connect_with(patient([url.to_owned()], 40 * TTL))
 }
@@ -45,7 +46,8 @@ fn connect_with(config: Config) -> Result<(), String> {
     }
 }
 
-/// A server that takes only TLS. The user `certified` needs a client certificate, and `postgres` nothing.
+/// A PostgreSQL server that accepts only TLS over TCP. The user `certified` needs a client certificate, and the user
+/// `postgres` needs no credentials.
 fn postgres() -> Postgres {
     let file = |name| certificates().join(name);
     let server = Postgres::secure(&file("server.pem"), &file("server.key"));
@@ -60,7 +62,8 @@ fn postgres() -> Postgres {
     server
 }
 
-/// Makes the server present another chain. It handles the signal before it accepts the next connection.
+/// Makes the server present the certificate chain in `files`. No wait is needed, because the server handles the reload
+/// signal before it accepts the next connection.
 fn present(server: &Postgres, files: &Files) {
     for (from, to) in [("server.pem", "server.crt"), ("server.key", "server.key")] {
         let pem = fs::read(files.path(from)).expect("a PEM file");

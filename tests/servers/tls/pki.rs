@@ -23,30 +23,30 @@ pub const CURRENT: Years = (2020, 2120);
 pub const PAST: Years = (2020, 2021);
 pub const FUTURE: Years = (2119, 2120);
 
-/// A certificate of the set-up. Its number is also its serial number.
+/// Identifies a certificate of the set-up. The discriminant is also the certificate's serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Member {
     Root = 1,
     Upper,
     Lower,
     Server,
-    /// Has the root's name, and another key.
+    /// A certificate with the root's name but a different key.
     Impostor,
-    /// An earlier certificate for the same name and key.
+    /// An expired certificate with the same name and key as the root.
     ExpiredRoot,
     ExpiredLower,
 }
 
 use Member::*;
 
-/// What one certificate says.
+/// The contents of one certificate.
 #[derive(Clone)]
 pub struct Profile {
     pub common_name: &'static str,
     pub email: Option<&'static str>,
     pub years: Years,
     pub is_version_1: bool,
-    /// Whether each extension is critical, and its value.
+    /// The extensions by OID, each with its critical flag and its value.
     pub extensions: BTreeMap<&'static str, (bool, Der)>,
 }
 
@@ -75,7 +75,7 @@ impl Profile {
             .insert(BASIC_CONSTRAINTS, (true, sequence(&fields)));
     }
 
-    /// Sets the permitted subtrees, or the excluded ones.
+    /// Sets a name constraint that permits the subtree `name`, or excludes it if `is_permitted` is false.
     pub fn constrain(&mut self, is_permitted: bool, name: Der) {
         let subtrees = tagged(if is_permitted { 0xa0 } else { 0xa1 }, &sequence(&[name]));
         self.extensions
@@ -99,7 +99,7 @@ pub fn dns(name: &str) -> Der {
     tagged(0x82, name.as_bytes())
 }
 
-/// An address, or in a constraint an address and its mask.
+/// Encodes an IP address as a general name. In a name constraint, `bytes` is the address followed by its mask.
 pub fn ip(bytes: &[u8]) -> Der {
     tagged(0x87, bytes)
 }
@@ -110,32 +110,33 @@ pub struct List {
     pub issuer: Member,
     pub signer: Member,
     pub years: Years,
-    /// It was made before any certificate was revoked.
+    /// Whether the list was issued before any certificate was revoked, and so is empty.
     pub is_outdated: bool,
     pub is_version_1: bool,
-    /// Its scope excludes authorities.
+    /// Whether the list covers only end-entity certificates, and no CA certificates.
     pub is_partial: bool,
 }
 
-/// Everything that the client and the server are given.
+/// A description of all certificates and revocation lists that the client and the server are given.
 #[derive(Clone)]
 pub struct Setup {
     pub host: &'static str,
-    /// From the server upwards. Each is signed by the next, and the last by itself.
+    /// The chain from the server's certificate up to the root. Each certificate is signed by the next, and the last by
+    /// itself.
     pub chain: Vec<Member>,
     pub root: Profile,
     pub upper: Profile,
     pub lower: Profile,
     pub server: Profile,
-    /// What the server sends after its own certificate, and what the root file has. Members that are not in the
-    /// chain are left out, and a root file that would be empty gets the impostor.
+    /// The certificates that the server sends after its own. `trusted` lists those in the client's root file.
+    /// Intermediates that are not in `chain` are left out of both, and a root file that would be empty gets `Impostor`.
     pub sent: Vec<Member>,
     pub trusted: Vec<Member>,
     pub lists: Vec<List>,
     pub revoked: Vec<Member>,
 }
 
-/// `server.pem`, `server.key`, `root.pem` and, if there are revocation lists, `root.crl`.
+/// A temporary directory with `server.pem`, `server.key`, `root.pem` and, if there are revocation lists, `root.crl`.
 pub struct Files(pub TempDir);
 
 impl Files {
@@ -168,7 +169,8 @@ impl Setup {
         }
     }
 
-    /// Gives each authority a revocation list, unless there are some. The root's is the first.
+    /// Gives each CA a revocation list, unless lists exist already, and returns the lists. The root's list is the
+    /// first.
     pub fn with_lists(&mut self) -> &mut Vec<List> {
         if self.lists.is_empty() {
             let list = |issuer| List {
@@ -202,7 +204,7 @@ impl Setup {
         profile
     }
 
-    /// `None` if the member is not part of this set-up.
+    /// The certificate that signs `member`, or `None` if `member` is not part of this set-up.
     fn issuer(&self, member: Member) -> Option<Member> {
         if matches!(original(member), Root | Impostor) {
             return Some(original(member));
@@ -222,7 +224,7 @@ impl Setup {
             ExpiredRoot,
             ExpiredLower,
         ];
-        // Signatures are randomized, so each certificate is made once.
+        // Signatures are randomized, so each certificate is generated only once, to be identical in all files.
         let made = members.map(|it| (it, self.certificate(it, &keys)));
         let made = BTreeMap::from(made);
         let pem = |members: &[Member]| -> String {
@@ -297,7 +299,7 @@ impl Setup {
     }
 }
 
-/// The member whose name and key this one has.
+/// For an expired copy, returns the member whose name and key it shares. Any other member is returned unchanged.
 fn original(member: Member) -> Member {
     match member {
         ExpiredRoot => Root,

@@ -1,4 +1,4 @@
-//! The differential test: quorumlock and psql get the same string and the same server.
+//! Differential tests: quorumlock and psql connect to the same server with the same connection string.
 
 use support::Postgres;
 
@@ -6,10 +6,11 @@ use super::cases::{COMMON, Case, Outcome, RARE, REVOCATION, WRONG_NAME, setup};
 use super::pki::{Files, Setup};
 use super::{connect, postgres, present};
 
-/// With a root file, all but the last verify the chain alone. `disable` is refused by the server.
+/// The values of `sslmode` to test. With a root file, `verify-full` verifies the chain and the host name, and the
+/// others only the chain. `disable` is left out because the server refuses it.
 const MODES: [&str; 5] = ["allow", "prefer", "require", "verify-ca", "verify-full"];
 
-/// Whether psql connects, and our result.
+/// Connects with both clients. Returns whether psql succeeded, and the result of quorumlock.
 fn both(server: &Postgres, setup: &Setup, files: &Files, mode: &str) -> (bool, Result<(), String>) {
     let mut text = format!(
         "host={} hostaddr=127.0.0.1 port={} user=postgres sslmode={mode} sslrootcert={}",
@@ -67,7 +68,8 @@ fn slow_each_certificate_agrees_with_psql_in_every_sslmode() {
     check(all_cases(), &MODES);
 }
 
-/// One change often hides or undoes another, so the table cannot predict these. psql decides.
+/// Applies the changes of two cases at once. One change often hides or undoes the other, so the table cannot predict
+/// the result, and psql's result is the reference instead.
 #[test]
 #[ignore = "tries 300 chains, and 3,000 with QUORUMLOCK_FULL=1"]
 fn slow_no_pair_of_changes_is_accepted_against_psql() {
@@ -101,7 +103,7 @@ fn slow_no_pair_of_changes_is_accepted_against_psql() {
                 wrong += 1;
             }
             accepted += usize::from(ours.is_ok());
-            // `verify-full` would refuse it for the same reason.
+            // Both clients refuse the chain, so skip `verify-full`, which would refuse it for the same reason.
             if !psql && ours.is_err() {
                 break;
             }

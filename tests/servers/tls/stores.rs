@@ -18,14 +18,16 @@ use super::pki::Files;
 use super::{connect, postgres, present};
 use crate::contract::fixture::{certificates, etcd};
 
-/// A port that presents a chain and demands a client certificate, and what keeps it open.
+/// The port of a server that presents a certificate chain and requires a client certificate, and the value that keeps
+/// this server running.
 type Listening = (u16, Box<dyn Any>);
 
 fn file(name: &str) -> String {
     certificates().join(name).display().to_string()
 }
 
-/// Runs the table. `url` is a store's URL up to its parameters, with `HOST` for host and port.
+/// Runs the cases of `COMMON` on one store, at each level of verification. `url` is the store's URL up to its TLS
+/// parameters, with the placeholder `HOST` for the host and port.
 fn check_table(url: &str, listen: impl Fn(&Files) -> Listening) {
     let identity = format!(
         "cert_file={}&key_file={}",
@@ -50,7 +52,7 @@ fn check_table(url: &str, listen: impl Fn(&Files) -> Listening) {
             ("&tls_verify=none", None),
         ] {
             match (connect(&format!("{url}{level}")), refusal) {
-                // A weaker level accepts it too.
+                // The certificate is accepted, so skip the weaker levels, which would accept it too.
                 (Ok(()), None) => break,
                 (Err(message), Some(text)) if message.contains(text) => {}
                 (result, _) => wrong.push(format!("{name}{level}: {result:?}")),
@@ -60,7 +62,8 @@ fn check_table(url: &str, listen: impl Fn(&Files) -> Listening) {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// Ends TLS in front of a plain port. This takes no time, whereas etcd and ZooKeeper take seconds to start.
+/// Starts a proxy that terminates TLS in front of the plaintext port `upstream`. The proxy starts at once, whereas
+/// restarting etcd or ZooKeeper with each certificate would take seconds.
 pub fn terminator(files: &Files, upstream: u16) -> Listening {
     #[allow(deprecated)]
     let provider = Arc::new(crypto::ring::default_provider());
@@ -94,7 +97,8 @@ async fn forward(acceptor: TlsAcceptor, client: TcpStream, upstream: u16) -> std
     client.set_nodelay(true)?;
     let mut secure = match acceptor.accept(client).into_fallible().await {
         Ok(secure) => secure,
-        // Closing with unread input would reset the connection, and the client could miss the alert.
+        // The handshake failed. Drain the socket, because closing it with unread input would reset the connection, and
+        // the client could miss the TLS alert.
         Err((_, mut client)) => {
             return tokio::io::copy(&mut client, &mut tokio::io::sink())
                 .await

@@ -1,4 +1,4 @@
-//! The ways to write TLS settings, and what the user is told about them.
+//! Tests of TLS settings in URLs and config files, and of the errors and findings about them.
 
 use quorumlock::{Config, Node, Severity, TlsVerify};
 use support::Server;

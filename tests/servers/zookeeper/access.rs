@@ -12,7 +12,8 @@ fn client(server: &Zookeeper, account: &str, path: &str) -> Client {
     open(patient([url], 10 * TTL))
 }
 
-/// The severity of `check`'s finding about an open root.
+/// The severity of the finding in which `check` reports that anyone may access the root znode, if there is such a
+/// finding.
 async fn open_root_finding(client: &Client) -> Option<Severity> {
     let report = client.check().await;
     assert_eq!(report.votes, 1, "{report}");
@@ -59,7 +60,7 @@ fn locks_work_in_a_chroot_when_the_top_is_closed() {
 
         assert_denied(&team(""), "/quorumlock does not exist").await;
         assert_denied(&client(&server, "team:wrong@", "/team"), "/team/quorumlock").await;
-        // The root admits this account, but the register belongs to another account.
+        // The root znode admits this account, but the znode that stores the fencing tokens belongs to another account.
         assert_denied(
             &client(&server, "other:pw@", "/shared"),
             "/shared/quorumlock",
@@ -113,7 +114,8 @@ fn tls_with_a_client_certificate() {
     });
 }
 
-/// The quotas leave room for none, some and all of the znodes and bytes of a lock.
+/// Whenever a quota makes an acquire fail, `check` must fail too and name the quota. The quotas leave room for none,
+/// some or all of the znodes and bytes that a lock needs.
 #[test]
 #[ignore = "starts a server with quotas"]
 fn slow_check_fails_whenever_a_quota_refuses_a_lock() {

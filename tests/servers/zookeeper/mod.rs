@@ -42,7 +42,8 @@ fn through(proxies: &[Proxy]) -> Vec<String> {
     urls(&hosts.collect::<Vec<_>>())
 }
 
-/// Runs each way of losing a session twice, or 30 times in the full tier.
+/// The holder loses its session because it is paused or cut off. Its guard's validity must end before a rival gets the
+/// lock. Each fault is injected twice, or 30 times in the full tier.
 #[test]
 fn validity_ends_before_a_rival_gets_the_lock() {
     let ensemble = Ensemble::any();
@@ -122,7 +123,8 @@ fn tokens_grow_after_all_znodes_are_deleted() {
     });
 }
 
-/// Locking continues on the remaining members, and a held lock survives each restart.
+/// Restarts each member in turn. Locking must continue on the remaining members, and a held lock and its waiter must
+/// survive each restart.
 #[test]
 fn rolling_restart_keeps_holder_and_waiter() {
     let ensemble = Ensemble::any();
@@ -146,7 +148,8 @@ fn rolling_restart_keeps_holder_and_waiter() {
     });
 }
 
-/// The connection breaks after the znode was created, but before the client gets the reply.
+/// The connection breaks after the lock's znode was created, but before the client gets the reply. The client must
+/// delete that znode, so that another client gets the lock.
 #[test]
 fn grant_with_a_lost_reply_is_cleaned_up() {
     let ensemble = Ensemble::any();
@@ -156,7 +159,8 @@ fn grant_with_a_lost_reply_is_cleaned_up() {
     block_on(async {
         drop(take(&here, "job").await);
         for _ in 0..pick(3, 100) {
-            // Only a create request contains an ACL, and so the word "anyone".
+            // Reset the connection after the create request. Only that request contains an ACL, and with it the word
+            // "anyone".
             let trap = |link: &Proxy| link.reset_after_request("anyone");
             links.iter().for_each(trap);
             let lost = here.lock("job").try_acquire().await.unwrap_err();
@@ -182,8 +186,8 @@ fn grant_arriving_after_its_release_has_no_effect() {
             other.refuse();
             let guard = take(&here, "job").await;
             guard.release().await.expect("in time");
-            // A grant reads and then writes, unless the client has just written. The pauses make the proxy hold back
-            // the write.
+            // A grant is a read followed by a write, but the client skips the read if it has just written. The pauses
+            // let the read pass through the proxy, and make the proxy hold back the write.
             tokio::time::sleep(300 * MS).await;
             slow.delay(50 * MS);
             let lock = here.lock("job");
@@ -192,8 +196,8 @@ fn grant_arriving_after_its_release_has_no_effect() {
             slow.hold_requests();
             taking.await.expect("no panic").expect_err("no answer");
             other.reopen();
-            // The client continues on another connection, where it sends the pending release first and later repeats
-            // it.
+            // The client continues on another connection. It first sends the pending release of the abandoned grant
+            // there, and repeats that release later.
             drop(take(&here, "another").await);
             tokio::time::sleep(300 * MS).await;
             slow.heal();
@@ -204,7 +208,7 @@ fn grant_arriving_after_its_release_has_no_effect() {
     });
 }
 
-/// The many acquisitions share one connection with the extensions of the held lock.
+/// A burst of acquires shares one slow connection with the extensions of a held lock. That lock must stay held.
 #[test]
 fn burst_on_a_slow_link_keeps_a_held_lock() {
     let ensemble = Ensemble::any();
@@ -225,7 +229,8 @@ fn burst_on_a_slow_link_keeps_a_held_lock() {
     });
 }
 
-/// Requests and replies are lost, delayed, or delivered after the caller has given up.
+/// Requests and replies are lost, delayed, or delivered after the caller has given up. Holders must never overlap, and
+/// their tokens must increase.
 #[test]
 fn locks_stay_exclusive_on_a_lossy_network() {
     let ensemble = Ensemble::any();
@@ -242,7 +247,8 @@ fn locks_stay_exclusive_on_a_lossy_network() {
                 let token = guard.fencing_token().into();
                 assert!(last.swap(token, Relaxed) < token);
                 turns.fetch_add(1, Relaxed);
-                // Every second holder moves to a session with a different timeout.
+                // About every second holder extends to a longer TTL, which moves its lock to a session with a different
+                // timeout.
                 if token / 128 % 2 == 0 {
                     let _ = guard.extend_to(3 * TTL).await;
                 }
@@ -291,7 +297,8 @@ fn foreign_znode_is_reported_and_kept() {
     });
 }
 
-/// Covers unrelated ensembles, which would each grant the same lock, wrong accounts, and a TTL above the session limit.
+/// Checks the errors for three mistakes: members of unrelated ensembles (which could each grant the same lock), a wrong
+/// account, and a TTL above the server's session limit.
 #[test]
 fn misconfiguration_errors_name_their_cause() {
     let (one, other) = (Zookeeper::start(1), Zookeeper::start(1));
@@ -305,7 +312,8 @@ fn misconfiguration_errors_name_their_cause() {
             error.is_err_and(|error| kind(&error) == Some(FaultKind::NotSetUp))
         })
         .await;
-        // One account's znodes are closed to another account, whose failed attempts leave no partial state.
+        // The ACLs on one account's znodes deny access to a second account. The second account's failed attempts must
+        // leave no znode behind.
         one.delete_all();
         let (ada, bob) = (open(account("ada")), open(account("bob")));
         drop(take(&ada, "job").await);

@@ -1,4 +1,5 @@
-//! The ephemeral nodes of a session stay small enough for the transaction that closes it.
+//! The client limits the total size of a session's ephemeral znodes, because the server deletes all of them in one
+//! transaction when the session closes.
 
 use quorumlock::{AcquireError, Client, FaultKind, Guard};
 use support::helpers::*;
@@ -12,7 +13,7 @@ fn long_name(number: usize) -> String {
     format!("{}{number}", "é".repeat(7000))
 }
 
-/// The bytes of the paths of each session that has ephemeral nodes, as the server lists them.
+/// For each session that has ephemeral znodes, the total length of their paths in the server's `dump` output.
 fn session_sizes(server: &Zookeeper) -> Vec<usize> {
     let dump = server.ask(0, "dump").expect("a dump");
     let (_, nodes) = dump.split_once("ephemeral nodes dump").expect("a list");
@@ -49,7 +50,7 @@ fn session_size_and_count_are_bounded() {
         assert_eq!((guards.len(), sizes.len()), (72, 8));
         assert!(sizes.iter().all(|size| *size <= 512 << 10), "{sizes:?}");
 
-        // A release makes room, and so does a deletion that the client has not seen.
+        // Both a release and a forced release that this client has not seen must make room for a new lock.
         let released = guards.pop().expect("a lock").release().await;
         released.expect("it is held");
         let forced = operator.force_release(long_name(0)).await;
@@ -64,8 +65,9 @@ fn session_size_and_count_are_bounded() {
     });
 }
 
-/// In one session these locks would take 3 MB. No server could read the transaction that closes it: the
-/// followers would leave the ensemble, and no server would load its log again.
+/// The ensemble must survive the expiry of a client's full sessions. In a single session these locks would take 3 MB,
+/// and no server could read the transaction that closes it. The followers would then leave the ensemble, and no server
+/// could load its log again.
 #[test]
 #[ignore = "waits for sessions to expire; runs in scripts/test --full"]
 fn slow_ensemble_restarts_after_full_sessions_expire() {

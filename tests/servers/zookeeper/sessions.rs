@@ -9,8 +9,8 @@ use support::*;
 use super::{PLENTY, client, proxies, through, urls};
 use crate::contract::fixture::{Ensemble, TTL, soon};
 
-/// Simulates a server at `maxClientCnxns`. A follower is the hard case, because it does not track session expiry
-/// itself.
+/// A proxy refuses new connections, like a server at `maxClientCnxns`, and locks must keep working on the existing
+/// connection. A follower is the hard case, because it does not track session expiry itself.
 #[test]
 fn locks_work_on_a_follower_at_its_connection_limit() {
     let ensemble = Ensemble::any();
@@ -48,7 +48,8 @@ fn leave_needs_no_new_connection() {
     });
 }
 
-/// The client closes its only connection in order to open a session that is long enough for the ticket's TTL.
+/// The server allows only one connection. To attach a ticket with a long TTL, the client must close that connection and
+/// open a session that is long enough.
 #[test]
 fn long_ticket_attaches_at_the_connection_limit() {
     let server = Zookeeper::start_with(1, "maxClientCnxns=1");
@@ -77,7 +78,7 @@ fn slow_link_of_250_ms_works_with_default_settings() {
         guard.extend().await.expect("it is held");
         let ticket = guard.detach().await.expect("it is held");
         let guard = there.attach(&ticket).await.expect("the lease stands");
-        // Long enough for the extensions to depend on confirmed heartbeats.
+        // Hold the lock for longer than its TTL, so that it stays valid only if the session's heartbeats are confirmed.
         tokio::time::sleep(15 * TTL).await;
         guard.release().await.expect("held all the time");
         let guard = here.lock("job").try_acquire().await.expect("it is free");
@@ -90,7 +91,8 @@ fn slow_link_of_250_ms_works_with_default_settings() {
     });
 }
 
-/// With ticks of 8 s the leader pings every 4 s. A session of 34 s then cannot guarantee a TTL of 30 s.
+/// With ticks of 8 s the leader pings its followers only every 4 s. A session of 34 s then cannot guarantee a TTL of
+/// 30 s, so the client must move the lock to a longer session.
 #[test]
 #[ignore = "runs in scripts/test --full"]
 fn slow_ticks_widen_the_session_margin() {
@@ -142,7 +144,8 @@ fn ticket_issuer_does_not_expire_the_attached_lock() {
     });
 }
 
-/// Resuming the session on that server would shorten it, and the holder would not know if the reply were lost.
+/// The server restarts with a lower `maxSessionTimeout`, and a held lock must keep its TTL. Resuming the lock's session
+/// on that server would shorten the session, and if the reply were lost, the holder would never learn of it.
 #[test]
 fn lower_session_limit_does_not_shorten_a_held_lock() {
     let server = Zookeeper::start(1);
@@ -162,7 +165,8 @@ fn lower_session_limit_does_not_shorten_a_held_lock() {
     });
 }
 
-/// Such a session has no margin for a follower's delay, so the lock moves from session to session.
+/// A session at the server's maximum timeout leaves no margin beyond the TTL for a follower's delay. So each extension
+/// moves the lock to a new session.
 #[test]
 fn ttl_at_the_session_limit_can_be_extended() {
     let ensemble = Ensemble::any();
@@ -178,7 +182,8 @@ fn ttl_at_the_session_limit_can_be_extended() {
     });
 }
 
-/// Uses eight processes and a limit of 3, or 200 processes and the default limit of 60 under `QUORUMLOCK_FULL`.
+/// More processes wait for a lock than the server accepts connections, and all must be served. The test uses eight
+/// processes and a limit of 3, or 200 processes and the default limit of 60 in the full tier.
 #[test]
 fn more_waiters_than_max_client_cnxns_are_all_served() {
     let (waiters, limit) = (pick(8, 200), pick(3, 60));
@@ -212,7 +217,7 @@ fn more_waiters_than_max_client_cnxns_are_all_served() {
     }
 }
 
-/// The waiter's lock needs a longer session than the one that its client connects with.
+/// One waiting process. Its lock's TTL needs a longer session than the one that its client first connects with.
 #[test]
 #[ignore = "a process of the test above"]
 fn waiter() {
