@@ -142,7 +142,7 @@ impl Connection {
             state: State::Backoff { until: now },
             must_close: false,
             must_connect: false,
-            last_fault: Fault::new(FaultKind::Timeout, "no connection yet"),
+            last_fault: Fault::not_connected_yet(),
             down: false,
             takes_locks: false,
             backoff: Backoff::new(settings.seed, now),

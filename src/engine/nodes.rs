@@ -288,9 +288,7 @@ impl Nodes {
             ConnectionState::Down(fault) | ConnectionState::Connecting(Some(fault)) => {
                 Some(fault.clone())
             }
-            ConnectionState::Connecting(None) => {
-                Some(Fault::new(FaultKind::Timeout, "no connection yet"))
-            }
+            ConnectionState::Connecting(None) => Some(Fault::not_connected_yet()),
         }
     }
 

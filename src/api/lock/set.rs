@@ -113,7 +113,8 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), Conf
     } in locks
     {
         if options.is_some() {
-            let problem = "a lock in a set has no `label` or `at_least` of its own";
+            let problem =
+                "a lock in a set has no `label`, `at_least` or `wait_for_votes` of its own";
             return wrong("a set", problem, "call them on the whole set");
         }
         match target {
