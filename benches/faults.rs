@@ -2,9 +2,10 @@
 //! node refuses connections, hangs (SIGSTOP), has no address, drops all packets, answers 20 or 200 ms late, has another
 //! password, or is a replica.
 //!
-//! The healthy nodes are the same servers each time. Aim: with two bad nodes the median is at most
-//! 1.5 times the healthy one and the p99 at most twice, and with three every error comes within the
-//! budget plus 20 %. The outcome of each fault is tested in `tests/servers/redis/matrix`.
+//! The healthy nodes are the same servers each time. The target with two faulty nodes is a median of at most 1.5 times
+//! the healthy median, and a p99 of at most twice the healthy p99. With three faulty nodes, every error should come
+//! within the call's wait plus the node timeout, plus 20 %. The outcome of each fault is tested in
+//! `tests/servers/redis/matrix`.
 //!
 //! ```text
 //! cargo bench --bench faults
@@ -21,7 +22,7 @@ use support::bench::{
 const NODES: usize = 5;
 const WORST: usize = 3;
 const WAIT: Duration = Duration::from_millis(300);
-/// The library's default at a TTL of 10 s.
+/// The library's default `node_timeout` at a TTL of 10 s.
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The fault of a bad node.
@@ -88,7 +89,7 @@ impl Bad {
         }
     }
 
-    /// A configuration of five nodes whose last `bad` are these servers.
+    /// A configuration of five nodes: the last `bad` nodes are these proxied servers, and the others come from `good`.
     fn config(&self, good: &[String], bad: usize) -> Config {
         let bad_urls = self.proxies.iter().take(bad).map(Proxy::url);
         let nodes = good[..NODES - bad].iter().cloned().chain(bad_urls);
@@ -139,8 +140,8 @@ fn contenders(servers: &Servers, of_own: &[Bad]) -> Vec<Contender> {
     contenders
 }
 
-/// A configuration of five nodes whose last `bad` have the fault. The restart guard is off, because it accepts a new
-/// set at once only if all nodes answer.
+/// A configuration of five nodes, of which the last `bad` have the fault. The restart guard is off: with faulty nodes,
+/// the guard could not establish that the servers are new rather than restarted, and would delay the first lock.
 fn config(servers: &Servers, fault: Fault, bad: usize) -> Config {
     let urls = servers.urls();
     let mut nodes = urls[..NODES - bad].to_vec();
@@ -164,7 +165,7 @@ fn plan() -> Plan {
     }
 }
 
-/// Measures how long the error takes when three bad nodes leave no quorum.
+/// Measures how long an acquire takes to return its error when three bad nodes leave no quorum.
 async fn print_errors(hopeless: &[(&str, Config)]) {
     let tries = if is_measured() { 12 } else { 1 };
     println!(

@@ -75,7 +75,7 @@ async fn hold(client: &Client, name: &str, count: usize) -> Vec<Guard> {
         let lock = client.lock(format!("{name}:{index}"));
         async move { lock.acquire().await.expect("a lock on healthy nodes") }
     };
-    // Preallocate, so that the growth of this vector is not counted as memory of the locks.
+    // Allocate the vector at its final size, so that its reallocations are not counted as memory of the locks.
     let mut guards = Vec::with_capacity(count);
     let acquired = stream::iter(0..count).map(acquire);
     let mut acquired = std::pin::pin!(acquired.buffer_unordered(AT_ONCE));

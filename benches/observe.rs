@@ -7,12 +7,13 @@
 //! QUORUMLOCK_BENCH_PAIRS=50000 PROGRAM --bench     # this many pairs, 64 at a time, and no table
 //! ```
 //!
-//! The last form is for comparing programs that were built with the feature and without it.
+//! The last form is for comparing a build with the `metrics` feature to a build without it.
 //!
-//! A client registers its counters when it starts. One that starts before the recorder is installed records nothing,
-//! so both variants can alternate in one process. Subscribers are set for the calling tasks and not for the client's
-//! thread, so they see the spans of `acquire` and `release`. Once any subscriber exists, tracing's check for an enabled
-//! span costs every contender slightly more, so the first table is measured before any is created.
+//! A client registers its counters when it starts. A client that starts before the recorder is installed records
+//! nothing, so clients with and without metrics can alternate in one process. Subscribers are set for the calling tasks
+//! and not for the client's thread, so they see the spans of `acquire` and `release`. Once any subscriber exists,
+//! tracing's check for an enabled span costs every contender slightly more, so the recorder is measured before any
+//! subscriber is created.
 
 use std::time::Duration;
 

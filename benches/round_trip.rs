@@ -1,6 +1,6 @@
 //! The latency of one uncontended acquire+release pair: five servers, one task, and a new key each time.
 //!
-//! The contenders run in interleaved rounds, and what counts are their ratios to redis-rs alone.
+//! The contenders run in interleaved rounds, and are compared by their ratios to plain redis-rs.
 //!
 //! ```text
 //! cargo bench --bench round_trip

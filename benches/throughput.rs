@@ -1,6 +1,6 @@
 //! Throughput and CPU time of acquire+release pairs with 1, 64 and 1,000 concurrent tasks, each on a new key. The
-//! baselines are plain redis-rs, and a hand-written single thread that sends the same commands, as the upper bound. A
-//! second part compares a cluster of three shards with three independent nodes.
+//! baselines are plain redis-rs and, as the upper bound, a minimal single-threaded client that sends the same commands.
+//! A second part compares a cluster of three shards with three independent nodes.
 //!
 //! ```text
 //! cargo bench --bench throughput

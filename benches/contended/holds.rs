@@ -12,7 +12,7 @@ pub struct Hold {
 
 /// A summary of all holds.
 pub struct Sum {
-    /// How often the lock went to another process.
+    /// How often the lock passed from one process to a different process.
     pub handed: usize,
     /// The time for which the lock was free at each handover.
     pub gaps: Vec<Duration>,

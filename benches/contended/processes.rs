@@ -112,8 +112,9 @@ fn commands(urls: &[String]) -> u64 {
     urls.iter().map(of).sum()
 }
 
-/// The child process. Prints "ready", waits for a line on standard input, and takes the lock repeatedly for the given
-/// time. Then prints each hold and the duration of its release, which is one round trip.
+/// The main function of a child process. Prints "ready", waits for a line on standard input, and takes the lock
+/// repeatedly for the given time. Then prints the start and end of each hold, and the duration of its release, which is
+/// one round trip.
 pub fn child() {
     let setting = |name| env::var(name).expect("a variable of the bench");
     let urls: Vec<String> = setting(URLS).split(' ').map(str::to_owned).collect();

@@ -84,7 +84,7 @@ async fn compete(client: Client, key: String, section: Duration, end: Instant) -
         let got = Instant::now();
         seen.waits.push(got - asked);
         if !section.is_zero() {
-            // Not tokio's sleep, which rounds one millisecond up to two. This blocks one runtime thread, as real work
+            // tokio's sleep would round one millisecond up to two. This sleep blocks one runtime thread, as real work
             // would, and the other tasks run on the second thread.
             std::thread::sleep(section);
         }

@@ -10,7 +10,8 @@ use redis::{Cmd, Connection, Value};
 
 use crate::handovers::Contender;
 
-/// The rank of the last client that joined a queue. Writers have even ranks.
+/// The rank (the position in the order of waiters) of the last client that joined a queue. Exclusive waiters have even
+/// ranks.
 static RANK: Mutex<u64> = Mutex::new(0);
 
 const TTL_MILLIS: u64 = 10_000;
@@ -34,7 +35,8 @@ impl Bare {
         let channel = format!("quorumlock:client:{id:016x}");
         let mut nodes: Vec<_> = urls.iter().map(|url| Node::new(url, &channel)).collect();
         let mut load = |file| {
-            // This client cannot recover from a missed turn, so its reservations are lengthened from 100 ms to 60 s.
+            // A release reserves the lock for the next waiter. This client cannot recover if its reservation expires,
+            // so reservations are lengthened from 100 ms to 60 s.
             let text = script(file).replace("23), 100", "23), 60000");
             let mut command = redis::cmd("SCRIPT");
             command.arg("LOAD").arg(text);
@@ -48,7 +50,7 @@ impl Bare {
             nodes,
             key: format!("quorumlock:{{{name}}}"),
             channel,
-            // These digits say that the holder's release wakes the queue.
+            // The digits `51e0e1` in an owner token tell the scripts that this holder's release notifies the queue.
             owner: format!("{id:08x}51e0e1{id:026x}"),
         }
     }

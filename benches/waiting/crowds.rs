@@ -1,4 +1,4 @@
-//! Thousands of tasks of one client that ask at the same moment.
+//! Thousands of tasks of one client that request locks at the same moment.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ pub fn semaphore(urls: &[String]) {
 /// Builds one lock for each task of a crowd of the given size.
 type Crowd = fn(&Client, usize) -> Vec<Lock>;
 
-/// The CPU time of a grant at a usual size, and at ten times that size.
+/// Compares the CPU time per grant at a usual number of locks or tasks with the time at ten times that number.
 pub fn growth(urls: &[String]) {
     fn names(size: usize) -> impl Iterator<Item = String> {
         (0..size).map(move |part| format!("{size}/{part}"))
@@ -70,7 +70,8 @@ pub fn growth(urls: &[String]) {
             for size in [usual, 10 * usual] {
                 let (locks, before) = (locks(&client, size), cpu_time());
                 assert_eq!(crowd(locks, Duration::ZERO).await, 0, "locks were lost");
-                // Each crowd is granted a number of locks that is proportional to the size.
+                // The number of grants is proportional to `size`, so this quotient is proportional to the cost per
+                // grant.
                 costs.push((cpu_time() - before).as_secs_f64() / size as f64);
             }
             let what = format!("{what}: CPU per grant, N = {} by {usual}", 10 * usual);
@@ -79,7 +80,7 @@ pub fn growth(urls: &[String]) {
     });
 }
 
-/// Starts a task for each lock, which holds it for `work`. Returns how many lost theirs.
+/// Starts one task for each lock, which holds that lock for `work`. Returns how many tasks lost their lock.
 async fn crowd(locks: Vec<Lock>, work: Duration) -> usize {
     let mut tasks = JoinSet::new();
     for lock in locks {

@@ -12,7 +12,7 @@ use crate::row;
 
 const WORK: Duration = Duration::from_millis(1);
 
-/// A client that takes turns at one lock.
+/// A client that repeatedly competes for one lock.
 pub trait Contender: Send {
     /// Waits for the lock, calls `work`, and releases the lock.
     fn with_lock(&mut self, work: &mut dyn FnMut());
@@ -56,9 +56,9 @@ struct Hold {
 
 struct Figures {
     per_second: f64,
-    /// Both directions, for each handover and node.
+    /// The bytes that a node receives and sends per handover.
     bytes: f64,
-    /// The median time between two holders.
+    /// The median time for which the lock is free between two holders.
     free: Duration,
     /// The most holds that began during one wait, divided by the number of other clients.
     longest_wait: f64,
@@ -119,8 +119,8 @@ pub fn run(urls: &[String]) {
     );
 }
 
-/// The median time of an acquire and release without the work between them. The work is there so that
-/// threads and servers go to sleep as they do under contention.
+/// The median time of an uncontended acquire and release, excluding the work between them. The work is still done, so
+/// that threads and servers go to sleep as they do under contention.
 fn uncontended(urls: &[String]) -> Duration {
     let mut client = Product::connect(urls, "uncontended");
     let pair = |_| {
@@ -130,7 +130,7 @@ fn uncontended(urls: &[String]) -> Duration {
     quantile(&mut (0..300).map(pair).collect::<Vec<_>>(), 0.5)
 }
 
-/// Takes the lock until `end`, and at least once.
+/// Takes the lock repeatedly until `end`, and at least once.
 fn take_turns(client: usize, contender: &mut impl Contender, end: Instant) -> Vec<Hold> {
     let mut holds = Vec::new();
     while holds.is_empty() || Instant::now() < end {
@@ -172,7 +172,8 @@ fn measure(
     mut contenders: Vec<impl Contender>,
     time: Duration,
 ) -> Figures {
-    // Each client sends the text of the queue's scripts once, when it first has to wait.
+    // Warm up first: each client sends the source of the queue scripts when it first has to wait, and those bytes must
+    // not be counted.
     contend(&mut contenders, time / 10);
     let (count, bytes_before) = (contenders.len(), traffic(urls));
     let mut holds = contend(&mut contenders, time);

@@ -13,7 +13,8 @@ use crate::row;
 
 const PERMITS: usize = 10;
 
-/// A case: its name, the lock that waiters ask for, the lock that the holder takes, and how many times it takes it.
+/// A test case: its name, the lock that the waiters request, the lock that the holder takes, and how many guards of
+/// that lock the holder keeps.
 type Kind = (
     &'static str,
     fn(&Client) -> Lock,
@@ -42,9 +43,11 @@ pub fn run(_: &[String]) {
     }
 }
 
-/// The commands a second for each of `count` waiting clients, including those inside scripts.
+/// Starts `count` waiting clients, and returns the server commands per second and client, including the calls inside
+/// scripts.
 async fn rate((_, wanted, held, holds): Kind, count: usize) -> f64 {
-    // The measurement spans a whole number of checks: the slowest come every 2 s for each permit.
+    // Waiters check the lock periodically, at the slowest every 2 s for each permit. The measurement spans a whole
+    // number of these periods.
     let (settle, span) = match is_measured() {
         true => (Duration::from_secs(4), Duration::from_secs(20)),
         false => (Duration::ZERO, Duration::from_millis(10)),
@@ -59,7 +62,8 @@ async fn rate((_, wanted, held, holds): Kind, count: usize) -> f64 {
     for waiting in 1..=count {
         let lock = wanted(&client(&urls)).wait_forever();
         waiters.spawn(async move { lock.acquire().await.is_ok() });
-        // One at a time, since a thousand first rounds at once would time out on a small machine.
+        // Start the clients one at a time, since a thousand simultaneous first attempts would time out on a small
+        // machine.
         let limit = Instant::now() + Duration::from_secs(60);
         while queued(&mut probe) < waiting * holds {
             assert!(Instant::now() < limit, "client {waiting} did not queue");

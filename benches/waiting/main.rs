@@ -22,13 +22,13 @@ use support::bench::{Servers, is_measured, load_average};
 
 const NODES: usize = 5;
 
-/// Tells a child process which section to run.
+/// The environment variable that tells a child process which section to run.
 const SECTION: &str = "QUORUMLOCK_BENCH_SECTION";
 
-/// Starts the lines of a section's output that belong in the final table.
+/// The prefix of those lines of a section's output that belong in the final table.
 const ROW: &str = "row ";
 
-/// A section's name, and what it does with the nodes.
+/// A section's name, and the function that runs it with the URLs of the nodes.
 type Section = (&'static str, fn(&[String]));
 
 const SECTIONS: [Section; 6] = [
@@ -76,7 +76,7 @@ fn row(what: impl Display, measured: impl Display, aim: &str) {
     println!("{ROW}| {what} | {measured} | {aim} |");
 }
 
-/// A thousand clients need more than the usual 1,024 file descriptors.
+/// Raises the limit on file descriptors, because a thousand clients need more than the usual 1,024.
 fn raise_file_limit() {
     let mut limit = libc::rlimit {
         rlim_cur: 0,

@@ -1,4 +1,4 @@
-//! The memory of a waiting task, including the runtime's own share of it.
+//! The memory that a waiting task uses, including the memory that tokio allocates for the task.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ pub fn run(urls: &[String]) {
             let guard = holder.lock(format!("held:{lock}")).acquire().await;
             guards.push(guard.expect("a free lock"));
         }
-        // The client's thread, connections and buffers exist before memory is counted.
+        // Take one lock first, so that the client's thread, connections and buffers exist before memory is counted.
         drop(waiter.lock("warm").acquire().await.expect("a free lock"));
         for (what, locks) in [("a lock of its own", tasks), ("the same lock as all", 1)] {
             let before = resident();
             for task in 0..tasks {
                 let lock = waiter.lock(format!("held:{}", task % locks)).wait_forever();
                 tokio::spawn(async move { drop(lock.acquire().await) });
-                // They arrive gradually, so that the temporary memory of a burst is not counted.
+                // The tasks start gradually, so that the temporary memory of a burst is not counted.
                 if task % 100 == 99 {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }

@@ -29,7 +29,7 @@ fn race(what: &str, clients: &[Client], races: usize, lock: fn(&Client, usize) -
             let lock = lock(client, race);
             barrier.wait();
             let guard = block_on(lock.try_acquire());
-            // The winner keeps the lock until all have their answer.
+            // The winner keeps the lock until every client's `try_acquire` has returned.
             barrier.wait();
             guard.is_ok()
         };

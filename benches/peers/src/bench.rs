@@ -149,13 +149,14 @@ fn one_round(
     }
 }
 
-/// Returns the contenders whose worker starts, and records in `about` why the others are left out.
+/// Returns the contenders whose worker process starts. For every other contender, records in `about` why it is left
+/// out.
 fn present(field: &Field, about: &mut About) -> Vec<Contender> {
     let mut contenders = Vec::new();
     for contender in ALL {
         match field.version(&contender) {
             Ok(version) => {
-                // quorumlock takes part twice, but its version is listed once.
+                // quorumlock takes part twice, with and without fencing tokens, but its version is listed once.
                 if !about.versions.contains(&version) {
                     about.versions.push(version);
                 }

@@ -1,4 +1,4 @@
-//! The chart: three groups of bars, drawn by hand, readable on light and on dark pages.
+//! The chart: three groups of bars as SVG, written without a plotting library and readable on light and dark pages.
 
 use std::fmt::Write;
 

@@ -6,7 +6,8 @@ use std::{
     process::Command,
 };
 
-/// quorumlock without fencing tokens, which matches what the peers do. It runs only in uncontended scenarios.
+/// The name of the contender that is quorumlock with fencing tokens turned off, since the other libraries have none.
+/// This contender runs only in uncontended scenarios.
 pub const PLAIN: &str = "quorumlock without tokens";
 
 /// A library that takes part.
@@ -84,7 +85,7 @@ pub fn home() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Where `setup` puts the libraries of the other languages.
+/// The directory in which the `setup` script installs the Node and Python libraries.
 pub fn tools() -> PathBuf {
     home().join("../../target/peers")
 }

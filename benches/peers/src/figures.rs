@@ -1,10 +1,10 @@
-//! Computes the figures of a turn from the workers' measurements.
+//! Computes the figures of a turn (one contender in one scenario) from the workers' measurements.
 
 use std::collections::BTreeMap;
 
 use crate::process::Hold;
 
-/// Figures by the key of their column.
+/// Measured values, each under the key of its column in the results table.
 pub type Figures = BTreeMap<&'static str, f64>;
 
 /// One hold of the lock, by a task or process.

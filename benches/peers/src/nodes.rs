@@ -77,7 +77,8 @@ impl Drop for Stopped<'_> {
     }
 }
 
-/// Counts the commands that clients send to a node. It uses MONITOR, which distinguishes them from calls in scripts.
+/// Counts the commands that clients send to a node. It uses MONITOR, whose output distinguishes those commands from the
+/// calls inside scripts.
 pub struct Monitor {
     socket: TcpStream,
     counter: JoinHandle<u64>,
@@ -120,7 +121,8 @@ impl Monitor {
     }
 }
 
-/// `+1700000000.123456 [0 127.0.0.1:50000] "GET" …` by a client, `+… [0 lua] "GET" …` by a script.
+/// Whether a line of MONITOR output is a command that a client sent. A client's command looks like
+/// `+1700000000.123456 [0 127.0.0.1:50000] "GET" …`, and a script's like `+… [0 lua] "GET" …`.
 fn is_sent(line: &[u8]) -> bool {
     let head = line.split(|byte| *byte == b']').next().unwrap_or_default();
     line.starts_with(b"+") && !head.ends_with(b" lua")

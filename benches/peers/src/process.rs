@@ -36,7 +36,7 @@ pub struct Job {
     pub ms: u64,
     /// The start time, on the clock of `now`.
     pub at: u64,
-    /// One key for all tasks, or a fresh one each time.
+    /// Whether all tasks compete for one key. Otherwise each acquisition uses a fresh key.
     pub shared: bool,
     /// How long a task holds the shared key.
     pub section_us: u64,
@@ -48,7 +48,7 @@ pub struct Job {
 pub enum Order {
     Connect {
         urls: Vec<String>,
-        /// How long the worker warms up with pairs on fresh keys before it reports that it is ready.
+        /// How long the worker warms up, by acquiring and releasing fresh keys, before it reports that it is ready.
         warm_ms: u64,
         tasks: usize,
         key: String,
@@ -82,7 +82,7 @@ pub enum Answer {
     },
 }
 
-/// Microseconds of the clock that all workers read.
+/// The current time in microseconds on the monotonic clock, which all workers share.
 pub fn now() -> u64 {
     let time = clock_gettime(ClockId::Monotonic);
     let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
@@ -90,7 +90,7 @@ pub fn now() -> u64 {
     seconds * 1_000_000 + nanos / 1_000
 }
 
-/// A worker that runs; it is killed when this value is dropped.
+/// A running worker process, which is killed when this value is dropped.
 pub struct Worker {
     child: Child,
     input: ChildStdin,
@@ -164,7 +164,7 @@ impl Worker {
 
     /// The error message for a worker that has exited.
     fn end(&self) -> String {
-        // Give the other thread time to read the rest of standard error.
+        // Give the thread that reads standard error time to read the worker's last lines.
         thread::sleep(Duration::from_millis(100));
         let complaint = self.complaint.lock().ok().and_then(|last| last.clone());
         complaint.unwrap_or_else(|| "its worker has ended".to_owned())
@@ -173,7 +173,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // Both fail only where the process has already ended.
+        // The errors are ignored, because these calls fail only if the process has already ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

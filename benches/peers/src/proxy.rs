@@ -82,7 +82,7 @@ async fn join(client: TcpStream, node: &str, delay: Arc<AtomicU64>) -> io::Resul
     Ok(())
 }
 
-/// Delays each chunk from its own arrival, so that the delays do not add up.
+/// Forwards each chunk after the delay, counted from that chunk's own arrival, so that the delays do not add up.
 async fn late(mut from: OwnedReadHalf, to: OwnedWriteHalf, delay: Arc<AtomicU64>) {
     let (sender, receiver) = mpsc::channel(UNDER_WAY);
     tokio::spawn(write(to, receiver));

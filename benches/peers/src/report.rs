@@ -27,7 +27,7 @@ pub struct About {
     pub left_out: Vec<(&'static str, String)>,
 }
 
-/// All turns of one run, by scenario and contender, one for each round.
+/// The result of each contender in each scenario, with one entry for each round.
 #[derive(Debug, Default)]
 pub struct Report(HashMap<(Scenario, &'static str), Vec<Result<Figures, String>>>);
 
@@ -104,7 +104,7 @@ impl Report {
 }
 
 impl About {
-    /// Whether the load before the run took more than half of the cores.
+    /// Whether the load average before the run was above half the number of cores.
     fn was_busy(&self) -> bool {
         let load = self.load_before.split(' ').next().map(str::parse::<f64>);
         matches!(load, Some(Ok(load)) if load > self.cores as f64 / 2.0)

@@ -11,11 +11,11 @@ pub enum Scenario {
     Tasks(u64),
     /// Eight processes with one task each compete for one key.
     Processes,
-    /// Like `Processes`, with MONITOR on one node to count the commands that clients send. That slows the node down.
+    /// Like `Processes`, with MONITOR on one node to count the commands that clients send. MONITOR slows the node down.
     Monitored,
-    /// One task, one node 20 ms late.
+    /// One task acquires fresh keys while one node answers 20 ms late.
     Slow,
-    /// One task, one node stopped.
+    /// One task acquires fresh keys while the process of one node is stopped.
     Hung,
 }
 
@@ -51,7 +51,8 @@ const TASKS: &[Column] = &[
     ("overlaps", "two holders", 0, false),
 ];
 
-/// The columns for an empty critical section. The idle share is omitted, because it is always 100 %.
+/// The columns for an empty critical section. The share of time for which the lock is free is omitted, because it is
+/// always 100 %.
 const EMPTY: &[Column] = &[
     ("hand_overs", "hand-overs/s", 1, true),
     ("holds", "acquisitions/s", 0, true),
@@ -125,13 +126,13 @@ impl Scenario {
         }
     }
 
-    /// Whether its figures depend on how busy the machine is.
+    /// Whether the scenario's figures depend on how busy the machine is.
     pub fn is_timed(self) -> bool {
         self != Self::Monitored
     }
 
-    /// The number of repetitions per round. On fresh keys the libraries differ by less than the noise between turns, so
-    /// many turns are needed to tell them apart.
+    /// The number of repetitions per round. On fresh keys the libraries differ by less than the noise between
+    /// repetitions, so many repetitions are needed to tell the libraries apart.
     pub fn repeats(self) -> usize {
         match self {
             Self::Distinct(_) => 7,

@@ -1,5 +1,5 @@
-//! One turn of one contender. Its workers are started for the turn and killed after it, so that contenders never run
-//! concurrently and no requests remain from an earlier turn.
+//! A turn: one contender runs one scenario. The contender's workers are started for the turn and killed after it, so
+//! that contenders never run concurrently and no requests remain from an earlier turn.
 
 use std::{thread, time::Duration};
 
@@ -17,7 +17,8 @@ use crate::{
 /// How long connecting and warming up may take.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long a reply may take after the run has ended, for example because a pair is waiting for a hung node.
+/// How long a worker's reply may take after the run has ended, for example because an acquire is waiting for a hung
+/// node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
 /// The delay between the request to run and the start, so that all processes start together.
@@ -55,7 +56,7 @@ pub struct Field {
 }
 
 impl Field {
-    /// Runs one turn. `key` is unique to it.
+    /// Runs one scenario for one contender. `key` must not be used by any other run.
     pub fn turn(&self, contender: &Contender, of: Scenario, key: &str) -> Result<Figures, String> {
         match of {
             Scenario::Distinct(tasks) => self.distinct(contender, tasks, key),
@@ -201,7 +202,7 @@ impl Field {
         let bad = pairs(&mut worker, 1, self.times.hung, &format!("{key}:hung"));
         drop(worker);
         drop(stopped);
-        // The resumed node answers this only after it has worked off its backlog.
+        // Wait for the resumed node to work off its backlog: it answers this INFO request only afterwards.
         Calls::read(&self.urls)?;
         Ok(against(&healthy, bad?))
     }
@@ -260,7 +261,8 @@ fn pairs(worker: &mut Worker, tasks: usize, ms: u64, key: &str) -> Result<Figure
     }
 }
 
-/// Adds the healthy figures of the same process, and the ratios to them, to the figures with a bad node.
+/// Extends `bad`, the figures measured with a faulty node, with the same worker's figures on healthy nodes and the
+/// ratios between the two.
 fn against(healthy: &Figures, mut bad: Figures) -> Figures {
     bad.insert("healthy50", healthy["p50"]);
     bad.insert("healthy99", healthy["p99"]);

@@ -21,7 +21,7 @@ const THREADS: usize = 2;
 /// The timeout of a release, so that the benchmark cannot hang.
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Serves the orders on standard input until it ends.
+/// Serves the requests on standard input until the input ends.
 pub fn serve(name: &str) -> Result<(), String> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(THREADS)
@@ -123,7 +123,7 @@ async fn compete(peer: Peer, job: Job, task: usize, end: Instant) -> (Vec<Hold>,
         };
         let got = now();
         if job.section_us > 0 {
-            // Not tokio's sleep, which rounds one millisecond up to two. This blocks one runtime thread, as real work
+            // tokio's sleep would round one millisecond up to two. This sleep blocks one runtime thread, as real work
             // would, and the other tasks run on the second thread.
             std::thread::sleep(Duration::from_micros(job.section_us));
         }
@@ -180,7 +180,7 @@ async fn repeat(peer: Peer, prefix: String, end: Instant) -> (Vec<f64>, u64) {
     }
 }
 
-/// The library's name and version, as the lock file of this crate has it.
+/// The library's name, and its version from this crate's `Cargo.lock`.
 fn version(name: &str) -> String {
     let name = name.split(' ').next().unwrap_or(name);
     let stated = include_str!("../../Cargo.lock")

@@ -11,7 +11,8 @@ use crate::contenders::PLAIN;
 /// The TTL where a library has no default.
 const TTL: Duration = Duration::from_secs(10);
 
-/// The maximum random pause before a retry, for a library that does not wait itself. It matches the other libraries.
+/// The maximum random pause before a retry, for a library that does not wait itself. The value matches the retry delay
+/// of rslock and pottery.
 const RETRY_DELAY_MS: u64 = 200;
 
 /// A connected client of one library.
