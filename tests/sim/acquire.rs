@@ -12,7 +12,8 @@ use crate::common::{
 
 const TTL: Duration = ms(2_000);
 
-/// A rival that holds the lock, and a process with these settings.
+/// Creates a world in which a rival holds the lock. Returns the world, the rival's guard, and a second process whose
+/// settings are changed by `config`.
 fn contended(config: fn(Config) -> Config) -> (World, Guard, (ProcessId, Client)) {
     let world = world(5);
     let rival = process(&world, TTL);
@@ -42,7 +43,7 @@ fn one_attempt_is_one_round_and_no_wait() {
     let (world, guard, me) = contended(|config| config.retry_attempts(1).wait_forever());
     let (outcome, took) = outcome(&world, &me);
     assert_eq!(rounds(outcome), 1);
-    // Three round trips: the connection, the round, and the query for the key's owner.
+    // The limit allows for three round trips: connecting, the round, and the query for the key's owner.
     assert!(took < ms(20), "{took:?}");
     drop(guard);
 }
@@ -53,7 +54,8 @@ fn four_attempts_have_no_sleep_after_the_last() {
     let began = served(&world);
     let (outcome, took) = outcome(&world, &me);
     assert_eq!(rounds(outcome), 4);
-    // The three delays between the rounds are at most 20, 40 and 80 ms. A fourth would be up to 160 ms.
+    // The three delays between the rounds are at most 20, 40 and 80 ms. The limit leaves no room for a fourth delay,
+    // which could be up to 160 ms.
     assert!(took < ms(20 + 40 + 80 + 4 * 20), "{took:?}");
     assert!(served(&world) > began);
     drop(guard);
@@ -63,7 +65,7 @@ fn four_attempts_have_no_sleep_after_the_last() {
 fn wait_limit_is_kept_and_zero_makes_one_round() {
     let (world, guard, me) = contended(|config| config.wait(TTL));
     let (ended, took) = outcome(&world, &me);
-    // The first round finds the lock held, and the second registers the waiter. The timeout makes no further round.
+    // The first round finds the lock held, and the second registers the waiter. No third round is sent at the timeout.
     assert_eq!(rounds(ended), 2);
     let node_timeout = ms(100);
     assert!(took >= TTL && took <= TTL + node_timeout, "{took:?}");
@@ -86,7 +88,7 @@ fn unlimited_waiter_acquires_after_release() {
     drop(guard);
     let freed = world.elapsed();
     let guard = finish(&world, &task, ms(10_000)).unwrap();
-    // The longest delay between two rounds, and two rounds.
+    // The limit is the longest delay between two rounds, plus the time for two rounds.
     assert!(world.elapsed() - freed < ms(500 + 200));
     assert!(guard.is_held());
 }
@@ -231,8 +233,9 @@ fn try_after_pause_is_not_refused_by_a_lease_that_has_ended() {
     assert!(!ended.is_held());
 }
 
-/// During the pause the holder's keys expire. The client's earlier waiter gets the lock, so the try must report a local
-/// holder, and not the dead one.
+/// The holder is dead, and the client has a caller that waits for the lock. The holder's keys expire while the client
+/// is paused. Afterwards the waiting caller gets the lock, so a new try must report a holder in the same client, and
+/// not the dead holder.
 #[test]
 fn try_after_pause_ignores_holder_that_another_caller_waited_for() {
     let world = world(3);
@@ -248,7 +251,8 @@ fn try_after_pause_ignores_holder_that_another_caller_waited_for() {
     assert!(waiting.has_ended());
 }
 
-/// The answers to a round stay unread for as long as the process is paused.
+/// The client is paused with refusals unread, and the dead holder that they name expires meanwhile. After the pause the
+/// client's waiting caller gets the lock, so a new try must report that caller as the holder.
 #[test]
 fn try_after_pause_ignores_holder_seen_before_pause() {
     let world = world(3);
@@ -264,8 +268,8 @@ fn try_after_pause_ignores_holder_seen_before_pause() {
     assert!(waiting.has_ended());
 }
 
-/// The second round fails as soon as it starts, in a turn of the hub that has already collected its outcomes. The
-/// caller must still get the error at once.
+/// All nodes are down, so the retry fails as soon as it starts, at a point where `Hub::turn` has already collected the
+/// finished calls. The caller must still get the error at once, and not at a later wake-up.
 #[test]
 fn retry_on_dead_nodes_fails_without_delay() {
     let world = world(3);
@@ -280,7 +284,8 @@ fn retry_on_dead_nodes_fails_without_delay() {
     assert_eq!(took, ms(20));
 }
 
-/// The first reply that is read after a pause must not time out the replies that are queued behind it.
+/// The client is paused for longer than the node timeout while the grants arrive. Handling the first reply after the
+/// pause must not time the round out, because the other replies are already waiting to be read.
 #[test]
 fn round_with_a_pause_counts_the_replies_that_have_arrived() {
     let world = world(5);
@@ -295,7 +300,8 @@ fn round_with_a_pause_counts_the_replies_that_have_arrived() {
     assert!(finish(&world, &task, TTL).is_ok());
 }
 
-/// A command that is processed together with the unread replies must not time the round out either.
+/// The client is paused for longer than the node timeout while the grants arrive, and a second caller starts during the
+/// pause. Handling that caller's command must not time the round out before the grants are read.
 #[test]
 fn new_caller_after_a_pause_does_not_fail_a_round_with_unread_grants() {
     let world = world(5);
@@ -313,8 +319,8 @@ fn new_caller_after_a_pause_does_not_fail_a_round_with_unread_grants() {
     assert!(error.attempt().unwrap().is_held_here(), "{error}");
 }
 
-/// Without fencing tokens a refusal does not name the owner, and after a pause there is no time left to ask. The result
-/// must still be `Contended`.
+/// Without fencing tokens, a refusal does not name the owner, so the client needs a second request to learn it. After a
+/// pause there is no time left for that request. The result must still be `Contended`.
 #[test]
 fn refusal_read_after_a_pause_is_contended() {
     let world = world(3);

@@ -1,5 +1,5 @@
-//! A future or guard that is dropped at any step of the simulation leaves no key behind. The standard tier samples the
-//! steps, and `QUORUMLOCK_FULL=1` tries each one.
+//! A future or guard that is dropped at any step of the simulation leaves no key behind. By default the tests sample
+//! the steps, and with `QUORUMLOCK_FULL=1` they try every step.
 
 use std::future::pending;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorumlock::testing::world::{ProcessId, Reset, Step, Task, World};
 
 use crate::common::{JOB, acquire, assert_clean, heal, ms, process, run, served, world};
 
-/// Long enough that a leaked key cannot expire before the test looks for it.
+/// The TTL is so long that a leaked key cannot expire before the test looks for it.
 const TTL: Duration = ms(6_000);
 
 /// The fault that is active while the future runs.
@@ -38,7 +38,7 @@ const TROUBLES: [Trouble; 8] = [
     Trouble::Resets,
 ];
 
-/// A future that acquires.
+/// Spawns the task under test, which acquires the lock.
 type Body = fn(&World, ProcessId, &Client) -> Task<()>;
 
 fn waiting(world: &World, process: ProcessId, client: &Client) -> Task<()> {
@@ -96,8 +96,8 @@ fn begin(trouble: Trouble, world: &World, me: ProcessId) {
 /// The interval of simulated time in which steps are counted.
 type Span = std::ops::Range<Duration>;
 
-/// Drops the future `steps` steps after the start of `span`, and checks that nothing is left. Returns `false` if the
-/// future or the span had ended before that step.
+/// Runs `body` with the fault, drops its future `steps` steps after the start of `span`, and checks that no key is left
+/// and no more requests are sent. Returns `false` if the future or the span had ended before that step.
 fn drop_after(steps: usize, trouble: Trouble, body: Body, span: &Span) -> bool {
     let world = world(5);
     let me = process(&world, TTL);
@@ -140,7 +140,7 @@ fn drop_after(steps: usize, trouble: Trouble, body: Body, span: &Span) -> bool {
         Trouble::Slow => world.server(0).latency(ms(2), ms(2)),
         _ => {}
     }
-    // Longer than the connect timeout, and shorter than the TTL.
+    // Wait for longer than the connect timeout, but not so long that a leaked key expires.
     run(&world, ms(3_500));
     let when = format!("{trouble:?}, dropped after {steps} steps");
     assert_clean(&world, &when);
@@ -162,11 +162,12 @@ fn drop_after(steps: usize, trouble: Trouble, body: Body, span: &Span) -> bool {
     went_on
 }
 
-/// The standard tier tries one step in `stride`.
+/// For each fault, drops `body` at every `stride`-th step of `span`, or at every step with `QUORUMLOCK_FULL=1`. Asserts
+/// that the future ran for more than `least` steps.
 fn drop_at_every_step(body: Body, span: Span, least: usize, stride: usize) {
     for trouble in TROUBLES {
         if matches!(trouble, Trouble::Contended) && !span.start.is_zero() {
-            // The rival has released the lock by then.
+            // Skip this case: the rival releases the lock before the span starts, so there is no contention.
             continue;
         }
         let mut steps = 0;

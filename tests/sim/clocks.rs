@@ -1,4 +1,5 @@
-//! A pause of a client that holds no lease costs no lock and no vote.
+//! Jumps of the nodes' clocks relative to the client's. If the client is paused while it holds no lease, its next lock
+//! must stay held, and every node must keep its vote.
 
 use std::time::Duration;
 
@@ -23,10 +24,11 @@ fn pause_before_the_grant_costs_nothing_without_fencing() {
     let config = settings(&world, TTL).fencing(false);
     let me = world.client(config).unwrap();
     let guard = acquire(&world, &me);
-    // Without fencing, extensions report the nodes' time, but grants do not.
+    // Hold the lock across an extension, so that the client learns the nodes' time. Without fencing, extensions report
+    // that time, but grants do not.
     run(&world, TTL);
     drop(guard);
-    // The client asks a node for its time at most every 100 ms.
+    // Wait until the next grant asks for the nodes' time again, which the client does at most every 100 ms.
     run(&world, ms(150));
     pause(&world);
     let guard = acquire(&world, &me);
@@ -39,7 +41,7 @@ fn concurrent_locks_after_pause_keep_all_votes() {
     let world = world(5);
     let me = world.client(settings(&world, TTL)).unwrap();
     drop(acquire(&world, &me));
-    // The client asks a node for its time at most every 100 ms.
+    // Wait until the next grant asks for the nodes' time again, which the client does at most every 100 ms.
     run(&world, ms(150));
     pause(&world);
     let guards = together(&world, &me);
@@ -65,8 +67,9 @@ fn votes(world: &World, me: &(ProcessId, Client)) -> usize {
     nodes.iter().filter(|node| node.votes()).count()
 }
 
-/// A new client hears a right node and one that is hours ahead, long before the third. A token from the wrong
-/// clock would be larger than all that follow a later loss of data.
+/// Fencing tokens are derived from the nodes' clocks. A new client hears from a node with a correct clock and from one
+/// that is hours ahead, long before the third node answers. It must not use the wrong clock: after a later loss of
+/// data, new tokens would be smaller than that token.
 #[test]
 fn one_clock_that_is_ahead_does_not_move_the_fencing_token() {
     let world = world(3);

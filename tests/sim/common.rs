@@ -1,4 +1,4 @@
-//! What the scenarios share.
+//! Helpers that the simulation's scenarios share.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// The resource of every scenario.
+/// The name of the lock that the scenarios use.
 pub const JOB: &str = "job";
 
 /// A world of `nodes` servers. The one-way latency is 2 ms, plus a little for each server, so that no two replies
@@ -28,17 +28,19 @@ pub fn settings(world: &World, ttl: Duration) -> Config {
     world.cluster().config().ttl(ttl).max_ttl(ttl)
 }
 
-/// The time for which a restarted node has no vote: `max_ttl` plus drift, rounded up to seconds, plus one second.
+/// The time for which a restarted node's grants do not count: `max_ttl` plus drift, rounded up to seconds, plus one
+/// second.
 pub fn restart_delay(max_ttl: Duration) -> Duration {
     Duration::from_secs(max_ttl.mul_f64(1.01).as_secs_f64().ceil() as u64 + 1)
 }
 
-/// A process with this TTL, which is connected to all nodes that can be reached.
+/// Starts a process with this TTL, and connects it to all reachable nodes.
 pub fn process(world: &World, ttl: Duration) -> (ProcessId, Client) {
     connected(world, settings(world, ttl))
 }
 
-/// A connected process with these settings. It connects first, because a round skips nodes that are still connecting.
+/// Starts a process with these settings, and connects it by trying an unrelated lock. Otherwise the test's first round
+/// would skip the nodes that are still connecting.
 pub fn connected(world: &World, config: Config) -> (ProcessId, Client) {
     let who = world.client(config).unwrap();
     let lock = who.1.lock("first of all");
@@ -48,12 +50,12 @@ pub fn connected(world: &World, config: Config) -> (ProcessId, Client) {
     who
 }
 
-/// Acquires in the process, and waits for it.
+/// Acquires `JOB` in the process `who`, and runs the world until the lock is granted.
 pub fn acquire(world: &World, who: &(ProcessId, Client)) -> Guard {
     acquiring(world, who, ms(10_000)).unwrap()
 }
 
-/// Acquires in the process within `wait`.
+/// Tries to acquire `JOB` in the process `who` for up to `wait`, and runs the world until the call returns.
 pub fn acquiring(
     world: &World,
     who: &(ProcessId, Client),

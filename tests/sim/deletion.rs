@@ -48,8 +48,9 @@ fn minority_deletion_is_repaired() {
     assert_eq!(world.cluster().holders(JOB), [5]);
 }
 
-/// The evidence of a deletion may span several extensions. While a silent node might be the third without the key, the
-/// keys on the other two are not restored.
+/// The key is deleted on three of five nodes, and one of the three hangs. The holder cannot know yet whether a majority
+/// has deleted the key, so it must not restore the two missing keys. It must report the deletion once the third node
+/// answers.
 #[test]
 fn majority_deletion_is_found_despite_slow_node() {
     let (world, guard, me) = held();
@@ -58,7 +59,7 @@ fn majority_deletion_is_found_despite_slow_node() {
     for node in [0, 2, 4] {
         world.server(node).delete(JOB);
     }
-    // Two extensions at least end without the third vote.
+    // At least two extensions end without an answer from the hung node.
     run(&world, TTL / 3 + ms(400));
     assert_eq!(guard.loss(), None);
     assert_eq!(world.cluster().holders(JOB), [2], "nothing is set again");
@@ -70,7 +71,8 @@ fn majority_deletion_is_found_despite_slow_node() {
     assert_clean(&world, "after the loss");
 }
 
-/// A closed connection says nothing about the node's key, which may have been deleted as well.
+/// The key is deleted on three of five nodes, and the client replaces its connection to one of them, which hangs. A
+/// closed connection does not show whether that node still has the key, so the holder must not restore the other two.
 #[test]
 fn keys_are_not_restored_during_a_reconnect() {
     let ttl = TTL * 3;
@@ -82,7 +84,7 @@ fn keys_are_not_restored_during_a_reconnect() {
     for node in [0, 2, 4] {
         world.server(node).delete(JOB);
     }
-    // The extension is due after a sixth of the TTL. One node timeout later the client reconnects, and the new
+    // The next extension is sent after a sixth of the TTL. One node timeout later the client reconnects, and the new
     // connection gets no reply either.
     run(&world, ttl / 6 + ms(450) + ms(1_200));
     assert_eq!(guard.loss(), None);
@@ -137,14 +139,15 @@ fn forced_release_works_with_two_nodes_down() {
     }
 }
 
-/// When the keys are deleted, the extension has reached some nodes and is still in flight to the others.
+/// A forced release deletes the keys when an extension has reached some nodes and is still in flight to the others. The
+/// holder must report the deletion, and must not restore the keys.
 #[test]
 fn forced_release_during_extension_ends_lease() {
     // The extension goes out after a third of the TTL, or up to a 64th of that earlier.
     let mut heard_after = Vec::new();
     for micros in (0..60_000).step_by(support::pick(1_000, 250)) {
         let (world, guard, me) = held();
-        // `held` has waited for 50 ms.
+        // The time of the first extension. It counts from the grant, after which `held` has waited for 50 ms.
         let extended = world.elapsed() - ms(50) + TTL / 3;
         let (admin, client) = process(&world, TTL);
         let until = extended - ms(40) + Duration::from_micros(micros);
@@ -160,7 +163,8 @@ fn forced_release_during_extension_ends_lease() {
         run(&world, TTL * 2);
         assert_clean(&world, "long after the loss");
     }
-    // Some releases came just before the extension and some just after it, so those in between overlapped it.
+    // Check that the loop covered the race. A loss was noticed quickly if the forced release came just before the
+    // extension, and late if it came just after. Both occurred, so the releases in between overlapped the extension.
     let (soonest, latest) = (heard_after.iter().min(), heard_after.iter().max());
     assert!(soonest.is_some_and(|time| *time < ms(20)), "{soonest:?}");
     assert!(latest.is_some_and(|time| *time > TTL / 4), "{latest:?}");
@@ -214,14 +218,15 @@ fn key_lost_in_a_restart_is_not_a_deletion() {
     }
     run(&world, ms(100));
     world.server(2).wipe();
-    // One after another, three nodes have lost the key, and none was deleted.
+    // Three nodes have lost the key together with their data. That is not a deletion, so the holder must restore the
+    // keys.
     run(&world, TTL * 2);
     assert_eq!(guard.loss(), None, "{}", world.log());
     assert_eq!(world.cluster().holders(JOB), [5]);
 }
 
-/// An extension may wait for the reconnect to a restarted server. The missing key is then no evidence of a deletion,
-/// because an earlier incarnation of the server acknowledged it.
+/// Three nodes restart empty around the time of an extension, which may have to wait for the reconnect. The missing
+/// keys must not count as deleted, because only the servers' previous processes had confirmed them.
 #[test]
 fn restarts_during_extension_are_not_a_deletion() {
     for micros in (0..30_000).step_by(500) {
@@ -240,8 +245,9 @@ fn restarts_during_extension_are_not_a_deletion() {
     }
 }
 
-/// Two nodes are down, and a deletion on the other three overlaps an extension. That extension finds one key missing.
-/// The next finds the other two missing, when the first has just been restored.
+/// Two nodes are down, and a deletion on the other three overlaps an extension. That extension finds one key missing
+/// and restores it. The next extension finds the other two missing. The holder must combine both observations and
+/// report the deletion.
 #[test]
 fn deletion_during_extension_is_detected() {
     for micros in (0..30_000).step_by(500) {
@@ -268,8 +274,8 @@ fn deletion_during_extension_is_detected() {
     }
 }
 
-/// A lock whose keys a majority has lost is reported neither as free nor as released, because its holder restores the
-/// keys.
+/// A majority of the nodes loses the lock's key with its data. `status` must not report the lock as free, and
+/// `force_release` must not report success, because the holder goes on to restore the keys.
 #[test]
 fn lock_lost_by_nodes_has_unknown_status() {
     for restart in [true, false] {

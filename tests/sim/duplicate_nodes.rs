@@ -1,4 +1,4 @@
-//! One server under two addresses (P11).
+//! A server that is listed under two addresses counts only once towards a quorum (P11).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::common::{JOB, acquire, finish, ms, process, run};
 
 const TTL: Duration = ms(3_000);
 
-/// The fifth address leads to the first server.
+/// The fifth address leads to the first server. Errors and `nodes` must report the fifth node as a duplicate.
 #[test]
 fn duplicate_address_has_no_vote_and_is_reported() {
     let world = World::with_twins(1, 5, true);
@@ -18,7 +18,7 @@ fn duplicate_address_has_no_vote_and_is_reported() {
     run(&world, ms(50));
     let lock = me.1.lock(JOB);
     let mut tries = Vec::new();
-    // The first try identifies the nodes.
+    // Try twice, because the client learns the servers' identities only during the first try.
     for _ in 0..2 {
         let lock = lock.clone();
         let task = world.spawn(me.0, async move { lock.try_acquire().await });

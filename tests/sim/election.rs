@@ -1,4 +1,4 @@
-//! Leaders and their watchers (P36).
+//! Leader election. A watcher must see leaders promptly, and never go back to an earlier one (P36).
 
 use std::cell::RefCell;
 use std::future::pending;
@@ -183,7 +183,8 @@ fn watchers_are_not_delayed_by_a_lagging_node() {
     assert!(leaders(&log).starts_with(&changes), "{:?}", leaders(&log));
 }
 
-/// The second value has reached one node only, and then the watcher stops hearing from that node.
+/// The leader's second value reaches only one node, which dies after the watcher has read it. The watcher must not go
+/// back to the first value, which the other nodes still have.
 #[test]
 fn watcher_never_reverts_to_an_older_value() {
     let world = world(3);

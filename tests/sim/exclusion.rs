@@ -21,12 +21,12 @@ fn swarm_finds_no_violation() {
     println!(
         "{seeds} seeds: {faults} faults, {events} node events, {granted} grants, {steps} steps"
     );
-    // Guard against a vacuous pass.
+    // The test would prove nothing if hardly any locks were granted.
     assert!(tally.granted > seeds * 5, "{tally:?}");
 }
 
-/// Evictions break mutual exclusion. The holder must still learn of its loss, no key may be left, and every waiter must
-/// eventually acquire the lock.
+/// If nodes evict keys, mutual exclusion cannot hold, but the other invariants must: the holder learns of its loss, no
+/// key is left, and every waiter eventually acquires the lock.
 #[test]
 fn evictions_break_no_promise_but_exclusion() {
     let plan = Plan {
@@ -62,14 +62,15 @@ fn swarm_finds_two_holders_with_clock_jumps() {
         stepped_clocks,
         ..Plan::SOUND
     };
-    // Few seeds show this, so the search starts near one of them.
+    // Few seeds produce two holders, so the search starts near a seed that does.
     finds_two_holders(375, plan);
 }
 
 #[test]
 fn lease_ends_before_fast_servers_expire_it() {
     let ttl = ms(3_000);
-    // The allowance is one hundredth of the TTL, and 2 ms.
+    // `fast` is the servers' clock error in parts per million. It stays just within the drift allowance, which is 1 %
+    // of the TTL plus 2 ms.
     for fast in [-9_900, 0, 9_900] {
         let world = world(5);
         for node in 0..5 {
@@ -79,7 +80,7 @@ fn lease_ends_before_fast_servers_expire_it() {
         let lock = me.1.lock(JOB).auto_extend(false);
         let task = world.spawn(me.0, async move { lock.acquire().await });
         let guard = finish(&world, &task, ms(1_000)).unwrap();
-        // A rival that asks every few milliseconds.
+        // The rival retries every few milliseconds, so it gets the lock as soon as the keys expire.
         let eager = settings(&world, ttl).retry_delay(ms(1));
         let rival = world.client(eager.retry_max_delay(ms(1))).unwrap();
         let lock = rival.1.lock(JOB).wait_forever();
@@ -88,7 +89,7 @@ fn lease_ends_before_fast_servers_expire_it() {
         let theirs = finish(&world, &task, ttl * 2).unwrap();
         let granted = world.elapsed();
         assert!(granted >= until, "{fast}: {granted:?}, {until:?}");
-        // The rival also waits no longer than the drift requires.
+        // The rival must also not wait much longer than the drift allowance requires.
         assert!(granted < until + ms(90), "{fast}: {granted:?}, {until:?}");
         assert!(!guard.is_held() && theirs.is_held());
         world.end();

@@ -11,7 +11,7 @@ use crate::common::{
 
 const TTL: Duration = ms(3_000);
 
-/// 99 % of the TTL less 2 ms.
+/// The validity of a lease: the TTL less the drift allowance of 1 % and 2 ms.
 const VALIDITY: Duration = ms(2_968);
 
 #[test]
@@ -62,7 +62,8 @@ fn max_hold_ends_a_hold_whose_extensions_all_succeed() {
     assert!(finish(&world, &waiting, TTL).is_ok());
 }
 
-/// Every reply to an extension arrives after the node timeout. It still counts while the lease is valid.
+/// Every reply to an extension arrives after the node timeout. Such a late reply must still count while the lease is
+/// valid.
 #[test]
 fn late_replies_still_extend_the_lease() {
     let world = world(5);
@@ -118,7 +119,8 @@ fn paused_process_sees_loss_at_first_check() {
     assert_eq!(world.cluster().holders(JOB), [5]);
 }
 
-/// Simulates a suspended virtual machine: the nodes' clocks have advanced, and the client's have not.
+/// Simulates a suspended virtual machine: the clocks of a quorum of nodes have advanced, and the client's clock has
+/// not. The holder must report the lock as lost.
 #[test]
 fn vm_pause_is_detected_by_a_quorum_of_clocks() {
     let world = world(5);
@@ -147,7 +149,8 @@ fn two_clocks_set_forward_are_not_a_pause() {
     assert_eq!(guard.loss(), None, "{}", world.log());
 }
 
-/// The first node has regained its vote by the time the third clock jumps.
+/// Three nodes' clocks jump one after another. The first node has regained its vote by the time the third clock jumps,
+/// so the jumps never form a quorum, and the holder must not take them for a pause of its own.
 #[test]
 fn staggered_clock_jumps_are_not_a_pause() {
     let world = world(5);
@@ -160,8 +163,8 @@ fn staggered_clock_jumps_are_not_a_pause() {
     assert_eq!(guard.loss(), None);
 }
 
-/// No local clock counts a pause of the virtual machine, so it appears as a jump of all servers' clocks. The first
-/// extension already detects that, because grants report the servers' time.
+/// No local clock counts a pause of the virtual machine, so the client sees the pause as a jump of all servers' clocks.
+/// Even the first extension must detect the jump, by comparing with the time that the grant reported.
 #[test]
 fn pause_before_first_extension_is_a_loss() {
     let world = world(5);
@@ -204,7 +207,7 @@ fn extension_sets_the_key_on_returning_nodes() {
     }
     run(&world, TTL);
     assert_eq!(world.cluster().holders(JOB), [5]);
-    // Now the lock survives the loss of any two nodes.
+    // With the key on all five nodes, the lock survives the loss of any two nodes' data.
     for node in 3..5 {
         world.server(node).wipe();
     }
@@ -215,8 +218,8 @@ fn extension_sets_the_key_on_returning_nodes() {
 
 #[test]
 fn release_during_extension_leaves_no_key() {
-    // The extension goes out after a third of the TTL, or up to a 64th of that earlier; each
-    // moment around it is tried.
+    // The extension goes out after a third of the TTL, or up to a 64th of that earlier. Try a release at each moment
+    // around that time.
     for micros in (0..28_000).step_by(250) {
         let world = world(5);
         let me = process(&world, TTL);

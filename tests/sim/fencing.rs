@@ -1,4 +1,4 @@
-//! Fencing tokens when the nodes' clocks, and therefore their registers, differ.
+//! Fencing tokens when the nodes' clocks differ, and therefore also their registers, which store the highest token.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ fn once(world: &World, me: &(ProcessId, quorumlock::Client)) -> (Guard, Duration
     (guard, world.elapsed() - began)
 }
 
-/// No two nodes store the same token, so a second round trip of the same round raises the lower ones.
+/// The nodes' clocks differ, so no two nodes store the same fencing token at first. The same round must raise the lower
+/// tokens in a second round trip.
 #[test]
 fn differing_registers_cost_one_extra_round_trip() {
     let world = world(3);
@@ -46,8 +47,8 @@ fn differing_registers_cost_one_extra_round_trip() {
     assert!(second.fencing_token() > token);
 }
 
-/// The two nearest nodes have clocks that are an hour ahead. Their tokens are too far ahead for the other nodes, which
-/// form a quorum without them.
+/// The two nearest nodes have clocks that are an hour ahead, so their tokens are too large for the other nodes to
+/// accept. The other three nodes must form a quorum without them, and without delay.
 #[test]
 fn registers_an_hour_ahead_do_not_decide() {
     let world = world(5);
@@ -60,7 +61,8 @@ fn registers_an_hour_ahead_do_not_decide() {
     assert!(guard.is_held());
 }
 
-/// Node 0 has missed the previous holder. The registers of the other nodes are above the new client's proposal.
+/// Node 0 has missed the previous holder's grant, so only the other nodes have stored that holder's token. A new client
+/// proposes a smaller token, and must still end up with a larger one.
 #[test]
 fn token_exceeds_a_holder_that_one_node_missed() {
     let world = world(3);
@@ -79,15 +81,16 @@ fn token_exceeds_a_holder_that_one_node_missed() {
     assert!(token > before, "{token} after {before}\n{}", world.log());
 }
 
-/// A raise arrives after another client has acquired the lock. That holder keeps the larger token, and the late acquire
-/// fails.
+/// A client's request to raise its fencing token is delayed until its keys are gone and another client has acquired the
+/// lock. The delayed acquire must fail.
 #[test]
 fn late_raise_fails_after_another_grant() {
     let world = world(3);
     let rival = warm(&world);
     drop(once(&world, &rival));
     run(&world, ms(50));
-    // Set the clocks back, so that a new client proposes less than the registers hold and must raise its token.
+    // Set the clocks back, so that a new client proposes a token below the stored ones and needs a second round trip to
+    // raise it.
     (0..3).for_each(|node| world.server(node).step_back(ms(1_000)));
     let me = warm(&world);
     let lock = me.1.lock(JOB);

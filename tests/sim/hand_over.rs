@@ -1,5 +1,6 @@
 //! Lock cohorting: a released lock is handed over to the same client's next waiter without a request to the nodes,
-//! within limits. Each holder has its own guard, end and fencing token.
+//! within limits. A cohort is the series of holders that share one lease in this way. Each of them has its own guard,
+//! its own loss signal and its own fencing token.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,14 +15,14 @@ use crate::common::{
 
 const TTL: Duration = ms(3_000);
 
-/// A process whose lock may be handed over `handoffs` times, for `time`.
+/// A process that hands a lock over between its own callers at most `handoffs` times, and for at most `time`.
 fn cohort(world: &World, handoffs: u32, time: Duration) -> (ProcessId, Client) {
     let config = settings(world, TTL).cohort_max_handoffs(handoffs);
     world.client(config.cohort_max_time(time)).unwrap()
 }
 
-/// Two processes whose cohorts last for `time`. Without the nodes' `queue`, as on the other stores, a client gets a
-/// turn only because the last holder yields to it.
+/// Two processes that each hand a lock over between their own callers for up to `time`. If `queue` is false, the nodes
+/// keep no queue of waiters, so a client gets the lock only because the last holder yields to it.
 fn rivals(world: &World, time: Duration, queue: bool) -> [(ProcessId, Client); 2] {
     let config = settings(world, TTL).queue(queue).cohort_max_handoffs(126);
     [(); 2].map(|()| world.client(config.clone().cohort_max_time(time)).unwrap())
@@ -54,7 +55,7 @@ fn handover_sends_no_request_and_raises_token() {
     assert!(second.is_held() && !held.is_held());
     let lost = world.spawn(me.0, lost);
     assert_eq!(finish(&world, &lost, ms(10)), Loss::Released);
-    // The lease lives on by its extensions, and ends with its last holder.
+    // The lease continues to be extended for the second holder, and is released when that holder drops its guard.
     run(&world, TTL * 3);
     assert!(second.is_held());
     assert_eq!(world.cluster().holders(JOB), [5]);
@@ -140,7 +141,8 @@ fn former_holders_extension_does_not_affect_next() {
     assert!(second.is_held());
 }
 
-/// Whether a lock of `config` is handed over to a waiter with its own settings.
+/// Whether a client with `config` hands its lock directly to its next waiter, whose lock settings are changed by
+/// `other`.
 fn is_handed_over(
     config: impl Fn(Config) -> Config,
     other: fn(quorumlock::Lock) -> quorumlock::Lock,
@@ -234,7 +236,8 @@ fn ticket_keeps_its_fencing_token_after_handover() {
     let attached = world.spawn(me.0, async move { client.attach(&ticket).await.unwrap() });
     let adopted = finish(&world, &attached, ms(100));
     assert_eq!(adopted.fencing_token(), token);
-    // An attached lease has no known spare tokens, so it is released instead of handed over.
+    // The client does not know which fencing tokens of an attached lease are unused, so it releases the lease instead
+    // of handing it over.
     let third = waiter(&world, &me);
     run(&world, ms(30));
     drop(adopted);
@@ -249,10 +252,12 @@ fn cohort_remembers_waiting_clients_while_it_holds() {
     }
 }
 
-/// How many of 20 waits of a second succeed beside a busy process.
+/// A rival waits 20 times for up to a second, while a busy process keeps handing the lock over between its own tasks.
+/// Returns how many of the waits succeed.
 fn served_beside_long_cohorts(queue: bool) -> u32 {
     let world = world(5);
-    // Each cohort lasts longer than the client remembers the waiters that its last release reported.
+    // A release reports whether other clients are waiting, and the client remembers that for a limited time. Each
+    // series of local handovers here lasts longer than that time.
     let [me, rival] = rivals(&world, ms(400), queue);
     let busy: Vec<Task<()>> = (0..2)
         .map(|_| {
@@ -267,7 +272,8 @@ fn served_beside_long_cohorts(queue: bool) -> u32 {
         })
         .collect();
     run(&world, ms(500));
-    // At the end of one cohort the busy client learns of the rival, and at the end of the next it yields.
+    // The busy client learns of the rival at the release that ends one series of handovers, and yields at the next
+    // release.
     let mut count = 0;
     for _ in 0..20 {
         if let Ok(guard) = acquiring(&world, &rival, ms(1_000)) {
@@ -285,7 +291,8 @@ fn another_process_gets_its_turn_between_two_cohorts() {
     assert_served_beside_a_busy_process(ms(1_000), |_, _| {});
 }
 
-/// The distant client is notified late of each release, and its request also arrives late.
+/// The distant client is notified late of each release, and its request also arrives late. It must still get the lock,
+/// although a near client wants it constantly.
 #[test]
 fn distant_client_is_not_starved_by_a_near_one() {
     assert_served_beside_a_busy_process(ms(3_000), |world, rival| {
@@ -332,7 +339,8 @@ fn longest_wait(queue: bool, prepare: fn(&World, ProcessId)) -> Duration {
     longest
 }
 
-/// The next holder asked for a shorter TTL. If it died, the lock would stay blocked for longer than that.
+/// The holder has extended the lease beyond the next holder's TTL. The lease must not be handed over: if the next
+/// holder died, the lock would stay blocked for longer than its TTL.
 #[test]
 fn lease_extended_beyond_its_ttl_is_not_handed_over() {
     let world = world(3);

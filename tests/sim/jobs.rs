@@ -1,4 +1,4 @@
-//! Once per period (P35), labels and `at_least`, and filling a cache (P37).
+//! Jobs that run once per period (P35), labels, `at_least`, and filling a cache once (P37).
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -29,13 +29,13 @@ fn runs(world: &World, host: &Host, job: Job) -> bool {
     finish(world, &task, PERIOD).unwrap().unwrap().is_some()
 }
 
-/// From now on nothing that the process sends arrives, as if it had been killed.
+/// Drops everything that the process sends from here on, as if it had been killed.
 fn cut_off(world: &World, process: ProcessId) {
     (0..world.nodes()).for_each(|node| world.link(process, node).silence());
 }
 
-/// Calls the job on one host. If `may_die` is still set when its work starts, the host dies before the
-/// end of the work, before the mark is stored, or after that. Returns the host's log.
+/// Calls the job on one host. If `may_die` is still set when the work starts, the host dies at a random moment: during
+/// the work, between the work and storing the done mark, or after that. Returns the host's log.
 async fn host_tick(world: World, host: Host, may_die: Rc<Cell<bool>>) -> Vec<&'static str> {
     world.sleep(world.span(ms(0), PERIOD / 5)).await;
     let log = RefCell::new(Vec::new());
@@ -149,7 +149,8 @@ fn runner_that_lost_its_lock_stores_no_mark() {
     assert!(runs(&world, &next, tick(&next)));
 }
 
-/// The second host's tick is determined when it starts to wait. By the time it gets the lock, a new tick would be due.
+/// The second host calls the job just after the first, and waits for two periods while the first host works. It must
+/// skip the job, because that run has covered its call, although a new period has begun by the time it gets the lock.
 #[test]
 fn host_waiting_through_a_long_run_skips_the_tick() {
     let world = world(3);
@@ -238,7 +239,8 @@ fn at_least_survives_release_drop_and_death() {
     }
 }
 
-/// The holder is cut off from the nodes while it secures its minimum time, or while it releases.
+/// The holder is cut off from the nodes during `keep_at_least`, or only during the release. In both cases the next
+/// client must not get the lock before the minimum time is over.
 #[test]
 fn minimum_survives_outage_at_start_or_release() {
     const MINIMUM: Duration = ms(50_000);
@@ -311,7 +313,8 @@ fn failed_fill_is_taken_over_by_one_caller() {
     assert!(took < ms(1_800), "{took:?}");
 }
 
-/// A waiter and an observer of one client share a subscription. Cancelling either must not unsubscribe the other.
+/// In one client, a caller of `acquire` and a caller of `wait_until_free` share a subscription. If either is cancelled,
+/// the other must still be notified of the release.
 #[test]
 fn waiter_and_observer_share_a_subscription() {
     const LONG: Duration = ms(30_000);

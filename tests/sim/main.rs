@@ -10,17 +10,17 @@
 //!
 //! - **time**: the world moves one clock, which the clients use as their boot-time clock. The servers' clocks derive
 //!   from it by drift and steps. No real timer or thread is used.
-//! - **order**: each step runs the first woken task, or else the first server that is due, or else the first engine, or
-//!   else advances the clock. Simultaneous requests are executed in the order of their sending.
-//! - **owner tokens, jitter of retries and of extensions**: a generator for each process, seeded
-//!   from the world's. Never the operating system's.
-//! - **latencies, run ids, pauses of reconnects**: a generator for each server and for each end of
-//!   a connection, seeded from the world's.
-//! - **what a test or the swarm decides**: [`chance`], the world's own generator, which is written
-//!   here and comes out the same in every release and on every machine.
-//! - **hash maps**: none is iterated where the order shows; those that are iterated are ordered.
-//! - **addresses, environment**: nothing depends on a pointer's value; the variables
-//!   `QUORUMLOCK_SEED`, `_SEEDS`, `_FIRST_SEED` and `_FULL` say which seeds are run, not how.
+//! - **order**: each step runs the first woken task, or else the first server that has work at the current time, or
+//!   else the first engine, or else advances the clock. Simultaneous requests are executed in the order of sending.
+//! - **owner tokens, jitter of retries and of extensions**: each process has a generator that is seeded from the
+//!   world's generator. The operating system's generator is never used.
+//! - **latencies, run ids, pauses of reconnects**: each server and each end of a connection has a generator that is
+//!   seeded from the world's generator.
+//! - **random choices of a test or the swarm**: these use [`chance`], the world's own generator. It is implemented in
+//!   this repository, so it gives the same numbers in every release and on every machine.
+//! - **hash maps**: wherever the order of iteration could affect the timeline, the map is an ordered one.
+//! - **addresses, environment**: nothing depends on a pointer's value. The variables `QUORUMLOCK_SEED`, `_SEEDS`,
+//!   `_FIRST_SEED` and `_FULL` select which seeds are run, but do not change the run of a seed.
 //!
 //! The swarm draws these faults. Links have random latencies, and are delayed, held, blackholed, or cut and restored in
 //! random order; a process is partitioned from some nodes. Connections go silent, also in the middle of a reply. They

@@ -7,7 +7,8 @@ use crate::common::{
     JOB, acquire, acquiring, connected, ms, process, restart_delay, run, settings, world,
 };
 
-/// Also `max_ttl`. With it, nodes that are first seen within 3.7 s of each other count as one new set.
+/// The TTL, which is also `max_ttl`. With this value, nodes that are first seen within 3.7 s of each other count as one
+/// new set.
 const TTL: std::time::Duration = ms(20_000);
 
 /// Three servers that have never been used. By default the world's servers have day-old data.
@@ -19,8 +20,9 @@ fn unused() -> World {
     world
 }
 
-/// At most one of three nodes is down at a time, and in the end only node 0 has lost the lease. A new client sees three
-/// young markers, as on a new set, but two of them were written after the set was founded.
+/// At most one of three nodes is down at a time, and in the end only node 0 has lost the lease. A new client sees that
+/// all three nodes have recent data, as on a new set whose nodes may vote at once. But two nodes restarted after the
+/// set came into use, so the client must not get the held lock.
 #[test]
 fn young_set_with_data_loss_is_not_taken_as_new() {
     let world = unused();
@@ -40,7 +42,8 @@ fn young_set_with_data_loss_is_not_taken_as_new() {
     assert!(second.is_err(), "two hold {JOB}");
 }
 
-/// The same scenario with persistence: one node restarts with all its data, and one without its latest writes.
+/// Like `young_set_with_data_loss_is_not_taken_as_new`, but with persistence: one node restarts with all its data, and
+/// one without its latest writes. A new client must not get the held lock.
 #[test]
 fn new_node_that_lost_writes_has_no_vote() {
     let world = unused();
@@ -79,8 +82,9 @@ fn new_set_is_founded_by_nodes_that_start_apart() {
     drop(acquire(&world, &late));
 }
 
-/// After the clocks are set back, the nodes' data seems to come from the future. The first client that connects records
-/// that time, so later clients do not start the delay again.
+/// After the nodes' clocks are set back, their data seems to come from the future, so they must wait for
+/// `restart_delay` before they vote. The first client that connects records the start of that delay on the nodes, so
+/// later clients do not start it again.
 #[test]
 fn clock_setback_delays_new_clients_only_once() {
     let world = world(3);
@@ -99,13 +103,14 @@ fn clock_setback_delays_new_clients_only_once() {
     assert!(second.is_ok(), "{second:?}");
 }
 
-/// Four of five nodes have lost their data, and a new client hears from them first. The fifth still has the lease.
+/// Four of five nodes have lost their data, and a new client hears from them first. The fifth still has the lease, and
+/// its late reply must keep the client from taking the set for new and getting the lock.
 #[test]
 fn late_node_proves_that_the_set_is_not_new() {
     assert_late_node_prevents_second_holder(&world(5));
 }
 
-/// The same while the set is younger than `restart_delay`.
+/// Like `late_node_proves_that_the_set_is_not_new`, but the whole set is younger than `restart_delay`.
 #[test]
 fn late_node_proves_that_a_young_set_is_not_new() {
     let world = world(5);

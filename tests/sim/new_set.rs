@@ -1,4 +1,5 @@
-//! The first minute of a new set of nodes, as a client that starts later sees it (P27).
+//! The first minute of a new set of nodes. The first lock stores a founding record of the nodes, so that a client that
+//! starts later can use them at once, even if a minority is down (P27).
 
 use std::time::Duration;
 

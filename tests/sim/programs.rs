@@ -21,14 +21,14 @@ use crate::swarm::{LOSSLESS_FAULTS, NAMES, Plan, lossless_fault};
 
 const TTL: Duration = ms(60_000);
 
-/// All requests have been answered after this time, even if they needed a reconnect.
+/// The time within which every request is answered, even if it needs a reconnect.
 const SOON: Duration = ms(4_000);
 
-/// For how long most calls wait.
+/// The wait limit of most calls.
 const WAIT: Duration = ms(400);
 
-/// All programs end within this time, unless a waiter has missed a release. It would check again only after a third of
-/// the TTL.
+/// The time within which all programs must end. A waiter that misses a release checks again only after a third of the
+/// TTL, so it exceeds this limit and fails the test.
 const LIMIT: Duration = ms(15_000);
 
 #[test]
@@ -88,7 +88,8 @@ fn drive(world: &World) -> Result<Tally, String> {
     world.run_for(SOON)?;
     for node in 0..world.nodes() {
         let mut keys = world.server(node).keys();
-        // A writer intent that is left after a fault is harmless, and expires by itself (P20).
+        // A waiting writer's intent key may be left behind after a fault. The key is harmless and expires by itself
+        // (P20).
         keys.retain(|key| calm || !key.ends_with(":wish"));
         if !keys.is_empty() {
             return Err(format!("left on node {node}: {keys:?}"));
@@ -154,7 +155,8 @@ struct Program {
     tickets: Tickets,
     /// No faults are injected.
     calm: bool,
-    /// Programs may close their clients. There are then no tickets, because closing would end an attached lease.
+    /// Whether programs may close their clients. If so, they create no tickets, because closing would end an attached
+    /// lease.
     closes: bool,
 }
 
@@ -181,7 +183,7 @@ impl Program {
                 }
             }
         }
-        // The guards outlive the client.
+        // Drop the client first, so that the guards outlive it.
         drop(self.client);
         world.sleep(world.span(ms(0), ms(30))).await;
     }
@@ -209,7 +211,8 @@ impl Program {
         }
     }
 
-    /// To rule out deadlock, a caller waits without a limit only if it holds nothing that others may wait for.
+    /// Acquires a random lock with random settings. To rule out deadlock, a caller waits without a limit only if it
+    /// holds no lock (`has_none`).
     async fn acquire(&self, has_none: bool) -> Option<Held> {
         let (seen, world) = (&self.seen, &self.seen.world);
         let (lock, alone) = self.lock();

@@ -1,6 +1,7 @@
-//! The queue of waiting clients (P32, P33): order, cost, and waiters or nodes that fail.
+//! The nodes' queue of waiting clients (P32, P33): its order, its cost, and waiters or nodes that fail.
 //!
-//! A client with `queue = false` sends exactly what a released client sends, and stands in for one.
+//! A client with `queue = false` sends exactly the same requests as version 0.1.0, which has no queue. These tests use
+//! it as a "released client".
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -32,7 +33,7 @@ fn queued(world: &World) -> Vec<usize> {
         .collect()
 }
 
-/// Starts a caller that waits for the lock, and lets it take its place.
+/// Starts a caller that waits for the lock, and runs the world until the caller has entered the queue.
 fn wait(world: &World, who: &Who, shared: bool) -> Task<Guard> {
     let lock = who.1.lock(JOB).wait_forever();
     let lock = if shared { lock.shared() } else { lock };
@@ -51,7 +52,7 @@ fn line_up(world: &World, count: usize) -> (Guard, Vec<Who>, Vec<Task<Guard>>) {
     (guard, clients, tasks)
 }
 
-/// Releases `guard`, and expects each of `tasks` to get the lock in turn, `limit` after the one before.
+/// Releases `guard`, and asserts that `tasks` get the lock in order, each within `limit` after the previous release.
 #[track_caller]
 fn assert_served_in_order(world: &World, mut guard: Guard, tasks: &[Task<Guard>], limit: Duration) {
     for task in tasks {
@@ -81,8 +82,8 @@ fn take_turns(world: &World, clients: &[Who]) -> Rc<RefCell<Vec<usize>>> {
     order
 }
 
-/// The most holds of others between two holds of one client, including the time before its first and after
-/// its last.
+/// The largest number of consecutive holds by other clients that any one client had to wait through. The holds before
+/// its first turn and after its last count too.
 fn longest_wait(order: &[usize], clients: usize) -> usize {
     let of = |client| order.split(|&it| it == client).map(<[_]>::len).max();
     (0..clients).filter_map(of).max().unwrap()
@@ -119,13 +120,15 @@ fn status_counts_the_waiting_clients() {
 fn busy_client_goes_to_the_back_after_its_turn() {
     let world = world(5);
     let busy = connected(&world, settings(&world, TTL).cohort_max_time(ms(1)));
-    // The release reserves the lock for `a` in any case. Only the turn after that depends on the rank.
+    // The busy client's release reserves the lock for `a` in any case. Only the turn after `a` shows whether the busy
+    // client went to the back of the queue, so the test also needs `b`.
     let [holder, a, b] = [(); 3].map(|()| process(&world, TTL));
     let guard = acquire(&world, &holder);
     let [first, second, a, b] = [&busy, &busy, &a, &b].map(|who| wait(&world, who, false));
     drop(guard);
     let guard = finish(&world, &first, HAND_OVER);
-    // The cohort's time runs out, so the release goes to the nodes.
+    // Wait until `cohort_max_time` is over, so that the lock is released on the nodes and not handed to the same
+    // client's second caller.
     run(&world, ms(40));
     drop(guard);
     let guard = finish(&world, &a, HAND_OVER);
@@ -292,7 +295,7 @@ fn order_survives_a_flush_of_the_script_cache() {
     let world = world(3);
     let (guard, _clients, tasks) = line_up(&world, 3);
     (0..3).for_each(|node| world.server(node).forget_scripts());
-    // A release whose digest is unknown is sent again after 100 ms.
+    // The first release by `EVALSHA` fails, and the client sends it again with the script's text after 100 ms.
     assert_served_in_order(&world, guard, &tasks, ms(100) + HAND_OVER * 2);
 }
 
@@ -377,7 +380,8 @@ fn line_up_for_permits(
     (guards, clients, tasks)
 }
 
-/// A client waits in the queue of each permit. Checking each of them every 2 s would put too much load on the nodes.
+/// A client that waits for a permit is in the queue of every permit. Checking each queue every 2 s would put too much
+/// load on the nodes, so clients further back must check less often.
 #[test]
 fn idle_semaphore_waiters_check_less_often_further_back() {
     let world = world(1);
@@ -386,7 +390,7 @@ fn idle_semaphore_waiters_check_less_often_further_back() {
     run(&world, ms(2_100));
     let before = served(&world);
     run(&world, ms(1_000) * seconds);
-    // A check is a script and a read of the node's marker.
+    // Each check costs two commands: a script, and a read of the marker key that detects data loss.
     let every_two_seconds = 2 * (permits * count) as u64 * u64::from(seconds) / 2;
     let commands = served(&world) - before;
     assert!(commands * 3 < every_two_seconds, "{commands} commands");
@@ -409,8 +413,8 @@ fn distant_client(world: &World, rtt: Duration) -> Who {
     who
 }
 
-/// A distant waiter's reservation must last until its round arrives. Otherwise it starves, and costs the others a turn
-/// each time.
+/// The reservation for a distant waiter must last until that waiter's request arrives. Otherwise the waiter starves,
+/// and each of its unused reservations delays the other clients.
 #[test]
 fn distant_waiter_is_served_in_its_turn() {
     for (nodes, rtt) in [(1, ms(130)), (3, ms(250))] {
@@ -424,7 +428,8 @@ fn distant_waiter_is_served_in_its_turn() {
     }
 }
 
-/// The near readers could finish, and the next writer take the lock, before the distant reader's request arrives.
+/// A distant reader, a near reader and a writer queue in this order. The near reader could finish, and the writer take
+/// the lock, before the distant reader's request arrives. The distant reader must still be served before the writer.
 #[test]
 fn distant_reader_is_not_overtaken_by_a_writer() {
     let (world, rtt) = (world(3), ms(250));
@@ -454,7 +459,8 @@ fn paused_distant_waiter_costs_one_turn_of_its_own_length() {
     assert_served_in_order(&world, guard, &[behind], TURN + rtt * 2 + HAND_OVER);
 }
 
-/// A reservation must not be reported as a shared hold, as a plain free lock, or as a failure of the nodes.
+/// A release has reserved the lock for a paused waiter. Errors and `status` must report the reservation, and not a
+/// shared hold, an ordinary free lock, or a failure of the nodes.
 #[test]
 fn reserved_lock_is_reported_as_reserved() {
     for nodes in [1, 3] {
@@ -481,7 +487,8 @@ fn reserved_lock_is_reported_as_reserved() {
     }
 }
 
-/// The release shortens the keys' expiry to the minimum time. The waiter must wake then, and not at its periodic check.
+/// The holder releases before its `at_least` time is over, which shortens the keys' expiry to that time. The waiter
+/// must wake when the keys expire, and not only at its periodic check.
 #[test]
 fn waiter_takes_the_lock_when_its_minimum_time_ends() {
     let minimum = ms(1_000);
@@ -550,7 +557,7 @@ fn free_lock_with_a_live_waiter_is_always_taken() {
         let clients: Vec<_> = (0..6).map(connect).collect();
         let order = take_turns(&world, &clients);
         for _ in 0..4 {
-            // The first client is spared.
+            // The first client gets no faults, so there is always one healthy waiter.
             for who in clients[1..].iter().filter(|_| world.chance(2) == 0) {
                 run(&world, world.span(ms(0), ms(20)));
                 let node = world.chance(world.nodes() as u64) as usize;
@@ -561,7 +568,7 @@ fn free_lock_with_a_live_waiter_is_always_taken() {
                 }
             }
             order.take();
-            // A paused holder's TTL, a check interval, and a turn for each paused waiter.
+            // The limit is a paused holder's TTL, plus one check interval, plus a reservation for each paused waiter.
             let limit = world.elapsed() + ms(1_000 + 2_000) + (TURN + HAND_OVER) * 6;
             while order.borrow().len() < 2 {
                 assert!(world.elapsed() < limit, "seed {seed}\n{}", world.log());

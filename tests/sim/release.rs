@@ -1,4 +1,4 @@
-//! How a hold ends, by a release or by itself.
+//! How a hold ends, by a release or by reaching `max_hold`.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ const TTL: Duration = ms(3_000);
 /// The slowest node's round-trip time.
 const TRIP: Duration = ms(7);
 
-/// A minority of the nodes hangs or is killed, before or after the acquire. The other nodes' replies suffice, so the
-/// release does not wait for the rest.
+/// A minority of the nodes hangs or is killed, before or after the acquire. The replies of the healthy nodes suffice,
+/// so the release must not wait for the failed nodes.
 #[test]
 fn release_takes_one_trip_despite_failed_minority() {
     for (nodes, bad) in [(3, 0), (3, 1), (5, 0), (5, 1), (5, 2)] {
@@ -42,7 +42,8 @@ fn release_takes_one_trip_despite_failed_minority() {
     }
 }
 
-/// A quorum has the key, the others refused it.
+/// Only three of five nodes granted the lock, because the other two have another owner's key. The release must still
+/// take one round trip.
 #[test]
 fn release_on_a_bare_quorum_takes_one_trip() {
     let world = world(5);
@@ -54,7 +55,8 @@ fn release_on_a_bare_quorum_takes_one_trip() {
     assert_prompt(&world, me.0, guard, "two refused");
 }
 
-/// Two nodes are far away. Their grants arrive long after the release, and the releases behind them delete those keys.
+/// Two nodes are far away, and their grants arrive long after the release has returned. Each release request follows
+/// the grant on the same connection, so no key may be left.
 #[test]
 fn release_does_not_wait_for_late_grants() {
     let world = world(5);
@@ -77,7 +79,8 @@ fn assert_prompt(world: &World, me: usize, guard: quorumlock::Guard, what: &str)
     assert!(took <= TRIP, "{what}: {took:?}\n{}", world.log());
 }
 
-/// A release that no node receives stays pending for as long as the key may exist.
+/// The lease is manually extended to ten TTLs, and all nodes are down during the release. The client must keep retrying
+/// the release for as long as the extended key may exist, and not only for one TTL.
 #[test]
 fn pending_release_covers_a_manual_extension() {
     let world = world(5);

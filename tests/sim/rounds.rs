@@ -25,8 +25,8 @@ fn once(world: &World, me: &(ProcessId, Client)) -> Result<Guard, AcquireError> 
     finish(world, &task, ms(1_000))
 }
 
-/// Each of two clients is granted two of the four live nodes. One keeps its grants, and gets the nodes that the other
-/// rolls back, within the same round.
+/// One of five nodes is down, and each of two clients is granted two of the other four. One client must keep its grants
+/// and, within the same round, get the nodes that its rival gives up.
 #[test]
 fn split_vote_has_a_winner_in_the_first_round() {
     let world = world(5);

@@ -1,4 +1,4 @@
-//! Runs many seeds, and prints the timeline of one that violates an invariant.
+//! Runs many seeds, and prints the timeline of a seed that violates an invariant.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ pub struct Tally {
     pub events: u64,
 }
 
-/// Makes the world of a seed, with a log or without.
+/// Creates the world for a seed. The flag says whether the world keeps a log.
 pub type Make = fn(u64, bool) -> World;
 
 /// The variable that selects a single seed, whose timeline is then printed.
@@ -32,13 +32,13 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap())
 }
 
-/// The number of seeds: `QUORUMLOCK_SEEDS` if it is set, otherwise `long` in the full tier and `short` in the others.
+/// The number of seeds: `QUORUMLOCK_SEEDS` if it is set, otherwise `long` with `QUORUMLOCK_FULL=1` and `short` without.
 pub fn count(short: u64, long: u64) -> u64 {
     number(SEEDS).unwrap_or(support::pick(short, long))
 }
 
-/// Runs `seeds` seeds, two at a time, and panics with the timeline of one that fails. `test` is the filter for the
-/// calling test in the printed replay command.
+/// Runs `seeds` seeds, two at a time. If a seed fails, panics with its timeline and a command that replays it. `test`
+/// is the test filter in that command.
 pub fn all_pass(
     test: &str,
     seeds: u64,
@@ -66,7 +66,7 @@ pub fn all_pass(
 }
 
 /// Runs `seeds` seeds from `first` on, until one violates an invariant. Returns that seed with its error, and the
-/// counters of the others.
+/// summed counters of the seeds that passed.
 pub fn search(
     first: u64,
     seeds: u64,

@@ -21,7 +21,7 @@ fn take(world: &World, who: &(ProcessId, Client), permits: usize) -> Result<Guar
     finish(world, &task, ms(10_000))
 }
 
-/// How many of the permits are held, as the nodes say.
+/// How many of the permits have a key on some node.
 fn taken(world: &World, permits: usize) -> usize {
     let held = |number: &usize| world.cluster().copies(format!("{NAME}/{number}")) > 0;
     (0..permits).filter(held).count()
@@ -84,7 +84,7 @@ fn released_permit_goes_to_a_waiter() {
     let waiting = world.spawn(other.0, async move { lock.acquire().await.unwrap() });
     run(&world, TTL);
     assert!(!waiting.has_ended());
-    // Permits are granted in any order. The waiter must also be served by one that is not the first.
+    // Release the third permit by name, to check that the waiter is served by any permit and not only by the first.
     guards.sort_by(|one, other| one.resource().cmp(other.resource()));
     let (freed, began) = (guards.remove(2), world.elapsed());
     let name = freed.resource().to_vec();
@@ -98,7 +98,8 @@ fn released_permit_goes_to_a_waiter() {
     );
 }
 
-/// The holder is paused, so it never releases its permit.
+/// The holder is paused, so it never releases its permit. The waiter must get the permit when it expires, and the
+/// holder's late release must not affect the waiter.
 #[test]
 fn expired_permit_goes_to_the_next_waiter() {
     let world = world(3);
@@ -137,8 +138,8 @@ fn different_permit_counts_share_the_same_locks() {
     assert!(take(&world, &few, 3).is_err());
 }
 
-/// Each of three callers is cut off from a different node. A limit of two that each node counted for itself would admit
-/// all three.
+/// Each of three callers is cut off from a different node, and there are two permits. If each node counted holders by
+/// itself, all three callers would be admitted. Only two may be.
 #[test]
 fn partitioned_callers_do_not_exceed_the_permits() {
     let world = world(3);
@@ -169,7 +170,7 @@ fn half_free_semaphore_takes_under_two_trips() {
         drop(guard);
         run(&world, ms(20));
     }
-    // A quorum has answered after 4.6 ms.
+    // One round trip to a quorum takes 4.6 ms in this world.
     let trips = took.as_secs_f64() / f64::from(searches) / 0.0046;
     println!("{trips:.2} round trips");
     assert!(trips < 2.0, "{trips}");
@@ -228,7 +229,8 @@ fn cancelled_permit_acquire_leaves_no_key() {
     }
 }
 
-/// The waiter's future is kept but not polled, as on a busy runtime.
+/// The waiter's future is kept but not polled, as on a busy runtime. When all four permits are released, the client
+/// must take only one for that waiter.
 #[test]
 fn unpolled_waiter_takes_only_one_permit() {
     for handed_over in [true, false] {
@@ -254,7 +256,7 @@ fn unpolled_waiter_takes_only_one_permit() {
     }
 }
 
-/// A caller that asks again at once must not keep a permit or a set from the other clients forever.
+/// A caller that requests a permit or a set again right after each release must not keep it from other clients forever.
 #[test]
 fn busy_permit_or_set_holder_does_not_starve_others() {
     let permit = |client: &Client| client.semaphore(NAME, 1);

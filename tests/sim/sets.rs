@@ -1,4 +1,5 @@
-//! Lock sets (P15 to P17): no deadlock, one fencing token for all locks, and the loss of one ends all.
+//! Lock sets (P15 to P17): sets never deadlock, all locks of a set share one fencing token, and the loss of one lock
+//! releases the whole set.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,7 +29,8 @@ fn held_by(world: &World, names: &[&str]) -> Vec<usize> {
         .collect()
 }
 
-/// The current holds and each name's last token. Mutual exclusion is checked after each step.
+/// Records the current holds and each lock's last fencing token, and checks mutual exclusion after each step of the
+/// world.
 #[derive(Default)]
 pub struct Book {
     holds: RefCell<Vec<Held>>,
@@ -47,7 +49,7 @@ impl Book {
     ///
     /// # Panics
     ///
-    /// If its token is not larger than all earlier ones.
+    /// If its fencing token is not larger than the previous token of each of its locks.
     pub fn enter(&self, guard: &Guard) {
         for name in guard.resources() {
             let token = guard.fencing_token();
@@ -78,7 +80,7 @@ fn free_set_takes_one_trip_and_has_one_token() {
     let me = process(&world, TTL);
     let began = world.elapsed();
     let guard = take(&world, &me, me.1.lock_all(["c", "a", "b"]));
-    // The one-way latency is 2 to 3.2 ms.
+    // The one-way latency is 2 to 3.2 ms, so this limit allows only one round trip.
     assert!(world.elapsed() - began < ms(7), "{}", world.log());
     assert_eq!(guard.resources(), [b"a", b"b", b"c"]);
     run(&world, TTL * 3);
@@ -154,7 +156,7 @@ fn overlapping_sets_do_not_deadlock() {
             (process, client, names)
         });
         take_turns(&world, &sets, 8);
-        // The same inside one process.
+        // Repeat with all sets in one process.
         let (process, client) = process(&world, TTL);
         take_turns(
             &world,
@@ -206,7 +208,8 @@ fn max_hold_starts_when_the_set_is_complete() {
     assert_eq!(guard.loss(), Some(Loss::MaxHold));
 }
 
-/// A lock that was acquired long before the set was complete was granted with a smaller token than the set's.
+/// The set gets lock `a` long before `b`, so `a` was granted with a smaller token than the set's. The next holders of
+/// `a` must still get larger tokens than the set.
 #[test]
 fn next_holder_of_a_part_has_a_larger_token() {
     let world = world(3);
@@ -227,7 +230,8 @@ fn next_holder_of_a_part_has_a_larger_token() {
     let next_waiter = finish(&world, &next_waiter, ms(100));
     assert_eq!(u64::from(next_waiter.fencing_token()), u64::from(token) + 1);
     drop(next_waiter);
-    // A new client proposes a token from the nodes' time, which is far behind. The register must correct that.
+    // Set the clocks back, so that a new client proposes a token below the set's. The highest token that the nodes have
+    // stored must override that proposal.
     (0..3).for_each(|node| world.server(node).step_back(TTL / 2));
     let newcomer = process(&world, TTL);
     let next = take(&world, &newcomer, newcomer.1.lock("a"));
@@ -318,7 +322,8 @@ fn failed_release_of_one_part_releases_the_rest() {
     assert_eq!(held_by(&world, &["a", "b", "c"]), [0; 3]);
 }
 
-/// The two clients stand for two stores. One is unreachable, and the other has lost the lock.
+/// A set spans two clients, which represent two stores. One store is unreachable, and the other has lost its lock. The
+/// release must report the loss, and not the missing confirmation.
 #[test]
 fn set_release_reports_loss_before_unconfirmed() {
     let world = world(3);
@@ -367,7 +372,8 @@ fn invalid_set_is_refused_before_any_request() {
     assert!(matches!(ticket, Err(DetachError::Invalid(_))), "{ticket:?}");
 }
 
-/// Without `auto_extend` a set that was not free at once is extended when it is complete.
+/// Without `auto_extend`, a set that had to wait is extended once when it is complete. The process is paused past the
+/// TTL at each moment around that time. `acquire` must return a valid guard or `TooSlow`, and never an expired guard.
 #[test]
 fn set_that_expired_before_delivery_is_an_error() {
     let mut late = 0;
@@ -393,7 +399,8 @@ fn set_that_expired_before_delivery_is_an_error() {
     assert!(late > 0, "it was never too late");
 }
 
-/// One lock's register is then ahead of the nodes' time, and the other's is not.
+/// After the clocks are set back, the stored fencing token of lock `a` is ahead of the nodes' time, and that of `b` is
+/// not. A set of both locks must still be acquired.
 #[test]
 fn set_is_acquired_after_clocks_are_set_back() {
     let world = world(3);
@@ -407,8 +414,8 @@ fn set_is_acquired_after_clocks_are_set_back() {
     drop(take(&world, &newcomer, newcomer.1.lock_all(["a", "b"])));
 }
 
-/// Without `auto_extend`, a set extends its locks only while it is being acquired, so the caller's `extend_every` must
-/// not make it invalid.
+/// Without `auto_extend`, a set extends its locks only while it is being acquired. So an `extend_every` that is too
+/// long for the TTL must not make the set invalid.
 #[test]
 fn manual_set_ignores_extend_every() {
     let world = world(3);
@@ -418,8 +425,8 @@ fn manual_set_ignores_extend_every() {
     assert!(guard.is_held());
 }
 
-/// The client has yielded a lock to a waiter that has since left. The set must still ask once for all its locks,
-/// although its wait limit passes.
+/// The client holds back its request for `a`, to yield to another client's waiter, which has since left. The set's wait
+/// limit passes meanwhile. The set must still request all its locks once, and get them.
 #[test]
 fn set_tries_all_locks_once_at_its_deadline() {
     let world = world(3);

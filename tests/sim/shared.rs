@@ -71,7 +71,7 @@ fn waiting_writer_blocks_new_readers() {
     let waiting = alone(&world, &who[1]);
     run(&world, ms(100));
     let late = sharing(&world, &who[2]);
-    // Extensions go on meanwhile.
+    // The first reader can still extend its lease while the writer waits.
     run(&world, TTL * 2);
     assert!(first.is_held() && !waiting.has_ended() && !late.has_ended());
     let refused = who[2].1.lock(JOB).shared();
@@ -134,7 +134,8 @@ fn dead_reader_expires_although_another_reader_extends() {
     drop(dead);
 }
 
-/// The writer was told of a much later expiry, which was that of the live reader.
+/// The writer's refusal reported the live reader's expiry, which is much later than the dead reader's. When the live
+/// reader releases, the writer must be woken, and get the lock as soon as the dead reader's share expires.
 #[test]
 fn writer_wakes_when_only_a_dead_reader_is_left() {
     const LONG: Duration = ms(12_000);
@@ -154,7 +155,8 @@ fn writer_wakes_when_only_a_dead_reader_is_left() {
     drop(dead);
 }
 
-/// The readers are subscribed because a writer held the lock.
+/// Both readers have waited behind a writer, so they are subscribed to the lock. A reader must not take the other for a
+/// waiting rival and delay its own next acquire.
 #[test]
 fn readers_do_not_yield_to_each_other() {
     let world = world(5);
@@ -204,7 +206,7 @@ fn waiting_readers_are_admitted_together() {
     let waiting: Vec<_> = (0..20)
         .map(|task| sharing(&world, &who[task % 5]))
         .collect();
-    // Release within the cohort's time, so that a handover inside the client would be possible.
+    // Release within `cohort_max_time`, while a handover inside the client would still be possible.
     run(&world, ms(50));
     drop(guard);
     let freed = world.elapsed();
@@ -271,8 +273,8 @@ fn shared_lease_can_be_passed_by_ticket() {
     assert!(guard.is_held());
 }
 
-/// Fifty readers hold the lock for 20 ms each in a loop, so that it is never free by itself, and one writer wants it
-/// too. Neither side starves.
+/// Fifty readers each hold the lock for 20 ms in a loop, so that their holds always overlap, and one writer wants the
+/// lock too. Neither the writer nor any reader may starve.
 #[test]
 fn one_writer_and_fifty_readers_are_all_served() {
     const HOLD: Duration = ms(20);
@@ -319,7 +321,7 @@ fn one_writer_and_fifty_readers_are_all_served() {
     run(&world, ms(support::pick(1_000, 2_500)));
     let waits = waits.borrow();
     let (longest, served) = waits[50];
-    // Each change of holder takes a hold and a round trip.
+    // Each change of holder takes a hold and a round trip, and the writer may wait for at most ten of them.
     assert!(
         longest <= (HOLD + TRIP) * 10,
         "alone: {longest:?}, {served} times"
@@ -366,8 +368,8 @@ fn busy_readers_and_writers_all_get_turns() {
     world.end();
 }
 
-/// Readers whose wait limits end together all get `Contended`, even if the limit coincides with the first one's
-/// periodic check.
+/// Several readers of one client have the same wait limit. All must get `Contended`, even if the limit coincides with
+/// the first reader's periodic check of the lock.
 #[test]
 fn simultaneous_timeouts_all_report_contention() {
     for moment in 0..20 {
@@ -390,7 +392,8 @@ fn simultaneous_timeouts_all_report_contention() {
     }
 }
 
-/// The notification of the release is read together with the earlier refusal.
+/// A writer is refused because of its own client's reader, whose hold then ends. The client reads the notification of
+/// that release together with the earlier refusal, and must retry at once instead of waiting for another notification.
 #[test]
 fn refusal_during_own_release_is_retried_at_once() {
     let world = world(3);
@@ -400,7 +403,7 @@ fn refusal_during_own_release_is_retried_at_once() {
     let shared = finish(&world, &shared, TTL);
     let waiting = alone(&world, &me);
     run(&world, ms(1));
-    // The pause makes the client process the refusal and the end of the hold in one turn.
+    // The pause makes the client process the refusal and the end of the hold together.
     world.freeze(me.0, ms(30));
     let freed = world.elapsed() + ms(30);
     drop(finish(&world, &waiting, TTL));
@@ -408,7 +411,8 @@ fn refusal_during_own_release_is_retried_at_once() {
     assert!(took <= ms(50) && !shared.is_held(), "{took:?}");
 }
 
-/// Each waiting writer blocks new readers with an intent of its own.
+/// Readers keep the lock busy, and one writer repeatedly gives up after a short wait. Each waiting writer blocks new
+/// readers with an intent of its own, so the writer that gives up must not cancel the patient writer's intent.
 #[test]
 fn impatient_writer_does_not_starve_another() {
     const HOLD: Duration = ms(300);
@@ -438,7 +442,8 @@ fn impatient_writer_does_not_starve_another() {
     world.end();
 }
 
-/// One reader has keys on nodes that the operator cannot reach, and restores the deleted ones.
+/// One reader has keys on nodes that the operator cannot reach, and will restore the deleted keys. The forced release
+/// must therefore report a failure.
 #[test]
 fn forced_release_fails_if_a_reader_may_survive() {
     let world = world(5);

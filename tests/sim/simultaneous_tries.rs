@@ -51,7 +51,8 @@ fn simultaneous_tries_for_a_lock_have_one_winner() {
     }
 }
 
-/// A single node stands for PostgreSQL, etcd or ZooKeeper, where each lock of the set may have a different winner.
+/// The case of one node represents PostgreSQL, etcd or ZooKeeper. Even there each lock of the set may have a different
+/// winner, and exactly one client must end up with the whole set.
 #[test]
 fn simultaneous_tries_for_a_set_have_one_winner() {
     for nodes in [1, 5] {
@@ -80,14 +81,15 @@ fn try_for_a_partly_held_set_fails_fast() {
     let _held = finish(&world, &held, TTL).unwrap();
     let set = me.1.lock_all(["a", "b", "c"]);
     let attempt = world.spawn(me.0, async move { set.try_acquire().await });
-    // A quorum has answered after 4.6 ms.
+    // One round trip to a quorum takes 4.6 ms, so the limit allows for three.
     let error = finish(&world, &attempt, ms(15)).unwrap_err();
     assert!(matches!(error, AcquireError::Contended(_)), "{error}");
     run(&world, ms(10));
     assert_eq!(["a", "c"].map(|it| world.cluster().copies(it)), [0, 0]);
 }
 
-/// The holder's keys look like those of a contender that is about to roll back.
+/// The holder's key is left on only one reachable node, so the holder looks like a contender that is about to give up.
+/// A try must not wait for that forever: it ends within the node timeout, after a bounded number of requests.
 #[test]
 fn try_against_minority_keys_ends_in_time() {
     let world = world(3);
@@ -108,7 +110,9 @@ fn try_against_minority_keys_ends_in_time() {
     assert!(served(&world) - before < 1_000);
 }
 
-/// A dead client's key on one node and a second node that is down block the lock, but nobody holds it.
+/// One node has a dead client's key, and a second node is down. The lock cannot be granted, but it has no holder.
+/// `acquire_unless_held` must get the lock if the key expires soon, and otherwise report `Unavailable`, never
+/// `Contended`.
 #[test]
 fn leftover_keys_are_not_reported_as_a_holder() {
     for (key_lasts, expected) in [(ms(300), "acquired"), (ms(60_000), "unavailable")] {

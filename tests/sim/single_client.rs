@@ -16,12 +16,13 @@ use crate::invariants::{Seen, secrets};
 use crate::seeds::{Tally, all_pass, count};
 use crate::swarm::{Plan, lossless_fault};
 
-/// Long enough that no key expires.
+/// The TTL is so long that no key expires during the test.
 const TTL: Duration = ms(60_000);
 
 const NODE_TIMEOUT: Duration = ms(100);
 
-/// Enough time to abandon a silent connection attempt after two seconds, reconnect, and send the pending releases.
+/// The time within which the client must recover. It is enough to abandon a silent connection attempt after two
+/// seconds, reconnect, and send the pending releases.
 const SOON: Duration = ms(2_700);
 
 #[test]
@@ -120,7 +121,7 @@ impl User {
             self.take(wait, patience).await;
             world.sleep(world.span(ms(0), ms(10))).await;
         }
-        // A rejection ends an acquire at once, whatever its wait limit, so retry.
+        // Retry in a loop, because an acquire that the nodes reject ends at once, whatever its wait limit.
         while !self.take(SOON, SOON).await {
             world.sleep(ms(10)).await;
         }
@@ -162,7 +163,8 @@ type Trouble = fn(&World, ProcessId, usize);
 #[test]
 fn fault_in_release_delays_next_acquire_briefly() {
     let troubles: [(&str, Trouble, Duration); 4] = [
-        // A round trip takes 6.4 ms to the slowest node. A failed release is resent with the next grant.
+        // A round trip to the slowest node takes 6.4 ms. A failed release is resent with the next grant, so these two
+        // faults add little delay.
         (
             "a busy server",
             |world, _, node| world.server(node).fail_next(FaultKind::Busy, 1),
@@ -179,7 +181,7 @@ fn fault_in_release_delays_next_acquire_briefly() {
             |world, me, node| world.link(me, node).reset(Reset::After),
             ms(30),
         ),
-        // The other nodes answer, so the client blames the connection and not the network.
+        // Two nodes still answer, so the client concludes that the silent connections are broken, and replaces them.
         (
             "silence",
             |world, me, node| world.link(me, node).silence(),

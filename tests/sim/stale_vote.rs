@@ -1,8 +1,9 @@
-//! A round that is still open counts a grant that the node has since lost.
+//! Tests that a rival's round cannot produce a second holder by counting a grant that the node has since lost.
 //!
-//! The protocol's model found this case. The holder has nodes 0 and 1. A rival is granted node 2, and its request for
-//! node 1 is delayed. Node 2 loses its data, and the holder's extension restores its key there, which would be a quorum
-//! with node 0. But the rival still counts node 2, and is granted node 1 once the holder's key has expired there.
+//! The protocol's model found this scenario. The holder has nodes 0 and 1. A rival is granted node 2, and its request
+//! for node 1 is delayed. Node 2 loses its data, and the holder's extension restores the holder's key there. The rival
+//! still counts node 2, and is granted node 1 once the holder's key has expired there. If the holder counted nodes 0
+//! and 2 as a quorum, both would hold the lock.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::common::{JOB, acquire, finish, ms, run, settings, world};
 
 const TTL: Duration = ms(2_000);
 
-/// Settings in which a round may last for nearly half of the TTL. Fencing is off, because raising the register on node
-/// 2 would show the rival that its grant is gone.
+/// Settings in which a round may last for nearly half of the TTL. Fencing is off, because a second round trip to store
+/// the fencing token on node 2 would show the rival that its grant is gone.
 fn patient(world: &World) -> Config {
     settings(world, TTL).node_timeout(ms(900)).fencing(false)
 }
@@ -81,7 +82,8 @@ fn restored_key_does_not_count_after_a_flush() {
     loses(Node::wipe);
 }
 
-/// The rival receives a grant from a node without a vote, and is paused until that node would have its vote again.
+/// The rival receives a grant from a restarted node, whose grants do not count yet. The rival is then paused until that
+/// node's restart delay is over. It must not count the old grant afterwards.
 #[test]
 fn old_grant_does_not_count_once_the_node_votes() {
     const LONG: Duration = ms(10_000);
@@ -98,7 +100,7 @@ fn old_grant_does_not_count_once_the_node_votes() {
     let mine = held_by_two(&world, &me);
     let held = mine.held();
     world.server(1).restart_empty();
-    // The rival reconnects, and learns that the node has no vote.
+    // The rival reconnects, and learns that the node has restarted and may not vote yet.
     run(&world, ms(3_000));
     let lock = rival.1.lock(JOB).wait(ms(0));
     let task = world.spawn(rival.0, async move { lock.acquire().await });

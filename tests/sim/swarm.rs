@@ -22,9 +22,9 @@ pub use nemesis::{LOSSLESS_FAULTS, lossless_fault};
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub guard: Option<RestartGuard>,
-    /// Clocks of servers are set forward by more than the allowance.
+    /// Whether servers' clocks are set forward by more than the drift allowance.
     pub stepped_clocks: bool,
-    /// Servers evict unexpired keys, which no lock can tolerate.
+    /// Whether servers evict unexpired keys, which breaks mutual exclusion for any lock.
     pub evictions: bool,
 }
 
@@ -53,7 +53,7 @@ pub const NAMES: [&str; 3] = ["a", JOB, "z"];
 /// The longest manual extension, in TTLs.
 const LONGEST: u32 = 3;
 
-/// How long the faults go on.
+/// The duration of the phase in which faults are injected.
 const STORM: Duration = ms(3_000);
 
 /// The world of a seed. In one of 16 worlds a server has two addresses.
@@ -140,7 +140,8 @@ fn start(
         .restart_guard(guard)
         .cohort_max_time([ms(0), ms(200), ttl * 4][world.chance(3) as usize])
         .cohort_max_handoffs([1, 3, 64][world.chance(3) as usize])
-        // Clock jumps can move the registers too far apart to agree on a token, which would block all grants.
+        // Fencing is off if clocks jump. Jumps can move the nodes' stored tokens too far apart to agree on a token,
+        // which would block all grants.
         .fencing(!seen.plan.stepped_clocks);
     let (process, client) = world.client(config).map_err(|error| error.to_string())?;
     for _ in 0..1 + world.chance(2) {
@@ -217,8 +218,8 @@ impl Worker {
         }
     }
 
-    /// Chooses a lock, and returns whether it is exclusive. It is mostly the common lock, and sometimes a set that
-    /// contains it or one of several permits.
+    /// Chooses a random lock, and returns it with whether it is exclusive. Mostly that is `JOB`, and sometimes a set
+    /// that contains `JOB`, or any one of the three names.
     fn lock(&self) -> (Lock, bool) {
         let [before, _, behind] = NAMES;
         let lock = match self.seen.world.chance(8) {
@@ -262,7 +263,8 @@ impl Worker {
         }
     }
 
-    /// Makes four overlapping extensions. The first may be cancelled, and the last asks for less than the one before.
+    /// Makes four overlapping extensions. The first may be cancelled, and the last may request a shorter TTL than the
+    /// third.
     async fn extend_by_hand(&self, guard: Guard, span: Duration) {
         let (seen, world) = (&self.seen, &self.seen.world);
         world.sleep(span / 8).await;

@@ -18,7 +18,8 @@ fn detached(world: &World) -> LeaseTicket {
     finish(world, &detach, ms(100)).unwrap()
 }
 
-/// The attach is cancelled just after the nodes have agreed to it.
+/// The attach is cancelled just after the nodes have confirmed it. The lease must not be released, so the same ticket
+/// can be attached again.
 #[test]
 fn cancelled_attach_leaves_the_lease_to_the_tickets_owner() {
     let world = world(3);
@@ -41,7 +42,7 @@ fn cancelled_attach_leaves_the_lease_to_the_tickets_owner() {
 fn release_after_attach_reaches_all_nodes() {
     let world = world(5);
     let ticket = detached(&world);
-    // The new client is not connected to all nodes yet.
+    // Delay two nodes, so that the new client is not connected to them yet when it attaches.
     (3..5).for_each(|node| world.server(node).latency(ms(20), ms(20)));
     let me = world.client(settings(&world, TTL)).unwrap();
     let attach = world.spawn(me.0, async move {
@@ -53,7 +54,8 @@ fn release_after_attach_reaches_all_nodes() {
     assert_clean(&world, "after the release");
 }
 
-/// One node never had the key, and another returns errors. The lease may still be valid, so it is not reported as lost.
+/// One of three nodes never had the key, and another returns errors. The lease may still be valid, so `attach` must
+/// report `Unavailable` and not `Lost`.
 #[test]
 fn undecided_attach_is_unavailable_not_lost() {
     let world = world(3);
@@ -77,7 +79,8 @@ fn undecided_attach_is_unavailable_not_lost() {
     assert!(attach().is_ok());
 }
 
-/// The attaching client does not know by how much the first client has extended the keys.
+/// The first client extends the keys to ten TTLs, which the attaching client cannot know. Its release fails because all
+/// nodes are down. It must keep retrying for longer than the ticket's TTL, so that no key is left.
 #[test]
 fn pending_release_covers_first_clients_extension() {
     let world = world(3);
@@ -101,7 +104,8 @@ fn pending_release_covers_first_clients_extension() {
     assert_clean(&world, "back after two TTLs of the ticket");
 }
 
-/// The lease was downgraded, but a majority of the nodes has not received the downgrade.
+/// The lease was downgraded, but a majority of the nodes has not received the downgrade and still shows the exclusive
+/// lease. A second attach of the old ticket must fail all the same.
 #[test]
 fn downgraded_lease_cannot_be_attached_again() {
     let world = world(3);

@@ -1,4 +1,5 @@
-//! Ticks of scheduled jobs under late repeats, stuck runs and wrong clocks, and the marks that they leave (P35).
+//! Scheduled jobs under late retries, stuck runs and wrong clocks (P35). A tick is one scheduled run, and a mark is the
+//! stored record of the last run.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,7 +11,7 @@ use quorumlock::{Client, ForgetError, Job, JobOutcome, Mark, Severity, Skip, Ski
 use crate::common::*;
 
 const TTL: Duration = ms(10_000);
-/// The job's period, which stands for a day of 24 `HOUR`s.
+/// The job's period, which represents a day of 24 `HOUR`s.
 const PERIOD: Duration = ms(24_000);
 const HOUR: Duration = ms(1_000);
 
@@ -33,7 +34,7 @@ fn call<T: 'static>(
     )
 }
 
-/// Calls a job whose work succeeds at once, and returns the skip, if any.
+/// Calls a job whose work succeeds at once. Returns why the job was skipped, or `None` if it ran.
 fn skip_of(world: &World, host: &Host, job: Job) -> Option<Skip> {
     let task = world.spawn(host.0, job.run_or_skip(async |_held| Ok::<_, ()>(())));
     match finish(world, &task, PERIOD).unwrap().unwrap() {
@@ -50,7 +51,8 @@ fn marks(world: &World, host: &Host) -> Vec<Mark> {
     call(world, host, async |client| client.marks("").await.marks)
 }
 
-/// The last day has only 23 hours, as at a change to summer time.
+/// A daily job fails, and is retried hours later. Each later day's run must still happen exactly once, even on the last
+/// day, which has only 23 hours, as at a change to summer time.
 #[test]
 fn late_repeat_of_a_failed_run_costs_no_later_tick() {
     for repeat in [ms(5_500), ms(7_000), ms(17_500)] {
@@ -68,8 +70,8 @@ fn late_repeat_of_a_failed_run_costs_no_later_tick() {
     }
 }
 
-/// Some hosts hear first from the node with the wrong clock, and others last. That node is shut down before the last
-/// ticks.
+/// One node's clock is wrong by 50 periods. Some hosts hear from that node first and others last, and the node is
+/// killed before the last two periods. The job must run exactly once in each period.
 #[test]
 fn one_wrong_clock_neither_repeats_nor_skips_a_tick() {
     for (nodes, is_ahead) in [(3, true), (3, false), (5, true), (5, false)] {

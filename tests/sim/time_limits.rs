@@ -16,11 +16,11 @@ const CONNECT_LIMIT: Duration = ms(2_000);
 enum Hang {
     BeforeConnecting,
     AfterConnecting,
-    /// The connections are made at this moment of the call, and the first request already meets a hung server.
+    /// The servers accept the connections this long after the call began, and hang again before the first request.
     AfterSlowConnect(Duration),
 }
 
-/// Asserts that each kind of lock fails within `limit`.
+/// Asserts that acquiring each kind of lock fails with `Unavailable`, after at least `wait` and within `limit`.
 fn assert_limit(hang: Hang, wait: Duration, limit: Duration) {
     let locks: [fn(&Client) -> Lock; 4] = [
         |client| client.lock("job"),

@@ -15,7 +15,7 @@ const NODE_TIMEOUT: Duration = ms(150);
 /// The time to connect to the slowest node and run a round.
 const PROMPT: Duration = ms(14);
 
-/// How long each of the tries took.
+/// Tries the lock `count` times, asserts that each try fails, and returns their durations.
 fn tries(world: &World, me: &(usize, quorumlock::Client), count: u32) -> Vec<Duration> {
     let one = |_| {
         let began = world.elapsed();
@@ -55,8 +55,8 @@ fn try_on_held_lock_does_not_wait_for_hung_node() {
     }
 }
 
-/// If some nodes reject the client, a silent node could decide whether the error is a rejection. The client waits for
-/// that node once, and not again while it is known to hang.
+/// Some nodes reject the client, and one hangs. The hung node's answer could decide whether the error is `Rejected`, so
+/// the first try waits for it. Later tries must not wait again while the node is known to hang.
 #[test]
 fn try_with_rejections_waits_for_hung_node_once() {
     for (nodes, rejecting) in [(3, 1), (5, 2)] {
@@ -75,7 +75,7 @@ fn try_with_rejections_waits_for_hung_node_once() {
         assert!(healthy.iter().all(|&took| took <= PROMPT), "{healthy:?}");
         let (first, others) = hanging.split_first().unwrap();
         assert!(*first <= NODE_TIMEOUT + ms(10), "{first:?}");
-        // This also holds while the client reconnects to the node.
+        // The later tries are fast, even while the client reconnects to the hung node.
         assert!(others.iter().all(|&took| took <= PROMPT), "{hanging:?}");
         drop(guard);
     }

@@ -41,7 +41,7 @@ fn waiter_sends_nothing_until_notified() {
     drop(guard);
     let freed = world.elapsed();
     drop(finish(&world, &waiting, TTL));
-    // The release, its notification, up to two round trips of jitter, and the round.
+    // The limit allows for the release and its notification, up to two round trips of jitter, and the round.
     let took = world.elapsed() - freed;
     assert!(took <= TRIP * 4, "{took:?}");
     run(&world, ms(500));
@@ -49,8 +49,9 @@ fn waiter_sends_nothing_until_notified() {
     assert_eq!(listeners(&world), [0; 5]);
 }
 
-/// A failed try sends its rollback to the nodes whose refusals came too late to count, which are different nodes each
-/// time. Together these rollbacks must not look like a release by a quorum.
+/// Each refused waiter sends a rollback to the nodes whose refusals came too late to count, which are different nodes
+/// each time. Other waiters must not mistake these rollbacks together for a release on a quorum, or they would keep
+/// waking each other.
 #[test]
 fn many_waiters_send_nothing_while_lock_is_held() {
     for waiters in [3, 5, 16] {
@@ -159,7 +160,8 @@ fn waiter_polls_if_a_majority_cannot_notify() {
         let freed = world.elapsed();
         drop(finish(&world, &waiting, TTL));
         let took = world.elapsed() - freed;
-        // The longest delay of a poll, or the notifications of three nodes.
+        // A waiter that polls may need the longest retry delay. With three nodes that notify, it needs only a few round
+        // trips.
         let bound = if mute == 3 { ms(550) } else { TRIP * 5 };
         assert!(took <= bound, "{mute}: {took:?}");
     }
@@ -188,7 +190,7 @@ struct Turns {
     each: Vec<u32>,
     /// The times for which the lock was free before it went to another process.
     gaps: Vec<Duration>,
-    /// The requests per node for each change of process.
+    /// The requests per node for each handover between processes.
     requests: f64,
 }
 
@@ -202,7 +204,7 @@ impl Turns {
     }
 }
 
-/// Processes that each hold the lock for 5 ms again and again.
+/// Runs `processes` processes for `time`, each of which repeatedly holds the lock for 5 ms, and returns the statistics.
 fn take_turns(world: &World, processes: usize, time: Duration, how: fn(Config) -> Config) -> Turns {
     let turns = Rc::new(RefCell::new(Turns::new(processes)));
     let last = Rc::new(Cell::new((usize::MAX, Duration::ZERO)));
@@ -287,7 +289,7 @@ fn split(seed: u64) -> (Duration, Duration) {
     }
     let processes: Vec<_> = (0..5).map(|_| process(&world, TTL)).collect();
     for (index, me) in processes.iter().enumerate() {
-        // Warm connections.
+        // Take the lock once, so that the connections are established before the measurement.
         drop(acquire(&world, me));
         world.link(me.0, index).latency(ms(1) / 2, ms(1) / 2);
     }
@@ -326,7 +328,7 @@ fn split_vote_soon_has_a_winner() {
     let late = outcomes[outcomes.len() * 99 / 100].0;
     let median = outcomes[outcomes.len() / 2].0;
     println!("first: {median:?} median, {late:?} 99 %");
-    // Ten attempts, each with a retry delay and two round trips.
+    // The limit allows for ten attempts, each with a retry delay and two round trips.
     assert!(late <= (ms(20) + ms(30)) * 10, "{late:?}");
     let all = outcomes.iter().map(|(_, all)| *all).max().unwrap();
     println!("last: {all:?} at worst");

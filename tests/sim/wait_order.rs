@@ -101,7 +101,8 @@ fn cancelled_waiter_passes_its_place_on() {
     assert!(finish(&world, &second, ms(1_000)).is_ok());
 }
 
-/// Another client holds the lock, so the cancelled waiter is the one that sends this client's requests.
+/// Another client holds the lock, and only this client's first waiter sends requests. When that waiter is cancelled,
+/// the second must take over and get the lock.
 #[test]
 fn cancelled_first_waiter_passes_its_rounds_on() {
     let world = world(3);
@@ -145,7 +146,7 @@ fn take_turns(world: &World, processes: usize) -> Duration {
 fn processes_that_contend_are_all_served() {
     let world = world(5);
     let took = take_turns(&world, 8);
-    // 24 holds of 20 ms; a waiter sleeps for half a second at most between two tries.
+    // The limit allows for 24 holds of 20 ms, each followed by the longest retry delay of half a second.
     assert!(took < ms(24 * (20 + 500)), "{took:?}");
 }
 

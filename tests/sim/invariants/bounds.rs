@@ -2,11 +2,12 @@
 
 use super::Seen;
 
-/// Enough for four workers, each with a round, manual and automatic extensions, a writer intent and pending releases,
-/// in scripts of up to five kilobytes.
+/// The limit on bytes in flight. It allows for four workers, each with a round, manual and automatic extensions, a
+/// writer intent and pending releases, sent as scripts of up to five kilobytes.
 const MOST_BYTES: usize = 240 << 10;
 
-/// Enough for four workers, one task per hold that waits for its loss, and the tasks of transient faults.
+/// The limit on tasks. It allows for four workers, one task per hold that waits for the loss, and the tasks that end
+/// transient faults.
 const MOST_TASKS: usize = 96;
 
 pub fn check(seen: &Seen) -> Result<(), String> {

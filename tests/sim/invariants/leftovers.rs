@@ -1,5 +1,5 @@
-//! No key is left one TTL after the last activity. The keys of a ticket that was never attached may last as long as
-//! their manual extension.
+//! No key is left one TTL after the last activity. The exception is a detached lease that nobody attached: its keys may
+//! last for as long as it was manually extended.
 
 use super::Seen;
 use crate::common::ms;

@@ -1,4 +1,4 @@
-//! The invariants of every world of the swarm, one per file.
+//! The invariants that every randomly generated world must keep, one per file. They are checked at these times:
 //!
 //! ```text
 //!   after each step   one_holder  loss_in_time  token_order  server_audit  bounds
@@ -42,11 +42,11 @@ pub struct Hold {
 pub struct Seen {
     pub world: World,
     pub plan: Plan,
-    /// The lock's TTL. `longest` is the most that a manual extension may ask for.
+    /// The lock's TTL. `longest` is the longest TTL that a manual extension may request.
     pub ttl: Duration,
     pub longest: Duration,
     pub granted: Cell<u64>,
-    /// A ticket was never attached, so its keys last as long as they were extended for.
+    /// Set if a lease was detached and never attached, so that its keys remain until their extended TTL ends.
     pub abandoned: Cell<bool>,
     holds: RefCell<Vec<Hold>>,
     /// The last time at which each process held a lock.
@@ -73,8 +73,9 @@ impl Seen {
         }
     }
 
-    /// Records that `process` has received a guard. An `attached` guard comes from a ticket and keeps an earlier token.
-    /// Returns the hold's exclusive flag, which the caller clears on a downgrade.
+    /// Records that `process` has received a guard, which is exclusive if `alone` is set. An `attached` guard comes
+    /// from a ticket and keeps an earlier token. Returns the hold's exclusive flag, which the caller clears on a
+    /// downgrade.
     pub fn grant(
         &self,
         process: ProcessId,

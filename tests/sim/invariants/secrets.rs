@@ -1,8 +1,9 @@
-//! No error contains an owner token, even if a node's reply does. A reader of the log could release the lock with it.
+//! No error contains an owner token, even if a node's reply does. Anyone who found the token in a log could use it to
+//! release the lock.
 
 use std::fmt::{Debug, Display};
 
-/// Owner tokens have 40 hex digits. A run of this many counts as a leak.
+/// Owner tokens have 40 hex digits. A sequence of at least this many hex digits counts as a leak.
 const MOST_DIGITS: usize = 16;
 
 pub fn check(error: &(impl Display + Debug)) -> Result<(), String> {

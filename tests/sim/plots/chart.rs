@@ -14,7 +14,7 @@ pub struct Chart {
 #[derive(Debug)]
 pub struct Line {
     pub name: String,
-    /// From left to right.
+    /// The points, ordered from left to right.
     pub points: Vec<(f64, f64)>,
 }
 

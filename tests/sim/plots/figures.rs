@@ -60,13 +60,14 @@ pub fn waiting() -> [Chart; 2] {
     [gap, cost]
 }
 
-/// Means over several seeds.
+/// The measurements of waiting, as means over several seeds.
 struct Wait {
     gap: f64,
     requests: f64,
 }
 
-/// With `poll`, notifications are disabled, and it is the maximum delay between two tries.
+/// Measures `waiters` clients that wait for one lock. If `poll` is set, the nodes send no notifications, and `poll` is
+/// the maximum delay between two tries.
 fn wait(poll: Option<Duration>, waiters: u32) -> Wait {
     const WORLDS: u32 = 10;
     let mut sum = Wait {
@@ -87,7 +88,7 @@ fn wait(poll: Option<Duration>, waiters: u32) -> Wait {
         let before = served(&world);
         run(&world, ms(500));
         sum.requests += (served(&world) - before) as f64 / 5.0 * 2.0;
-        // A random point between two polls.
+        // Release at a random point between two polls.
         run(&world, world.span(Duration::ZERO, ms(500)));
         let freed = world.elapsed();
         drop(guard);
@@ -106,7 +107,7 @@ fn wait(poll: Option<Duration>, waiters: u32) -> Wait {
     }
 }
 
-/// Starts a process that waits for the lock, and returns its guard.
+/// Starts a process that waits for the lock, and returns the task that yields its guard.
 fn waiter(world: &World, config: &Config) -> Task<Guard> {
     let (process, client) = world.client(config.clone()).expect("good settings");
     world.spawn(process, async move {
@@ -137,7 +138,7 @@ pub fn node_timeout() -> Chart {
     }
 }
 
-/// The percentage of failures in a sequence of tries.
+/// The percentage of tries on a free lock that fail if the node timeout is `percent` % of the mean round trip.
 fn failed(nodes: usize, dead: usize, percent: u32) -> f64 {
     const TRIES: u32 = 200;
     let world = world(7, nodes);
@@ -148,7 +149,7 @@ fn failed(nodes: usize, dead: usize, percent: u32) -> f64 {
     let (lock, time) = (client.lock(JOB), world.clone());
     let tries = world.spawn(process, async move {
         let mut failed = 0;
-        // The first one connects, and is not counted.
+        // The first try only establishes the connections, and is not counted.
         for count in 0..=TRIES {
             match lock.try_acquire().await {
                 Ok(guard) => drop(guard),
@@ -193,7 +194,7 @@ fn granted(ttl: Duration, factor: f64) -> f64 {
     let (process, client) = world.client(config).expect("good settings");
     let lock = client.lock(JOB);
     let first = lock.clone();
-    // The first one connects.
+    // A first try establishes the connections, so that the measured try does not include them.
     let warm = world.spawn(process, async move { drop(first.try_acquire().await) });
     finish(&world, &warm, LONG);
     let pause = world.clone();

@@ -17,14 +17,16 @@ pub struct Nemesis {
     pub ttl: Duration,
     /// Only the first `losable` nodes may lose data.
     losable: u64,
-    /// How many more times a clock may be set back. Each time makes keys last a little longer.
+    /// How many more times a clock may be set back. The number is limited, because each step back makes keys last a
+    /// little longer.
     backward: Cell<u8>,
     pub drawn: Cell<u64>,
 }
 
 impl Nemesis {
     pub fn new(world: &World, plan: Plan, ttl: Duration, guard: RestartGuard) -> Self {
-        // `auto` takes a set whose nodes are all empty for a new one, so a majority must keep its data.
+        // With `RestartGuard::Auto`, a client takes nodes that are all empty for a new set, so a majority must keep its
+        // data.
         let losable = match guard {
             RestartGuard::Auto => (world.nodes() - 1) / 2,
             _ => world.nodes(),
@@ -66,7 +68,7 @@ impl Nemesis {
         }
     }
 
-    /// A fault that ends by itself.
+    /// Injects a random fault for about `span`, and then ends it.
     async fn passing(self: Rc<Self>, process: ProcessId, node: usize, span: Duration) {
         let world = &self.world;
         let (server, link) = (world.server(node), world.link(process, node));
@@ -149,7 +151,7 @@ fn shuffled(world: &World) -> Vec<usize> {
     nodes
 }
 
-/// Transient errors, which need no change of settings.
+/// Server errors that end without any change to the client's settings.
 const TRANSIENT_ERRORS: [FaultKind; 6] = [
     FaultKind::Loading,
     FaultKind::Busy,
@@ -162,7 +164,7 @@ const TRANSIENT_ERRORS: [FaultKind; 6] = [
 /// The number of kinds of [`lossless_fault`].
 pub const LOSSLESS_FAULTS: u64 = 12;
 
-/// Injects a fault into a connection or a server that loses no data.
+/// Injects the fault number `kind` into a connection or a server. None of these faults loses data.
 pub fn lossless_fault(world: &World, process: ProcessId, node: usize, kind: u64) {
     let (server, link) = (world.server(node), world.link(process, node));
     match kind {
