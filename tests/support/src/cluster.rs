@@ -16,7 +16,7 @@ impl Cluster {
         Cluster::with(n, |_, builder| builder)
     }
 
-    /// `n` servers, each with the options that `options` gives to its index.
+    /// Starts `n` servers. `options` gets each server's index and builder, and returns the builder to use.
     pub fn with(n: usize, options: impl Fn(usize, ServerBuilder) -> ServerBuilder) -> Cluster {
         let builders: Vec<_> = (0..n).map(|i| options(i, Server::builder())).collect();
         let servers = std::thread::scope(|scope| {

@@ -28,10 +28,10 @@ impl ClusterProbe {
         }
     }
 
-    /// What each node stores under the key; `None` for no key and for a dead node. A value of
-    /// another type than a string shows as the text of the WRONGTYPE error.
+    /// The value and TTL that each node stores under the key, or `None` if the key is missing or the node is dead. If
+    /// the value is not a string, the text of the WRONGTYPE error takes its place.
     pub fn owners(&self, key: impl AsRef<[u8]>) -> Vec<Option<Owner>> {
-        // One write, so that no other client comes between the two commands.
+        // Send both commands in one write, so that no other client's command comes between them.
         let mut request = encode(&[&b"GET"[..], key.as_ref()]);
         request.extend(encode(&[&b"PTTL"[..], key.as_ref()]));
         let replies = self.ask(&request, 2);
@@ -82,7 +82,7 @@ impl ClusterProbe {
             .iter()
             .map(|(port, slot)| {
                 let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
-                // A connection kept from before may belong to a server that is gone.
+                // Reuse the cached connection only if it is still open, because its server may have been restarted.
                 let kept = slot.take().filter(Probe::is_quiet);
                 let probe = kept.map_or_else(|| Probe::connect_within(*port, Self::LIMIT), Ok);
                 let probe = probe.and_then(|mut p| p.send(request).map(|()| p)).ok()?;

@@ -127,7 +127,7 @@ impl Etcd {
         proxies
     }
 
-    /// Starts a member that was killed, with its data.
+    /// Kills a member if it runs, and starts it again with its data.
     pub fn restart(&self, index: usize) {
         self.kill(index);
         self.launch(index);

@@ -15,8 +15,8 @@ pub const MS: Duration = Duration::from_millis(1);
 /// The scheduling delay that tests tolerate on a machine with all cores busy.
 pub const SLACK: Duration = Duration::from_secs(1);
 
-/// How long a test goes on for the events that it needs. It ends a test that makes no progress, and is
-/// no measure of speed.
+/// The longest time for which a test waits until enough events have occurred. It only ends a test that makes no
+/// progress, and does not measure speed.
 pub const EVENTS_LIMIT: Duration = Duration::from_secs(180);
 
 /// The maximum retry delay in [`settings`]. The mean is half of it.
@@ -27,7 +27,7 @@ pub fn node_timeout(ttl: Duration) -> Duration {
     (ttl / 4).clamp(50 * MS, 500 * MS)
 }
 
-/// Settings with this TTL. `max_ttl` is small, so that a restarted node votes again soon.
+/// Settings with this TTL. `max_ttl` is small, so that a restarted node's grants soon count again.
 pub fn settings(urls: impl IntoIterator<Item = String>, ttl: Duration) -> Config {
     let config = Config::new(urls).ttl(ttl).max_ttl(ttl.max(1000 * MS));
     let config = config.node_timeout(node_timeout(ttl));
@@ -60,17 +60,18 @@ pub async fn take(client: &Client, name: &str) -> Guard {
     panic!("no lock on {name:?} in ten tries");
 }
 
-/// The key of the lock on a plain name.
+/// The Redis key of the lock `name`, which must have no characters that need escaping.
 pub fn key(name: &str) -> String {
     format!("quorumlock:{{{name}}}")
 }
 
-/// Whether a key is meant to outlive every lock: the marker, and the fencing registers.
+/// Whether a key is meant to outlive every lock. These are the marker that detects data loss, the registers of fencing
+/// tokens, and the founding record of a new set.
 pub fn stays(key: &[u8]) -> bool {
     key == b"quorumlock:since" || key.ends_with(b"}:t") || key.ends_with(b"}:founders")
 }
 
-/// Whether this is the SET of a grant, sent directly or by a script. Only grants use `NX` on a lock's key.
+/// Whether `seen` is the SET of a grant, sent directly or by a script. Only grants use `NX` on a lock's key.
 pub fn is_grant(seen: &Seen) -> bool {
     let absent = seen.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"nx"));
     seen.name() == "SET" && absent && !stays(&seen.args[1])
@@ -90,14 +91,15 @@ pub fn copies(probe: &ClusterProbe, key: &str) -> usize {
     probe.owners(key).iter().flatten().count()
 }
 
-/// A runtime of one thread, driven by the caller.
+/// Runs `future` to completion on a new single-threaded tokio runtime.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = { runtime }.enable_all().build().expect("a runtime");
     runtime.block_on(future)
 }
 
-/// Random numbers for tests that race with real servers: a run cannot be replayed anyway.
+/// Random numbers for tests that race with real servers. The seed is random too, since such a run cannot be replayed
+/// anyway.
 pub struct Dice(pub u64);
 
 impl Default for Dice {
@@ -137,7 +139,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// `entry` is the full path of the test that the worker runs.
+    /// Starts a worker with the environment variables `vars`. `entry` is the full path of the test that it runs.
     pub fn start(entry: &str, vars: &[(&str, &str)]) -> Worker {
         let program = std::env::current_exe().expect("the path of the test program");
         let mut command = Command::new(program);
@@ -193,7 +195,7 @@ impl Worker {
         send_signal(self.pid(), signal).expect("the worker takes a signal");
     }
 
-    /// SIGKILL; returns when the process is gone.
+    /// Kills the worker with SIGKILL, and returns when the process is gone.
     pub fn kill(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -239,7 +241,7 @@ impl Busy {
         Busy((0..2 * cores).map(spin).collect())
     }
 
-    /// Runs `test` once. In the full tier, runs it again with all cores busy.
+    /// Runs `test` once. With `QUORUMLOCK_FULL=1`, runs it again with all cores busy.
     pub fn and_idle(test: impl Fn()) {
         test();
         if pick(false, true) {
@@ -263,7 +265,7 @@ pub fn told(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set: this is a worker's entry"))
 }
 
-/// URLs handed to a worker in one variable.
+/// The node URLs that the parent has passed to this worker in `WORKER_URLS`.
 pub fn told_urls() -> Vec<String> {
     told("WORKER_URLS").split(' ').map(str::to_owned).collect()
 }

@@ -1,8 +1,8 @@
 //! Support for the integration tests: real servers, an independent raw client, network faults, scripted servers, and a
 //! checker of mutual exclusion across processes.
 //!
-//! The items at the top level do not use the crate under test, so that a bug in it cannot mask itself. The public
-//! modules do use it.
+//! The items at the top level do not use quorumlock, so that a bug in quorumlock cannot also hide its own symptoms. The
+//! public modules do use quorumlock.
 
 #[cfg(feature = "bench")]
 pub mod bench;
@@ -62,9 +62,9 @@ pub const SHARED: [(u64, bool); 9] = [
     (129, true),
     (256, true),
     (384, true),
-    // A reader may overlap another reader with a larger token.
+    // A reader's smaller token is accepted, because it may overlap the reader with the larger token.
     (256, true),
-    // Stale: the lock has had later holders.
+    // The next two tokens are stale, because the lock has had later holders that conflict with them.
     (129, false),
     (128, false),
     (385, true),

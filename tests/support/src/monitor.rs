@@ -48,7 +48,7 @@ struct Shared {
 }
 
 impl Monitor {
-    /// Returns when the server has begun to report.
+    /// Starts to monitor the server on `port`, and returns when the server has confirmed MONITOR.
     pub fn on(port: u16) -> Monitor {
         let shared = Arc::new(Shared::default());
         let reader =
@@ -163,7 +163,7 @@ fn collect(mut reader: BufReader<TcpStream>, shared: &Shared) {
     }
 }
 
-/// `+1700000000.123456 [0 127.0.0.1:50000] "SET" "key" "va\x00lue"`
+/// Parses a line of MONITOR output, such as `+1700000000.123456 [0 127.0.0.1:50000] "SET" "key" "va\x00lue"`.
 fn parse_line(line: &str) -> Option<Seen> {
     let (at, rest) = line.strip_prefix('+')?.split_once(" [")?;
     let (place, rest) = rest.split_once("] ")?;

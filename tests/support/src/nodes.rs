@@ -16,7 +16,7 @@ pub const TTL: Duration = Duration::from_secs(10);
 /// The default node timeout of these tests, which is long enough for a busy machine.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a busy machine may add to any limit.
+/// The delay that a busy machine may add to any time limit.
 pub const SLACK: Duration = Duration::from_secs(3);
 
 /// The extension interval of [`brisk`].
@@ -37,12 +37,13 @@ pub fn settings<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Config {
         .restart_guard(RestartGuard::Off)
 }
 
-/// [`settings`] with frequent extensions. Their effects show soon, and several may be late before a lease is lost.
+/// [`settings`] with frequent extensions. A test then sees an extension soon, and several extensions may be late before
+/// the lease is lost.
 pub fn brisk<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Config {
     settings(urls).extend_every(EXTEND_EVERY)
 }
 
-/// Whether a quorum has extended the lease since this was called.
+/// Waits for up to one TTL until a quorum extends the lease, and returns whether that happened.
 pub async fn renewed(guard: &Guard) -> bool {
     let end = |guard: &Guard| Instant::now() + guard.remaining();
     let before = end(guard);

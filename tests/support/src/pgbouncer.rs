@@ -16,7 +16,7 @@ const PROGRAM_ENV: &str = "QUORUMLOCK_PGBOUNCER";
 /// The port only names the socket file. Nothing listens on TCP.
 const PORT: u16 = 6543;
 
-/// One pooler; ended when dropped, or with the test process.
+/// A PgBouncer process, which is killed on drop or when the test process exits.
 pub struct PgBouncer {
     child: Child,
     dir: PathBuf,
@@ -35,8 +35,9 @@ impl PgBouncer {
         );
         let (file, log) = (dir.join("pgbouncer.ini"), dir.join("pgbouncer.log"));
         fs::write(&file, settings).expect("settings");
-        // Run a copy, because the server's account may have no access to the checkout, where scripts/test unpacks
-        // PgBouncer. Use `cp`, so that no forked child inherits a descriptor that is open for writing.
+        // Run a copy of the program, because the server's account may have no access to the checkout, where
+        // scripts/test unpacks PgBouncer. Copy it with `cp`: if this process wrote the file, a concurrently forked
+        // child could inherit the open descriptor, and the program could not be executed while it is open for writing.
         let copied = Command::new("cp")
             .arg(program())
             .arg(dir.join("pgbouncer"))
@@ -46,7 +47,8 @@ impl PgBouncer {
             "a copy of PgBouncer"
         );
         let mut command = Command::new(dir.join("pgbouncer"));
-        // PgBouncer refuses to run as root, and its `-u` option would clear the parent-death signal.
+        // Set the user here. PgBouncer refuses to run as root, and if it changed its user itself with `-u`, the kernel
+        // would clear the signal that kills it when the test process exits.
         let owner = fs::metadata(&dir).expect("the server's directory");
         command.uid(owner.uid());
         command.arg(&file).stdin(Stdio::null());

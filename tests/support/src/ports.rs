@@ -45,7 +45,7 @@ impl ReservedPort {
         self.port
     }
 
-    /// Listens on the port; may be called again once the former listener is dropped.
+    /// Listens on the port. This may be called again once the previous listener is dropped.
     pub fn listen(&self) -> io::Result<TcpListener> {
         let socket = reusable(self.port)?;
         socket.listen(1024)?;

@@ -21,13 +21,13 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// The variable that names the directory of `initdb` and `postgres`.
 const BIN_ENV: &str = "QUORUMLOCK_POSTGRES_BIN";
 
-/// One server; ended when dropped, or with the test process.
+/// A PostgreSQL server, which is killed on drop or when the test process exits.
 pub struct Postgres {
     dir: TempDir,
     program: PathBuf,
     account: Account,
     child: Mutex<Option<Child>>,
-    /// For TLS, which PostgreSQL speaks over TCP only.
+    /// The TCP port, if the server uses TLS. PostgreSQL speaks TLS only over TCP.
     port: Option<ReservedPort>,
 }
 
@@ -68,7 +68,7 @@ impl Postgres {
             child: Mutex::default(),
             port: tls.map(|_| ReservedPort::any().expect("a port")),
         };
-        // In the file and not on the command line, so that `ALTER SYSTEM` can change them.
+        // These settings go into the file and not on the command line, so that `ALTER SYSTEM` can change them.
         let settings = server.dir.path().join("data/postgresql.conf");
         fs::write(settings, "fsync = off\nsynchronous_commit = off\n")
             .expect("the server's settings");
@@ -88,7 +88,7 @@ impl Postgres {
             "listen_addresses=",
             "full_page_writes=off",
             "max_connections=100",
-            // Neither of these leaves anything outside the directory.
+            // With these two settings, the server leaves nothing behind outside its directory.
             "dynamic_shared_memory_type=mmap",
             "shared_buffers=16MB",
         ] {
@@ -118,8 +118,8 @@ impl Postgres {
     pub fn kill(&self) {
         self.resume();
         if let Some(mut child) = self.child().take() {
-            // SIGQUIT is PostgreSQL's immediate shutdown: no checkpoint, no waiting for sessions. It
-            // takes the server's processes and its shared memory with it, which SIGKILL would not.
+            // SIGQUIT is PostgreSQL's immediate shutdown, with no checkpoint and no waiting for sessions. Unlike
+            // SIGKILL, it also ends the server's child processes and frees its shared memory.
             let _ = send_signal(child.id(), libc::SIGQUIT);
             if !eventually(STOP_LIMIT, || !matches!(child.try_wait(), Ok(None))) {
                 let _ = child.kill();
@@ -154,7 +154,7 @@ impl Postgres {
         }
     }
 
-    /// One of PostgreSQL's client programs.
+    /// The path of the PostgreSQL client program `name`.
     fn client(&self, name: &str) -> PathBuf {
         let server = fs::canonicalize(&self.program).expect("the server's program");
         let beside = server.with_file_name(name);
@@ -227,7 +227,7 @@ impl Postgres {
         self.port.as_ref().expect("a server with TLS").number()
     }
 
-    /// The URL of one of its databases.
+    /// The URL of `database` on this server.
     pub fn url(&self, database: &str) -> String {
         let dir = self.dir.path().display();
         format!("postgres:///{database}?host={dir}&user=postgres")
@@ -238,7 +238,7 @@ impl Postgres {
         self.dir.path()
     }
 
-    /// A key-value connection string for one of its databases.
+    /// A key-value connection string for `database` on this server.
     pub fn config(&self, database: &str) -> String {
         let dir = self.dir.path().display();
         format!("host={dir} user=postgres dbname={database}")
@@ -280,7 +280,8 @@ fn children(parent: u32) -> Vec<u32> {
     pids.filter(is_child).collect()
 }
 
-/// The user and group that run the server, if they are not ours. PostgreSQL refuses to run as root.
+/// The user and group that run the server, if they differ from this process's. They differ under root, because
+/// PostgreSQL refuses to run as root.
 struct Account(Option<(u32, u32)>);
 
 impl Account {
@@ -325,7 +326,7 @@ impl Account {
             let copied = Command::new("cp").arg("-a").args([from, to]).status();
             copied.is_ok_and(|status| status.success())
         };
-        // The result of initdb is cached in Cargo's target directory, which has this tag.
+        // The result of initdb is cached in Cargo's target directory, which is recognised by its `CACHEDIR.TAG` file.
         let program = std::env::current_exe().unwrap_or_default();
         let mut above = program.ancestors();
         let target = above.find(|dir| dir.join("CACHEDIR.TAG").is_file());
@@ -401,7 +402,7 @@ fn programs() -> PathBuf {
     })
 }
 
-/// `<parent>/<prefix>*/<inner>`, the newest version first.
+/// The paths `<parent>/<prefix>*/<inner>` for all matching directories, with the newest version first.
 fn versions(parent: &str, prefix: &str, inner: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     let mut found: Vec<PathBuf> = entries

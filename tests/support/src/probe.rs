@@ -24,7 +24,7 @@ impl Probe {
         Probe::connect_within(port, TIMEOUT)
     }
 
-    /// `timeout` is the limit of the connect and of each later command.
+    /// Connects to the server on `port`. `timeout` limits the connect and each later command.
     pub fn connect_within(port: u16, timeout: Duration) -> io::Result<Probe> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let stream = TcpStream::connect_timeout(&address, timeout)?;
@@ -104,12 +104,12 @@ impl Probe {
         }
     }
 
-    /// Milliseconds; -1 when the key never expires, -2 when there is none.
+    /// The key's remaining TTL in milliseconds: -1 if the key never expires, and -2 if it does not exist.
     pub fn pttl(&mut self, key: impl AsRef<[u8]>) -> i64 {
         expect_int(&self.command(&[&b"PTTL"[..], key.as_ref()]))
     }
 
-    /// All keys that match, sorted, by SCAN.
+    /// All keys that match `pattern`, found by SCAN and sorted.
     pub fn keys(&mut self, pattern: &str) -> Vec<Vec<u8>> {
         self.try_keys(pattern)
             .unwrap_or_else(|error| panic!("no reply to SCAN: {error}"))
@@ -166,7 +166,7 @@ impl Probe {
         list.lines().map(str::to_owned).collect()
     }
 
-    /// A section of INFO, name to value.
+    /// The fields of one section of INFO, by name.
     pub fn info(&mut self, section: &str) -> BTreeMap<String, String> {
         let info = self
             .command(&["INFO", section])

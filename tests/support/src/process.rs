@@ -9,7 +9,7 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Starts `command` so that the kernel kills the child when this process ends, however it ends.
 ///
-/// The kernel ties that signal to the thread that spawned the child. A test's own thread ends with
+/// The kernel sends its parent-death signal when the thread that spawned the child exits. A test's own thread ends with
 /// the test, so all children are spawned by one thread that lives as long as the process.
 pub fn spawn_tied(mut command: Command) -> io::Result<Child> {
     static SPAWNER: OnceLock<mpsc::Sender<Job>> = OnceLock::new();
@@ -78,7 +78,7 @@ pub fn state_of(pid: u32) -> Option<char> {
     stat.rsplit_once(')')?.1.trim_start().chars().next()
 }
 
-/// Whether the process runs or could run again (a stopped one can).
+/// Whether the process exists and has not exited. A stopped process counts as alive.
 pub fn is_alive(pid: u32) -> bool {
     !matches!(state_of(pid), None | Some('Z' | 'X'))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::ports::ReservedPort;
 use super::proxy_loop::{Engine, Order, Trap, TrapKind};
 
-/// The timeout for the proxy's loop to apply an order.
+/// How long the proxy's thread may take to apply a fault or another request.
 const ORDER_LIMIT: Duration = Duration::from_secs(5);
 
 /// Listens on its own port in front of a server. One thread serves all connections.
@@ -83,8 +83,8 @@ impl Proxy {
         self.counts.accepted.load(Ordering::Relaxed)
     }
 
-    /// Removes all faults: ends delays, delivers held bytes, reopens the port and removes traps. Connections that lost
-    /// bytes to a blackhole stay silent permanently.
+    /// Removes all faults: ends delays, delivers held bytes, reopens the port, and cancels a reset that waits for a
+    /// request. Connections that lost bytes to a blackhole stay silent permanently.
     pub fn heal(&self) {
         self.order(Order::Heal);
     }
@@ -121,7 +121,7 @@ impl Proxy {
         self.order(Order::CloseListener);
     }
 
-    /// Sends new connections to the server on this port, and leaves the open ones where they are.
+    /// Sends new connections to the server on this port. Open connections keep their server.
     pub fn lead_to(&self, upstream: u16) {
         self.order(Order::LeadTo(upstream));
     }

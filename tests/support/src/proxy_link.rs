@@ -22,18 +22,20 @@ pub(super) enum Fate {
 
 pub(super) struct ProxiedConnection {
     client: TcpStream,
-    /// `None` until the first byte is due if the connection began in a blackhole.
+    /// The connection to the server. If the client connected during a blackhole, this is `None` until there are bytes
+    /// to forward.
     server: Option<TcpStream>,
     up: Lane,
     down: Lane,
     requests: FrameCount,
     replies: FrameCount,
     sprung: Option<Sprung>,
-    /// Bytes were dropped, so all later bytes are dropped as well.
+    /// Set once bytes have been dropped. All later bytes are then dropped as well.
     deaf: bool,
 }
 
-/// A trap that a request has triggered. Replies are buffered until the reply to that request is complete.
+/// A one-time fault that a matching request has triggered. Replies are buffered until the reply to that request is
+/// complete.
 struct Sprung {
     kind: TrapKind,
     reply: u64,
@@ -61,7 +63,7 @@ enum Arrival {
 }
 
 impl ProxiedConnection {
-    /// `None` when the server refused; the client is reset then.
+    /// Connects a new client to the server. If the server refuses, resets the client's connection and returns `None`.
     pub(super) fn new(
         client: TcpStream,
         upstream: u16,
@@ -86,7 +88,7 @@ impl ProxiedConnection {
         Some(link)
     }
 
-    /// Reads the available bytes, and writes the chunks that are due.
+    /// Reads the available bytes, and writes the chunks whose delivery time has come.
     pub(super) fn turn(&mut self, faults: &mut Faults, upstream: u16, now: Instant) -> Fate {
         if self.deaf && self.up.ended {
             return Fate::Close;
@@ -191,7 +193,7 @@ impl ProxiedConnection {
         Fate::Reset
     }
 
-    /// Forwards the replies that a trap has buffered, and makes all queued chunks due at once.
+    /// Forwards the replies that a triggered one-time fault has buffered, and ends the delay of all queued chunks.
     pub(super) fn heal(&mut self) {
         let now = Instant::now();
         if let Some(sprung) = self.sprung.take() {
@@ -210,7 +212,7 @@ impl ProxiedConnection {
         self.sprung = None;
     }
 
-    /// Swallows everything from now on.
+    /// Silently drops all later bytes in both directions.
     pub(super) fn forget(&mut self) {
         self.deaf = true;
     }
@@ -231,7 +233,7 @@ impl ProxiedConnection {
             .server
             .as_ref()
             .map(|s| (s.as_raw_fd(), events(&self.down, &self.up)));
-        // A socket that is polled for no events would still report its hangup on every poll.
+        // Leave out sockets with no events of interest, since they would still report their hangup on every poll.
         [Some(client), server]
             .into_iter()
             .flatten()
@@ -267,7 +269,8 @@ impl Lane {
         self.queue.front().is_some_and(|(due, _)| *due <= now)
     }
 
-    /// Writes the chunks that are due. Returns `Close` after forwarding EOF, and `Reset` after a write error.
+    /// Writes the chunks whose delivery time has come. Returns `Close` after forwarding EOF, and `Reset` after a write
+    /// error.
     fn flush(&mut self, sink: &mut TcpStream, now: Instant) -> Fate {
         self.blocked = false;
         while self.is_due(now) {
@@ -294,7 +297,7 @@ impl Lane {
     }
 }
 
-/// One read without blocking; a reset counts as an end.
+/// Reads once without blocking. A reset is treated like EOF.
 fn receive(source: &mut TcpStream) -> Arrival {
     let mut chunk = [0; 64 << 10];
     match source.read(&mut chunk) {

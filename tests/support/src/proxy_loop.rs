@@ -30,7 +30,7 @@ pub(super) enum Order {
     Stop,
 }
 
-/// A fault that waits for one request.
+/// A one-time fault, which the next request that contains `needle` triggers.
 pub(super) struct Trap {
     pub(super) kind: TrapKind,
     needle: Vec<u8>,
@@ -151,8 +151,8 @@ impl Engine {
             tv_nsec: left.subsec_nanos().into(),
         };
         let count = watched.len() as libc::nfds_t;
-        // SAFETY: `watched` holds `count` entries and, like `limit`, outlives the call. Whatever
-        // it returns, the sockets are tried afterwards without blocking.
+        // SAFETY: `watched` holds `count` entries, and both it and `limit` outlive the call. The result can be ignored,
+        // because the loop then tries all sockets without blocking.
         unsafe { libc::ppoll(watched.as_mut_ptr(), count, &limit, std::ptr::null()) };
     }
 
@@ -189,7 +189,7 @@ impl Engine {
                     self.counts.open.store(0, Ordering::Relaxed);
                 }
                 Order::LeadTo(upstream) => {
-                    // Connections that the kernel has accepted already go to the old server.
+                    // Accept the connections in the listener's backlog first, so that they still go to the old server.
                     self.accept();
                     self.upstream = upstream;
                 }

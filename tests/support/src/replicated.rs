@@ -51,7 +51,7 @@ fn is_synced_replica(server: &Server) -> bool {
     reports(server, "master_link_status:up")
 }
 
-/// A server that begins to replicate without delay.
+/// Options for a server that starts to sync a new replica without the default delay.
 fn data_server(base: &ServerBuilder) -> ServerBuilder {
     base.clone().args(["--repl-diskless-sync-delay", "0"])
 }
@@ -93,7 +93,7 @@ pub struct SentinelService {
 }
 
 impl SentinelService {
-    /// Sentinels that fail over when the primary has not answered for `down_after`.
+    /// Starts the service. Its sentinels fail over when the primary has not answered for `down_after`.
     pub fn start(base: &ServerBuilder, down_after: Duration) -> Self {
         let servers = [(); 2].map(|()| data_server(base).start());
         let before_first_server = Proxy::in_front_of(servers[0].public_port());
@@ -128,7 +128,8 @@ impl SentinelService {
                 known_as[index],
                 down_after.as_millis(),
             );
-            // This saves the up to two seconds that the sentinels would need to discover each other.
+            // List the other sentinels in the configuration, which saves the up to two seconds that discovering them
+            // would take.
             for other in (0..3).filter(|other| *other != index) {
                 let (port, id) = (known_as[other], id(other));
                 config += &format!("sentinel known-sentinel {SERVICE} 127.0.0.1 {port} {id}\n");
@@ -172,7 +173,7 @@ impl SentinelService {
         usize::from(port != Some(self.announced_port(0).to_string()))
     }
 
-    /// Waits until the last two sentinels, a majority, name `server`.
+    /// Waits until the last two sentinels, which are a majority, report `server` as the primary.
     pub fn await_primary(&self, server: usize) {
         wait_until("the sentinels name the new primary", || {
             (1..3).all(|sentinel| self.named_by(sentinel) == server)
@@ -217,7 +218,7 @@ impl SentinelService {
         }
     }
 
-    /// Waits until every sentinel could promote the replica, and returns the primary.
+    /// Waits until every sentinel could promote the replica, and returns the index of the primary.
     pub fn await_healthy(&self) -> usize {
         let knows_replica = |sentinel: &Server| {
             let replicas = run(
@@ -240,14 +241,15 @@ impl SentinelService {
         self.named_by(0)
     }
 
-    /// `SENTINEL FAILOVER`. It returns while the old primary still accepts writes.
+    /// Fails over with `SENTINEL FAILOVER`. Returns while the old primary still accepts writes.
     pub fn fail_over(&self) {
         self.fail_over_from(self.await_healthy());
     }
 
     /// Like `fail_over`, but does not wait for the replica to be in sync with the primary `old`.
     pub fn fail_over_from(&self, old: usize) {
-        // A failover that has timed out is begun again. While one is under way, the command is refused.
+        // Repeat the command, so that a failover that has timed out starts again. Sentinel refuses the command while a
+        // failover is in progress, so repeating it is harmless.
         wait_until("a sentinel has promoted the replica", || {
             let promoted = is_primary(&self.servers[1 - old]) || self.named_by(1) != old;
             if !promoted {
@@ -266,20 +268,23 @@ impl SentinelService {
         self.await_primary(1 - old);
     }
 
-    /// Cuts the first server and the first sentinel off from the others. Clients can still reach both, and that
-    /// sentinel keeps naming that server. The other sentinels declare the server down after `down_after`.
+    /// Cuts the first server and the first sentinel off from the others. Clients can still reach both, and the first
+    /// sentinel keeps reporting the first server as the primary. The other sentinels declare that server down after
+    /// `down_after`.
     pub fn partition(&self, down_after: Duration) {
         assert_eq!(
             self.await_healthy(),
             0,
             "only the first server can be cut off"
         );
-        // The first sentinel can still reach the others, and must not win their votes for a failover.
+        // The first sentinel can still reach the other sentinels. Give it an unreachable quorum, so that it never
+        // starts a failover and wins their votes.
         run(
             &mut self.sentinels[0].patient_probe(),
             &format!("SENTINEL SET {SERVICE} quorum 9"),
         );
-        // Revoke the sentinel's permissions. If its account were deleted, it would fall back to the default user.
+        // Cut the first sentinel off from the replica by revoking its permissions. If its account were deleted instead,
+        // it would fall back to the default user.
         run(&mut self.servers[1].patient_probe(), "ACL SETUSER s0 -@all");
         run(&mut self.servers[1].patient_probe(), "CLIENT KILL USER s0");
         for proxy in [&self.before_first_server, &self.before_first_sentinel] {
@@ -301,7 +306,8 @@ fn url(kind: &str, witnesses: &[Server]) -> String {
     format!("{scheme}+{kind}://{}", hosts.join(","))
 }
 
-/// A cluster of one shard, or of three with equal ranges. The first servers begin as their primaries.
+/// A Redis Cluster of one shard, or of three shards with equal slot ranges. Server `i` starts as the primary of shard
+/// `i`.
 pub struct ShardedCluster {
     pub servers: Vec<Server>,
     shards: usize,
@@ -381,7 +387,7 @@ impl ShardedCluster {
         cluster
     }
 
-    /// The URL with the first three servers as witnesses.
+    /// The cluster's URL. It lists the first three servers, which the client asks who the primary of each slot is.
     pub fn url(&self) -> String {
         url("cluster", &self.servers[..3])
     }
@@ -395,8 +401,8 @@ impl ShardedCluster {
         (server + self.shards) % self.servers.len()
     }
 
-    /// Restarts a member with another IP address in its own line of `nodes.conf`, which is its state after it has
-    /// moved. The others still know where it is.
+    /// Restarts a member with a wrong IP address in its own line of `nodes.conf`, as after the member has moved to a
+    /// new address. The other members still have its correct address.
     pub fn restart_with_stale_own_address(&self, server: usize) {
         let member = &self.servers[server];
         member.stop();
@@ -472,12 +478,13 @@ impl ShardedCluster {
         });
     }
 
-    /// `CLUSTER FAILOVER` on the replica of the shard with `slot`.
+    /// Fails the shard that owns `slot` over to its replica, with `CLUSTER FAILOVER`.
     pub fn fail_over(&self, slot: u16) {
         self.await_healthy();
         let old = self.owner(slot).expect("a primary");
         let replica = &self.servers[self.replica_of(old)];
-        // A replica gives up after five seconds, as when the primaries have just voted in this shard.
+        // Repeat the command, because a replica gives up after five seconds, for example if the primaries have just
+        // voted in another failover of this shard.
         wait_until("the replica has taken over", || {
             replica.patient_probe().command(&["CLUSTER", "FAILOVER"]);
             eventually(Duration::from_secs(2), || {
@@ -485,7 +492,8 @@ impl ShardedCluster {
                 is_primary(replica)
             })
         });
-        // On a busy machine the cluster may have failed back by itself, and is then healthy all the same.
+        // On a busy machine the cluster may already have failed back by itself, so accept either server as the only
+        // primary.
         wait_until("the old primary has stepped down", || {
             !(is_primary(&self.servers[old]) && is_primary(replica)) && self.is_up()
         });

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// No reply or request in these tests comes near to this; a larger length is garbage.
+/// The largest accepted length. No reply or request in these tests comes close, so a larger length means invalid data.
 const MAX_LENGTH: usize = 64 << 20;
 const MAX_DEPTH: usize = 16;
 
@@ -70,10 +70,11 @@ pub fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     out
 }
 
-/// Reads the first value in `bytes` and says how many bytes it took; `None` while it is not whole.
+/// Parses the first value in `bytes`, and returns it with its length in bytes, or `None` if it is incomplete.
 ///
 /// # Errors
-/// `InvalidData` when the bytes cannot be the beginning of a value.
+///
+/// `InvalidData` if the bytes cannot be the beginning of a value.
 pub fn parse(bytes: &[u8]) -> io::Result<Option<(Reply, usize)>> {
     let mut cursor = Cursor { bytes, at: 0 };
     Ok(cursor.value(0)?.map(|reply| (reply, cursor.at)))
@@ -137,7 +138,7 @@ impl<'a> Cursor<'a> {
             b'!' => self.blob(rest)?.map(|blob| {
                 Reply::Error(String::from_utf8_lossy(blob.unwrap_or_default()).into_owned())
             }),
-            // Three letters of format and a colon stand before a verbatim string.
+            // A verbatim string starts with a three-letter format and a colon, which are skipped.
             b'=' => self.blob(rest)?.map(|blob| {
                 Reply::Bulk(
                     blob.unwrap_or_default()
@@ -155,7 +156,7 @@ impl<'a> Cursor<'a> {
             b'%' => self
                 .items(rest, 2, depth)?
                 .map(|i| Reply::Array(i.unwrap_or_default())),
-            // An attribute describes the value behind it; only that value is kept.
+            // An attribute annotates the value that follows it. Only that value is kept.
             b'|' => match self.items(rest, 2, depth)? {
                 Some(_) => self.value(depth + 1)?,
                 None => None,
@@ -186,7 +187,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The outer `None` means incomplete input, and the inner one the null of RESP2.
+    /// Reads a length-prefixed string. The outer `None` means incomplete input, and the inner `None` is RESP2's null.
     fn blob(&mut self, length: &[u8]) -> io::Result<Option<Option<&'a [u8]>>> {
         let Some(length) = size(length)? else {
             return Ok(Some(None));

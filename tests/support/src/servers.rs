@@ -65,14 +65,14 @@ impl ServerBuilder {
         self
     }
 
-    /// Runs it as a sentinel with these lines of configuration.
+    /// Runs the server as a sentinel with these lines of configuration.
     pub fn sentinel(mut self, config: String) -> Self {
         self.sentinel = Some(config);
         self
     }
 
-    /// Serves clients, replicas and the cluster bus over TLS, with `certs/server.pem`, and demands
-    /// `certs/client.pem` of them. Probes use a plain port beside that one.
+    /// Serves clients, replicas and the cluster bus over TLS with `certs/server.pem`, and requires them to present
+    /// `certs/client.pem`. The server also has a plain port, for the tests' raw connections.
     pub fn tls(mut self) -> Self {
         self.tls = true;
         self
@@ -147,7 +147,7 @@ impl Server {
         format!("redis://127.0.0.1:{}", self.port())
     }
 
-    /// The process, if it runs (a paused one does).
+    /// The process id, or `None` if the server was killed or stopped. A paused server still has one.
     pub fn pid(&self) -> Option<u32> {
         self.lock().child.as_ref().map(Child::id)
     }
@@ -214,8 +214,8 @@ impl Server {
 
     /// Kills the server if it runs, and starts it on the same port with the data it had.
     ///
-    /// With `aof(true)` that is every write it acknowledged. Without, it is told to SAVE first,
-    /// and so must be running.
+    /// With `aof(true)` the server keeps every write that it acknowledged. Otherwise it is sent SAVE first, so it must
+    /// be running.
     pub fn restart_with_data(&self) {
         let mut process = self.lock();
         if !self.options.aof {
@@ -230,8 +230,8 @@ impl Server {
             .unwrap_or_else(|complaint| panic!("{complaint}"));
     }
 
-    /// Kills the server if it runs, and starts it on the same port with whatever its directory has. Without
-    /// `aof(true)` that is no data, but a cluster member keeps its `nodes.conf`.
+    /// Kills the server if it runs, and starts it on the same port with the files in its directory. Without `aof(true)`
+    /// the server loses its data, but a cluster member keeps its `nodes.conf`.
     pub fn restart(&self) {
         let mut process = self.lock();
         process.kill();
@@ -287,8 +287,8 @@ impl Server {
         Err(told("did not answer PING"))
     }
 
-    /// Whether the process `pid` is the one that answers. An error such as NOAUTH counts as an answer, but LOADING does
-    /// not.
+    /// Whether the server on the port answers and has the process id `pid`. An error such as NOAUTH counts as an
+    /// answer, but LOADING does not.
     fn answers(&self, pid: u32) -> bool {
         let Ok(mut probe) = Probe::connect(self.port()) else {
             return false;
@@ -323,7 +323,7 @@ impl Server {
         command.args(["--save", "", "--appendonly", aof, "--logfile", "server.log"]);
         command.arg("--dir").arg(self.dir.path());
         if server_version().0 >= 7 {
-            // Before 7.0 DEBUG is always allowed, and the option unknown.
+            // Versions before 7.0 always allow DEBUG, and do not know this option.
             command.args(["--enable-debug-command", "local"]);
         }
         if self.is_tls() {
@@ -342,7 +342,8 @@ impl Server {
 
     fn add_tls_options(&self, command: &mut Command) {
         let certs = Path::new(env!("CARGO_MANIFEST_DIR")).join("certs");
-        // The certificates of servers and of clients have different authorities, and a server is both.
+        // Server and client certificates come from different authorities. A server also acts as a client of other
+        // servers, so it must trust both.
         let authorities = self.dir.path().join("authorities.pem");
         let read = |name| fs::read(certs.join(name)).expect("a certificate");
         fs::write(&authorities, ["ca.pem", "second-ca.pem"].map(read).concat()).expect("a file");

@@ -15,7 +15,7 @@ use super::stub_reply::StubReply;
 #[derive(Debug, Clone)]
 pub struct Received {
     pub at: Instant,
-    /// Which connection it came on, counted from 0.
+    /// The number of the connection on which the command arrived, counted from 0.
     pub connection: usize,
     pub args: Vec<Vec<u8>>,
 }
@@ -50,15 +50,15 @@ pub struct Stub {
 struct Shared {
     script: Script,
     received: Mutex<Vec<Received>>,
-    /// A second handle of each open connection, for hanging up from outside.
+    /// A second handle of each open connection, with which `hang_up` closes it.
     streams: Mutex<Vec<(usize, TcpStream)>>,
     accepted: AtomicUsize,
     stop: AtomicBool,
 }
 
 impl Stub {
-    /// `handler` gets the connection's number and the command with its arguments. It is called by
-    /// several threads when there are several connections.
+    /// Starts a stub whose replies `handler` chooses. The handler gets the connection's number and the command with its
+    /// arguments. Each connection calls it from a thread of its own.
     pub fn start(handler: impl Fn(usize, &[Vec<u8>]) -> StubReply + Send + Sync + 'static) -> Stub {
         Stub::with(Script::Commands(Box::new(handler)))
     }
@@ -135,7 +135,7 @@ impl Stub {
 impl Drop for Stub {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        // Wakes the thread that accepts, and then those that read.
+        // Shutting the listener down wakes the accepting thread. `hang_up` below wakes the reading threads.
         stop_listening(&self.listener);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();

@@ -1,11 +1,11 @@
-//! What a stub can answer.
+//! The replies that a scripted server can send.
 
 use std::time::Duration;
 
-/// What a stub does about one command.
+/// A stub's reaction to one command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StubReply {
-    /// These bytes, whatever they are.
+    /// Sends these bytes unchanged, even if they are not valid RESP.
     Raw(Vec<u8>),
     Ok,
     /// The null of RESP2, which RESP3 clients read too.
@@ -16,15 +16,15 @@ pub enum StubReply {
     /// An error with its code first: `"NOAUTH Authentication required."`
     Error(String),
     Array(Vec<StubReply>),
-    /// Nothing; the connection stays open.
+    /// Sends no reply, and keeps the connection open.
     Silence,
-    /// The end of the connection (FIN).
+    /// Closes the connection (FIN).
     Close,
-    /// The end of the connection (RST).
+    /// Resets the connection (RST).
     Reset,
     /// The inner reply after a delay, which also delays the connection's later commands.
     After(Duration, Box<StubReply>),
-    /// Several one after another: a reply and then `Close`, say.
+    /// Several reactions in order, such as a reply and then `Close`.
     Then(Vec<StubReply>),
 }
 

@@ -1,9 +1,10 @@
-//! The tier of the test run, and tests that cannot run on this machine.
+//! Selects between the quick test run and the full tier (`QUORUMLOCK_FULL=1`), and reports tests that cannot run on
+//! this machine.
 //!
 //! A test that does not run must not pass silently:
 //!
-//! - A test of the full tier is `#[ignore = "reason"]`, and its name starts with `slow_`.
-//! - A test with a short and a long form chooses by [`pick`] or [`full`].
+//! - A test that runs only in the full tier is `#[ignore = "reason"]`, and its name starts with `slow_`.
+//! - A test with a short and a long form chooses between them with [`pick`] or [`full`].
 //! - A test that finds a tool missing calls [`skip`] before it returns.
 
 use std::fs::OpenOptions;
@@ -15,15 +16,15 @@ pub fn full() -> bool {
     std::env::var("QUORUMLOCK_FULL").is_ok_and(|value| value == "1")
 }
 
-/// `complete` in the full tier, and `quick` in the others.
+/// Returns `complete` if `QUORUMLOCK_FULL=1` is set, and `quick` otherwise.
 pub fn pick<T>(quick: T, complete: T) -> T {
     if full() { complete } else { quick }
 }
 
 /// Reports that the calling test, or a part of it, cannot run on this machine.
 ///
-/// The test harness cannot mark a running test as ignored. So the reason goes to stderr, past the harness's capture,
-/// and into the file `QUORUMLOCK_SKIPPED`, which `scripts/test` prints in its last line.
+/// The test harness cannot mark a running test as ignored. So the reason is written to stderr, bypassing the harness's
+/// capture, and to the file that `QUORUMLOCK_SKIPPED` names, which `scripts/test` prints in its last line.
 #[track_caller]
 pub fn skip(reason: &str) {
     let thread = std::thread::current();

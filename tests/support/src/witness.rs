@@ -7,8 +7,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Nanoseconds of the boot clock (CLOCK_BOOTTIME): the same in every process of a machine, and it
-/// goes on while the machine sleeps.
+/// The time in nanoseconds on the boot clock (CLOCK_BOOTTIME), which all processes of a machine share and which keeps
+/// running while the machine is suspended.
 pub fn boot_nanos() -> u64 {
     let mut now = libc::timespec {
         tv_sec: 0,
@@ -100,7 +100,7 @@ pub enum Violation {
     Overlap(Box<Claim>, Box<Claim>),
     /// The same token entered twice.
     Repeated(Box<Claim>),
-    /// Left or extended without having entered.
+    /// A `leave` or `extend` record without an earlier `enter`.
     Stray(String),
     Unreadable(io::Error),
 }
@@ -161,7 +161,7 @@ fn find_overlap(mut claims: Vec<Claim>) -> Option<(Box<Claim>, Box<Claim>)> {
     // Ignore holds whose validity had ended before the holder entered.
     claims.retain(|claim| claim.until() > claim.from);
     claims.sort_by_key(|claim| claim.from);
-    // Without an overlap each ends before the next begins, so neighbours are enough.
+    // The holds are sorted by their start, so if any two overlap, two neighbours overlap too.
     let pair = claims
         .windows(2)
         .find(|pair| pair[1].from < pair[0].until())?;
@@ -177,7 +177,7 @@ struct Note<'a> {
 }
 
 impl<'a> Note<'a> {
-    /// `None` for a line that is not whole.
+    /// Parses one record. Returns `None` for a truncated line.
     fn read(line: &'a str) -> Option<Note<'a>> {
         let fields: Vec<_> = line.split(' ').collect();
         let [

@@ -15,7 +15,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// Where Debian has the jars, unless `QUORUMLOCK_ZOOKEEPER` names another directory.
 const JARS: &str = "/usr/share/java";
 
-/// The jars that the server needs. A version that lacks one of them does not need it.
+/// The jars on the server's class path. Some are missing in some versions of ZooKeeper, which then do not need them.
 const NAMES: [&str; 18] = [
     "zookeeper",
     "zookeeper-jute",
@@ -65,8 +65,8 @@ impl Zookeeper {
         zookeeper
     }
 
-    /// One server with a second port that needs TLS and a client certificate, and that port's address.
-    /// `certificates` has `second-ca.pem`, `server.pem` and `server.key`.
+    /// Starts one server with a second port that requires TLS and a client certificate. Returns the server and that
+    /// port's address. The directory `certificates` must contain `second-ca.pem`, `server.pem` and `server.key`.
     pub fn start_with_tls(certificates: &Path) -> (Zookeeper, String) {
         let zookeeper = Zookeeper(Members::new(1));
         let read = |name| std::fs::read(certificates.join(name)).expect("a PEM file");
@@ -97,7 +97,7 @@ impl Zookeeper {
             data.display(),
             self.ports(index)[0]
         );
-        // Where a setting is there twice the last one counts.
+        // Append `setting` after the defaults, because the last occurrence of a key wins.
         config += &format!("{setting}\n");
         for index in (0..self.len()).filter(|_| self.len() > 1) {
             let [_, peers, election] = self.ports(index);
@@ -131,7 +131,7 @@ impl Zookeeper {
         self.hosts().iter().position(leads)
     }
 
-    /// A member's reply to a four-letter word.
+    /// A member's reply to one of ZooKeeper's four-letter admin commands.
     pub fn ask(&self, index: usize, word: &str) -> Option<String> {
         ask(&self.hosts()[index], word)
     }
@@ -171,7 +171,7 @@ impl Zookeeper {
         assert!((0..10).any(deleted), "something is still there");
     }
 
-    /// Starts a member that was killed, with its data.
+    /// Kills a member if it runs, and starts it again with its data.
     pub fn restart(&self, index: usize) {
         self.restart_with(index, "");
     }
@@ -183,7 +183,7 @@ impl Zookeeper {
     }
 }
 
-/// Starts one of ZooKeeper's programs.
+/// The command that runs the ZooKeeper class `class`.
 fn java(class: &str) -> Command {
     let jars = std::env::var("QUORUMLOCK_ZOOKEEPER").unwrap_or_else(|_| JARS.into());
     let jars = NAMES.map(|name| Path::new(&jars).join(format!("{name}.jar")));

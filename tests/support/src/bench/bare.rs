@@ -12,10 +12,10 @@ use super::Contender;
 /// The library's release script, so that the servers do the same work for both clients.
 const RELEASE: &str = include_str!("../../../../src/store/redis/release.lua");
 
-/// The library's default, in milliseconds.
+/// The library's default TTL, in milliseconds.
 const TTL: &str = "10000";
 
-/// How many registers of fencing tokens the locks share.
+/// The number of registers, the keys in which nodes store the highest fencing token. All locks share them.
 const REGISTERS: usize = 16_384;
 
 /// A client that sends only Redlock's commands. All tasks run in lockstep: one write to each server carries the
@@ -102,7 +102,8 @@ impl Bare {
         let owner = format!("{number:040x}");
         pack(grants, &["SET", key, &owner, "NX", "PX", TTL]);
         if self.fenced {
-            // Scatter the registers, as hashing the lock names does. The step is odd, so no two tasks share one.
+            // Spread the locks over the registers, as the library's hashing of lock names does. The multiplier is odd,
+            // so no two tasks of one pass share a register.
             let register = format!("quorumlock:{{{}}}:b", number * 7_919 % REGISTERS);
             let time = UNIX_EPOCH.elapsed().expect("a time after 1970");
             let proposal = time.as_micros().to_string();

@@ -10,11 +10,12 @@ pub fn is_measured() -> bool {
     env::args().any(|argument| argument == "--bench")
 }
 
-/// A whole number from the environment, or the default: one for `cargo bench`, one for
+/// Reads a whole number from the environment variable. The default is `measured` under `cargo bench`, and `shown` under
 /// `cargo test`.
 ///
 /// # Panics
-/// If the variable holds anything else.
+///
+/// If the variable is set to anything but a whole number.
 pub fn setting<T: FromStr>(variable: &str, measured: T, shown: T) -> T {
     match env::var(variable) {
         Ok(text) => text
@@ -35,7 +36,8 @@ pub fn quantile(values: &mut [Duration], share: f64) -> Duration {
 /// The seed of this run.
 ///
 /// # Panics
-/// If `QUORUMLOCK_BENCH_SEED` is no number.
+///
+/// If `QUORUMLOCK_BENCH_SEED` is not a number.
 pub fn seed() -> u64 {
     match env::var(SEED_ENV) {
         Ok(text) => text

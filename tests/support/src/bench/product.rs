@@ -48,7 +48,7 @@ pub fn pair(name: &str, client: Client) -> Contender {
     })
 }
 
-/// One acquire through `client`; the guard is dropped, and nobody waits for the release.
+/// A contender that only acquires a lock. It drops the guard, and does not wait for the release.
 pub fn acquire(name: &str, config: Config) -> Contender {
     let client = Client::with_config(config).expect("a configuration of the bench");
     Contender::new(name, move |key| {

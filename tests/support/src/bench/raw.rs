@@ -52,7 +52,7 @@ impl RawFloor {
         })
     }
 
-    /// One round of SET NX PX under a fresh owner token; the token, if a quorum granted.
+    /// Sends one round of SET NX PX with a fresh owner token. Returns the token if a quorum granted the lock.
     pub async fn acquire(&self, key: &str, ttl: Duration) -> Option<String> {
         let token = owner_token();
         let mut command = redis::cmd("SET");
@@ -61,7 +61,7 @@ impl RawFloor {
         self.round(command).await.then_some(token)
     }
 
-    /// One round of compare-and-delete; whether a quorum deleted.
+    /// Sends one round of compare-and-delete. Returns whether a quorum deleted the key.
     pub async fn release(&self, key: &str, token: &str) -> bool {
         let mut command = redis::cmd("EVALSHA");
         command.arg(&*self.release_sha).arg(1).arg(key).arg(token);
@@ -91,9 +91,10 @@ impl RawFloor {
     }
 }
 
-/// One acquire+release pair of the raw floor.
+/// A contender that acquires and releases a lock through plain redis-rs.
 ///
 /// # Panics
+///
 /// If one of the servers does not answer.
 pub async fn raw_pair(urls: &[String], ttl: Duration) -> Contender {
     let floor = RawFloor::connect(urls)

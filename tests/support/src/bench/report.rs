@@ -35,7 +35,7 @@ impl Slice {
     }
 }
 
-/// One figure of a slice.
+/// A function that selects one figure from a round's measurements.
 type Figure = fn(&Slice) -> f64;
 
 /// The columns of the table.
@@ -46,10 +46,10 @@ const COLUMNS: [(&str, Figure); 4] = [
     ("CPU µs/op", |slice| slice.cpu_per_op),
 ];
 
-/// All slices of one run; displays as a Markdown table.
+/// The measurements of all rounds of one run, which display as a Markdown table.
 ///
-/// A figure is the median over the rounds. A ratio is the median of the ratios within each round,
-/// so that a machine that grows busy in the middle of a run does not bend it.
+/// A figure is the median over the rounds. A ratio is the median of the ratios within each round, so that a change in
+/// machine load during a run does not distort it.
 #[derive(Debug)]
 pub struct Report {
     plan: Plan,

@@ -28,7 +28,7 @@ type Operation = dyn Fn(String) -> Pin<Box<dyn Future<Output = bool> + Send>> + 
 /// of failures.
 type Whole = dyn Fn(usize, &str, Instant) -> (Vec<Duration>, usize) + Send + Sync;
 
-/// One way of doing the measured operation.
+/// One implementation of the measured operation, which is compared with the others.
 #[derive(Clone)]
 pub struct Contender {
     name: String,
@@ -37,14 +37,15 @@ pub struct Contender {
 
 #[derive(Clone)]
 enum Work {
-    /// Each task repeats this.
+    /// An operation that each task repeats.
     Each(Arc<Operation>),
-    /// One thread does this, for all tasks at once.
+    /// A function that does the work of all tasks on one thread.
     Whole(Arc<Whole>),
 }
 
 impl Contender {
-    /// `operation` gets an unused key, and returns whether it succeeded.
+    /// A contender whose tasks each repeat `operation`. The operation gets an unused key, and returns whether it
+    /// succeeded.
     pub fn new<F, Fut>(name: &str, operation: F) -> Self
     where
         F: Fn(String) -> Fut + Send + Sync + 'static,
@@ -56,7 +57,8 @@ impl Contender {
         }
     }
 
-    /// `work` runs a whole slice, given the number of tasks, the key prefix and the deadline.
+    /// A contender that does the work of all tasks on one thread. `work` gets the number of tasks, the key prefix and
+    /// the deadline, and returns the latencies and the number of failures.
     pub fn whole<F>(name: &str, work: F) -> Self
     where
         F: Fn(usize, &str, Instant) -> (Vec<Duration>, usize) + Send + Sync + 'static,
@@ -91,11 +93,10 @@ pub struct Plan {
     pub slice: Duration,
 }
 
-/// Lets the contenders take turns as planned, on the runtime of the caller. The first one is what
-/// the others are compared with.
+/// Lets the contenders take turns as planned, on the runtime of the caller. The first contender is the baseline for the
+/// others.
 ///
-/// The order is shuffled in each round. Its seed is in the report, and `QUORUMLOCK_BENCH_SEED`
-/// sets it.
+/// The order is shuffled in each round. The seed is printed in the report, and `QUORUMLOCK_BENCH_SEED` sets it.
 pub async fn interleave(plan: Plan, contenders: &[Contender]) -> Report {
     let seed = seed();
     let mut rng = StdRng::seed_from_u64(seed);
@@ -149,7 +150,7 @@ async fn repeat(contender: &Contender, prefix: &str, end: Instant) -> (Vec<Durat
     let mut latencies = Vec::new();
     let mut failures = 0;
     let mut begin = Instant::now();
-    // Once at least, so that no slice is empty.
+    // Run the operation at least once, so that every turn has a measurement.
     loop {
         let done = contender
             .once(format!("{prefix}:{}", latencies.len()))

@@ -88,7 +88,7 @@ impl Mutator {
         self.corpus[at].clone()
     }
 
-    /// The next input: one of the corpus, changed from one to eight times.
+    /// Returns an input from the corpus, with one to eight random mutations.
     pub fn next_input(&mut self) -> Vec<u8> {
         let mut input = self.any();
         for _ in 0..=self.below(8) {

@@ -29,7 +29,8 @@ pub fn address(data: &[u8]) {
         return;
     };
     let said = usable(&Config::new([text]));
-    // In this position the text is always a password, except in the URL of a Unix socket, where it is the path.
+    // Text between `//:` and `@` is always a password, except in the URL of a Unix socket, where it is part of the
+    // path.
     let hides = text.split_once(':').is_some_and(|(scheme, rest)| {
         let unix = scheme.to_ascii_lowercase().ends_with("unix");
         !unix && rest.starts_with(&format!("//:{PASSWORD}@"))
