@@ -1,5 +1,5 @@
-//! Settings as people type them, or paste them from other tools. An ordinary form means the same as
-//! the clean one, and an ambiguous one is an error that names the cause.
+//! Settings as people type them, or paste them from other tools. A common variant must mean the same as the canonical
+//! form, and an ambiguous form must be an error that names the cause.
 
 use proptest::prelude::*;
 use quorumlock::{Config, ConfigError};
@@ -15,7 +15,7 @@ fn rows(config: &Config) -> Result<Rows, ConfigError> {
         .collect())
 }
 
-/// `assignment` is `NAME=value`, without `QUORUMLOCK_`.
+/// A configuration with one environment variable set. `assignment` is `NAME=value`, without the prefix `QUORUMLOCK_`.
 fn env(assignment: &str) -> Result<Config, ConfigError> {
     let (name, value) = assignment.split_once('=').expect("an assignment");
     Config::new([NODE]).with_vars([(format!("QUORUMLOCK_{name}"), value.to_owned())])
@@ -313,7 +313,8 @@ fn nodes_in_file(list: &str) -> Result<Config, ConfigError> {
     file(&format!("nodes = [{list:?}]"))
 }
 
-/// A lenient parser would accept each of these, but with fewer nodes or another database than the author meant.
+/// A lenient parser would accept each of these node lists, but with fewer nodes or another database than the author
+/// meant.
 #[test]
 fn lists_that_lose_a_node_or_database_are_refused() {
     for source in [nodes, nodes_in_file] {
@@ -537,7 +538,7 @@ proptest! {
             file(&text),
             file(&format!("{name} = {text}")),
         ];
-        // A configuration can be printed exactly if it is valid.
+        // `to_toml` must succeed if and only if the configuration is valid.
         for config in results.into_iter().flatten() {
             prop_assert_eq!(config.to_toml().is_ok(), config.validate().is_ok());
         }

@@ -29,7 +29,7 @@ fn healthy_nodes_lock_exclude_and_release() {
     assert!(block_on(lock.try_acquire()).is_ok());
 }
 
-/// A resource that stores fencing tokens may outlive the in-memory cluster.
+/// A resource that stores fencing tokens may outlive an in-memory cluster, so a later cluster must issue larger tokens.
 #[test]
 fn tokens_grow_from_one_cluster_to_the_next() {
     let token = |client: Client| {
@@ -110,7 +110,7 @@ fn permanent_fault_is_rejected_not_unavailable() {
     let error = block_on(lock.acquire()).unwrap_err();
     assert!(matches!(error, AcquireError::Rejected(_)), "{error}");
     assert_eq!(fault_of(&error, 0), Some(FaultKind::Permission));
-    // A permanent error ends the call without using the wait.
+    // A permanent error ends the call at once, long before the configured `wait` is over.
     assert!(started.elapsed() < Duration::from_secs(5));
 
     cluster.nodes().iter().for_each(|node| node.heal());
@@ -159,7 +159,7 @@ fn manual_clock_drives_expiry_and_retries() {
     // The rival's retries are driven by the same clock.
     while !waiting.is_finished() {
         clock.advance(Duration::from_millis(10));
-        // A full round trip ensures that the rival's engine has seen the new time.
+        // Wait for a full round trip, to be sure that the rival's engine has seen the new time.
         assert!(block_on(two.lock("other").try_acquire()).is_ok());
     }
     assert!(waiting.join().unwrap().unwrap().is_held());
@@ -174,7 +174,7 @@ fn call_never_uses_a_stale_clock_reading() {
     let client = cluster.client_with(config).unwrap();
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        // Keeps the engine busy, so that the clock advances in the middle of its work.
+        // This thread keeps the engine busy, so that the clock advances in the middle of the engine's work.
         scope.spawn(|| {
             while !over.load(Relaxed) {
                 let _ = block_on(client.lock("other").try_acquire());
@@ -199,7 +199,7 @@ fn manual_clock_drives_auto_extension() {
     let guard = block_on(client.lock("job").acquire()).unwrap();
     while clock.elapsed() < TTL * 3 {
         clock.advance(Duration::from_millis(100));
-        // A full round trip ensures that the engine has seen the new time.
+        // Wait for a full round trip, to be sure that the engine has seen the new time.
         assert!(block_on(client.lock("other").try_acquire()).is_ok());
     }
     assert!(guard.is_held());
@@ -265,8 +265,8 @@ fn node_delays_elapse_in_real_time() {
     assert!(guard.is_held());
 }
 
-/// A caller runs its command itself if the engine is idle, and otherwise leaves it to the engine thread or to another
-/// caller. No command may be lost in that handoff.
+/// Many threads send commands to one client at once. Every command must be executed, whether the engine is idle or busy
+/// when the command arrives.
 #[test]
 fn no_command_is_lost_among_many_threads() {
     const THREADS: usize = 8;
@@ -363,7 +363,7 @@ fn panicking_waker_loses_no_lock() {
     drop(first);
     let second = block_on(second).unwrap();
     assert!(second.is_held() && other.is_held());
-    // The same for a future from `expiring`, which the release wakes.
+    // A panicking waker must also be harmless on the future from `expiring`, which the release wakes.
     let held = second.held();
     let mut expiring = Box::pin(held.expiring(Duration::from_millis(1)));
     let waker = Waker::from(Arc::new(Bomb));
@@ -391,7 +391,8 @@ fn shared_ticket_attaches_only_once_per_client() {
     });
 }
 
-/// The client's `extend_every` of nine seconds is too long for the ticket's TTL, so it must extend this lock sooner.
+/// The client's `extend_every` of nine seconds is longer than the ticket's TTL. Attaching must still succeed, so the
+/// client has to use a shorter interval for this lock.
 #[test]
 fn ticket_shorter_than_extend_every_attaches() {
     let cluster = Cluster::new(3);
@@ -500,7 +501,8 @@ fn zero_max_hold_is_invalid() {
     assert!(matches!(error, AcquireError::Invalid(_)), "{error}");
 }
 
-/// The client closes after the lock was granted but before the caller has polled the result.
+/// The client closes after the lock was granted but before the caller has polled the result. The caller must get
+/// `Closed` and no guard.
 #[test]
 fn close_before_grant_is_polled_returns_closed() {
     let client = Client::in_memory(3);

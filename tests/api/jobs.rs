@@ -80,7 +80,8 @@ fn open_takes_any_list_and_open_url_one_string() {
             .iter()
             .all(|it| format!("{it:?}").contains("a:6379"))
     );
-    // This is what rustc suggests for `Client::open("redis://a")`, and it compiles.
+    // rustc suggests `.chars()` when `Client::open("redis://a")` fails to compile. The result compiles, so the error at
+    // run time must point to `open_url`.
     let error = Client::open("redis://a".chars()).unwrap_err();
     assert!(error.remedy().contains("open_url"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! The public API, on in-memory nodes or without any. Nothing here needs a server.
+//! Tests of the public API, on in-memory nodes or without nodes. No test here needs a server.
 
 mod config;
 #[cfg(all(

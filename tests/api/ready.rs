@@ -84,7 +84,8 @@ async fn restarted_majority_is_not_ready_until_it_votes() {
     assert!(client.lock("job").try_acquire().await.is_ok());
 }
 
-/// A service that is not ready gets no requests, so no lock would ever show that the node has recovered.
+/// A service that is not ready gets no traffic and takes no locks. So `ready` itself must notice that a node which
+/// refused a write has recovered.
 #[tokio::test(start_paused = true)]
 async fn refused_write_counts_until_the_node_recovers() {
     let cluster = Cluster::with_tokio_clock(1);

@@ -39,7 +39,7 @@ async fn unextended_lease_expires_and_passes_to_a_waiter() {
     let first = lock.acquire().await.unwrap();
     let begin = Instant::now();
     let _second = cluster.client().lock("job").acquire().await.unwrap();
-    // Between the end of the validity and the end of the TTL of 10 s.
+    // The waiter gets the lock at about the time when the first lease expires: its TTL is 10 s.
     assert!((9_800..10_100).contains(&begin.elapsed().as_millis()));
     assert_eq!(first.loss(), Some(Loss::Expired));
 }
@@ -115,7 +115,7 @@ async fn spawned_candidate_leads_and_is_replaced() {
     assert_eq!(leaders.try_recv(), Ok("first"));
 
     let _second = campaign(cluster.client(), "second");
-    // Longer than a label lasts without its refresh.
+    // Wait until the leader's label would have expired if the leader did not refresh it.
     sleep(150 * SECOND).await;
     assert!(leaders.is_empty());
     let observer = cluster.client();

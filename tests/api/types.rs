@@ -80,7 +80,7 @@ fn futures_can_be_spawned(client: Client, lock: &Lock, guard: &Guard, held: &Hel
     });
 }
 
-// --- what must not be ignored -----------------------------------------------------------------
+// --- results that must not be ignored ---------------------------------------------------------
 
 /// Never called. Each statement must warn, because an unfulfilled `#[expect]` is a compile error here.
 #[allow(dead_code)]
@@ -105,7 +105,7 @@ async fn ignoring_warns(client: &Client, lock: &Lock, guard: Guard) {
     guard.release().await;
 }
 
-/// Never called. The same check for the blocking API.
+/// Never called. Like `ignoring_warns`, but for the blocking API.
 #[allow(dead_code)]
 fn ignoring_warns_without_async(lock: &blocking::Lock, guard: blocking::Guard) {
     #[expect(unused_must_use)]
@@ -123,7 +123,7 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// A result type that implements neither `Debug` nor `Clone`.
 struct Pages(u32);
 
-/// The error of a service, as one writes it with thiserror.
+/// The error type of a typical service, written with thiserror.
 #[derive(Debug, thiserror::Error)]
 enum ServiceError {
     #[error("no report")]
@@ -204,7 +204,7 @@ fn errors_convert_into_what_services_return() {
     ));
 }
 
-/// `main` prints the `Debug` of the error that it returns.
+/// An error that `main` returns is printed with `Debug`, so that output must be readable too.
 #[test]
 fn debug_output_of_errors_is_readable() {
     let cluster = Cluster::new(3);
@@ -220,7 +220,7 @@ fn debug_output_of_errors_is_readable() {
     assert_eq!(format!("{error:?}"), format!("ConfigError({error})"));
 }
 
-// --- a system without a thread to spare ---------------------------------------------------------
+// --- a system that cannot start another thread ------------------------------------------------
 
 #[test]
 fn failure_to_spawn_a_thread_is_an_error() {

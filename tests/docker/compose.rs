@@ -11,7 +11,8 @@ use support::{Probe, Reply, eventually};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Runs `scripts/cluster` with these ports. Returns its output, as an error if it failed.
+/// Runs `scripts/cluster` for nodes whose ports start at `base_port`. Returns its output, as `Err` if the script
+/// failed.
 fn cluster(base_port: u16, kind: &str, arguments: &str) -> Result<String, String> {
     let prefix = std::env::var("TEST_PREFIX").unwrap_or_default();
     let output = Command::new(format!("{ROOT}/scripts/cluster"))
@@ -107,7 +108,8 @@ fn check_cluster_script(base_port: u16, kind: &str) {
     assert_eq!(status.matches("down").count(), 5, "{status}");
 }
 
-/// The first of five consecutive ports for a test. The process id separates concurrent runs.
+/// The first of five consecutive ports for a test. The ports depend on the process id, so that concurrent runs do not
+/// collide.
 fn base_port(test: u16) -> u16 {
     15_000 + (std::process::id() % 500) as u16 * 20 + 5 * test
 }
@@ -131,7 +133,7 @@ fn cluster_script_controls_containers() {
     check_cluster_script(port, "compose");
 }
 
-/// Also used as `max_ttl`, so a restarted node has no vote for about this long.
+/// The TTL of the locks. It is also used as `max_ttl`, so a restarted node's grants do not count for about this long.
 const TTL: Duration = Duration::from_secs(30);
 
 struct Compose {
@@ -146,7 +148,7 @@ impl Compose {
         Compose { base_port, urls }
     }
 
-    /// `docker compose down`, with these options, and `docker compose up`.
+    /// Runs `docker compose down` with these options, and then `docker compose up`.
     fn down_and_up(&self, options: &str) {
         for arguments in [&format!("compose down -t 1{options}"), "up"] {
             cluster(self.base_port, "compose", arguments).unwrap();
@@ -183,12 +185,13 @@ async fn held_lock_survives_compose_down_and_up() {
     drop(next.expect("the nodes vote again by themselves"));
 }
 
-/// As docs/guarantees.md warns: nodes that are all empty look like a new set.
+/// Shows an exception that docs/guarantees.md warns of: if all nodes lose their data, a new client takes them for a new
+/// set and gets a lock that is still held.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Docker engine: scripts/network"]
 async fn wiping_all_nodes_allows_a_second_holder() {
     let nodes = Compose::up(base_port(3));
-    // An extension before the second acquire would recreate the keys.
+    // Automatic extension is off, because an extension before the second acquire would recreate the keys.
     let job = nodes.newcomer().lock("job").auto_extend(false);
     let first = job.acquire().await.unwrap();
     nodes.down_and_up(" -v");
@@ -213,7 +216,7 @@ impl Drop for SixServers {
 
 #[tokio::test]
 async fn cluster_script_starts_sentinel_and_cluster() {
-    // A cluster also listens 10,000 ports higher.
+    // Each Redis Cluster node also listens on its port plus 10,000, for the cluster bus.
     let port = 11_000 + (std::process::id() % 300) as u16 * 12;
     for servers in [
         SixServers(port, "--sentinel"),

@@ -1,4 +1,4 @@
-//! Containers on a private network of their own, by the `docker` command.
+//! Starts containers on a private network of their own, using the `docker` command.
 
 use std::process::{Command, Stdio};
 
@@ -44,7 +44,7 @@ impl Network {
         network
     }
 
-    /// `docker run` for a container with this name and its address.
+    /// The `docker run` command for the container `host`, with its fixed address on this network.
     pub fn run(&self, host: &str) -> Command {
         let mut run = Command::new("docker");
         run.args(["run", "--name", &self.container(host)]);

@@ -7,7 +7,7 @@ mod network;
 
 mod containers;
 mod workers;
-// The containers run this example, so its own modules parse their output.
+// The containers run the `nightly_job` example, so the example's own modules are used to parse their output.
 #[path = "../../examples/nightly_job/news.rs"]
 #[allow(dead_code)]
 mod news;

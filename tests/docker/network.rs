@@ -10,7 +10,7 @@ use crate::containers::{NODES, Network, WORKERS};
 use crate::news::What;
 use crate::workers::Workers;
 
-/// These match the settings in examples/nightly_job/worker.rs.
+/// `TTL` and `MAX_TTL` match the settings in examples/nightly_job/worker.rs.
 const TTL: Duration = Duration::from_secs(2);
 const MAX_TTL: Duration = Duration::from_secs(3);
 
@@ -82,8 +82,8 @@ fn unavailable(workers: &Workers, from: usize, worker: usize, reason: &str) {
     });
 }
 
-/// Restarts each node as docs/operations.md says, while tasks compete for eight locks. Returns how many
-/// locks were taken. None may be refused, lost or held twice.
+/// Restarts the nodes one by one, as docs/operations.md prescribes, while tasks compete for eight locks. Returns the
+/// number of grants. Panics if a lock is refused, lost or held twice.
 #[tokio::main]
 async fn roll_a_restart_under_load(network: &Network) -> usize {
     let config = Config::new(network.urls()).ttl(TTL).max_ttl(MAX_TTL);

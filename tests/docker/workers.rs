@@ -22,7 +22,7 @@ pub struct Workers {
 struct Reports {
     news: Vec<(usize, News)>,
     witness: Witness,
-    /// Violations that the witness has found.
+    /// The violations of mutual exclusion that `witness` has found in the workers' reports.
     wrong: Vec<String>,
 }
 

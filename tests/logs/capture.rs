@@ -14,7 +14,8 @@ type Lines = Arc<Mutex<Vec<(Level, String)>>>;
 static ALL: Mutex<Option<Lines>> = Mutex::new(None);
 static INSTALL: Once = Once::new();
 
-/// The captured lines. Parallel tests share them, and recognise their own nodes by port.
+/// The captured lines. Tests that run in parallel share one log, so each test recognises the lines about its nodes by
+/// their ports.
 pub struct Log(Lines);
 
 impl Log {

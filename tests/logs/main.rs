@@ -58,8 +58,8 @@ impl Fixture {
     }
 }
 
-/// Runs successful and failing acquisitions. Returns the texts of all their values, and the owner tokens that the
-/// nodes stored.
+/// Runs successful and failing acquisitions. Returns the `Debug` and `Display` output of all values and errors
+/// involved, and the owner tokens that the nodes stored.
 async fn all_texts(fixture: &Fixture) -> (String, Vec<String>) {
     let (mut text, mut tokens) = (String::new(), Vec::new());
     let config = fixture.config();
@@ -110,7 +110,7 @@ async fn texts_and_logs_show_no_secret() {
         assert!(logged.contains(&host), "{host} is not in {logged}");
     }
     assert!(logged.contains("authentication failed"), "{logged}");
-    // The search for secrets has covered the spans too.
+    // The log must contain the spans, which shows that the search for secrets covered them too.
     for span in [" acquire ", " extend ", " release ", " run "] {
         assert!(logged.contains(span), "{span} is not in {logged}");
     }
@@ -234,7 +234,7 @@ async fn outage_warns_once_and_contention_never() {
     let told = || log.warnings(&[&hosts[0], "down"]) >= 2;
     assert!(eventually_async(TTL, told).await, "{}", log.all());
     tokio::time::sleep(500 * MS).await;
-    // One for each of the two clients.
+    // Each of the two clients logs one warning.
     assert_eq!(log.warnings(&[&hosts[0], "down"]), 2, "{}", log.all());
     cluster[0].restart_empty();
     let back = || log.count(&[&hosts[0], "back"]) == 2;

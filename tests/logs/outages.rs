@@ -62,7 +62,8 @@ async fn repeated_outages_log_once_each_and_never_panic() {
 
     let outages = pick(2, 20);
     for outage in 1..=outages {
-        // A node that fails again within two seconds would count as still being in the last outage.
+        // Wait for over two seconds, because a node that fails again sooner counts as still being in its previous
+        // outage.
         tokio::time::sleep(2_200 * MS).await;
         cluster.iter().for_each(|server| server.kill());
         tokio::time::sleep(3 * TTL).await;
@@ -77,7 +78,7 @@ async fn repeated_outages_log_once_each_and_never_panic() {
             assert_eq!(log.warnings(&[host]), outage, "{host}: {}", log.all());
         }
     }
-    // Locks that were held are lost once in each outage, and nothing else is worth a warning.
+    // Each lock is lost at most once per outage, and these losses are the only warnings about locks.
     let lost = log.warnings(&["outage-", "lock lost"]);
     assert!((1..=LOCKS * (outages + 1)).contains(&lost), "{lost}");
     assert_eq!(log.warnings(&["outage-"]), lost, "{}", log.all());

@@ -18,7 +18,7 @@ async fn each_operation_has_a_span_with_its_outcome() {
     let cluster = Cluster::start(3);
     let client: Client = client(brisk(cluster.urls()));
     let only = |name: &str| {
-        // The span of an extension arrives late, from the client's logging thread.
+        // The span of an extension is emitted by the client's logging thread, so wait for it to appear.
         let spans = || log.spans(name, "resource=\"spans\"");
         assert!(eventually(SLACK, || !spans().is_empty()), "no {name}");
         let spans = spans();
@@ -72,7 +72,7 @@ async fn refusal_is_in_the_span_and_not_a_warning() {
     waiting.expect_err("it is held");
     let spans = log.spans("acquire", "span-of-a-refusal");
     has(&spans[2], &["outcome=\"cancelled\""]);
-    // Some subscribers end a span at its last exit, so no field may be recorded after that.
+    // Some subscribers end a span at its last exit, so no field may be recorded after the last exit.
     assert!(spans.iter().all(|span| span.ends_with("left")), "{spans:?}");
     assert!(log.count(&["not acquired", "span-of-a-refusal"]) >= 1);
     assert_eq!(log.warnings(&["span-of-a-refusal"]), 0);

@@ -70,7 +70,8 @@ fn each_outcome_of_an_acquisition_is_counted_once() {
     meters.await_value(&rounds("rejected"), 1.0);
 }
 
-/// A caller asks for several permits at once, and may be granted two. Returning the second is not a failure.
+/// A semaphore's caller tries several permits at once, and may be granted two. Releasing the surplus permit must not
+/// count as a failed acquisition.
 #[test]
 fn surplus_permit_is_not_counted_as_unavailable() {
     let meters = Meters::start();
@@ -146,7 +147,8 @@ fn local_handoff_counts_no_round() {
     meters.await_value(&rounds("granted"), 1.0);
 }
 
-/// The round is decided at the third grant. The margin counts the later replies too.
+/// The margin is the number of healthy nodes beyond the quorum. A round is decided at the third grant of five, but the
+/// margin must count the later replies too.
 #[test]
 fn margin_counts_nodes_beyond_the_quorum() {
     let meters = Meters::start();
@@ -163,7 +165,8 @@ fn margin_counts_nodes_beyond_the_quorum() {
     }
 }
 
-/// Two of the nodes have another client's key.
+/// Two nodes refuse the second client, because they still have the first client's key. These nodes are healthy, so both
+/// grants must have a margin of 2.
 #[test]
 fn margin_includes_nodes_held_by_another_owner() {
     let meters = Meters::start();
@@ -209,14 +212,15 @@ fn margin_excludes_nodes_without_a_vote() {
     meters.await_value("quorumlock_node_state{node=memory-1:6379,state=ready}", 1.0);
 }
 
-/// The caller cancels while the nodes hang, and the nodes grant the lock afterwards.
+/// The caller cancels while the nodes hang, and the nodes grant the lock afterwards. All five late grants must be
+/// released and counted.
 #[test]
 fn grants_after_the_end_of_their_round_are_counted() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let one = client(&cluster, |config| config.node_timeout(1_500 * MS));
     drop(block_on(one.lock("first").acquire()).unwrap());
-    // The first acquisition no longer counts as a waiter.
+    // Wait until the first acquisition is recorded, so that it no longer counts as a waiter.
     meters.await_value(&acquires("granted"), 1.0);
     (0..5).for_each(|node| cluster.node(node).hang());
     let lock = one.lock("job");

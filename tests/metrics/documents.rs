@@ -34,7 +34,7 @@ fn unknown_names(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// The expressions of every alert, by its name.
+/// The name and the expression of each alert.
 fn alerts(text: &str) -> Vec<(String, String)> {
     let documents = Yaml::load_from_str(text).expect("YAML");
     let groups = documents[0].as_mapping_get("groups");
@@ -57,7 +57,7 @@ fn alerts(text: &str) -> Vec<(String, String)> {
     alerts
 }
 
-/// The expressions of every panel, by its title.
+/// Each expression in the dashboard, with the title of its panel.
 fn panels(text: &str) -> Vec<(String, String)> {
     let dashboard: serde_json::Value = serde_json::from_str(text).expect("JSON");
     let mut panels = Vec::new();

@@ -11,7 +11,7 @@ const SECOND_TRIPS: &str = "quorumlock_fencing_second_trips_total";
 
 /// Waits for `grants` grants, and returns the fraction that needed a second round trip.
 fn share(meters: &Meters, grants: usize) -> f64 {
-    // Values reach the recorder asynchronously but in order.
+    // Metrics reach the recorder asynchronously but in order, so once all grants are counted, the second trips are too.
     meters.await_value("quorumlock_acquires_total{outcome=granted}", grants as f64);
     // The sum of no values is -0.0, and adding 0.0 removes the sign.
     let share = (meters.value(SECOND_TRIPS) + 0.0) / grants as f64;
@@ -38,7 +38,8 @@ async fn use_names(client: Client, who: usize, count: usize) {
     }
 }
 
-/// Clients know nothing of each other's proposals, and their locks share registers.
+/// Each client proposes fencing tokens without knowing the other clients' proposals, and different locks share the
+/// registers in which nodes store the last token. Even so, at most 0.5 % of the grants may need a second round trip.
 #[test]
 fn free_locks_take_one_round_trip_although_they_share_registers() {
     let meters = Meters::start();
@@ -72,12 +73,12 @@ fn stale_registers_need_no_second_trip() {
     let config = cluster.config().restart_guard(RestartGuard::Off);
     let client = cluster.client_with(config).expect("usable settings");
     block_on(use_names(client.clone(), 0, 100));
-    // These two miss a grant of each name.
+    // Two nodes are down during one grant of each name, so the fencing tokens that they store fall behind.
     (0..2).for_each(|node| cluster.node(node).kill());
     block_on(use_names(client.clone(), 0, 100));
     cluster.node(0).restart_empty();
     cluster.node(1).restart_with_data();
-    // From now on there is no quorum without them.
+    // Kill two other nodes, so that every quorum includes the two nodes with stale tokens.
     (2..4).for_each(|node| cluster.node(node).kill());
     block_on(use_names(client.clone(), 0, 100));
     assert_eq!(share(&meters, 300), 0.0);

@@ -24,13 +24,13 @@ fn extension_records_lag_and_remaining_validity() {
     let guard = block_on(one.lock("job").acquire()).unwrap();
     clock.advance(1_250 * MS);
     let left = meters.wait_for("quorumlock_extension_validity_left_seconds", 1);
-    // The holder is told of the end one millisecond early.
+    // The validity left is 3,000 - 32 - 1,250 ms, less the one millisecond by which the holder's deadline is early.
     assert_eq!(left, [1.717]);
     meters.await_values("quorumlock_extension_lag_seconds", &[0.25]);
     meters.await_value(&extensions("renewed"), 1.0);
     assert!(guard.is_held());
 
-    // Without a quorum the extension is retried, and the old deadline stands.
+    // Without a quorum the extension is retried, and the lease keeps its old deadline.
     (0..3).for_each(|node| cluster.node(node).fail_with(FaultKind::Busy));
     clock.advance(1_000 * MS);
     meters.await_value(&extensions("unconfirmed"), 1.0);
@@ -92,7 +92,7 @@ fn voluntary_release_is_not_a_loss() {
     let ticket = block_on(block_on(one.lock("c").acquire()).unwrap().detach()).unwrap();
     let guard = block_on(one.attach(&ticket)).unwrap();
     block_on(guard.release()).unwrap();
-    // An attached lease is no acquisition.
+    // Attaching a ticket does not count as an acquisition.
     meters.await_value("quorumlock_acquires_total{outcome=granted}", 3.0);
     let held = block_on(one.lock("d").acquire()).unwrap();
     block_on(one.close()).unwrap();

@@ -19,7 +19,7 @@ use recorder::Meters;
 
 const MS: Duration = Duration::from_millis(1);
 
-/// With the manual clock, no extension falls due unless the test advances the time.
+/// The TTL of the locks. With the manual clock, no extension happens unless the test advances the time.
 const TTL: Duration = Duration::from_secs(3);
 
 /// Five nodes with a manual clock.

@@ -18,8 +18,8 @@ fn failures(node: usize, kind: &str) -> String {
     format!("quorumlock_node_failures_total{{kind={kind},node=memory-{node}:6379}}")
 }
 
-/// During contention with one node down, the metrics distinguish waiting, holding,
-/// contention, and that the node is down.
+/// Two clients contend for a lock while one node is down. The metrics must show the waits, the holds, the refusals and
+/// the failed node separately.
 #[test]
 fn contention_with_a_node_down_can_be_counted() {
     let meters = Meters::start();
@@ -48,7 +48,7 @@ fn contention_with_a_node_down_can_be_counted() {
     assert_eq!(waits, [0.0; 4]);
     let holds = meters.wait_for("quorumlock_hold_seconds", held + 2);
     assert!(holds.contains(&0.7), "{holds:?}");
-    // The node that is down gets no request, so the margin is one.
+    // Four nodes are healthy and the quorum is three, so both grants have a margin of one.
     meters.await_value("quorumlock_grants_total{margin=1}", 2.0);
     meters.await_value(&state(2, "down"), 2.0);
     for node in [1, 3, 4, 5] {
@@ -121,7 +121,7 @@ fn node_gauge_has_one_state_until_close() {
     assert_eq!(sum(1), 0.0);
 }
 
-/// This uses real servers, since only the socket driver records flushes.
+/// This test uses real servers, since only the socket driver records flushes.
 #[test]
 fn flush_records_bytes_and_requests() {
     let meters = Meters::start();
@@ -146,7 +146,7 @@ fn flush_records_bytes_and_requests() {
     assert!(trips.iter().flatten().all(|trip| *trip < 2.0), "{trips:?}");
 }
 
-/// The node stays connected and replies, but with errors.
+/// The node stays connected, but answers grants with errors. Its state must be "down" until it grants a lock again.
 #[test]
 fn node_that_refuses_grants_counts_as_down() {
     let meters = Meters::start();
@@ -162,7 +162,7 @@ fn node_that_refuses_grants_counts_as_down() {
     meters.await_value(&state(1, "ready"), 1.0);
 }
 
-/// The panic ends only the thread that records metrics.
+/// A panic in the recorder ends only the thread that records metrics, so the lock stays held.
 #[test]
 fn panicking_recorder_costs_no_lock() {
     let meters = Meters::start();
@@ -188,7 +188,7 @@ fn gauges_are_right_after_the_recorder_was_blocked() {
     meters.await_value("quorumlock_held_locks", 3.0);
     meters.await_value(&state(1, "ready"), 1.0);
 
-    // Overflows the recorder's queue, both before and after the gauges change.
+    // `flood` overflows the queue of metric events. It is called both before and after the gauges change.
     let flood = |thousands| {
         let busy = one.lock("kept");
         for _ in 0..thousands {

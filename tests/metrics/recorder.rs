@@ -118,12 +118,12 @@ impl Recorder for TestRecorder {
 static INSTALL: Once = Once::new();
 static TEST_LOCK: Mutex<()> = Mutex::new(());
 
-/// The metrics of one test. It holds a mutex, so tests run one at a time. Clients that are left over from an earlier
-/// test write to series that have been removed.
+/// Gives one test exclusive access to the recorded metrics: it holds a mutex, so tests run one at a time. Clients that
+/// are left over from an earlier test do not interfere, because they write to series that `start` has removed.
 pub struct Meters(#[allow(dead_code)] MutexGuard<'static, ()>);
 
 impl Meters {
-    /// Call this before the test creates its first client.
+    /// Takes the mutex and clears all series. Call this before the test creates its first client.
     pub fn start() -> Meters {
         let turn = lock(&TEST_LOCK);
         INSTALL
@@ -138,7 +138,7 @@ impl Meters {
         found.unwrap_or_else(|| panic!("no {series} in {:#?}", self.series()))
     }
 
-    /// Returns `None` until the client has registered the series.
+    /// The value of a counter or gauge, or `None` if no client has registered the series yet.
     fn shown(&self, series: &str) -> Option<f64> {
         let all = lock(&ALL);
         all.get(series).map(|found| lock(&found.0).iter().sum())

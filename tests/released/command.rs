@@ -1,7 +1,7 @@
-//! The command as scripts see it: subcommands, flags, variables, exit statuses and JSON fields.
+//! Checks the command's interface for scripts: subcommands, flags, variables, exit statuses and JSON fields.
 //!
-//! `samples/command_COMMIT.txt` records what a released command did in each scenario that it knew. Today's command
-//! must do all of that, and may print more.
+//! `samples/command_COMMIT.txt` records the exit status and JSON fields of a released command in each scenario that it
+//! supported. The current command must reproduce all of them, and may print more fields.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,7 +18,8 @@ const RECORDS: [&str; 2] = [
     include_str!("samples/command_cc75394.txt"),
 ];
 
-/// Defines `await WORD FILE` for the scenarios, which waits up to 30 s for the word.
+/// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
+/// file.
 const PRELUDE: &str =
     "await() { for _ in $(seq 600); do grep -qs $1 $2 && break; sleep 0.05; done; }";
 
@@ -60,9 +61,9 @@ const SCENARIOS: &[&str] = &[
     "$Q --json --node $DOWN list",
     "$Q --json --node $DOWN release --force n",
     "$Q --json --node $DOWN check",
-    // The verdict on healthy nodes depends on the machine's load.
+    // The exit status is ignored, because even on healthy nodes it depends on the machine's load.
     "$Q --json check || true",
-    // Since version 0.1.1.
+    // The following scenarios need version 0.1.1 or later.
     "$Q sql --fence | grep -q quorumlock_fence",
     "$Q config --toml >printed.toml && $Q --config printed.toml config",
     "$Q run -n held true",
@@ -111,7 +112,7 @@ pub fn today() -> Command {
     isolated(env!("CARGO_BIN_EXE_quorumlock"))
 }
 
-/// Adds a line for each field of `value`, with its type.
+/// Adds to `facts` the path of each field of `value`, and a second line with the field's type.
 fn describe(path: &str, value: &Value, facts: &mut BTreeSet<String>) {
     facts.insert(path.to_owned());
     let kind = match value {
@@ -142,7 +143,7 @@ fn describe(path: &str, value: &Value, facts: &mut BTreeSet<String>) {
     facts.insert(format!("{path}: {kind}"));
 }
 
-/// What `program` does in each scenario.
+/// Runs `program` in each scenario, and returns the exit status and the JSON fields that it printed.
 fn observe(program: &Path) -> Vec<(&'static str, BTreeSet<String>)> {
     let nodes = Cluster::start(3);
     let lasts = Some(Duration::from_secs(600));
@@ -196,7 +197,7 @@ fn command_behaves_like_the_releases() {
 #[ignore = "writes the record of the last release, after a scenario was added"]
 fn record_the_released_command() {
     let section = |(scenario, facts): (&str, BTreeSet<String>)| {
-        // A field's bare line is redundant if another line gives its type or one of its subfields.
+        // A line with only a field's path is redundant if another line gives that field's type or one of its subfields.
         let is_implied = |fact: &String| {
             let below = |other: &String| {
                 other

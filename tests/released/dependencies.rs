@@ -1,4 +1,4 @@
-//! Crates whose global state a service shares with the library.
+//! Checks that the library uses the global state that an application installs for `metrics` and `rustls`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,7 +9,8 @@ use quorumlock::{Client, Config, Node};
 use support::{Server, eventually};
 use tokio_rustls::rustls::crypto::{self, GetRandomFailed, SecureRandom};
 
-/// Counts acquisitions. `tests/metrics` checks every metric, with a recorder of `metrics` 0.24.
+/// A recorder that counts granted acquisitions. The other metrics are checked in `tests/metrics`, which uses version
+/// 0.24 of `metrics`.
 struct Acquires(Arc<AtomicU64>);
 
 impl metrics::Recorder for Acquires {
@@ -65,7 +66,7 @@ async fn tls_uses_the_installed_crypto_provider() {
     provider.secure_random = &RANDOM;
     provider.install_default().unwrap();
 
-    // The server speaks no TLS, but the client's first message already needs random bytes.
+    // The server does not speak TLS, but the client already draws random bytes from the provider for its first message.
     let server = Server::start();
     let node = Node::url(format!("rediss://127.0.0.1:{}", server.port()));
     let config = Config::default().node(node.ca_file("../../tests/support/certs/ca.pem"));

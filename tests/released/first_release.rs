@@ -1,4 +1,4 @@
-//! Code written for release 9a0668a, which uses the items that are now deprecated.
+//! Code written for release 9a0668a, whose API has since been deprecated in part, must still compile and work.
 #![allow(deprecated)]
 
 use std::time::Duration;

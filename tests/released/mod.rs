@@ -1,6 +1,6 @@
-//! What was released keeps working: programs, scripts, configuration files and stored data.
+//! Backward compatibility: programs, scripts, configuration files and stored data of earlier releases keep working.
 //!
-//! A failure here means that a change breaks users. Change the code, not the expectation. The program belongs to
+//! A failure here means that a change breaks users. Change the code, not the expectation. This test program belongs to
 //! the command's package, since it needs both the library and the command.
 
 mod command;
@@ -12,7 +12,8 @@ mod stored;
 mod stored_cc75394;
 mod stores;
 
-/// Every feature is on here. The crate in `api/` compiles the same items with one feature at a time.
+/// Declares an item that needs a feature. Every feature is on in this program, so the item is always compiled. The
+/// crate in `api/` compiles the same items with one feature at a time.
 macro_rules! needs {
     ($feature:literal: $item:item) => {
         $item

@@ -1,4 +1,4 @@
-//! Features and settings of the releases.
+//! Checks that the features and settings of earlier releases are still accepted, with the same defaults.
 
 use std::time::Duration;
 
@@ -52,8 +52,9 @@ fn settings_keep_name_default_and_variable() {
     }
 }
 
-/// The default `node_timeout` of these stores has doubled since the release. It must shrink again if an `extend_every`
-/// that was valid then would no longer fit.
+/// On these stores the default `node_timeout` is twice that of the earlier release. An `extend_every` that the release
+/// accepted may leave no room for the longer timeout. The default must then shrink to 500 ms, so that the configuration
+/// stays valid.
 #[test]
 fn released_extend_every_is_still_accepted() {
     for url in ["postgres://a/app", "etcd://a", "zookeeper://a"] {
@@ -74,7 +75,8 @@ fn released_example_files_load_without_warnings() {
     }
 }
 
-/// Operators compare fingerprints between hosts, which run different versions during an upgrade.
+/// A configuration's fingerprint must not change between versions, because operators compare fingerprints between
+/// hosts, which run different versions during an upgrade.
 #[test]
 fn fingerprints_are_those_of_cc75394() {
     assert_eq!(three_nodes().fingerprint().unwrap(), "b3decb60");

@@ -1,7 +1,7 @@
-//! The released commands and today's share locks on each store, as during a rolling upgrade.
+//! Released versions of the command and the current one share locks on each store, as during a rolling upgrade.
 //!
-//! Only the full tier runs these, since they build the releases from the repository's history. A program
-//! `quorumlock-COMMIT` on `PATH` is used instead of a build.
+//! These tests run only with `scripts/test --full`, since they build the releases from the repository's history. If a
+//! program `quorumlock-COMMIT` is on `PATH`, it is used instead of a build.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ fn build(commit: &str) -> PathBuf {
 
 /// Commands of several versions that use the same nodes.
 struct Fleet {
-    /// The oldest first, and today's last.
+    /// The commands, from the oldest release to the current build.
     programs: Vec<PathBuf>,
     nodes: String,
     directory: TempDir,
@@ -77,7 +77,7 @@ impl Fleet {
         let mut command = isolated(program);
         command.env("QUORUMLOCK_NODES", &self.nodes);
         command.env("QUORUMLOCK_NODE_TIMEOUT", "2s");
-        // This shortens the wait for a promoted replica's vote.
+        // A short `max_ttl` shortens the time after a failover for which the new primary's grants do not count.
         command.env("QUORUMLOCK_MAX_TTL", "10s");
         command.current_dir(&self.directory).args(args);
         command.output().unwrap()
@@ -96,7 +96,8 @@ impl Fleet {
             .collect()
     }
 
-    /// Two processes of each version take one lock in turns. `mkdir` fails if another job is inside.
+    /// Two processes of each version compete for one lock. Their job creates and removes a directory, so `mkdir` fails
+    /// if two jobs overlap. The fencing tokens must increase.
     fn assert_mutual_exclusion(&self) {
         let job =
             "mkdir inside && echo $QUORUMLOCK_FENCING_TOKEN >>tokens && sleep 0.02 && rmdir inside";
@@ -125,7 +126,8 @@ impl Fleet {
         }
     }
 
-    /// The last release and today's command each skip a job that the other has run. Version 0.1.0 has no such jobs.
+    /// The last release and the current command must each skip a `--once-per` job that the other has run. Version 0.1.0
+    /// has no such jobs.
     fn assert_jobs_run_once(&self) {
         let [.., released, today] = &self.programs[..] else {
             panic!("no release");
@@ -142,7 +144,8 @@ impl Fleet {
         }
     }
 
-    /// Today's command adds fields to a mark for a failed run and for an expiry, which the release must ignore.
+    /// A job's done mark records its last run. The current command appends fields to that mark for a failed run and for
+    /// an expiry, and the last release must still read the mark correctly.
     fn assert_longer_marks_are_understood(&self) {
         let [.., released, today] = &self.programs[..] else {
             panic!("no release");

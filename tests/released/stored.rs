@@ -1,4 +1,5 @@
-//! Data as clients up to version 0.1.0 stored it. Today's client must honour it, and write what they can read.
+//! Data in the format of clients up to version 0.1.0. The current client must honour this data, and must write data
+//! that those clients can read.
 //!
 //! Every name and value is spelled out here, so that no change in the library can change the samples too.
 
@@ -17,8 +18,8 @@ const LABEL_KEY: &str = "quorumlock:{nightly/%7Beu%7D}:label";
 pub const REGISTER: &str = "quorumlock:{16238}:t";
 const OWNER: &str = "dca79c3cb7a80feb32652ea117e63a3f7f3ed341";
 pub const LABEL: &str = "web-3, process 7978, since 2026-12-25T23:10:35Z: by cron";
-/// The register's value. It corresponds to the year 2106, so a larger token must come from the register and not from
-/// the clock.
+/// The sample value of the fencing register, which stores the highest token granted. As a time it lies in the year
+/// 2106, so a larger token proves that the client read the register and did not just use the clock.
 pub const HIGHEST: u64 = 4_503_599_627_370_496;
 const TICKET: &str = "ql1.50000.dca79c3cb7a80feb32652ea117e63a3f7f3ed341.4503599627370369.\
                       6e696768746c792f7b65757d";
@@ -36,8 +37,9 @@ pub async fn assert_excluded(client: &Client) {
     );
 }
 
-/// Checks that the sample lock is seen, excludes others, and can be taken over by its ticket. Then takes the lock
-/// anew, and compares it with what `stored` reads under the released names: the owner token and the register.
+/// Checks that the client sees the sample lock, is excluded by it, and can take it over with its ticket. Then takes the
+/// lock again, and checks that the client stores it in the released format. `stored` reads the owner token and the
+/// fencing register directly from the store, under their released names.
 async fn assert_sample_opens(client: &Client, mut stored: impl FnMut() -> (String, String)) {
     let status = client.status(RESOURCE).await.unwrap();
     let owner = status.state.owner().expect("held").to_string();
@@ -97,7 +99,8 @@ async fn redis_keys_of_24c49e4() {
         (owner, text(probe.command(&["ZSCORE", REGISTER, "t"])))
     };
     assert_sample_opens(&open(vec![server.url()]), stored).await;
-    // A changed marker would cost the node its vote with every released client.
+    // The marker identifies the node's data. If the client rewrote it, every released client would conclude that the
+    // node has lost its data, and stop counting its grants.
     assert_eq!(text(probe.command(&["GET", "quorumlock:since"])), marker);
 }
 
@@ -143,7 +146,7 @@ async fn redis_keys_of_a_shared_lock_of_24c49e4() {
 async fn redis_keys_of_9a0668a() {
     let server = Server::start();
     let mut probe = server.probe();
-    // That release kept a counter beside each lock, on the same scale as today's tokens.
+    // Release 9a0668a kept a fencing counter beside each lock, on the same scale as the current tokens.
     const COUNTER: u64 = 1_782_579_200_000_000;
     probe.command(&["SET", "quorumlock:since", "1700000000000"]);
     probe.command(&["SET", KEY, OWNER, "PX", "50000"]);
@@ -259,7 +262,7 @@ async fn postgres_fence_tables_of_both_releases() {
     #[expect(deprecated)]
     let released = postgres::highest(&client, "seat").await.unwrap();
     assert_eq!(released, highest);
-    // Released programs may send it as a prepared statement, which cannot hold several.
+    // `CREATE_TABLE` must stay a single SQL statement, because released programs may send it as a prepared statement.
     client.execute(postgres::CREATE_TABLE, &[]).await.unwrap();
 
     server.psql(postgres::DROP_TABLE);

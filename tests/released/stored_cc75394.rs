@@ -1,4 +1,5 @@
-//! The stored data that version 0.1.1 added. Today's client must honour it, and write what that version can read.
+//! The stored data that version 0.1.1 added. The current client must honour this data, and must write data that version
+//! 0.1.1 can read.
 //!
 //! Every name and value is spelled out here, so that no change in the library can change the samples too.
 
@@ -14,10 +15,10 @@ use support::{
 use crate::stored::{HIGHEST, KEY, LABEL, REGISTER, RESOURCE, assert_excluded, open, text};
 use crate::stores::{ZkSession, etcd_call, etcd_get, etcd_put, start_etcd, urls};
 
-/// Ends a test that makes no progress.
+/// The timeout for each wait, so that a test that makes no progress fails.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// Digits 9 to 14 say that this owner's release wakes the queue.
+/// The sample owner token. Its digits 9 to 14, `51e0e1`, mean that this owner's release notifies the queue of waiters.
 const OWNER: &str = "427b431751e0e10c28402284644000c68615d61f";
 const TOKEN: u64 = HIGHEST - 127;
 const TICKET: &str = "ql1.50000.427b431751e0e10c28402284644000c68615d61f.4503599627370369.\
@@ -25,7 +26,8 @@ const TICKET: &str = "ql1.50000.427b431751e0e10c28402284644000c68615d61f.4503599
 const TICKET_RECORD: &str =
     "4503599627370369 0000000000000000 427b431751e0e10c28402284644000c68615d61f";
 const LEADER_RECORD: &str = "4503599627370369 0000000000000002 427b4317 web-3:8080";
-/// The tick, the end of the run, its nominal time and its start.
+/// The record of a job's last run. Its fields are the scheduled tick, the end of the run, the tick's time on an exact
+/// schedule, and the start of the run, all in milliseconds.
 const DONE_MARK: &str = "0001700000000230 0001700000000317 1700000000250 1700000000276";
 const TICK: u64 = 1_700_000_000_230;
 
@@ -51,8 +53,9 @@ fn get(server: &Server, key: &str) -> Option<String> {
     Some(String::from_utf8(value).unwrap())
 }
 
-/// Checks the samples of a leader that has detached its lock, and of a job's last run. Then has the client write
-/// each of them anew. `stored` reads the value whose name is the lock's key and the given suffix.
+/// Checks that the client reads the samples: the records of a leader that has detached its lock, and the record of a
+/// job's last run. Then has the client write each record again, and checks the format. `stored` reads the value stored
+/// under the lock's key plus the given suffix.
 ///
 /// Returns the owner token and the fencing token of a lease that is left detached.
 async fn assert_records_open(
@@ -90,7 +93,8 @@ async fn assert_leader_is_seen(client: &Client) {
     assert_eq!((u64::from(term), &*value), (TOKEN, "web-3:8080"));
 }
 
-/// The register allows the altered token, so only the ticket record can refute it.
+/// A ticket with an altered fencing token must be refused, and the original accepted. The altered token is not above
+/// the fencing register, so only the stored ticket record can expose it.
 async fn assert_ticket_is_verified(client: &Client) {
     let altered = TICKET.replace(&TOKEN.to_string(), &(TOKEN + 1).to_string());
     let refused = client.attach(&altered.parse().unwrap()).await;
@@ -122,7 +126,7 @@ async fn assert_done_mark_round_trip(client: &Client, stored: &impl Fn(&str) -> 
 
     let (started, finished) = last_run().await.expect("the new run");
     assert!(finished > 1_700_000_000_317, "{finished}");
-    // Version 0.1.1 ignores further fields.
+    // Compare only the first four fields, since version 0.1.1 ignores any further ones.
     let mark = stored(":done").expect("a done mark");
     assert_eq!(
         mark.split(' ').take(4).collect::<Vec<_>>().join(" "),
@@ -146,7 +150,7 @@ async fn assert_leader_is_recorded(client: &Client, stored: &impl Fn(&str) -> Op
 
 async fn assert_ticket_record(owner: &str, token: u64, stored: impl Fn() -> Option<String>) {
     let expected = Some(format!("{token:016} 0000000000000000 {owner}"));
-    // `detach` waits only for a quorum.
+    // `detach` returns once a quorum has the record, so the node that is read here may receive it later.
     let is_written = eventually_async(LIMIT, || stored() == expected).await;
     assert!(is_written, "{:?}", stored());
 }
@@ -187,7 +191,7 @@ async fn records_on_redis() {
 #[tokio::test]
 async fn keys_of_a_cluster() {
     let cluster = ShardedCluster::start(&Server::builder(), false, 10 * LIMIT);
-    // The hash tags of the default slots, which lie on the first three servers.
+    // These are the hash tags of the three default slots, which are served by the first three servers.
     let prefixes = ["21418", "8209", "16418"].map(|tag| format!("quorumlock:{{{tag}}}:"));
     let nodes = || cluster.servers.iter().zip(&prefixes);
     for (server, prefix) in nodes() {
@@ -198,7 +202,8 @@ async fn keys_of_a_cluster() {
             |(server, prefix): (_, &String)| get(server, &key.replace("quorumlock:", prefix));
         nodes().map(value).collect()
     };
-    // Of three values in order, the middle one is the majority's.
+    // Returns the value that a majority of the servers has: if two of three sorted values are equal, the middle one is
+    // among them.
     let stored = |suffix: &str| {
         let mut values = on_each(&format!("{KEY}{suffix}"));
         values.sort();
@@ -293,7 +298,7 @@ async fn records_and_shared_sessions_on_zookeeper() {
     let (owner, token) = assert_records_open(&client, stored).await;
     let expected = format!("{owner} ttl=30000,ticket={token} 0 ");
     assert_eq!(stored(""), Some(expected));
-    // Attaching and releasing one lock has left the other lock of its session alone.
+    // Attaching and releasing one lock must not have affected the other lock that the same ZooKeeper session owns.
     assert_eq!(holder.get(NEIGHBOUR), Some(neighbour));
     let state = client.status("neighbour").await.unwrap().state;
     assert_eq!(state.left(), Some(Duration::from_secs(50)), "{state:?}");
@@ -353,7 +358,8 @@ async fn waiter_takes_its_turn_from_a_released_holder() {
         "{score}"
     );
 
-    // This reservation outlasts the wait, so the waiter must recognise it as its own.
+    // Reserve the lock for the waiter, as a released holder does. The reservation lasts longer than the wait, so the
+    // acquire succeeds only if the waiter recognises the reservation as its own.
     let reservation = format!("{}{id}", "f".repeat(24));
     probe.command(&["ZREM", QUEUE, &channel]);
     probe.command(&["SET", KEY, &reservation, "PX", "600000"]);
@@ -379,7 +385,8 @@ async fn founding_record_lets_two_of_three_new_nodes_grant() {
         node.probe()
             .command(&["SET", FOUNDERS_KEY, &record, "PX", "62000"]);
     }
-    // Without the record the nodes would vote only after 62 s.
+    // The founding record lists the two live nodes as members of a new set, so their grants count at once. Without the
+    // record they would count only after 62 s.
     let lock = open(nodes.urls()).lock(RESOURCE).wait(LIMIT / 2);
     lock.acquire().await.unwrap().release().await.unwrap();
 }
@@ -409,10 +416,11 @@ async fn epoch_decides_if_promotion_keeps_the_marker() {
     let run_id = probe.info("server")["run_id"].clone();
     let marker = format!("1 {run_id} 1700000000000 1600000000000");
     for (stored, is_kept) in [(&*epoch, true), ("-", false)] {
-        // The server has no key that version 0.1.1 does not write.
+        // Remove all keys, so that the server has only the two that version 0.1.1 would have written.
         probe.flushall();
         probe.command(&["MSET", MARKER_KEY, &marker, EPOCH_KEY, stored]);
-        // Only a client that asks for a lock writes the marker. Whether it gets the lock does not matter here.
+        // A client updates the marker and the epoch only if it requests a lock. Whether it gets the lock does not
+        // matter here.
         let client = open(vec![promoted.url()]);
         drop(client.lock(RESOURCE).try_acquire().await);
         let is_current = || get(&promoted, EPOCH_KEY).as_ref() == Some(&epoch);

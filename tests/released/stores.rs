@@ -40,7 +40,8 @@ pub fn etcd_get(etcd: &Etcd, key: &str) -> Option<String> {
     String::from_utf8(BASE64_STANDARD.decode(value).ok()?).ok()
 }
 
-/// A ZooKeeper session. ZooKeeper's own command does not reveal a session's password, which a lock's znode holds.
+/// A minimal ZooKeeper client with one session. The samples need the session's password for a lock's znode, and
+/// ZooKeeper's own command-line client does not reveal it.
 pub struct ZkSession {
     stream: TcpStream,
     pub password: u128,
@@ -55,7 +56,8 @@ impl ZkSession {
             stream,
             password: 0,
         };
-        // The protocol version and the last transaction seen, the timeout, the session's id and its password.
+        // The connect request has these fields: the protocol version and the last transaction seen, the timeout, the
+        // session's id, and the session's password.
         let timeout = Self::TIMEOUT_MS.to_be_bytes();
         let reply = session.call(&[&[0; 12], &timeout, &[0; 8], &buffer(&[0; 16])]);
         session.password = u128::from_be_bytes(reply[20..36].try_into().unwrap());

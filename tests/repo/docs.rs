@@ -7,7 +7,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The pages of docs/, by name.
+/// The path and the text of each Markdown page in docs/.
 fn pages() -> Vec<(PathBuf, String)> {
     let pages = fs::read_dir(root().join("docs")).unwrap();
     let pages = pages.map(|page| page.unwrap().path());
@@ -31,7 +31,7 @@ fn references(text: &str) -> Vec<(String, Option<String>)> {
         .collect()
 }
 
-/// The references to a file or function that does not exist.
+/// Returns the references in `text` that name a file or function that does not exist.
 fn dangling(text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     references(text)
         .into_iter()
@@ -59,7 +59,7 @@ fn local_links(text: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The fenced code blocks of a text in this language.
+/// The contents of the fenced code blocks in `text` that are marked with `language`.
 #[cfg(all(feature = "serde", feature = "tls"))]
 fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
     let start = format!("```{language}\n");
@@ -171,7 +171,7 @@ fn settings_page_mentions_every_setting() {
 fn quoted_log_lines_exist_in_the_source() {
     assert_eq!(log_lines("`WARN a b` and `c` or `INFO d`"), ["a b", "d"]);
     let sources = sources(&root().join("src"));
-    // A message may be broken over lines by a backslash.
+    // A string literal may continue on the next line after a backslash, so join such lines.
     let sources = sources.replace("\\\n", "");
     let plain: String = sources.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut quoted = 0;

@@ -2,7 +2,7 @@
 
 use crate::tidy::files;
 
-/// What each module may import. A module may only name rows above its own, so there is no cycle.
+/// Each module, with the modules that it may import. These must be listed above its own row, so there is no cycle.
 const IMPORTS: &[(&str, &[&str])] = &[
     ("clock", &[]),
     ("hash", &[]),
@@ -36,13 +36,13 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The outermost modules. Each may import anything but those after it in this list.
+/// The outermost modules. Each may import any module except those that follow it in this list.
 const OUTER: &[&str] = &["api", "compat", "testing"];
 
-/// Imports of an outer module that a released path requires: the importing file, and the module.
+/// Exceptions that keep a released public path working. Each entry is a file, and the outer module that it may import.
 const RELEASED_PATHS: &[(&str, &str)] = &[("src/fence/mod.rs", "compat")];
 
-/// These modules are told the time and do no I/O, so that the simulation can run them.
+/// These modules get the time as an argument and do no I/O, so that the simulation can run them.
 const PURE: &[&str] = &[
     "proto",
     "quorum",
@@ -66,7 +66,7 @@ const IO: &[&str] = &[
     "getrandom",
 ];
 
-/// The row of the table that a path below the crate's root belongs to.
+/// The name in `IMPORTS` of the module that contains `path`, which is relative to the crate's root.
 fn module_of(path: &[&str]) -> String {
     match path {
         ["store", "redis", ..] => "store/redis".to_owned(),
@@ -83,7 +83,8 @@ fn may_import(module: &str, imported: &str) -> bool {
         }
 }
 
-/// The modules that a line names by `crate::` or `super::`, in the module at `here`.
+/// The modules that `line` refers to through `crate::` or `super::`. `here` is the path of the module that contains the
+/// line.
 fn imports(here: &[&str], line: &str) -> Vec<String> {
     let words = line.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
     let resolve = |word: &str| {

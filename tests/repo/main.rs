@@ -1,4 +1,4 @@
-//! The house rules of the repository: the imports between modules, and what the documents refer to.
+//! Checks the repository's conventions, such as the allowed imports between modules and the references in the docs.
 
 mod docs;
 mod imports;

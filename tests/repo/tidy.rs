@@ -1,10 +1,10 @@
-//! House rules that neither the compiler nor clippy checks.
+//! Conventions of the repository that neither the compiler nor clippy checks.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The strings are split, so that this file does not fail its own check.
+/// Prefixes of paths on a developer's machine. The strings are split, so that this file does not fail its own check.
 const MACHINE_PATHS: &[&str] = &[
     concat!(" /ho", "me/"),
     concat!(" /ro", "ot/"),
@@ -38,7 +38,8 @@ pub fn files() -> Vec<(String, String)> {
 fn no_file_names_a_path_of_a_developers_machine() {
     for (name, text) in files() {
         for (number, line) in text.lines().enumerate() {
-            // A path begins a word, or stands in quotes.
+            // A path counts only at the start of a word or after a quote, `=` or `(`, so replace those characters with
+            // spaces.
             let line = format!(" {}", line.replace(['"', '\'', '`', '=', '('], " "));
             let found = MACHINE_PATHS.iter().find(|path| line.contains(**path));
             assert!(found.is_none(), "{name}:{}: {line}", number + 1);
@@ -54,7 +55,8 @@ fn one_file_reads_the_tier() {
     assert_eq!(readers.collect::<Vec<_>>(), ["tests/support/src/tier.rs"]);
 }
 
-/// A patch that no longer applies would otherwise go unnoticed until `scripts/plant-bugs` runs.
+/// Each patch that plants a fault must still apply. A stale patch would otherwise go unnoticed until
+/// `scripts/plant-bugs` runs.
 #[test]
 fn planted_faults_can_be_planted() {
     let patches = files()
@@ -85,7 +87,8 @@ fn every_planted_fault_names_a_test_that_exists() {
     }
 }
 
-/// Crates beside the workspace have lock files of their own, and are built with `--locked`.
+/// Crates outside the workspace have their own `Cargo.lock` and are built with `--locked`, so each lock file must list
+/// the library's current dependencies.
 #[test]
 fn lock_files_list_the_librarys_dependencies() {
     let files = files();

@@ -1,4 +1,4 @@
-//! URLs of nodes.
+//! Fuzzes the parser of node URLs.
 #![no_main]
 
 use support::fuzz::settings;

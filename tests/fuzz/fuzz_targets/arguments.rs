@@ -1,4 +1,4 @@
-//! The arguments of the command.
+//! Fuzzes the parser of the command's arguments.
 #![no_main]
 
 // The command has no library target, so its parser is included by path.
