@@ -60,13 +60,13 @@ mod tests {
     }
 
     #[test]
-    fn counters_spread_evenly() {
+    fn sequential_keys_hash_evenly_into_buckets() {
         assert!(fullest(0..65_536_u64) < 128);
         assert!(fullest((0..65_536_u64).map(|n| n * 1024)) < 128);
     }
 
     #[test]
-    fn tokens_spread_evenly() {
+    fn owner_tokens_hash_evenly_into_buckets() {
         let token = |n: u64| {
             let mut bytes = [0; 20];
             getrandom::fill(&mut bytes).unwrap();

@@ -334,7 +334,7 @@ mod tests {
     use crate::Config;
 
     #[test]
-    fn caller_paused_while_it_looks_up_the_engine_blocks_no_other() {
+    fn engine_lookup_is_not_blocked_by_a_paused_caller() {
         let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
         let source = Source::servers(&settings);
         let core = Core::new(settings, source);
@@ -350,7 +350,7 @@ mod tests {
     /// Simulates a fork while another thread was starting the engine: the first slot belongs to another process and
     /// stays locked. The client must still be able to start an engine.
     #[test]
-    fn mutex_left_locked_by_a_fork_does_not_block() {
+    fn engine_starts_although_a_fork_left_its_slot_locked() {
         let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
         let source = Source::servers(&settings);
         let core = Core::new(settings, source);

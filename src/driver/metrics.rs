@@ -369,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn condensing_twice_preserves_the_gauges() {
+    fn dropping_queued_metric_events_keeps_gauges_correct() {
         let state = |state| Meter::NodeState { node: 1, state };
         let mut counted = vec![
             Meter::AcquireStarted,

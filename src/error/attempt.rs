@@ -318,7 +318,7 @@ mod tests {
     /// vote shows that cause, so the message must name it. The message must not mention clocks if too few nodes
     /// granted.
     #[test]
-    fn clocks_that_are_too_far_apart_are_named() {
+    fn acquire_error_names_clock_skew_as_the_cause() {
         let text = |votes| attempt(Headline::Unavailable, votes).to_string();
         assert!(text(vec![Vote::Granted; 5]).contains("clocks are too far apart"));
         let failed = Vote::Failed(FaultKind::Timeout.into());
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn message_explains_the_failure() {
+    fn acquire_error_lists_vote_counts_and_node_faults() {
         let held = Vote::Held { left: None };
         let refused = Fault::from(FaultKind::ConnectionRefused);
         let votes = vec![
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_is_not_called_a_quorum() {
+    fn single_node_error_does_not_mention_a_quorum() {
         let refused = Vote::Failed(FaultKind::ConnectionRefused.into());
         assert_eq!(
             attempt(Headline::Unavailable, vec![refused]).to_string(),

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn lower_is_refused_and_equal_or_higher_accepted() {
+    fn fence_refuses_lower_token_and_accepts_equal_or_higher() {
         let highest = Highest::new();
         assert_eq!(highest.highest(), None);
         assert_eq!(highest.check(token(1)), Ok(()));
@@ -130,7 +130,7 @@ mod tests {
     /// Tries every order of writes by four holders, each shared or exclusive. A write must be refused exactly if a
     /// later holder has already written, unless both holders are shared.
     #[test]
-    fn only_a_conflicting_later_holder_fences_a_write() {
+    fn fence_refuses_write_only_after_later_conflicting_holder() {
         let order =
             |mut code: usize| std::iter::from_fn(move || Some((code % 4, code /= 4).0)).take(6);
         for modes in 0..16_usize {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_with_interleaved_tokens_never_write_backwards() {
+    fn concurrent_fenced_writes_stay_in_token_order() {
         const THREADS: u64 = 20;
         let seen: [Highest; 2] = Default::default();
         let written: [Mutex<Vec<u64>>; 2] = Default::default();

@@ -80,7 +80,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn plain_names_stay_as_they_are() {
+    fn names_without_special_characters_are_not_escaped_in_keys() {
         assert_eq!(lock_key("quorumlock:", b"nightly"), b"quorumlock:{nightly}");
         assert_eq!(marker_key("quorumlock:"), b"quorumlock:since");
     }

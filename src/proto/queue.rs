@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_messages_parse_with_any_key() {
+    fn queue_messages_parse_with_spaces_and_binary_in_the_key() {
         let key = &b"q:{a b\xff}"[..];
         for (what, message) in [
             ("turn 3", QueueMessage::Turn { listeners: 3 }),

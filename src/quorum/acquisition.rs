@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_count_all_rounds() {
+    fn acquisition_gives_up_after_the_configured_attempts() {
         let mut after = acquisition(retry(4));
         for expected in [20, 40, 80] {
             let next = after(at(0), &failed(Shortfall::Contended));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_are_counted() {
+    fn each_failed_round_increments_the_round_count() {
         let (mut acquisition, failed) = (Acquisition::default(), failed(Shortfall::Unavailable));
         for rounds in 0..3 {
             assert_eq!(acquisition.rounds(), rounds);

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_double_up_to_the_limit() {
+    fn backoff_doubles_up_to_max_delay() {
         let ms = Duration::from_millis;
         let retry = retry(ms(20), ms(100), Jitter::None);
         let delays: Vec<_> = (0..5).map(|earlier| retry.backoff(earlier, 0)).collect();
@@ -74,7 +74,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_delay_passes_the_limit(
+        fn backoff_never_exceeds_max_delay(
             base in any::<u64>(), limit in any::<u64>(), chances in prop::collection::vec(any::<u64>(), 1..80),
         ) {
             let (base, limit) = (Duration::from_nanos(base), Duration::from_nanos(limit));
@@ -88,7 +88,7 @@ mod tests {
         }
 
         #[test]
-        fn jitter_keeps_its_lower_bound(whole in 0..u64::MAX, random in any::<u64>()) {
+        fn equal_jitter_keeps_at_least_half_of_the_delay(whole in 0..u64::MAX, random in any::<u64>()) {
             let whole = Duration::from_nanos(whole);
             let equal = retry(whole, whole, Jitter::Equal).backoff(0, random);
             prop_assert!(equal >= whole / 2);

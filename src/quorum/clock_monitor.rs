@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn round_trip_and_allowance_are_tolerated() {
+    fn clock_lead_within_round_trip_and_drift_is_not_a_jump() {
         let mut clock_monitor = clock_monitor();
         clock_monitor.is_ahead(0, ms(5000), at(100), at(190));
         assert!(!clock_monitor.is_ahead(0, ms(5115), at(200), at(210)));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_run_apart_within_the_factor_are_not_ahead() {
+    fn clock_drift_within_the_factor_is_not_a_jump() {
         let drift = Drift::new(0.01, ms(0)).unwrap();
         let mut clock_monitor = ClockMonitor::new(Quorum::of(3), drift, ms(50), ms(5000));
         clock_monitor.is_ahead(0, ms(5000), at(1000), at(1000));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_baseline_raises_no_alarm() {
+    fn clock_jump_is_ignored_after_its_baseline_is_dropped() {
         let mut clock_monitor = clock_monitor();
         clock_monitor.is_ahead(0, ms(5000), at(100), at(110));
         clock_monitor.is_ahead(1, ms(5000), at(200), at(210));
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_set_back_is_ahead_only_once_corrected() {
+    fn correcting_a_clock_that_was_set_back_counts_as_a_jump() {
         let mut clock_monitor = clock_monitor();
         clock_monitor.is_ahead(0, ms(7000), at(100), at(110));
         assert!(!clock_monitor.is_ahead(0, ms(1000), at(200), at(900)));
@@ -300,7 +300,7 @@ mod tests {
 
         /// Clocks that run at the same rate never raise an alarm, for any latencies.
         #[test]
-        fn clocks_that_run_alike_never_raise_an_alarm(
+        fn equal_clock_rates_never_raise_an_alarm(
             trips in prop::collection::vec((0u64..500, 0u64..200, 0u64..200), 2..40),
         ) {
             let mut clock_monitor = clock_monitor();

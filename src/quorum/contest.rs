@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_expiry_gives_no_free_time() {
+    fn held_lock_has_no_expiry_if_a_needed_key_ttl_is_unknown() {
         let mut contest = Contest::new(Quorum::of(3), ME);
         contest.refused(0, 7, None);
         contest.refused(1, 7, Some(ms(5)));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_one_contender_is_first() {
+    fn every_split_vote_has_exactly_one_leading_contender() {
         // Enumerate every way to divide five nodes among three contenders, and skip those in which a contender has a
         // quorum.
         for code in 0..3u32.pow(5) {

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_counts_after_the_present_deadline() {
+    fn extension_replies_are_ignored_after_the_deadline() {
         assert_eq!(outcome(&[Renewed; 5], 900), Outcome::Unknown);
         assert_eq!(outcome(&[Deleted; 5], 900), Outcome::Unknown);
     }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn another_owner_on_a_quorum_is_a_loss_even_without_votes() {
+    fn foreign_keys_on_a_quorum_are_a_loss_even_on_voteless_nodes() {
         let unvoted = Renewal::TakenWithoutVote;
         assert_eq!(outcome(&[unvoted, Taken, Failed], 301), Outcome::Open);
         assert_eq!(outcome(&[unvoted, Taken, unvoted], 301), Outcome::Taken);

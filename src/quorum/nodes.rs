@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_one_or_adding_two_splits_quorums() {
+    fn replacing_one_node_or_adding_two_allows_disjoint_quorums() {
         let mut exchanged = NodeSet::first(4);
         exchanged.insert(5);
         assert!(!always_meet(NodeSet::first(5), exchanged));

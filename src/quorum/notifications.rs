@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_on_a_quorum_hint_freed() {
+    fn releases_on_a_quorum_report_the_lock_as_freed() {
         let mut notifications = of_five();
         assert_eq!(notifications.freed(0), None);
         assert_eq!(notifications.freed(0), None);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn attempt_consumes_earlier_notifications() {
+    fn new_attempt_discards_earlier_notifications() {
         let mut notifications = of_five();
         (0..3).for_each(|node| assert!(notifications.freed(node).is_none() || node == 2));
         notifications.begin();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn grants_to_one_rival_on_a_quorum_hint_taken() {
+    fn grants_to_one_rival_on_a_quorum_report_the_lock_as_taken() {
         let mut notifications = of_five();
         (0..3).for_each(|node| assert!(notifications.freed(node).is_none() || node == 2));
         assert_eq!(notifications.taken(0, 7, LEFT), None);

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn no_restore_while_silent_node_may_prove_deletion() {
+    fn key_is_not_restored_until_a_deletion_is_ruled_out() {
         let mut presence = granted(five().all());
         presence.asked(4);
         presence.missed(1, true);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_node_without_the_key_blocks_no_restore() {
+    fn silent_node_that_never_had_the_key_does_not_block_restore() {
         let mut presence = granted(set(&[0, 1, 2, 3]));
         presence.asked(4);
         presence.missed(1, true);

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn tightest_reading_is_kept_until_clock_is_set() {
+    fn most_precise_clock_reading_is_kept_until_the_clock_jumps() {
         let mut proposals = proposals();
         let middle = |proposals: &Proposals| proposals.offsets[0].unwrap().middle();
         proposals.read(0, ms(1_000), at(0), at(0));

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn extending_is_true_while_in_flight() {
+    fn lease_reports_extending_while_an_extension_is_in_flight() {
         let mut lease = lease(None);
         assert!(!lease.extending());
         lease.begin();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn early_first_extension_lands_on_a_tick() {
+    fn early_first_extension_is_rounded_down_to_a_shared_tick() {
         let mut lease = lease(None);
         lease.bring_forward(ms(100), ms(300));
         // A tick is a 64th of the period, 4.6875 ms. The last tick before 200 ms is the 42nd.
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn handover_needs_half_of_the_validity_and_the_minimum() {
+    fn handover_needs_half_the_validity_and_min_validity_left() {
         let drift = crate::quorum::Drift::new(0.0, ms(0)).unwrap();
         let timing = |least| Timing::new(ms(900), drift, ms(50), ms(least)).unwrap();
         let (lease, short) = (lease(None), Schedule::granted(at(0), at(201), None, None));

@@ -238,7 +238,7 @@ mod tests {
         /// For any inputs, the validity is at most TTL − elapsed − allowance (P4), and the arithmetic neither wraps nor
         /// panics.
         #[test]
-        fn validity_is_never_too_long(
+        fn validity_never_exceeds_ttl_minus_elapsed_and_drift(
             ttl in 1..=10u64 * 365 * 24 * 3_600_000,
             factor in 0.0..=1.0f64,
             margin in any::<u64>(),

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_seed_gives_one_sequence() {
+    fn rng_sequence_depends_only_on_the_seed() {
         let draws = |seed| {
             let mut rng = Rng::new(seed);
             [rng.draw(), rng.draw(), rng.below(10)]
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_keep_to_their_range() {
+    fn rng_values_stay_within_the_requested_range() {
         let mut rng = Rng::new(7);
         let (least, most) = (Duration::from_millis(3), Duration::from_millis(5));
         for _ in 0..1000 {

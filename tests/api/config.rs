@@ -58,7 +58,7 @@ fn env_durations_need_a_unit_and_a_valid_range() {
 }
 
 #[test]
-fn values_from_code_are_checked_too() {
+fn invalid_settings_from_code_are_refused() {
     for (name, config) in [
         ("ttl", config().ttl(ms(0))),
         ("ttl", config().ttl(Duration::from_micros(400))),
@@ -250,7 +250,7 @@ mod toml {
     use super::*;
 
     #[test]
-    fn file_durations_follow_the_same_rules() {
+    fn file_durations_need_a_unit_and_a_valid_range() {
         for (text, expected) in TTLS {
             let toml = format!("nodes = [\"redis://a\"]\nttl = {text:?}\n");
             let outcome = Config::from_toml(&toml).and_then(|config| config.validate());

@@ -54,7 +54,7 @@ fn assert_refused(source: Source, cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn ordinary_values_mean_the_same_as_clean_ones() {
+fn value_variants_parse_like_the_canonical_form() {
     assert_same(
         env,
         &[
@@ -109,7 +109,7 @@ fn ambiguous_values_are_refused_with_the_cause() {
 }
 
 #[test]
-fn respelled_variable_never_changes_a_shared_setting() {
+fn lowercase_prefix_variable_is_ignored_with_a_warning() {
     let config = env("prefix=billing:").unwrap();
     assert_eq!(rows(&config).unwrap(), rows(&Config::new([NODE])).unwrap());
     assert_eq!(
@@ -119,7 +119,7 @@ fn respelled_variable_never_changes_a_shared_setting() {
 }
 
 #[test]
-fn ordinary_files_mean_the_same_as_clean_ones() {
+fn file_variants_parse_like_the_canonical_form() {
     let one_node = "nodes = ['redis://a.example']";
     assert_same(
         file,
@@ -175,7 +175,7 @@ fn mistakes_in_files_name_the_cause() {
 }
 
 #[test]
-fn utf_16_file_is_read_and_other_encodings_are_named() {
+fn utf_16_file_is_read_and_latin_1_file_is_refused() {
     let path = tempfile::NamedTempFile::new().unwrap();
     let text = "\u{feff}nodes = ['redis://a']\r\nprefix = 'é:'\r\n";
     let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -210,7 +210,7 @@ fn oversized_files_and_values_are_refused() {
 }
 
 #[test]
-fn ordinary_node_lists_mean_the_same_as_clean_ones() {
+fn node_list_variants_parse_like_the_canonical_form() {
     let three = "redis://a:1,redis://b:1,redis://c:1";
     assert_same(
         nodes,
@@ -316,7 +316,7 @@ fn nodes_in_file(list: &str) -> Result<Config, ConfigError> {
 /// A lenient parser would accept each of these node lists, but with fewer nodes or another database than the author
 /// meant.
 #[test]
-fn lists_that_lose_a_node_or_database_are_refused() {
+fn node_list_that_would_be_misread_is_refused() {
     for source in [nodes, nodes_in_file] {
         assert_refused(
             source,
@@ -344,7 +344,7 @@ fn lists_that_lose_a_node_or_database_are_refused() {
 }
 
 #[test]
-fn colon_at_in_a_socket_path_is_not_a_password() {
+fn socket_path_with_at_sign_is_not_read_as_a_password() {
     let node = quorumlock::Node::url("unix:///run/a:@b.sock").password("SECRET");
     let config = Config::new([""; 0]).node(node);
     assert!(config.validate().is_ok(), "{:?}", config.validate());
@@ -359,7 +359,7 @@ fn trailing_control_character_is_refused() {
 }
 
 #[test]
-fn commas_in_passwords_and_paths_do_not_split() {
+fn comma_in_password_or_path_does_not_split_the_url() {
     for (url, name) in [
         ("redis://u:p,q:r@a", "a:6379"),
         ("redis://u:12,q:r@a", "a:6379"),

@@ -121,7 +121,7 @@ fn permanent_fault_is_rejected_not_unavailable() {
 }
 
 #[test]
-fn restarted_node_votes_only_with_the_guard_off() {
+fn restarted_nodes_grant_only_with_restart_guard_off() {
     for (guard, served) in [(RestartGuard::Auto, false), (RestartGuard::Off, true)] {
         let cluster = Cluster::new(3);
         let config = cluster.config().restart_guard(guard).wait(Duration::ZERO);

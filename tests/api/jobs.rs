@@ -10,7 +10,7 @@ use quorumlock::{AcquireError, Client, JobError, Leadership, Lock, RunError, blo
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test]
-async fn every_call_can_be_spawned_without_keeping_its_lock() -> anyhow::Result<()> {
+async fn job_futures_can_be_spawned_without_borrowing_the_lock() -> anyhow::Result<()> {
     let client = Client::in_memory(3);
     let run = tokio::spawn(client.lock("run").run_owned(async |_held| 1));
     let job = client.lock("job").once_per(HOUR);
@@ -87,7 +87,7 @@ fn open_takes_any_list_and_open_url_one_string() {
 }
 
 #[tokio::test]
-async fn bad_input_is_named_before_anything_is_sent() {
+async fn invalid_job_arguments_fail_before_any_request() {
     let client = Client::in_memory(3);
     let lock = || client.lock("a");
     let job = async |job: quorumlock::Job| match job.is_done().await {
@@ -121,7 +121,7 @@ async fn bad_input_is_named_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn job_accepts_max_period_but_no_foreign_guard() {
+async fn job_accepts_max_period_and_refuses_another_locks_guard() {
     let client = Client::in_memory(3);
     for expected in [Some(()), None] {
         let job = client.lock("once").once_per(Duration::MAX);

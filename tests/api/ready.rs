@@ -87,7 +87,7 @@ async fn restarted_majority_is_not_ready_until_it_votes() {
 /// A service that is not ready gets no traffic and takes no locks. So `ready` itself must notice that a node which
 /// refused a write has recovered.
 #[tokio::test(start_paused = true)]
-async fn refused_write_counts_until_the_node_recovers() {
+async fn ready_fails_while_the_node_refuses_writes() {
     let cluster = Cluster::with_tokio_clock(1);
     let client = cluster.client();
     client.ready().await.unwrap();

@@ -128,7 +128,7 @@ async fn spawned_candidate_leads_and_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn running_clock_works_too() {
+async fn tokio_clock_cluster_works_with_an_unpaused_clock() {
     let cluster = Cluster::with_tokio_clock(3);
     let client = cluster.client();
     let _guard = client.lock("job").acquire().await.unwrap();

@@ -158,7 +158,7 @@ fn force_released_job_returns_an_error() {
 }
 
 #[test]
-fn error_of_the_work_keeps_its_causes() {
+fn run_preserves_the_error_chain_of_its_closure() {
     async fn job(lock: &Lock) -> anyhow::Result<Pages> {
         let work = async |_held| {
             let read = "x".parse().map_err(anyhow::Error::from);
@@ -176,7 +176,7 @@ fn error_of_the_work_keeps_its_causes() {
 }
 
 #[test]
-fn errors_convert_into_what_services_return() {
+fn errors_convert_into_boxed_and_custom_error_types() {
     async fn boxed(lock: &Lock) -> Result<Pages, BoxError> {
         Ok(lock.run(async |_held| Pages(12)).await?)
     }

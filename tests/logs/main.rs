@@ -93,7 +93,7 @@ async fn all_texts(fixture: &Fixture) -> (String, Vec<String>) {
 }
 
 #[tokio::test]
-async fn texts_and_logs_show_no_secret() {
+async fn debug_output_and_logs_contain_no_secret() {
     let log = Log::start();
     let fixture = Fixture::new();
     let (text, tokens) = all_texts(&fixture).await;
@@ -210,7 +210,7 @@ async fn duplicate_server_warning_names_both_nodes() {
 
 /// Contention is normal operation, so only the outage is worth a warning.
 #[tokio::test]
-async fn outage_warns_once_and_contention_never() {
+async fn outage_logs_one_warning_and_contention_logs_none() {
     let log = Log::start();
     let cluster = Cluster::start(3);
     let holder = client(settings(cluster.urls()));

@@ -128,7 +128,7 @@ fn waits_and_holds_are_counted_to_the_millisecond() {
 }
 
 #[test]
-fn local_handoff_counts_no_round() {
+fn local_handoff_is_not_counted_as_a_round() {
     let meters = Meters::start();
     let (clock, cluster) = manual_cluster();
     let one = client(&cluster, |config| config);
@@ -150,7 +150,7 @@ fn local_handoff_counts_no_round() {
 /// The margin is the number of healthy nodes beyond the quorum. A round is decided at the third grant of five, but the
 /// margin must count the later replies too.
 #[test]
-fn margin_counts_nodes_beyond_the_quorum() {
+fn grant_margin_metric_counts_nodes_beyond_the_quorum() {
     let meters = Meters::start();
     let (_, cluster) = manual_cluster();
     let one = client(&cluster, |config| config);
@@ -168,7 +168,7 @@ fn margin_counts_nodes_beyond_the_quorum() {
 /// Two nodes refuse the second client, because they still have the first client's key. These nodes are healthy, so both
 /// grants must have a margin of 2.
 #[test]
-fn margin_includes_nodes_held_by_another_owner() {
+fn grant_margin_metric_includes_nodes_with_a_rival_key() {
     let meters = Meters::start();
     let (_, cluster) = manual_cluster();
     let new = || {
@@ -183,7 +183,7 @@ fn margin_includes_nodes_held_by_another_owner() {
 }
 
 #[test]
-fn margin_excludes_nodes_without_a_vote() {
+fn grant_margin_metric_excludes_restarted_nodes() {
     let meters = Meters::start();
     let (clock, cluster) = manual_cluster();
     let one = client(&cluster, |config| {

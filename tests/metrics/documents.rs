@@ -125,7 +125,7 @@ fn docs_list_exactly_the_existing_metrics() {
 
 /// Each alert is explained in `docs/operations.md` and triggered by `scripts/demo-observe`.
 #[test]
-fn each_alert_is_explained_and_shown() {
+fn each_alert_appears_in_the_docs_and_the_demo() {
     let (page, demo) = (read("docs/operations.md"), read("scripts/demo-observe"));
     for (alert, _) in alerts(&read("docs/observability/alerts.yml")) {
         assert!(page.contains(&format!("`{alert}`")), "{alert}");

@@ -41,7 +41,7 @@ async fn use_names(client: Client, who: usize, count: usize) {
 /// Each client proposes fencing tokens without knowing the other clients' proposals, and different locks share the
 /// registers in which nodes store the last token. Even so, at most 0.5 % of the grants may need a second round trip.
 #[test]
-fn free_locks_take_one_round_trip_although_they_share_registers() {
+fn free_locks_rarely_need_a_second_fencing_trip() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let clients = (0..5).map(|who| use_names(cluster.client(), who, grants() / 5));
@@ -67,7 +67,7 @@ fn contended_lock_rarely_needs_a_second_trip() {
 }
 
 #[test]
-fn stale_registers_need_no_second_trip() {
+fn nodes_with_stale_tokens_cause_no_second_trip() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let config = cluster.config().restart_guard(RestartGuard::Off);

@@ -57,7 +57,7 @@ fn every_metric_is_described_with_its_unit() {
 
 /// Labels have only values from bounded sets, such as node names and causes, so the number of series is bounded.
 #[test]
-fn no_label_names_a_resource_or_an_owner() {
+fn metric_labels_contain_no_lock_name_or_owner() {
     let meters = Meters::start();
     let cluster = Cluster::new(3);
     let client = cluster.client();

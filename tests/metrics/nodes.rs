@@ -21,7 +21,7 @@ fn failures(node: usize, kind: &str) -> String {
 /// Two clients contend for a lock while one node is down. The metrics must show the waits, the holds, the refusals and
 /// the failed node separately.
 #[test]
-fn contention_with_a_node_down_can_be_counted() {
+fn metrics_separate_contention_from_a_node_outage() {
     let meters = Meters::start();
     let (clock, cluster) = manual_cluster();
     let holder = client(&cluster, |config| config.auto_extend(false));
@@ -57,7 +57,7 @@ fn contention_with_a_node_down_can_be_counted() {
 }
 
 #[test]
-fn round_trip_spans_round_start_to_reply() {
+fn round_trip_metric_measures_a_slow_nodes_reply() {
     let meters = Meters::start();
     let cluster = Cluster::new(3);
     let one = client(&cluster, |config| config.node_timeout(1_000 * MS));
@@ -94,7 +94,7 @@ fn failures_are_counted_by_node_and_kind() {
 }
 
 #[test]
-fn node_gauge_has_one_state_until_close() {
+fn node_state_gauge_shows_one_state_and_clears_on_close() {
     let meters = Meters::start();
     let (clock, cluster) = manual_cluster();
     let one = client(&cluster, |config| {
@@ -164,7 +164,7 @@ fn node_that_refuses_grants_counts_as_down() {
 
 /// A panic in the recorder ends only the thread that records metrics, so the lock stays held.
 #[test]
-fn panicking_recorder_costs_no_lock() {
+fn lock_stays_held_if_metrics_recorder_panics() {
     let meters = Meters::start();
     let cluster = Cluster::new(3);
     let one = client(&cluster, |config| config);

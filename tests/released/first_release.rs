@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorumlock::{Client, Config, FaultKind, FencingToken, Loss, blocking, fence};
 
 #[tokio::test]
-async fn reports_are_read_through_accessors() {
+async fn deprecated_report_accessors_still_work() {
     let client = Client::in_memory(3);
     let _guard = client.lock("job").acquire().await.unwrap();
 
@@ -30,13 +30,13 @@ async fn reports_are_read_through_accessors() {
 }
 
 #[test]
-fn memory_keeps_its_auto_traits() {
+fn fence_memory_keeps_its_auto_traits() {
     fn check<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     check::<quorumlock::fence::Memory>();
 }
 
 #[test]
-fn memory_keeps_one_token_for_each_resource() {
+fn fence_memory_keeps_one_token_per_resource() {
     let (memory, token) = (fence::Memory::new(), FencingToken::from_u64);
     assert_eq!(memory.write("a", token(5), || "written"), Ok("written"));
     assert!(memory.check("a", token(4)).is_err() && memory.check("b", token(4)).is_ok());

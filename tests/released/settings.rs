@@ -78,7 +78,7 @@ fn released_example_files_load_without_warnings() {
 /// A configuration's fingerprint must not change between versions, because operators compare fingerprints between
 /// hosts, which run different versions during an upgrade.
 #[test]
-fn fingerprints_are_those_of_cc75394() {
+fn config_fingerprints_match_release_cc75394() {
     assert_eq!(three_nodes().fingerprint().unwrap(), "b3decb60");
     for (url, fingerprint) in [
         ("redis+sentinel://a,b,c/locks", "5a225489"),

@@ -179,7 +179,7 @@ impl Fleet {
 
 #[test]
 #[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_releases_share_redis() {
+fn slow_old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
     let fleet = Fleet::new(&[V0_1_0, V0_1_1], &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
@@ -196,7 +196,7 @@ fn slow_releases_share_redis() {
 
 #[test]
 #[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_releases_share_postgres() {
+fn slow_old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
     Fleet::new(&[V0_1_0, V0_1_1], &[server.url("postgres")]).assert_compatible();
@@ -204,21 +204,21 @@ fn slow_releases_share_postgres() {
 
 #[test]
 #[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_releases_share_etcd() {
+fn slow_old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
     Fleet::new(&[V0_1_0, V0_1_1], &urls("etcd", &etcd.hosts())).assert_compatible();
 }
 
 #[test]
 #[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_releases_share_zookeeper() {
+fn slow_old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
     Fleet::new(&[V0_1_0, V0_1_1], &urls("zookeeper", &zookeeper.hosts())).assert_compatible();
 }
 
 #[test]
 #[ignore = "builds a release: runs in scripts/test --full"]
-fn slow_release_shares_sentinel_across_failover() {
+fn slow_versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
     let fleet = Fleet::new(&[V0_1_1], &[service.url()]);
     fleet.assert_compatible();
@@ -229,7 +229,7 @@ fn slow_release_shares_sentinel_across_failover() {
 
 #[test]
 #[ignore = "builds a release: runs in scripts/test --full"]
-fn slow_release_shares_a_cluster_across_failover() {
+fn slow_versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
     let fleet = Fleet::new(&[V0_1_1], &[cluster.url()]);
     fleet.assert_compatible();

@@ -78,7 +78,7 @@ pub fn text(reply: Reply) -> String {
 }
 
 #[tokio::test]
-async fn redis_keys_of_24c49e4() {
+async fn redis_keys_of_release_24c49e4_stay_compatible() {
     let server = Server::start();
     let mut probe = server.probe();
     let run_id = &probe.info("server")["run_id"];
@@ -105,7 +105,7 @@ async fn redis_keys_of_24c49e4() {
 }
 
 #[tokio::test]
-async fn redis_keys_of_a_shared_lock_of_24c49e4() {
+async fn redis_shared_lock_of_release_24c49e4_stays_compatible() {
     let server = Server::start();
     let (mut probe, readers) = (server.probe(), format!("{KEY}:readers"));
     probe.command(&["SET", KEY, &"0".repeat(40), "PX", "50000"]);
@@ -143,7 +143,7 @@ async fn redis_keys_of_a_shared_lock_of_24c49e4() {
 }
 
 #[tokio::test]
-async fn redis_keys_of_9a0668a() {
+async fn redis_keys_of_release_9a0668a_stay_compatible() {
     let server = Server::start();
     let mut probe = server.probe();
     // Release 9a0668a kept a fencing counter beside each lock, on the same scale as the current tokens.
@@ -167,7 +167,7 @@ async fn redis_keys_of_9a0668a() {
 }
 
 #[tokio::test]
-async fn fenced_redis_values_of_both_releases() {
+async fn fenced_redis_values_of_old_releases_stay_compatible() {
     let server = Server::start();
     let mut probe = server.probe();
     probe.command(&["HSET", "9a0668a", "fence", "385", "value", "ada"]);
@@ -190,7 +190,7 @@ async fn fenced_redis_values_of_both_releases() {
 }
 
 #[tokio::test]
-async fn postgres_lease_table_of_24c49e4() {
+async fn postgres_leases_of_release_24c49e4_stay_compatible() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
     server.psql(&format!(
@@ -206,7 +206,7 @@ async fn postgres_lease_table_of_24c49e4() {
 }
 
 #[tokio::test]
-async fn postgres_fence_tables_of_both_releases() {
+async fn postgres_fence_tables_of_old_releases_can_be_migrated() {
     let server = Postgres::start();
     let config = server.config("postgres");
     let connected = tokio_postgres::connect(&config, tokio_postgres::NoTls);
@@ -287,7 +287,7 @@ fn released_migrations_are_never_edited() {
 }
 
 #[tokio::test]
-async fn etcd_keys_of_24c49e4() {
+async fn etcd_keys_of_release_24c49e4_stay_compatible() {
     let etcd = start_etcd();
     let lease = u64::from_str_radix(&OWNER[24..], 16).unwrap() / 2;
     etcd_call(
@@ -305,7 +305,7 @@ async fn etcd_keys_of_24c49e4() {
 }
 
 #[tokio::test]
-async fn zookeeper_znodes_of_24c49e4() {
+async fn zookeeper_znodes_of_release_24c49e4_stay_compatible() {
     const LOCK: &str = "/quorumlock/quorumlock:{nightly%2F%257Beu%257D}";
     let register = format!("/quorumlock/{REGISTER}");
     let zookeeper = Zookeeper::start(1);

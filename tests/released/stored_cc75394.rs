@@ -177,7 +177,7 @@ fn put_redis_samples(server: &Server, prefix: &str) {
 }
 
 #[tokio::test]
-async fn records_on_redis() {
+async fn released_records_stay_compatible_on_redis() {
     let server = Server::start();
     put_redis_samples(&server, "quorumlock:");
     let stored = |suffix: &str| get(&server, &format!("{KEY}{suffix}"));
@@ -189,7 +189,7 @@ async fn records_on_redis() {
 }
 
 #[tokio::test]
-async fn keys_of_a_cluster() {
+async fn released_records_stay_compatible_on_redis_cluster() {
     let cluster = ShardedCluster::start(&Server::builder(), false, 10 * LIMIT);
     // These are the hash tags of the three default slots, which are served by the first three servers.
     let prefixes = ["21418", "8209", "16418"].map(|tag| format!("quorumlock:{{{tag}}}:"));
@@ -218,7 +218,7 @@ async fn keys_of_a_cluster() {
 }
 
 #[tokio::test]
-async fn records_on_postgres() {
+async fn released_records_stay_compatible_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
     let lease = "now() + interval '50 s'";
@@ -247,7 +247,7 @@ async fn records_on_postgres() {
 }
 
 #[tokio::test]
-async fn records_on_etcd() {
+async fn released_records_stay_compatible_on_etcd() {
     let etcd = start_etcd();
     let lease = u64::from_str_radix(&OWNER[24..], 16).unwrap() / 2;
     let grant = json!({"ID": lease.to_string(), "TTL": "50"});
@@ -271,7 +271,7 @@ async fn records_on_etcd() {
 }
 
 #[tokio::test]
-async fn records_and_shared_sessions_on_zookeeper() {
+async fn released_records_stay_compatible_on_zookeeper() {
     const LOCK: &str = "/quorumlock/quorumlock:{nightly%2F%257Beu%257D}";
     const NEIGHBOUR: &str = "/quorumlock/quorumlock:{neighbour}";
     let zookeeper = Zookeeper::start(1);
@@ -305,7 +305,7 @@ async fn records_and_shared_sessions_on_zookeeper() {
 }
 
 #[tokio::test]
-async fn release_gives_a_released_waiter_its_turn() {
+async fn release_wakes_a_queued_waiter_of_the_old_version() {
     let server = Server::start();
     let client = open(vec![server.url()]);
     let guard = client.lock(RESOURCE).acquire().await.unwrap();
@@ -336,7 +336,7 @@ fn first_waiter(probe: &mut Probe) -> Option<(String, f64)> {
 }
 
 #[tokio::test]
-async fn waiter_takes_its_turn_from_a_released_holder() {
+async fn waiter_is_woken_by_a_holder_of_the_old_version() {
     let server = Server::start();
     let mut probe = server.patient_probe();
     probe.command(&["SET", KEY, RESERVATION, "PX", "600000"]);
@@ -408,7 +408,7 @@ async fn first_lock_writes_the_founding_record() {
 }
 
 #[tokio::test]
-async fn epoch_decides_if_promotion_keeps_the_marker() {
+async fn promoted_replica_keeps_marker_only_if_epoch_matches() {
     let [_primary, promoted] = primary_and_replica();
     let mut probe = promoted.patient_probe();
     probe.command(&["REPLICAOF", "NO", "ONE"]);

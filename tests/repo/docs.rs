@@ -91,7 +91,7 @@ fn sources(directory: &Path) -> String {
 }
 
 #[test]
-fn every_claim_names_a_test_that_exists() {
+fn files_and_tests_cited_in_the_docs_exist() {
     for (page, text) in pages() {
         let enough = if page.ends_with("evidence.md") { 30 } else { 0 };
         assert!(

@@ -48,7 +48,7 @@ fn no_file_names_a_path_of_a_developers_machine() {
 }
 
 #[test]
-fn one_file_reads_the_tier() {
+fn only_tier_rs_reads_quorumlock_full() {
     let variable = concat!("(\"QUORUMLOCK", "_FULL\")");
     let files = files().into_iter();
     let readers = files.filter_map(|(name, text)| text.contains(variable).then_some(name));
@@ -58,7 +58,7 @@ fn one_file_reads_the_tier() {
 /// Each patch that plants a fault must still apply. A stale patch would otherwise go unnoticed until
 /// `scripts/plant-bugs` runs.
 #[test]
-fn planted_faults_can_be_planted() {
+fn planted_fault_patches_still_apply() {
     let patches = files()
         .into_iter()
         .filter(|(name, _)| name.ends_with(".patch"));

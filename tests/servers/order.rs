@@ -27,7 +27,7 @@ macro_rules! on_stores {
             use super::*;
 
             #[test]
-            fn waiters_are_served_in_order_past_stopped_ones() {
+            fn waiters_are_served_in_order_and_stopped_ones_skipped() {
                 let fixture = $fixture;
                 in_order_of_arrival(&fixture);
                 past_a_stopped_waiter(&fixture, libc::SIGSTOP);

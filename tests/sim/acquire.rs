@@ -39,7 +39,7 @@ fn rounds(outcome: Result<Guard, AcquireError>) -> u32 {
 }
 
 #[test]
-fn one_attempt_is_one_round_and_no_wait() {
+fn single_attempt_fails_after_one_round_without_waiting() {
     let (world, guard, me) = contended(|config| config.retry_attempts(1).wait_forever());
     let (outcome, took) = outcome(&world, &me);
     assert_eq!(rounds(outcome), 1);
@@ -49,7 +49,7 @@ fn one_attempt_is_one_round_and_no_wait() {
 }
 
 #[test]
-fn four_attempts_have_no_sleep_after_the_last() {
+fn acquire_does_not_sleep_after_its_last_attempt() {
     let (world, guard, me) = contended(|config| config.retry_attempts(4).wait_forever());
     let began = served(&world);
     let (outcome, took) = outcome(&world, &me);
@@ -62,7 +62,7 @@ fn four_attempts_have_no_sleep_after_the_last() {
 }
 
 #[test]
-fn wait_limit_is_kept_and_zero_makes_one_round() {
+fn acquire_ends_at_wait_limit_and_zero_wait_tries_once() {
     let (world, guard, me) = contended(|config| config.wait(TTL));
     let (ended, took) = outcome(&world, &me);
     // The first round finds the lock held, and the second registers the waiter. No third round is sent at the timeout.
@@ -237,7 +237,7 @@ fn try_after_pause_is_not_refused_by_a_lease_that_has_ended() {
 /// is paused. Afterwards the waiting caller gets the lock, so a new try must report a holder in the same client, and
 /// not the dead holder.
 #[test]
-fn try_after_pause_ignores_holder_that_another_caller_waited_for() {
+fn try_after_pause_ignores_expired_holder_known_to_a_waiter() {
     let world = world(3);
     let (dead, me) = (process(&world, TTL), process(&world, TTL));
     let _theirs = acquire(&world, &dead);
@@ -287,7 +287,7 @@ fn retry_on_dead_nodes_fails_without_delay() {
 /// The client is paused for longer than the node timeout while the grants arrive. Handling the first reply after the
 /// pause must not time the round out, because the other replies are already waiting to be read.
 #[test]
-fn round_with_a_pause_counts_the_replies_that_have_arrived() {
+fn acquire_counts_grants_that_arrived_during_a_pause() {
     let world = world(5);
     let me = process(&world, TTL);
     drop(acquire(&world, &me));

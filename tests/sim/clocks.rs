@@ -19,7 +19,7 @@ fn pause(world: &World) {
 }
 
 #[test]
-fn pause_before_the_grant_costs_nothing_without_fencing() {
+fn pause_before_acquire_is_not_a_loss_without_fencing() {
     let world = world(5);
     let config = settings(&world, TTL).fencing(false);
     let me = world.client(config).unwrap();

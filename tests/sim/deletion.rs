@@ -277,7 +277,7 @@ fn deletion_during_extension_is_detected() {
 /// A majority of the nodes loses the lock's key with its data. `status` must not report the lock as free, and
 /// `force_release` must not report success, because the holder goes on to restore the keys.
 #[test]
-fn lock_lost_by_nodes_has_unknown_status() {
+fn status_is_unknown_after_a_majority_loses_its_data() {
     for restart in [true, false] {
         let (world, guard, _) = held();
         let (operator, client) = process(&world, TTL);

@@ -28,7 +28,7 @@ fn swarm_finds_no_violation() {
 /// If nodes evict keys, mutual exclusion cannot hold, but the other invariants must: the holder learns of its loss, no
 /// key is left, and every waiter eventually acquires the lock.
 #[test]
-fn evictions_break_no_promise_but_exclusion() {
+fn evictions_violate_no_invariant_except_exclusion() {
     let plan = Plan {
         evictions: true,
         ..Plan::SOUND

@@ -179,7 +179,7 @@ fn pause_before_first_extension_is_a_loss() {
 }
 
 #[test]
-fn pause_before_the_grant_costs_nothing() {
+fn pause_before_acquire_is_not_a_loss() {
     let world = world(5);
     let me = process(&world, TTL);
     drop(acquire(&world, &me));

@@ -31,7 +31,7 @@ fn once(world: &World, me: &(ProcessId, quorumlock::Client)) -> (Guard, Duration
 /// The nodes' clocks differ, so no two nodes store the same fencing token at first. The same round must raise the lower
 /// tokens in a second round trip.
 #[test]
-fn differing_registers_cost_one_extra_round_trip() {
+fn differing_node_tokens_cost_one_extra_round_trip() {
     let world = world(3);
     let me = warm(&world);
     for node in 0..3 {
@@ -50,7 +50,7 @@ fn differing_registers_cost_one_extra_round_trip() {
 /// The two nearest nodes have clocks that are an hour ahead, so their tokens are too large for the other nodes to
 /// accept. The other three nodes must form a quorum without them, and without delay.
 #[test]
-fn registers_an_hour_ahead_do_not_decide() {
+fn minority_with_clocks_an_hour_ahead_does_not_delay_grant() {
     let world = world(5);
     let me = warm(&world);
     for node in 0..2 {
@@ -64,7 +64,7 @@ fn registers_an_hour_ahead_do_not_decide() {
 /// Node 0 has missed the previous holder's grant, so only the other nodes have stored that holder's token. A new client
 /// proposes a smaller token, and must still end up with a larger one.
 #[test]
-fn token_exceeds_a_holder_that_one_node_missed() {
+fn token_increases_although_a_node_missed_the_last_grant() {
     let world = world(3);
     let first = warm(&world);
     world.link(first.0, 0).hold();
@@ -84,7 +84,7 @@ fn token_exceeds_a_holder_that_one_node_missed() {
 /// A client's request to raise its fencing token is delayed until its keys are gone and another client has acquired the
 /// lock. The delayed acquire must fail.
 #[test]
-fn late_raise_fails_after_another_grant() {
+fn delayed_token_raise_fails_once_a_rival_holds_the_lock() {
     let world = world(3);
     let rival = warm(&world);
     drop(once(&world, &rival));

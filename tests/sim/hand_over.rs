@@ -124,7 +124,7 @@ fn cancel_during_handover_passes_the_lock_on() {
 }
 
 #[test]
-fn former_holders_extension_does_not_affect_next() {
+fn extension_in_flight_at_handover_keeps_the_lock_held() {
     let world = world(3);
     let me = cohort(&world, 8, TTL);
     let first = Rc::new(acquire(&world, &me));
@@ -160,7 +160,7 @@ fn is_handed_over(
 }
 
 #[test]
-fn handover_needs_a_lease_with_the_next_waiters_terms() {
+fn handover_needs_matching_lock_settings() {
     assert!(is_handed_over(|config| config, |lock| lock));
     assert!(is_handed_over(|config| config, |lock| lock.max_hold(TTL)));
     assert!(!is_handed_over(|config| config, |lock| lock.ttl(TTL / 2)));
@@ -188,7 +188,7 @@ fn handover_works_without_fencing() {
 }
 
 #[test]
-fn lease_in_trouble_is_not_handed_over() {
+fn lease_with_failing_extensions_is_not_handed_over() {
     let world = world(3);
     let me = cohort(&world, 8, TTL);
     let first = acquire(&world, &me);
@@ -245,7 +245,7 @@ fn ticket_keeps_its_fencing_token_after_handover() {
 }
 
 #[test]
-fn cohort_remembers_waiting_clients_while_it_holds() {
+fn long_local_handovers_do_not_starve_another_client() {
     for queue in [true, false] {
         let served = served_beside_long_cohorts(queue);
         assert!(served >= 10, "queue = {queue}: {served} of 20");
@@ -287,7 +287,7 @@ fn served_beside_long_cohorts(queue: bool) -> u32 {
 }
 
 #[test]
-fn another_process_gets_its_turn_between_two_cohorts() {
+fn busy_process_does_not_starve_another_process() {
     assert_served_beside_a_busy_process(ms(1_000), |_, _| {});
 }
 

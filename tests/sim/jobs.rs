@@ -62,7 +62,7 @@ async fn host_tick(world: World, host: Host, may_die: Rc<Cell<bool>>) -> Vec<&'s
 }
 
 #[test]
-fn tick_completes_and_repeats_only_after_a_death() {
+fn periodic_job_completes_and_repeats_only_if_runner_dies() {
     let world = World::new(7, 5, false);
     (0..5).for_each(|node| world.server(node).latency(ms(1), ms(4)));
     let hosts = [(); 5].map(|()| process(&world, TTL));
@@ -101,7 +101,7 @@ fn tick_completes_and_repeats_only_after_a_death() {
 }
 
 #[test]
-fn job_is_repeated_only_if_runner_dies_unmarked() {
+fn job_is_repeated_only_if_runner_dies_before_finish() {
     for is_marked in [false, true] {
         let world = world(5);
         let (runner, next) = (process(&world, TTL), process(&world, TTL));
@@ -168,7 +168,7 @@ fn host_waiting_through_a_long_run_skips_the_tick() {
 }
 
 #[test]
-fn skipping_host_restores_lost_marks() {
+fn host_that_skips_a_job_restores_lost_done_marks() {
     let world = world(3);
     let host = process(&world, TTL);
     let daily = || host.1.lock(JOB).once_per(PERIOD * 8_640);
@@ -242,7 +242,7 @@ fn at_least_survives_release_drop_and_death() {
 /// The holder is cut off from the nodes during `keep_at_least`, or only during the release. In both cases the next
 /// client must not get the lock before the minimum time is over.
 #[test]
-fn minimum_survives_outage_at_start_or_release() {
+fn keep_at_least_survives_outage_at_start_or_release() {
     const MINIMUM: Duration = ms(50_000);
     for outage in ["start", "release"] {
         let world = world(3);
@@ -298,7 +298,7 @@ fn fill(world: &World, failures: u32) -> (u32, Duration) {
 }
 
 #[test]
-fn six_hundred_callers_fill_once() {
+fn cache_is_filled_once_for_600_concurrent_callers() {
     let world = world(5);
     let (fills, took) = fill(&world, 0);
     assert_eq!(fills, 1);

@@ -66,7 +66,7 @@ fn new_node_that_lost_writes_has_no_vote() {
 
 /// The nodes of a new set need not all be up at the same time.
 #[test]
-fn new_set_is_founded_by_nodes_that_start_apart() {
+fn new_set_grants_although_its_nodes_start_apart() {
     let world = unused();
     world.server(2).kill();
     let early = process(&world, TTL);

@@ -192,7 +192,7 @@ fn dead_waiters_are_swept_while_lock_is_held() {
 }
 
 #[test]
-fn paused_first_waiter_costs_one_turn_and_keeps_its_rank() {
+fn paused_first_waiter_is_skipped_and_keeps_its_place() {
     let world = world(5);
     let (guard, clients, tasks) = line_up(&world, 3);
     world.freeze(clients[0].0, ms(300));
@@ -205,7 +205,7 @@ fn paused_first_waiter_costs_one_turn_and_keeps_its_rank() {
 }
 
 #[test]
-fn paused_waiters_cost_one_check_and_a_turn_each() {
+fn paused_waiters_delay_the_queue_by_a_bounded_time() {
     let world = world(5);
     let (guard, clients, tasks) = line_up(&world, 5);
     clients[..4]
@@ -398,7 +398,7 @@ fn idle_semaphore_waiters_check_less_often_further_back() {
 }
 
 #[test]
-fn paused_semaphore_waiters_cost_one_check_interval_each() {
+fn paused_semaphore_waiters_cause_a_bounded_delay() {
     let world = world(1);
     let (mut guards, clients, tasks) = line_up_for_permits(&world, 8, 4);
     run(&world, ms(2_100));
@@ -448,7 +448,7 @@ fn distant_reader_is_not_overtaken_by_a_writer() {
 }
 
 #[test]
-fn paused_distant_waiter_costs_one_turn_of_its_own_length() {
+fn paused_distant_waiter_delays_queue_by_one_reservation() {
     let (world, rtt) = (world(3), ms(250));
     let (holder, near) = (process(&world, TTL), process(&world, TTL));
     let (guard, distant) = (acquire(&world, &holder), distant_client(&world, rtt));
@@ -512,7 +512,7 @@ fn waiter_takes_the_lock_when_its_minimum_time_ends() {
 }
 
 #[test]
-fn release_by_a_released_client_wakes_the_queue() {
+fn release_by_a_non_queueing_client_wakes_the_queue() {
     for shared in [false, true] {
         let world = world(5);
         let holder = released_client(&world);
@@ -525,7 +525,7 @@ fn release_by_a_released_client_wakes_the_queue() {
 }
 
 #[test]
-fn released_clients_and_new_ones_do_not_starve_each_other() {
+fn queueing_and_non_queueing_clients_do_not_starve() {
     for &(old, new) in support::pick(&[(1, 6), (6, 1)][..], &[(1, 6), (6, 1), (4, 4)]) {
         let world = world(3);
         let mut clients: Vec<_> = (0..old).map(|_| released_client(&world)).collect();

@@ -82,7 +82,7 @@ fn assert_prompt(world: &World, me: usize, guard: quorumlock::Guard, what: &str)
 /// The lease is manually extended to ten TTLs, and all nodes are down during the release. The client must keep retrying
 /// the release for as long as the extended key may exist, and not only for one TTL.
 #[test]
-fn pending_release_covers_a_manual_extension() {
+fn release_is_retried_for_the_manually_extended_ttl() {
     let world = world(5);
     let config = settings(&world, TTL).max_ttl(TTL * 10);
     let me = world.client(config).unwrap();

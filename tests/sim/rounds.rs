@@ -49,7 +49,7 @@ fn split_vote_has_a_winner_in_the_first_round() {
 }
 
 #[test]
-fn unawaited_node_is_not_reported_as_failed() {
+fn node_answering_after_the_decision_is_not_reported_failed() {
     let world = world(5);
     let (rival, me) = (warm(&world), warm(&world));
     let _theirs = acquire(&world, &rival);
@@ -61,7 +61,7 @@ fn unawaited_node_is_not_reported_as_failed() {
 }
 
 #[test]
-fn grant_without_a_vote_is_reported_as_restarting() {
+fn grant_from_a_restarted_node_is_reported_as_restarting() {
     let world = world(5);
     let me = warm(&world);
     (0..3).for_each(|node| world.server(node).restart_empty());

@@ -157,7 +157,7 @@ fn partitioned_callers_do_not_exceed_the_permits() {
 }
 
 #[test]
-fn half_free_semaphore_takes_under_two_trips() {
+fn half_free_semaphore_grants_within_two_round_trips() {
     const PERMITS: usize = 10;
     let (mut took, searches) = (Duration::ZERO, 200);
     let world = world(3);

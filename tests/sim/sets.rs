@@ -75,7 +75,7 @@ impl Book {
 }
 
 #[test]
-fn free_set_takes_one_trip_and_has_one_token() {
+fn free_lock_set_takes_one_round_trip() {
     let world = world(5);
     let me = process(&world, TTL);
     let began = world.elapsed();
@@ -211,7 +211,7 @@ fn max_hold_starts_when_the_set_is_complete() {
 /// The set gets lock `a` long before `b`, so `a` was granted with a smaller token than the set's. The next holders of
 /// `a` must still get larger tokens than the set.
 #[test]
-fn next_holder_of_a_part_has_a_larger_token() {
+fn next_holder_of_a_set_member_gets_a_larger_token() {
     let world = world(3);
     let me = connected(&world, settings(&world, TTL).cohort_max_time(TTL * 2));
     let other = process(&world, TTL);
@@ -311,7 +311,7 @@ fn wait_limit_applies_to_the_whole_set() {
 }
 
 #[test]
-fn failed_release_of_one_part_releases_the_rest() {
+fn set_release_frees_other_locks_if_one_was_lost() {
     let world = world(3);
     let me = process(&world, TTL);
     let set = take(&world, &me, me.1.lock_all(["a", "b", "c"]));
@@ -325,7 +325,7 @@ fn failed_release_of_one_part_releases_the_rest() {
 /// A set spans two clients, which represent two stores. One store is unreachable, and the other has lost its lock. The
 /// release must report the loss, and not the missing confirmation.
 #[test]
-fn set_release_reports_loss_before_unconfirmed() {
+fn set_release_reports_loss_rather_than_unconfirmed() {
     let world = world(3);
     let (one, two) = (process(&world, TTL), process(&world, TTL));
     let both = Lock::all([one.1.lock("a"), two.1.lock("b")]);
@@ -417,7 +417,7 @@ fn set_is_acquired_after_clocks_are_set_back() {
 /// Without `auto_extend`, a set extends its locks only while it is being acquired. So an `extend_every` that is too
 /// long for the TTL must not make the set invalid.
 #[test]
-fn manual_set_ignores_extend_every() {
+fn set_without_auto_extend_ignores_extend_every() {
     let world = world(3);
     let config = settings(&world, TTL).auto_extend(false).extend_every(TTL);
     let me = connected(&world, config);

@@ -158,7 +158,7 @@ fn writer_wakes_when_only_a_dead_reader_is_left() {
 /// Both readers have waited behind a writer, so they are subscribed to the lock. A reader must not take the other for a
 /// waiting rival and delay its own next acquire.
 #[test]
-fn readers_do_not_yield_to_each_other() {
+fn reader_is_not_delayed_by_another_subscribed_reader() {
     let world = world(5);
     let who = processes(&world, 3);
     let guard = finish(&world, &alone(&world, &who[2]), TTL);

@@ -91,7 +91,7 @@ fn try_for_a_partly_held_set_fails_fast() {
 /// The holder's key is left on only one reachable node, so the holder looks like a contender that is about to give up.
 /// A try must not wait for that forever: it ends within the node timeout, after a bounded number of requests.
 #[test]
-fn try_against_minority_keys_ends_in_time() {
+fn try_ends_in_time_if_holder_has_keys_on_a_minority() {
     let world = world(3);
     let (holder, me) = (process(&world, TTL), process(&world, TTL));
     let lock = holder.1.lock("job");
@@ -136,7 +136,7 @@ fn leftover_keys_are_not_reported_as_a_holder() {
 }
 
 #[test]
-fn confirmed_holder_is_contention_for_all_kinds() {
+fn held_lock_is_contended_for_lock_set_and_semaphore() {
     let world = world(3);
     let (holder, me) = (process(&world, TTL), process(&world, TTL));
     let held = world.spawn(holder.0, holder.1.lock("job/0").into_future());
@@ -152,7 +152,7 @@ fn confirmed_holder_is_contention_for_all_kinds() {
 }
 
 #[test]
-fn single_try_waits_for_votes_only_within_its_limit() {
+fn try_waits_for_restarted_nodes_only_within_its_limit() {
     for (limit, is_acquired) in [(ms(0), false), (ms(1_000), false), (2 * TTL, true)] {
         let world = world(3);
         let me = process(&world, TTL);

@@ -85,7 +85,7 @@ fn restored_key_does_not_count_after_a_flush() {
 /// The rival receives a grant from a restarted node, whose grants do not count yet. The rival is then paused until that
 /// node's restart delay is over. It must not count the old grant afterwards.
 #[test]
-fn old_grant_does_not_count_once_the_node_votes() {
+fn grant_received_during_restart_delay_never_counts() {
     const LONG: Duration = ms(10_000);
     let world = world(3);
     let config = || settings(&world, LONG).max_ttl(LONG);

@@ -57,7 +57,7 @@ fn release_after_attach_reaches_all_nodes() {
 /// One of three nodes never had the key, and another returns errors. The lease may still be valid, so `attach` must
 /// report `Unavailable` and not `Lost`.
 #[test]
-fn undecided_attach_is_unavailable_not_lost() {
+fn attach_without_a_quorum_is_unavailable_not_lost() {
     let world = world(3);
     world.server(0).kill();
     let ticket = detached(&world);
@@ -82,7 +82,7 @@ fn undecided_attach_is_unavailable_not_lost() {
 /// The first client extends the keys to ten TTLs, which the attaching client cannot know. Its release fails because all
 /// nodes are down. It must keep retrying for longer than the ticket's TTL, so that no key is left.
 #[test]
-fn pending_release_covers_first_clients_extension() {
+fn release_after_attach_is_retried_for_the_extended_ttl() {
     let world = world(3);
     let config = || settings(&world, TTL).max_ttl(TTL * 10);
     let (first, me) = (connected(&world, config()), connected(&world, config()));

@@ -54,7 +54,7 @@ fn marks(world: &World, host: &Host) -> Vec<Mark> {
 /// A daily job fails, and is retried hours later. Each later day's run must still happen exactly once, even on the last
 /// day, which has only 23 hours, as at a change to summer time.
 #[test]
-fn late_repeat_of_a_failed_run_costs_no_later_tick() {
+fn late_retry_of_a_failed_job_skips_no_later_run() {
     for repeat in [ms(5_500), ms(7_000), ms(17_500)] {
         let world = world(3);
         let (host, start) = (process(&world, TTL), world.elapsed());
@@ -98,7 +98,7 @@ fn one_wrong_clock_neither_repeats_nor_skips_a_tick() {
 }
 
 #[test]
-fn ticks_behind_a_stuck_run_start_one_run() {
+fn periods_missed_during_a_stuck_job_cause_one_run() {
     let world = world(3);
     let hosts = [(); 2].map(|()| process(&world, TTL));
     let (start, starts) = (world.elapsed(), Rc::new(RefCell::new(Vec::new())));
@@ -123,7 +123,7 @@ fn ticks_behind_a_stuck_run_start_one_run() {
 }
 
 #[test]
-fn timed_out_waiter_learns_if_its_tick_started() {
+fn timed_out_job_caller_learns_whether_the_run_started() {
     let world = world(3);
     let (runner, other) = (process(&world, TTL), process(&world, TTL));
     let stuck = daily(&runner).run(async |_held| std::future::pending::<Result<(), ()>>().await);
@@ -140,7 +140,7 @@ fn timed_out_waiter_learns_if_its_tick_started() {
 }
 
 #[test]
-fn skip_names_the_covering_run_and_the_next_due_time() {
+fn skipped_job_reports_last_run_and_next_due_time() {
     let world = world(3);
     let host = process(&world, TTL);
     assert_eq!(skip_of(&world, &host, daily(&host)), None);
@@ -153,7 +153,7 @@ fn skip_names_the_covering_run_and_the_next_due_time() {
 }
 
 #[test]
-fn future_mark_is_reported_and_forgotten_only_on_all_nodes() {
+fn future_job_mark_is_reported_and_forget_needs_all_nodes() {
     let world = world(3);
     let host = process(&world, TTL);
     let year_2100 = SystemTime::UNIX_EPOCH + Duration::from_secs(4_102_444_800);
@@ -181,7 +181,7 @@ fn future_mark_is_reported_and_forgotten_only_on_all_nodes() {
 }
 
 #[test]
-fn mark_expires_only_if_asked_even_after_repair() {
+fn job_mark_expires_only_with_expire_after() {
     let world = world(3);
     let host = process(&world, TTL);
     let job = |name| host.1.lock(name).once_per(10 * PERIOD);

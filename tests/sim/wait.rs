@@ -106,7 +106,7 @@ fn waiter_acquires_when_dead_holders_keys_expire() {
 }
 
 #[test]
-fn missed_notification_costs_no_more_than_a_poll() {
+fn waiter_acquires_at_next_check_after_lost_notification() {
     let world = world(5);
     let (holder, me) = (process(&world, TTL), process(&world, TTL));
     let guard = acquire(&world, &holder);
@@ -124,7 +124,7 @@ fn missed_notification_costs_no_more_than_a_poll() {
 }
 
 #[test]
-fn new_connection_counts_as_a_notification() {
+fn waiter_checks_the_lock_after_a_reconnect() {
     let world = world(3);
     let (holder, me) = (process(&world, TTL), process(&world, TTL));
     let guard = acquire(&world, &holder);

@@ -104,7 +104,7 @@ fn cancelled_waiter_passes_its_place_on() {
 /// Another client holds the lock, and only this client's first waiter sends requests. When that waiter is cancelled,
 /// the second must take over and get the lock.
 #[test]
-fn cancelled_first_waiter_passes_its_rounds_on() {
+fn second_waiter_takes_over_requests_from_cancelled_first() {
     let world = world(3);
     let (rival, me) = (process(&world, TTL), process(&world, TTL));
     let theirs = acquire(&world, &rival);

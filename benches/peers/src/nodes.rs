@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn call_count_is_a_delta_without_info() {
+    fn command_count_is_a_delta_and_excludes_info_calls() {
         let mut before = Calls::default();
         before.add("cmdstat_set:calls=5,usec=1\r\n");
         let mut after = Calls::default();

@@ -62,6 +62,6 @@ fn is_password(url: &str) -> bool {
 }
 
 #[test]
-fn arguments_are_read_or_refused() {
+fn fuzzed_arguments_cause_no_panic_or_password_leak() {
     support::fuzz::run("arguments", arguments);
 }

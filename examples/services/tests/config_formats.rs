@@ -66,7 +66,7 @@ fn read_all(edit: impl Fn(&str) -> String) -> [(&'static str, Result<Settings, S
 }
 
 #[test]
-fn every_library_reads_the_same_settings() {
+fn all_config_libraries_parse_the_same_settings() {
     let section = TOML.replace("port = 80\n[locks]", "").replace("locks.", "");
     let expected = Config::from_toml(&section).unwrap().to_toml().unwrap();
     for (library, settings) in read_all(str::to_owned) {
@@ -76,7 +76,7 @@ fn every_library_reads_the_same_settings() {
 }
 
 #[test]
-fn every_library_reports_a_typo_without_the_password() {
+fn all_config_libraries_report_a_typo_and_hide_the_password() {
     for (library, settings) in read_all(|text| text.replace("attempts", "atempts")) {
         let error = settings.err().unwrap_or_default();
         assert!(
@@ -88,7 +88,7 @@ fn every_library_reports_a_typo_without_the_password() {
 }
 
 #[test]
-fn toml_time_is_a_duration() {
+fn toml_time_literal_is_parsed_as_a_duration() {
     let settings: Settings = toml::from_str(&TOML.replace("\"30s\"", "00:00:30")).unwrap();
     assert!(
         settings

@@ -195,7 +195,7 @@ mod tests {
     use crate::quorum::Quorum;
 
     #[test]
-    fn release_is_certain_if_no_holder_can_continue() {
+    fn forced_release_succeeds_only_if_no_holder_can_extend() {
         for (text, certain) in [
             ("11111", true),
             ("111xx", true),

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn wake_is_not_lost_with_the_unpark_token() {
+    fn wait_wakes_even_if_future_consumes_unpark_token() {
         let mut polls = 0;
         let future = std::future::poll_fn(|context| {
             polls += 1;
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_finite_limit_ends_the_wait() {
+    fn wait_for_times_out_only_with_a_finite_limit() {
         let never = std::future::pending::<()>;
         assert_eq!(wait_for(never(), Duration::ZERO), None);
         assert_eq!(wait_for(never(), Duration::from_millis(5)), None);

@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_value_differs_from_a_resignation() {
+    fn leader_record_distinguishes_empty_value_from_resignation() {
         for value in [None, Some(""), Some(" a b ")] {
             let sent = Announcement {
                 term: 129,

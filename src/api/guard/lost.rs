@@ -86,7 +86,7 @@ mod tests {
     /// Only the second lock of a set has ended, as when the thread that ends the locks is paused halfway. The future
     /// must already report the set as lost.
     #[test]
-    fn set_is_lost_as_soon_as_one_part_ends() {
+    fn lock_set_is_lost_as_soon_as_one_lock_is_lost() {
         let (first, second) = (Hold::endless(), Hold::endless());
         let lost = Lost::new(&first, vec![Arc::clone(&second)]);
         assert_eq!(lost.clone().now_or_never(), None);

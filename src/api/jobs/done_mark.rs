@@ -153,7 +153,7 @@ mod tests {
     };
 
     #[test]
-    fn plain_mark_has_the_released_format() {
+    fn basic_done_mark_keeps_the_published_storage_format() {
         let stored = "0000000000000100 0000000000000105 110 101";
         assert_eq!(DONE.to_record().encode(), stored);
         let record = Record::decode(stored.as_bytes()).unwrap();
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_ticks_keep_the_version_and_sort_by_time() {
+    fn unfinished_job_records_keep_version_and_sort_by_time() {
         let records = [None, Some(999), Some(1_000)].map(|unfinished| {
             let mark = DoneMark { unfinished, ..DONE };
             let record = mark.to_record();

@@ -89,7 +89,7 @@ mod tests {
     /// Assigns a right, slow or fast clock to each of up to seven nodes, in every way that leaves a quorum right. Each
     /// prefix of the nodes is tested, which covers every order of replies. The result must never be a wrong time.
     #[test]
-    fn minority_of_wrong_clocks_decides_nothing() {
+    fn store_time_ignores_a_minority_of_wrong_clocks() {
         for nodes in 1..=7_u32 {
             let quorum = Quorum::of(nodes as usize);
             for code in 0..3_u64.pow(nodes) {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn own_clock_breaks_a_tie_only_if_a_node_agrees() {
+    fn local_clock_breaks_a_tie_only_if_a_node_agrees() {
         let tie = |wall| break_tie(&mut [RIGHT, 9_000], Quorum::of(3), wall, 10);
         assert_eq!([RIGHT + 5, 7_000].map(tie), [Some(RIGHT), None]);
     }

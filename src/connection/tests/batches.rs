@@ -46,7 +46,7 @@ fn batch(bench: &mut Bench) -> Vec<String> {
 }
 
 #[test]
-fn one_batch_in_flight_with_each_lock_once() {
+fn batches_run_one_at_a_time_with_one_request_per_lock() {
     let mut bench = store();
     bench.ask(1, release_of("a", bench.now));
     bench.ask(2, release(bench.now));
@@ -75,7 +75,7 @@ fn one_batch_in_flight_with_each_lock_once() {
 /// A program may exit as soon as `has_sent` is true. With 60 releases, `has_sent` must stay false after they are
 /// written, and become true once the server has answered most of them.
 #[test]
-fn many_releases_count_as_sent_once_most_answered() {
+fn release_burst_counts_as_sent_once_most_are_answered() {
     let mut bench = Bench::ready();
     for id in 0..60 {
         bench.ask(id, release_of(&format!("{id}"), bench.now));

@@ -296,7 +296,7 @@ fn grant_is_not_resent_after_its_own_release() {
 
 /// A grant is refused while its own release still waits for room in the send buffer. The grant must not be resent.
 #[test]
-fn grant_is_not_resent_behind_its_own_unsent_release() {
+fn grant_is_not_resent_while_its_own_release_is_pending() {
     let mut bench = Bench::ready();
     let until = bench.now.after(10 * TIMEOUT);
     bench.ask(0, grant());

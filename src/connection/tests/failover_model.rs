@@ -518,7 +518,7 @@ fn extending_during_switchover_allows_two_holders() {
 }
 
 #[test]
-fn delay_overlapping_switchover_allows_two_holders() {
+fn restart_delay_without_switchover_allows_two_holders() {
     assert_two_holders(Rule::DelayWithoutSwitchover, Change::Failover);
 }
 
@@ -533,7 +533,7 @@ fn following_ask_redirects_allows_two_holders() {
 }
 
 #[test]
-fn promoted_replica_as_new_allows_two_holders() {
+fn treating_promoted_replica_as_new_allows_two_holders() {
     assert_two_holders(Rule::PromotedIsNew, Change::FailoverWithoutMarker);
 }
 

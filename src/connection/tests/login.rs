@@ -143,7 +143,7 @@ fn disconnect_on_hello_falls_back_to_auth() {
 }
 
 #[test]
-fn max_clients_error_survives_the_disconnect() {
+fn max_clients_error_is_reported_instead_of_the_disconnect() {
     let mut bench = Bench::new(0);
     bench.transport();
     bench.node.connected(Credentials::default(), bench.now);

@@ -204,7 +204,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn each_request_has_one_answer(ready in any::<bool>(), steps in steps()) {
+    fn each_request_is_answered_exactly_once_under_any_faults(ready in any::<bool>(), steps in steps()) {
         let mut chaos = Chaos {
             bench: if ready { Bench::ready() } else { Bench::new(0) },
             connected: ready,

@@ -432,7 +432,7 @@ fn handshake_succeeds_when_out_of_memory() {
 /// The server's script cache is flushed, so a release fails with `NOSCRIPT`. The grant that is pipelined behind the
 /// release must still succeed.
 #[test]
-fn script_flush_keeps_release_before_grant() {
+fn release_still_precedes_grant_after_script_flush() {
     let mut live = Live::start(&[]);
     for _ in 0..3 {
         live.ask(grant_of(1, Some(1280), false));

@@ -86,7 +86,7 @@ fn refused_batch_is_resent_as_single_releases() {
 }
 
 #[test]
-fn batch_misses_are_retried_as_single_releases() {
+fn batched_releases_that_find_no_key_are_retried_singly() {
     let mut bench = with_batch_in_flight();
     bench.says("*2\r\n:0\r\n:0\r\n");
     bench.wait(TIMEOUT / 4);
@@ -94,7 +94,7 @@ fn batch_misses_are_retried_as_single_releases() {
 }
 
 #[test]
-fn disconnect_loses_no_batched_release() {
+fn batched_releases_are_resent_after_a_disconnect() {
     for reply in ["", "-READONLY a replica\r\n", "*1\r\n:1\r\n", ":1\r\n"] {
         let mut bench = with_batch_in_flight();
         // This release is queued for the next batch, and has not been written yet.

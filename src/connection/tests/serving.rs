@@ -26,7 +26,7 @@ const PROPOSAL: Option<u64> = Some(1280);
 const WRAPPED: &str = "-ERR Error running script (call to f_1): @user_script:2: WRONGTYPE x\r\n";
 
 #[test]
-fn grant_by_commands_checks_its_key_last() {
+fn pipelined_grant_checks_the_owner_after_the_register() {
     let mut bench = Bench::ready();
     bench.ask(1, grant_with(PROPOSAL, false));
     bench.ask(2, grant());
@@ -203,7 +203,7 @@ fn replies_to_extension_and_release_are_parsed() {
 }
 
 #[test]
-fn script_is_used_without_zadd_gt_or_node_time() {
+fn grant_uses_script_if_zadd_gt_or_node_time_is_unavailable() {
     let mut bench = Bench::new(0);
     bench.transport();
     bench.node.connected(Credentials::default(), bench.now);

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn one_useless_round_causes_no_redial() {
+    fn one_useless_witness_answer_causes_no_redial() {
         let redial = &mut Redial::default();
         assert_eq!(redials(redial, 0..1, &[named(1)], 0, true), [0; 0]);
         assert_eq!(redials(redial, 1..99, &[named(1)], 1, true), [0; 0]);
@@ -118,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn holder_redials_a_wholly_useless_witness_every_round() {
+    fn useless_witness_is_redialled_without_backoff_while_locked() {
         let redial = &mut Redial::default();
         assert_eq!(redials(redial, 0..5, &[None], 0, true), [1, 2, 3, 4]);
     }
 
     #[test]
-    fn rejected_redial_postpones_the_next() {
+    fn witness_is_not_redialled_soon_after_a_rejection() {
         let redial = &mut Redial::default();
         redial.postpone(at(60));
         assert_eq!(redials(redial, 0..61, &[None], 0, true), [60]);

@@ -107,7 +107,7 @@ fn cancelled_caller_rolls_back_its_round() {
 }
 
 #[test]
-fn unsent_round_fails_at_the_callers_deadline() {
+fn caller_times_out_if_nodes_go_down_before_its_round() {
     let mut scene = Scene::new();
     let (_, mut outcome) = scene.enter(terms(), Wait::For(ms(3000)), None);
     let command = scene.commands.try_recv().unwrap();
@@ -137,7 +137,7 @@ fn two_simultaneous_tries_are_both_answered_at_once() {
 }
 
 #[test]
-fn try_fails_once_last_node_proves_voteless() {
+fn try_fails_once_two_of_three_nodes_report_a_restart() {
     let mut scene = Scene::unconnected();
     scene.guard();
     scene.connect(0);
@@ -178,7 +178,7 @@ fn failed_tries_leave_no_state() {
 }
 
 #[test]
-fn rollback_counts_as_confirmed_at_close() {
+fn close_counts_a_refusing_node_as_confirming_a_rollback() {
     let mut scene = Scene::new();
     let _outcome = scene.acquire(Wait::Forever);
     let requests = scene.requests();
@@ -196,7 +196,7 @@ fn rollback_counts_as_confirmed_at_close() {
 }
 
 #[test]
-fn round_wins_when_a_granting_node_gains_its_vote() {
+fn open_round_succeeds_when_a_nodes_restart_delay_ends() {
     let mut scene = Scene::new();
     scene.guard();
     for node in 0..3 {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn client_pause_ends_earlier_leases() {
+fn lease_is_lost_when_a_quorum_of_clocks_shows_a_pause() {
     let mut scene = Scene::new();
     let won = scene.held();
     // The client's clock has advanced by 100 ms, and the nodes' clocks by five seconds.
@@ -73,7 +73,7 @@ fn pause_during_a_round_restarts_it() {
 }
 
 #[test]
-fn pause_reported_by_old_request_ends_newer_lease() {
+fn late_clock_reply_showing_a_pause_ends_a_newer_lease() {
     let mut scene = Scene::new();
     let _other = scene.held();
     let early = scene.now().after(ms(100));
@@ -122,7 +122,7 @@ fn pause_is_detected_when_one_node_reports_late() {
 }
 
 #[test]
-fn pause_without_leases_costs_no_node_its_vote() {
+fn client_pause_without_leases_suspends_no_node() {
     let mut scene = Scene::new();
     scene.after(ms(5000));
     let (sent, time) = (scene.now(), Duration::from_secs(1_100));
@@ -138,7 +138,7 @@ fn pause_without_leases_costs_no_node_its_vote() {
 }
 
 #[test]
-fn lease_expired_in_a_pause_blocks_no_caller() {
+fn acquire_succeeds_after_own_lease_expired_in_a_pause() {
     let mut scene = Scene::new();
     let won = scene.held();
     scene.clock.set(scene.now().after(ms(1000)));
@@ -154,7 +154,7 @@ fn lease_expired_in_a_pause_blocks_no_caller() {
 /// Two nodes reveal a pause of the client, and the third reports the same time later. The late report must not be taken
 /// for a jump of that node's own clock.
 #[test]
-fn late_report_of_a_pause_costs_no_vote() {
+fn node_that_reports_a_client_pause_late_is_not_suspended() {
     let mut scene = Scene::new();
     let _lost = scene.held();
     scene.after(ms(100));
@@ -175,7 +175,7 @@ fn late_report_of_a_pause_costs_no_vote() {
 /// After a pause, the client releases its last lease between the time readings of the first and the second node. No
 /// node's clock may be reported as set forward.
 #[test]
-fn pause_that_ends_the_last_lease_costs_no_node_its_vote() {
+fn release_during_pause_detection_suspends_no_node() {
     let mut scene = Scene::new();
     let won = scene.held();
     scene.after(ms(100));

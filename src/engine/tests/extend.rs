@@ -173,7 +173,7 @@ fn extension_after_loss_keeps_the_loss_reason() {
 /// The clock passes the deadline while the engine does not run. The guard reads the clock itself, and must report
 /// `MaxHold` or `Expired` as the terms require.
 #[test]
-fn guard_reports_the_right_loss_before_the_engine_does() {
+fn guard_reports_expiry_or_max_hold_without_the_engine() {
     for (max_hold, loss) in [(Some(ms(100)), Loss::MaxHold), (None, Loss::Expired)] {
         let mut scene = Scene::new();
         let terms = Terms {
@@ -253,7 +253,7 @@ fn lease_survives_hung_node_and_transient_error() {
 }
 
 #[test]
-fn deletion_is_detected_across_extensions() {
+fn key_deletion_is_detected_over_several_extension_retries() {
     let mut scene = Scene::new();
     let won = scene.held();
     scene.after(ms(300));

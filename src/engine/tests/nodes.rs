@@ -30,7 +30,7 @@ fn admin_reply_does_not_clear_out_of_memory_state() {
 }
 
 #[test]
-fn late_turn_does_not_shorten_the_restart_delay() {
+fn stale_clock_reading_does_not_shorten_the_restart_delay() {
     let mut scene = Scene::unconnected();
     scene.guard();
     let turn = scene.now();

@@ -452,7 +452,7 @@ impl Play {
 }
 
 #[test]
-fn random_faults_leave_no_caller_key_or_state() {
+fn random_faults_leak_no_waiters_keys_or_engine_state() {
     let plays = if crate::quorum::search::full() {
         20_000
     } else {

@@ -101,7 +101,7 @@ fn release_is_confirmed_only_by_a_quorum() {
 /// The thread is paused between reading the clock and reading the replies to an extension, and the lease expires
 /// meanwhile. The late replies must not revive the lease, so it must not be handed to the next caller.
 #[test]
-fn no_handover_of_lease_renewed_after_expiry() {
+fn lease_renewed_after_expiry_is_not_handed_over() {
     let mut scene = Scene::new();
     let quick = || Terms {
         extend_every: Some(ms(100)),

@@ -13,7 +13,7 @@ fn join(scene: &mut Scene, won: Acquired, more: u64) -> oneshot::Receiver<Claim>
 }
 
 #[test]
-fn join_completes_once_a_quorum_stores_the_token() {
+fn set_join_completes_once_a_quorum_stores_the_token() {
     let mut scene = Scene::new();
     let won = scene.held();
     let last = u64::from(won.claim.token) + BLOCK - 1;
@@ -41,7 +41,7 @@ fn join_completes_once_a_quorum_stores_the_token() {
 }
 
 #[test]
-fn join_within_the_same_block_needs_no_request() {
+fn set_join_within_the_token_block_sends_no_request() {
     let mut scene = Scene::new();
     let won = scene.held();
     let token = u64::from(won.claim.token);
@@ -51,7 +51,7 @@ fn join_within_the_same_block_needs_no_request() {
 }
 
 #[test]
-fn join_without_a_quorum_releases_the_lock() {
+fn set_join_without_a_quorum_releases_the_lock() {
     let mut scene = Scene::new();
     let won = scene.held();
     let mut joined = join(&mut scene, won, BLOCK);
@@ -65,7 +65,7 @@ fn join_without_a_quorum_releases_the_lock() {
 }
 
 #[test]
-fn abandoned_join_releases_the_lock() {
+fn cancelled_set_join_releases_the_lock() {
     let mut scene = Scene::new();
     let won = scene.held();
     drop(join(&mut scene, won, BLOCK));
@@ -76,7 +76,7 @@ fn abandoned_join_releases_the_lock() {
 }
 
 #[test]
-fn join_fails_when_the_lease_expires() {
+fn set_join_fails_when_the_lease_expires() {
     let mut scene = Scene::new();
     let won = scene.held();
     let mut joined = join(&mut scene, won, BLOCK);
@@ -91,7 +91,7 @@ fn join_fails_when_the_lease_expires() {
 /// The set's token is 31 seconds ahead of the nodes' clocks. Storing it could make tokens go backwards after a node
 /// loses its data (P9), so the join must fail and release the lock.
 #[test]
-fn join_refuses_token_far_ahead_of_node_time() {
+fn set_join_fails_if_the_token_is_far_ahead_of_node_time() {
     let mut scene = Scene::new();
     let won = scene.held();
     let mut joined = join(&mut scene, won, 31 * crate::quorum::SECOND);

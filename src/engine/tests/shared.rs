@@ -43,7 +43,7 @@ fn readers_acquire_and_hold_concurrently() {
 }
 
 #[test]
-fn one_refused_reader_retries_for_all() {
+fn only_one_of_several_refused_readers_retries() {
     let mut scene = Scene::new();
     let mut outcomes: Vec<Outcome> = (0..3).map(|_| scene.share(Wait::Forever)).collect();
     scene.turn();
@@ -65,7 +65,7 @@ fn one_refused_reader_retries_for_all() {
 }
 
 #[test]
-fn reader_gets_no_handover_but_keeps_its_turn() {
+fn queued_reader_acquires_by_a_round_before_a_later_writer() {
     let mut scene = Scene::new();
     let alone = scene.held();
     let mut shared = scene.share(Wait::Forever);
@@ -225,7 +225,7 @@ fn confirm_subscriptions(scene: &mut Scene) {
 }
 
 #[test]
-fn simultaneous_shared_tries_get_own_results() {
+fn simultaneous_shared_tries_get_independent_results() {
     let mut scene = Scene::new();
     let mut outcomes = [scene.share(Wait::For(ms(0))), scene.share(Wait::For(ms(0)))];
     scene.turn();
@@ -285,7 +285,7 @@ fn shared_try_during_a_round_gets_no_stale_refusal() {
 }
 
 #[test]
-fn writer_intent_ends_with_its_callers_last_round() {
+fn writer_intent_is_cleared_if_the_writer_leaves_mid_round() {
     for cancelled in [true, false] {
         let mut scene = Scene::new();
         let (id, _outcome) = scene.acquire_on(terms(), Wait::For(ms(900)));
@@ -315,7 +315,7 @@ fn writer_intent_ends_with_its_callers_last_round() {
 }
 
 #[test]
-fn reader_ticket_keeps_the_writer_intent() {
+fn attaching_a_reader_ticket_keeps_the_writer_intent() {
     let mut scene = Scene::new();
     let _alone = scene.acquire(Wait::Forever);
     let subscribes = until(&mut scene, shared_by_others, 'S');
@@ -336,7 +336,7 @@ fn reader_ticket_keeps_the_writer_intent() {
 }
 
 #[test]
-fn writer_intent_lasts_while_its_caller_waits() {
+fn writer_intent_is_cleared_on_cancel_after_a_long_backoff() {
     let mut scene = Scene::new();
     drop(scene.held());
     scene.turn();
@@ -358,7 +358,7 @@ fn writer_intent_lasts_while_its_caller_waits() {
 /// A reader's round fails, and the reader is queued again behind a writer that has blocked new readers with an intent.
 /// When the writer is cancelled, the intent must be cleared before the reader's next round.
 #[test]
-fn writer_intent_ends_after_the_round_of_a_later_reader() {
+fn cancelled_writer_clears_its_intent_for_a_requeued_reader() {
     let mut scene = Scene::new();
     let (_first, _second) = (scene.share(Wait::Forever), scene.share(Wait::Forever));
     scene.turn();
@@ -421,7 +421,7 @@ impl Scene {
 }
 
 #[test]
-fn stale_refusal_retries_once_a_reader_is_admitted() {
+fn refused_reader_retries_if_another_reader_was_admitted() {
     let mut scene = Scene::new();
     scene.subscribed();
     let grants = |scene: &mut Scene| {

@@ -55,7 +55,7 @@ fn waiter_overtaken_by_ticket_keeps_waiting() {
 }
 
 #[test]
-fn caller_behind_a_failed_ticket_does_not_yield() {
+fn try_queued_behind_a_failed_ticket_is_answered_at_once() {
     let mut scene = Scene::new();
     scene.crowd();
     let (_, _patient) = scene.enter(terms(), Wait::Forever, None);
@@ -189,7 +189,7 @@ fn ticket_is_not_refused_by_another_callers_round() {
 }
 
 #[test]
-fn untried_ticket_fails_as_unavailable() {
+fn ticket_whose_round_never_starts_fails_as_unavailable() {
     let mut scene = Scene::new();
     let _waits = scene.acquire(Wait::Forever);
     scene.wait_for_the_holder();
@@ -207,7 +207,7 @@ fn untried_ticket_fails_as_unavailable() {
 }
 
 #[test]
-fn ticket_token_needs_one_register_that_has_reached_it() {
+fn ticket_is_accepted_only_if_a_register_reached_its_token() {
     let silent = || Reply::Failed(FaultKind::Timeout.into());
     let at = |register| Reply::Raised(Some(register));
     for (registers, is_accepted) in [

@@ -64,7 +64,7 @@ fn yielding_ends_at_the_callers_deadline() {
 }
 
 #[test]
-fn deadline_after_a_pause_gets_one_more_round() {
+fn waiter_paused_past_its_deadline_gets_one_more_round() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(1000)));
     scene.wait_for_the_holder();
@@ -77,7 +77,7 @@ fn deadline_after_a_pause_gets_one_more_round() {
 /// The client has been notified of a release, and is yielding to other clients when the caller's deadline passes. The
 /// caller must get one more round, which acquires the lock.
 #[test]
-fn deadline_right_after_a_release_gets_one_more_round() {
+fn waiter_timing_out_just_after_a_release_gets_a_last_round() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(1000)));
     scene.wait_for_the_holder();
@@ -99,7 +99,7 @@ fn deadline_right_after_a_release_gets_one_more_round() {
 /// Another client is known to wait. A try with `Wait::InTurn`, whose caller can queue later, must be refused without a
 /// request. A plain single try must still start a round.
 #[test]
-fn in_turn_try_is_skipped_when_others_wait() {
+fn in_turn_try_sends_no_request_while_other_clients_wait() {
     let mut scene = Scene::new();
     scene.crowd();
     let mut outcome = scene.acquire(Wait::InTurn);
@@ -113,7 +113,7 @@ fn in_turn_try_is_skipped_when_others_wait() {
 /// A `Wait::InTurn` caller is refused without any request to the nodes. That refusal says nothing about the lock, so
 /// the next caller must still get a round at its deadline.
 #[test]
-fn yielded_turn_is_not_a_refusal_for_other_callers() {
+fn refused_in_turn_try_does_not_fail_the_next_caller() {
     let mut scene = Scene::new();
     scene.crowd();
     scene.engine.parts.rtt.record(ms(80));
@@ -140,7 +140,7 @@ fn caller_with_limited_attempts_still_yields() {
 /// Two nodes report a waiting client in their replies to a release. The last node reports none, as when that client is
 /// not connected to it. The next caller must still yield.
 #[test]
-fn node_without_listeners_does_not_hide_rivals() {
+fn client_yields_even_if_one_node_reports_no_waiters() {
     let mut scene = Scene::new();
     drop(scene.held());
     scene.turn();
@@ -157,7 +157,7 @@ fn node_without_listeners_does_not_hide_rivals() {
 /// the nodes have served the client before, since a new password may reach the client late. After a read-only error it
 /// must always keep waiting, since a host name may lead to a replica during a failover.
 #[test]
-fn waiter_outlasts_rejection_by_nodes_that_served_before() {
+fn waiter_keeps_waiting_through_failover_or_password_change() {
     for kind in [FaultKind::ReadOnly, FaultKind::Auth] {
         for met in [true, false] {
             let mut scene = Scene::unconnected();

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn window_fits_all_contenders_and_shrinks_with_losses() {
+    fn contention_window_grows_with_rivals_and_shrinks_with_losses() {
         let rtt = Duration::from_millis(1);
         let turns = |others, losses| contention_window(others, losses, rtt).as_millis();
         assert_eq!((turns(0, 0), turns(1, 0), turns(7, 0)), (2, 2, 8));

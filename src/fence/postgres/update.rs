@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statement_has_the_requested_conditions() {
+    fn update_sql_has_the_requested_token_or_version_check() {
         let token = FencingToken::from_u64(7);
         let update = Update::new("seat", "id", &1_i32);
         assert_eq!(
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_quoted_and_values_stay_out_of_the_text() {
+    fn update_sql_quotes_names_and_binds_values() {
         let value = "x'; DROP TABLE seat; --";
         let update = Update::new("se\"at; --", "id", &value).set("a b", &value);
         let sql = update.version(1).sql();

@@ -44,7 +44,7 @@ async fn empty_address_list_is_reported_as_unresolved() {
 /// The first address refuses the connection, and the second is on a network that this machine cannot reach. The
 /// reported fault must be the refusal.
 #[tokio::test]
-async fn refused_connection_is_not_blamed_on_the_network() {
+async fn refusal_is_reported_over_a_later_unreachable_address() {
     // A socket that is bound and does not listen refuses connections, and no other test can get its port.
     let bound = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     let any: SocketAddr = ([127, 0, 0, 1], 0).into();

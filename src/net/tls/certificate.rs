@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn domain_ends_at_a_label() {
+    fn domain_constraint_matches_only_whole_labels() {
         assert!(is_in_domain("DB.example.org.", "Example.org"));
         assert!(is_in_domain("example.org", "example.org"));
         assert!(is_in_domain("db.example.org", ".example.org"));
@@ -325,7 +325,7 @@ mod tests {
 
     /// Our checks of root certificates also apply to the system's roots. Every public authority must pass them.
     #[test]
-    fn system_roots_pass_the_rules_for_roots() {
+    fn system_root_certificates_pass_the_issuer_checks() {
         let roots = rustls_native_certs::load_native_certs().certs;
         assert!(!roots.is_empty(), "install ca-certificates");
         for der in roots {

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn other_clients_parameters_keep_their_level() {
+    fn other_clients_tls_parameters_set_the_verify_level() {
         use TlsVerify::{Chain, Full, None};
         for (query, level) in [
             ("tls_verify=Chain", Chain),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn doubtful_parameters_are_refused() {
+    fn invalid_or_conflicting_tls_parameters_are_refused() {
         for (query, problem) in [
             ("tls_verify=", "empty"),
             ("tls_verify=false", "not supported"),

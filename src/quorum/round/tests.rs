@@ -48,7 +48,7 @@ fn case(number: usize) -> Vec<Part> {
 /// Tries all 3,125 combinations of five nodes' behaviour, with the votes arriving in node order. The verdict must match
 /// a count of all five votes, and must be reached at the first vote that makes it certain.
 #[test]
-fn five_node_verdicts_are_correct_and_early() {
+fn five_node_round_is_decided_correctly_at_the_earliest_vote() {
     for number in 0..5usize.pow(5) {
         let parts = case(number);
         let (mut round, all) = round(5);
@@ -135,7 +135,7 @@ fn vote_of_unknown_node_is_ignored() {
 }
 
 #[test]
-fn four_nodes_need_three() {
+fn round_on_four_nodes_needs_three_grants() {
     let (mut round, all) = round(4);
     round.vote(0, Vote::Granted);
     round.vote(1, Vote::Granted);

@@ -145,7 +145,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn messages_have_the_bytes_of_the_specification() {
+    fn encoding_matches_the_protobuf_specification() {
         let message = Message::new().number(1, 150).bytes(2, b"testing");
         assert_eq!(message.as_bytes(), b"\x08\x96\x01\x12\x07testing");
         let outer = Message::new().message(3, Message::new().number(1, -1));

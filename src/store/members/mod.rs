@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn refused_connection_hides_no_other_fault() {
+    async fn tls_fault_is_reported_over_a_refused_connection() {
         let outcomes = [FaultKind::Tls, FaultKind::ConnectionRefused].map(|it| Some(Err(it)));
         assert_eq!(race(&outcomes).await, Err(FaultKind::Tls));
     }

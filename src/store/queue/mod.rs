@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turn_is_missed_only_by_the_entry_that_was_timed() {
+    fn turn_timer_restarts_when_the_first_entry_changes() {
         let (start, turn) = (Instant::now(), Duration::from_millis(300));
         let mut timer = TurnTimer::default();
         assert_eq!(timer.observe('a', turn, start), turn);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_cannot_claim_an_endless_turn() {
+    fn invalid_or_huge_turn_length_is_capped() {
         assert_eq!(parse_turn("450"), Duration::from_millis(450));
         for text in ["", "-1", "soon", "86400000"] {
             assert_eq!(parse_turn(text), MAX_TURN, "{text}");

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn tenure_counts_only_for_the_named_primary() {
+    fn sentinel_report_about_another_server_is_ignored() {
         let primary = address("db", 6379, None).unwrap();
         let tenure = |port: &str, role: &str, time: &str| {
             let record = format!(

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn count_keeps_creations_that_were_sent_after_it() {
+    fn budget_recount_keeps_charges_made_while_it_ran() {
         let start = now();
         let mut budget = Budget::new(start);
         budget.charge(SESSION_BYTES - 100).unwrap();

@@ -54,7 +54,7 @@ async fn server_without_persistent_watches_is_refused() {
 }
 
 #[tokio::test]
-async fn truncated_reply_is_not_an_absent_node() {
+async fn truncated_reply_is_a_protocol_error() {
     assert_eq!(identify_mock(0).await.kind(), FaultKind::Protocol);
 }
 

@@ -24,7 +24,7 @@ fn observer(fixture: &Fixture) -> Client {
 /// lock's TTL, so neither polling nor expiry can make a test pass.
 const PUSHED: Duration = Duration::from_secs(6);
 
-pub fn job_runs_once_and_failed_run_is_taken_over(fixture: &Fixture) {
+pub fn job_runs_once_and_another_host_retries_a_failed_run(fixture: &Fixture) {
     let hosts = [(); 3].map(|()| fixture.steady_client());
     let attempts = AtomicUsize::new(0);
     let work = async |_held| match attempts.fetch_add(1, SeqCst) {
@@ -55,7 +55,7 @@ pub fn job_runs_once_and_failed_run_is_taken_over(fixture: &Fixture) {
     });
 }
 
-pub fn marks_are_listed_forgotten_and_expire(fixture: &Fixture) {
+pub fn job_marks_can_be_listed_forgotten_and_expired(fixture: &Fixture) {
     let client = fixture.steady_client();
     let runs =
         async |job: Job| job.run(async |_held| Ok::<_, ()>(())).await.unwrap() == Ok(Some(()));

@@ -73,8 +73,8 @@ suite! {
         simultaneous_tries_have_one_winner
         semaphore_admits_one_holder_per_permit;
     jobs:
-        job_runs_once_and_failed_run_is_taken_over
-        marks_are_listed_forgotten_and_expire
+        job_runs_once_and_another_host_retries_a_failed_run
+        job_marks_can_be_listed_forgotten_and_expired
         watcher_sees_leaders_values_and_resignations
         fill_once_and_wait_until_free_work_across_clients;
     outages:

@@ -44,7 +44,7 @@ async fn assert_two_clusters_are_refused(hosts: [&String; 2]) {
 }
 
 #[test]
-fn limited_account_detects_two_clusters() {
+fn hosts_of_two_clusters_are_refused_with_limited_account() {
     let (one, other) = (limited(2), limited(2));
     let proxies = [one.grpc_proxies(1), other.grpc_proxies(1)];
     block_on(async {
@@ -54,7 +54,7 @@ fn limited_account_detects_two_clusters() {
 }
 
 #[test]
-fn proxies_of_one_cluster_grant_extend_and_notify() {
+fn locks_work_through_grpc_proxies_of_one_cluster() {
     let etcd = limited(1);
     let proxies = etcd.grpc_proxies(2);
     let (holder, waiter) = (app(&proxies.hosts()), app(&proxies.hosts()));

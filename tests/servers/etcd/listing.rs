@@ -50,7 +50,7 @@ fn burst_of_small_replies_keeps_the_connection() {
 }
 
 #[test]
-fn listing_without_states_is_incomplete() {
+fn listing_is_incomplete_if_a_state_read_fails() {
     let (_etcd, proxy, client) = behind_proxy();
     block_on(async {
         let _guard = take(&client, "job").await;

@@ -107,7 +107,7 @@ fn deposed_leader_cannot_extend_a_lease() {
 /// A client waits for many locks over a slow link while it holds another lock. Each waiter's watch takes a round trip
 /// to be confirmed, and those round trips must not delay the extensions of the held lock.
 #[test]
-fn many_waits_on_a_slow_link_keep_a_held_lock() {
+fn held_lock_survives_many_waiters_on_a_slow_link() {
     const TAKEN: usize = 150;
     let etcd = etcd(1, &[]);
     let port = etcd.hosts()[0].rsplit_once(':').expect("a port").1.parse();
@@ -337,7 +337,7 @@ fn expired_auth_token_does_not_fail_a_try() {
 /// Another application fills the store. New locks must fail, but a held lock can still be extended. A waiter must get
 /// the lock after the operator's usual recovery: compact, defragment, and disarm the alarm.
 #[test]
-fn full_store_keeps_locks_and_recovers() {
+fn held_lock_survives_a_full_store_and_locking_recovers() {
     let etcd = etcd(1, &["--quota-backend-bytes", "4000000"]);
     let client = || open(patient(urls(&etcd), 2 * TTL));
     let (here, there) = (client(), client());
@@ -418,7 +418,7 @@ fn locks_work_over_tls() {
 }
 
 #[test]
-fn members_form_one_node_and_exclude_other_stores() {
+fn member_urls_form_one_node_and_cannot_mix_with_redis() {
     let config = Config::new(["etcd://a", "etcd://b:1", "etcd://c"]);
     let nodes = open(config.clone());
     assert!(

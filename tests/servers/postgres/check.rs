@@ -20,7 +20,7 @@ async fn finding(client: &Client, text: &str) -> Option<Severity> {
 }
 
 #[test]
-fn second_table_shows_in_check_and_fingerprints() {
+fn second_lease_table_is_reported_and_changes_fingerprints() {
     let server = server();
     server.psql(
         "CREATE USER web; CREATE USER worker; CREATE SCHEMA AUTHORIZATION worker;
@@ -54,7 +54,7 @@ fn second_table_shows_in_check_and_fingerprints() {
 }
 
 #[test]
-fn table_outside_the_search_path_is_named() {
+fn error_names_the_schema_of_a_table_outside_search_path() {
     let server = server();
     server.psql("CREATE SCHEMA private; ALTER TABLE quorumlock_lease SET SCHEMA private");
     block_on(async {
@@ -148,7 +148,7 @@ fn check_reports_unsafe_replication() {
 }
 
 #[test]
-fn listing_pages_past_rows_that_are_not_locks() {
+fn listing_is_complete_despite_many_non_lock_rows() {
     let server = server();
     server.psql(
         "INSERT INTO quorumlock_lease (id, name, owner, until, token)

@@ -50,7 +50,7 @@ fn leases_survive_a_crash_with_asynchronous_commit() {
 /// A grant's commit waits for a synchronous standby, and that wait is cancelled. The server reports the commit as a
 /// success with a warning, but the client must not count it as a grant.
 #[test]
-fn grant_with_cancelled_standby_wait_does_not_count() {
+fn acquire_fails_if_its_wait_for_the_standby_is_cancelled() {
     let server = super::faults::server();
     server.psql("ALTER ROLE postgres SET synchronous_commit = local");
     reload(&server, "synchronous_standby_names", "absent");

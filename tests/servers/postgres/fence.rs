@@ -377,7 +377,7 @@ async fn version_column_refuses_outdated_updates() {
 }
 
 #[tokio::test]
-async fn update_without_row_or_guard_is_an_error() {
+async fn update_fails_if_row_or_condition_is_missing() {
     let database = Database::new().await;
     let client = database.connect().await;
     let missing = Update::new("seat", "id", &99_i32).version(0);

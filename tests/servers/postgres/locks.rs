@@ -198,7 +198,7 @@ fn corrupt_row_does_not_affect_other_locks() {
 /// A service moves from five Redis nodes to PostgreSQL: all instances stop, `max_ttl` passes, and all start again.
 /// Every token from PostgreSQL must be larger than every token from Redis.
 #[test]
-fn tokens_grow_over_a_move_from_redis() {
+fn tokens_keep_growing_after_migration_from_redis() {
     let (redis, postgres) = (Cluster::start(5), Fixture::postgres());
     let work = async |clients: [Client; 3]| {
         let tasks = clients
@@ -254,7 +254,7 @@ fn tls_verifies_the_server_certificate() {
 /// A service moves from Redis to PostgreSQL over three versions, and the middle version takes the lock on both stores.
 /// Consecutive versions must exclude each other.
 #[test]
-fn rolling_move_from_redis_stays_exclusive() {
+fn lock_stays_exclusive_during_rolling_migration_from_redis() {
     let (redis, postgres) = (Cluster::start(3), Fixture::postgres());
     let old = || open(patient(redis.urls(), TTL)).lock("ledger");
     let new = || postgres.client().lock("ledger");

@@ -27,7 +27,7 @@ async fn hand_over(server: &Postgres, url: &str) {
 }
 
 #[test]
-fn transaction_pooler_keeps_no_state_of_ours() {
+fn locks_leave_no_session_state_in_a_transaction_pooler() {
     let server = server();
     server.psql("ALTER DATABASE postgres SET default_transaction_isolation = serializable");
     // The pool has a single server connection, so the application gets the same connection that the lock clients used.

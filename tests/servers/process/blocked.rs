@@ -121,13 +121,13 @@ async fn both_of<T>(
 /// One of five nodes goes down, and the log subscriber blocks forever on the resulting warning. The client must still
 /// extend and acquire locks, and report a loss in time.
 #[test]
-fn blocked_log_delays_no_lock_or_loss() {
+fn blocked_log_subscriber_does_not_stall_the_client() {
     hold_beside("log");
 }
 
 #[cfg(feature = "metrics")]
 #[test]
-fn blocked_recorder_delays_no_lock_or_loss() {
+fn blocked_metrics_recorder_does_not_stall_the_client() {
     hold_beside("metrics recorder");
 }
 

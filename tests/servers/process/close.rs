@@ -127,7 +127,7 @@ async fn close_times_out_and_counts_unconfirmed_releases() {
 /// Dropping the last handle of a client releases its locks and ends its thread. The client runs in a separate process,
 /// because the test counts threads.
 #[test]
-fn last_drop_releases_keys_and_ends_thread() {
+fn dropping_last_handle_releases_locks_and_ends_client_thread() {
     let cluster = Cluster::start(5);
     let urls = cluster.urls().join(" ");
     let mut worker = Worker::start("process::close::dropping_worker", &[("WORKER_URLS", &urls)]);

@@ -105,7 +105,7 @@ fn seat_booking_sells_no_seat_twice() {
 }
 
 #[test]
-fn seat_booking_needs_nothing_but_postgresql() {
+fn seat_booking_example_works_with_postgres_alone() {
     let postgres = Postgres::shared();
     postgres.psql(quorumlock::POSTGRES_TABLE);
     let told = run_on("seat_booking", &postgres.url("postgres"), Some(&postgres));
@@ -152,7 +152,7 @@ fn operator_example_inspects_and_frees_a_lock() {
 }
 
 #[test]
-fn shared_file_refuses_the_stale_line() {
+fn shared_file_example_refuses_a_stale_write() {
     let told = run("shared_file", &Cluster::start(5), None);
     assert!(told.contains("Ada's second line is not in it"), "{told}");
     println!("{told}");

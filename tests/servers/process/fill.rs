@@ -64,14 +64,14 @@ fn is_computed_once(store: &str, urls: &str) {
 }
 
 #[test]
-fn six_hundred_callers_compute_once_on_redis() {
+fn fill_once_computes_once_for_600_callers_on_redis() {
     let cluster = Cluster::start(5);
     is_computed_once("Redis", &cluster.urls().join(" "));
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn six_hundred_callers_compute_once_on_postgres() {
+fn fill_once_computes_once_for_600_callers_on_postgres() {
     let server = support::Postgres::start();
     server.psql(quorumlock::POSTGRES_TABLE);
     is_computed_once("PostgreSQL", &server.url("postgres"));

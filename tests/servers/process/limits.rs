@@ -189,13 +189,13 @@ macro_rules! on {
         mod $store {
             use super::*;
 
-            on!(@ $fixture; slow_longest_name_prefix_and_label "name", slow_largest_set "set",
-                slow_most_permits "permits", slow_more_locks_than_a_listing "count",
-                slow_more_bytes_than_a_listing "bytes");
+            on!(@ $fixture; slow_store_recovers_from_longest_name_prefix_and_label "name", slow_store_recovers_from_largest_lock_set "set",
+                slow_store_recovers_from_largest_semaphore "permits", slow_store_recovers_from_locks_over_listing_count_limit "count",
+                slow_store_recovers_from_locks_over_listing_size_limit "bytes");
 
             #[test]
             #[ignore = "starts servers for one limit"]
-            fn slow_longest_ttl() {
+            fn slow_maximum_ttl_is_granted_or_refused_with_a_reason() {
                 lock_for_ten_years(&$fixture);
             }
         }
@@ -222,6 +222,6 @@ on!(on_zookeeper, Fixture::zookeeper());
 
 #[test]
 #[ignore = "starts 32 servers"]
-fn slow_most_nodes() {
+fn slow_locks_work_on_the_maximum_of_32_nodes() {
     kill_at_the_limit(&Fixture::redis(32), "name");
 }

@@ -74,7 +74,7 @@ fn guard_dropped_at_runtime_shutdown_is_released() {
 }
 
 #[test]
-fn static_guard_does_not_disturb_exit() {
+fn process_exits_cleanly_with_a_guard_in_a_static() {
     let cluster = Cluster::start(5);
     let probe = cluster.probe();
     let ttl = Duration::from_secs(2);

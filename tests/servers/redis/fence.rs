@@ -93,7 +93,7 @@ async fn check_keeps_value_and_fences_older_writers() {
 }
 
 #[tokio::test]
-async fn tokens_are_exact_where_lua_numbers_are_not() {
+async fn tokens_beyond_lua_precision_are_compared_exactly() {
     let server = Server::start();
     let mut connection = connect(&server).await;
     let edges = [

@@ -46,7 +46,7 @@ where
 }
 
 #[test]
-fn run_cancels_work_that_polled_lost_before() {
+fn run_cancels_work_on_loss_after_a_dropped_lost_future() {
     let cluster = Cluster::start(3);
     let (holder, admin) = clients(&cluster);
     block_on(async {

@@ -51,7 +51,7 @@ async fn use_every_script(urls: Vec<String>) -> String {
 }
 
 #[tokio::test]
-async fn locks_work_without_time() {
+async fn locks_work_without_the_time_command() {
     let nodes = Cluster::with(3, |_, server| without(&["TIME"], server));
     let findings = use_every_script(nodes.urls()).await;
     assert!(findings.contains("TIME is not allowed"), "{findings}");
@@ -75,7 +75,7 @@ async fn locks_work_where_the_acl_forbids_time() {
 }
 
 #[tokio::test]
-async fn check_says_what_each_missing_command_costs() {
+async fn check_reports_the_effect_of_each_missing_command() {
     let missing = [
         "CONFIG",
         "INFO",
@@ -119,13 +119,13 @@ async fn missing_required_command_is_named_at_once() {
 }
 
 #[tokio::test]
-async fn sentinels_given_as_nodes_get_the_right_url() {
+async fn error_suggests_sentinel_url_for_sentinels_listed_as_nodes() {
     let service = SentinelService::start(&Server::builder(), TTL);
     assert_is_corrected_to(&service.url()).await;
 }
 
 #[tokio::test]
-async fn cluster_members_given_as_nodes_get_the_right_url() {
+async fn error_suggests_cluster_url_for_members_listed_as_nodes() {
     let cluster = ShardedCluster::start(&Server::builder(), false, TTL);
     assert_is_corrected_to(&cluster.url()).await;
 }

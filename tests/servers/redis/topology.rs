@@ -288,7 +288,7 @@ async fn promoted_replica_without_marker_has_no_vote() {
 
 #[tokio::test]
 #[ignore = "runs in scripts/test --full"]
-async fn slow_old_failover_delays_only_if_age_is_unknown() {
+async fn slow_old_failover_delays_locks_only_if_its_age_is_unknown() {
     let service = service();
     service.fail_over();
     // With this `max_ttl`, the switchover to a new primary and `restart_delay` together take just over five seconds.
@@ -327,7 +327,7 @@ async fn slow_old_failover_delays_only_if_age_is_unknown() {
 /// A replica is promoted before its first sync, and must not be mistaken for a new server. Once such a server has a
 /// replica of its own, it no longer reports the second replication id that would reveal the promotion.
 #[tokio::test]
-async fn replica_promoted_before_first_sync_is_not_new() {
+async fn replica_promoted_before_first_sync_waits_restart_delay() {
     let service = service();
     let [primary, replica] = &service.servers;
     let nowhere = Server::start();
@@ -529,7 +529,7 @@ async fn cluster_serves_locks_and_check_sees_migrations() {
 /// start script may repeat the command after a restart. That call fails but is counted too, and must not be taken as
 /// such evidence.
 #[tokio::test]
-async fn restarted_member_has_no_vote_although_its_start_script_adds_slots_again() {
+async fn restarted_member_has_no_vote_despite_repeated_addslots() {
     let cluster = ShardedCluster::one_shard(&Server::builder(), NEVER);
     let first = default_client(&cluster.url());
     drop(first.lock("job").acquire().await.expect("a new set"));
@@ -621,7 +621,7 @@ async fn holder_follows_its_address_to_the_new_primary() {
 }
 
 #[tokio::test]
-async fn holder_follows_its_address_to_a_late_replica() {
+async fn holder_follows_failover_to_replica_added_after_the_grant() {
     let server = Server::builder().args(["--repl-diskless-sync-delay", "0"]);
     let (old, new) = (server.start(), Server::start());
     let attach = || {

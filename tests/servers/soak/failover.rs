@@ -140,7 +140,7 @@ fn faults() -> usize {
 
 /// The old primary is cut off together with one client and one sentinel. The history must stay linearizable.
 #[test]
-fn sentinel_with_a_partitioned_primary() {
+fn sentinel_is_linearizable_with_a_partitioned_primary() {
     side_by_side(faults(), 3, |share| {
         (0..share).for_each(|_| partition_a_service())
     });
@@ -194,7 +194,7 @@ fn partition_a_service() {
 /// Runs planned failovers under load. Every second failover returns to the former primary, which has kept its `run_id`.
 #[test]
 #[ignore = "runs in scripts/test --full"]
-fn sentinel_with_planned_failovers() {
+fn sentinel_is_linearizable_under_planned_failovers() {
     side_by_side(faults(), 4, |share| {
         let service = SentinelService::start(&Server::builder(), PATIENT);
         service.refresh_often();
@@ -209,7 +209,7 @@ fn sentinel_with_planned_failovers() {
 
 #[test]
 #[ignore = "runs in scripts/test --full"]
-fn sentinel_with_crashed_primaries() {
+fn sentinel_is_linearizable_under_primary_crashes() {
     side_by_side(faults(), 3, |share| {
         for _ in 0..share {
             let service = SentinelService::start(&Server::builder(), PATIENT);
@@ -242,7 +242,7 @@ fn on_clusters(
 /// `restart_delay`.
 #[test]
 #[ignore = "runs in scripts/test --full"]
-fn cluster_with_a_planned_failover_and_back() {
+fn cluster_is_linearizable_under_failover_and_failback() {
     // The cluster's primaries vote for a failover of the same shard only once in two node timeouts, so that timeout is
     // short here.
     on_clusters(&Server::builder(), 2 * DOWN_AFTER, |cluster, slot| {
@@ -253,7 +253,7 @@ fn cluster_with_a_planned_failover_and_back() {
 
 #[test]
 #[ignore = "runs in scripts/test --full"]
-fn cluster_with_crashed_primaries() {
+fn cluster_is_linearizable_under_primary_crashes() {
     on_clusters(&Server::builder().aof(true), PATIENT, |cluster, slot| {
         cluster.await_healthy();
         let old = cluster.owner(slot).expect("a primary");
@@ -268,7 +268,7 @@ fn cluster_with_crashed_primaries() {
 /// Migrates a slot under load. The clients use that slot as their only node, so no other node can mask a fault. The
 /// full tier also runs with all three slots as nodes.
 #[test]
-fn cluster_with_a_slot_moved_key_by_key() {
+fn cluster_is_linearizable_during_slot_migration() {
     let slot = ShardedCluster::SLOTS[0];
     for query in [format!("?slots={slot}"), String::new()]
         .iter()

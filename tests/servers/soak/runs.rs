@@ -116,7 +116,7 @@ fn say(what: &str, scene: &Scene, history: &History) {
 /// Shows that the checker detects a real violation. With the restart guard off, three nodes that restart empty grant a
 /// lock that is still held.
 #[test]
-fn checker_detects_two_real_holders() {
+fn checker_detects_two_holders_on_real_servers() {
     let (book, other) = (Book::new(), Book::new());
     let cluster = Cluster::start(NODES);
     let off = || settings(cluster.urls(), 10 * TTL).restart_guard(RestartGuard::Off);

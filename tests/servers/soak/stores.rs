@@ -72,7 +72,7 @@ fn postgres_is_linearizable_under_faults() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn locks_exclude_through_a_postgres_pooler_under_faults() {
+fn postgres_behind_a_pooler_is_linearizable_under_faults() {
     soaked(&Fixture::pooled());
 }
 

@@ -72,7 +72,7 @@ fn slow_each_certificate_agrees_with_psql_in_every_sslmode() {
 /// the result, and psql's result is the reference instead.
 #[test]
 #[ignore = "tries 300 chains, and 3,000 with QUORUMLOCK_FULL=1"]
-fn slow_no_pair_of_changes_is_accepted_against_psql() {
+fn slow_combined_certificate_cases_agree_with_psql() {
     let cases: Vec<_> = all_cases().collect();
     let listed = cases.iter().filter_map(|case| match case.1 {
         Outcome::Stricter(text) => Some(text),

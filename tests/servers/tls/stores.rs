@@ -118,13 +118,13 @@ pub fn port_of(host: &str) -> u16 {
 }
 
 #[test]
-fn table_on_redis() {
+fn certificates_are_verified_on_redis() {
     let server = Server::start();
     check_table("rediss://HOST?", |files| terminator(files, server.port()));
 }
 
 #[test]
-fn table_on_postgres() {
+fn certificates_are_verified_on_postgres() {
     let server = postgres();
     check_table(
         "postgres://certified@HOST/postgres?sslmode=require&",
@@ -136,7 +136,7 @@ fn table_on_postgres() {
 }
 
 #[test]
-fn table_on_etcd() {
+fn certificates_are_verified_on_etcd() {
     let server = etcd(1, &[]);
     check_table("etcds://HOST?", |files| {
         terminator(files, port_of(&server.hosts()[0]))
@@ -144,7 +144,7 @@ fn table_on_etcd() {
 }
 
 #[test]
-fn table_on_zookeeper() {
+fn certificates_are_verified_on_zookeeper() {
     let server = Zookeeper::start(1);
     check_table("zookeepers://HOST?", |files| {
         terminator(files, port_of(&server.hosts()[0]))
@@ -153,7 +153,7 @@ fn table_on_zookeeper() {
 
 #[test]
 #[ignore = "needs a server that was built with TLS"]
-fn slow_table_on_redis_with_its_own_tls() {
+fn slow_certificates_are_verified_on_redis_with_native_tls() {
     check_table("rediss://HOST?", |files| {
         let [chain, key] = ["server.pem", "server.key"].map(|it| files.path(it));
         let options = ["--tls-cert-file", &chain, "--tls-key-file", &key];
@@ -164,7 +164,7 @@ fn slow_table_on_redis_with_its_own_tls() {
 
 #[test]
 #[ignore = "starts a server for each certificate"]
-fn slow_table_on_etcd_with_its_own_tls() {
+fn slow_certificates_are_verified_on_etcd_with_native_tls() {
     check_table("etcds://HOST?", |files| {
         let [chain, key] = ["server.pem", "server.key"].map(|it| files.path(it));
         let clients = file("second-ca.pem");
@@ -185,7 +185,7 @@ fn slow_table_on_etcd_with_its_own_tls() {
 
 #[test]
 #[ignore = "starts a server for each certificate"]
-fn slow_table_on_zookeeper_with_its_own_tls() {
+fn slow_certificates_are_verified_on_zookeeper_with_native_tls() {
     check_table("zookeepers://HOST?", |files| {
         std::fs::copy(file("second-ca.pem"), files.path("second-ca.pem")).expect("a copy");
         let (server, host) = Zookeeper::start_with_tls(files.0.path());

@@ -49,7 +49,7 @@ fn urls_of_other_redis_clients_keep_their_meaning() {
 }
 
 #[test]
-fn level_beside_the_url_overrides_it_and_check_reports_it() {
+fn tls_verify_setting_overrides_url_and_shows_in_check() {
     with_redis(|port, files, identity| {
         let config = |host: &str, level| {
             let node = Node::url(format!("rediss://{host}:{port}?{identity}&tls_verify=none"));
@@ -76,7 +76,7 @@ fn level_beside_the_url_overrides_it_and_check_reports_it() {
 
 #[test]
 #[cfg(feature = "serde")]
-fn level_in_a_file_is_checked_and_exported() {
+fn tls_verify_in_config_file_is_validated_and_exported() {
     let read = |level| {
         Config::from_toml(&format!(
             "nodes = [{{ url = 'rediss://a', tls_verify = '{level}' }}]"
@@ -89,7 +89,7 @@ fn level_in_a_file_is_checked_and_exported() {
 }
 
 #[test]
-fn wrong_tls_parameters_are_refused_with_our_form() {
+fn invalid_tls_parameter_error_suggests_the_correct_form() {
     for (url, remedy) in [
         ("redis://a?ca_file=ca.pem", "rediss://"),
         ("redis://a#insecure", "rediss://"),
@@ -112,7 +112,7 @@ fn wrong_tls_parameters_are_refused_with_our_form() {
 }
 
 #[test]
-fn failure_names_a_remedy_that_was_not_applied() {
+fn tls_error_suggests_a_fix_that_fits_the_settings() {
     with_redis(|port, files, identity| {
         let url = format!(
             "rediss://localhost:{port}?ca_file={}",

@@ -32,7 +32,7 @@ async fn assert_denied(client: &Client, words: &str) {
 }
 
 #[test]
-fn locks_work_in_a_chroot_when_the_top_is_closed() {
+fn locks_work_in_a_chroot_under_a_read_only_root() {
     let server = Zookeeper::start(1);
     let said = server.script(&[
         "addauth digest team:pw",
@@ -88,7 +88,7 @@ fn members_with_different_paths_are_refused() {
 
 #[test]
 #[cfg(feature = "tls")]
-fn tls_with_a_client_certificate() {
+fn locks_work_over_tls_with_a_client_certificate() {
     let certificates = crate::contract::fixture::certificates();
     let (_server, host) = Zookeeper::start_with_tls(&certificates);
     let file = |name: &str| certificates.join(name).display().to_string();

@@ -210,7 +210,7 @@ fn grant_arriving_after_its_release_has_no_effect() {
 
 /// A burst of acquires shares one slow connection with the extensions of a held lock. That lock must stay held.
 #[test]
-fn burst_on_a_slow_link_keeps_a_held_lock() {
+fn held_lock_survives_acquire_burst_on_a_slow_link() {
     let ensemble = Ensemble::any();
     let links = proxies(&ensemble);
     let client = client(&ensemble, through(&links), 4 * TTL);
@@ -338,7 +338,7 @@ fn misconfiguration_errors_name_their_cause() {
 }
 
 #[test]
-fn members_form_one_node_and_exclude_other_stores() {
+fn member_urls_form_one_node_and_cannot_mix_with_redis() {
     let config = Config::new(["zookeeper://a", "zookeeper://b:1"]);
     let nodes = format!("{:?}", open(config.clone()));
     assert!(nodes.contains("a:2181,b:1"), "{nodes}");

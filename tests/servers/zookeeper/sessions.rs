@@ -51,7 +51,7 @@ fn leave_needs_no_new_connection() {
 /// The server allows only one connection. To attach a ticket with a long TTL, the client must close that connection and
 /// open a session that is long enough.
 #[test]
-fn long_ticket_attaches_at_the_connection_limit() {
+fn ticket_with_long_ttl_attaches_at_the_connection_limit() {
     let server = Zookeeper::start_with(1, "maxClientCnxns=1");
     let client = || open(patient(urls(&server.hosts()), 4 * TTL).max_ttl(50 * TTL));
     block_on(async {
@@ -95,7 +95,7 @@ fn slow_link_of_250_ms_works_with_default_settings() {
 /// 30 s, so the client must move the lock to a longer session.
 #[test]
 #[ignore = "runs in scripts/test --full"]
-fn slow_ticks_widen_the_session_margin() {
+fn slow_long_tick_time_makes_client_use_a_longer_session() {
     let ensemble = Zookeeper::start_with(2, "tickTime=8000\n4lw.commands.whitelist=*");
     let follower = 1 - ensemble.leader().expect("a leader");
     let host = &ensemble.hosts()[follower..=follower];

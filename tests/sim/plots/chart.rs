@@ -137,7 +137,7 @@ fn marks(most: f64, step: f64) -> Vec<f64> {
 }
 
 #[test]
-fn axes_are_cut_at_round_numbers() {
+fn chart_axes_have_ticks_at_round_numbers() {
     assert_eq!([10.0, 16.0, 100.0, 3.0].map(step), [2.0, 2.0, 20.0, 0.5]);
     assert_eq!(marks(3.0, 0.5).last(), Some(&3.0));
 }

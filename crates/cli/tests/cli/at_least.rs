@@ -11,7 +11,7 @@ use support::*;
 /// After a short job, the keys must expire `--at-least` after the job's start. The minimums are long enough to outlast
 /// any stall of the machine, so the test reads the keys' TTLs instead of waiting for the expiry.
 #[test]
-fn minimum_counts_from_the_start_of_the_job() {
+fn at_least_duration_counts_from_the_start_of_the_job() {
     let site = Site::start(5);
     let run = |args: &[&str]| {
         let mut command = site.command(args);
@@ -46,7 +46,7 @@ fn minimum_counts_from_the_start_of_the_job() {
 }
 
 #[test]
-fn job_longer_than_the_minimum_leaves_no_key() {
+fn lock_is_released_when_job_outlasts_at_least() {
     let site = Site::start(3);
     let done = site.run(&["run", "--at-least", "100ms", "job", "--", "sleep", "0.2"]);
     assert_eq!(done.code(), 0, "{done:?}");
@@ -54,7 +54,7 @@ fn job_longer_than_the_minimum_leaves_no_key() {
 }
 
 #[test]
-fn failed_job_still_keeps_the_minimum() {
+fn at_least_keeps_the_lock_after_a_failed_job() {
     let site = Site::start(3);
     let done = site.run(&["run", "--at-least", "5s", "job", "--", "false"]);
     assert_eq!(done.code(), 1, "{done:?}");
@@ -126,7 +126,7 @@ fn job_runs_once_per_period_despite_clock_skew() {
 /// The server starts to refuse writes while the job runs. The key must still last for `--at-least`, because it was
 /// extended before the job started.
 #[test]
-fn minimum_holds_although_the_last_write_is_refused() {
+fn at_least_keeps_the_lock_if_writes_fail_at_job_end() {
     let site = Site::start(1);
     let script = "touch began; while [ ! -e enough ]; do sleep 0.02; done";
     let mut command = site.command(&["run", "--at-least", "10m", "job", "sh", "-c", script]);
@@ -148,7 +148,7 @@ fn minimum_holds_although_the_last_write_is_refused() {
 }
 
 #[test]
-fn command_that_cannot_start_keeps_no_minimum() {
+fn at_least_releases_the_lock_if_the_program_cannot_start() {
     let site = Site::start(1);
     let args = ["run", "--at-least", "10s", "job"];
     let done = site.run(&[&args[..], &["./no-such-program"]].concat());

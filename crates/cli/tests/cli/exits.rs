@@ -56,7 +56,7 @@ fn lock_is_released_if_the_program_cannot_start() {
 }
 
 #[test]
-fn held_lock_exits_75_or_is_skipped() {
+fn run_on_held_lock_exits_75_or_0_with_if_held_skip() {
     let site = Site::start(5);
     for _ in 0..times() {
         site.occupy("job", LIMIT);
@@ -116,7 +116,7 @@ fn missing_quorum_exits_69_even_with_skip() {
 /// One node is down, one has a stale key from a dead client, and one is free. No client holds the lock, so
 /// `--if-held skip` must fail with 69 instead of skipping silently.
 #[test]
-fn stale_minority_key_does_not_skip_the_job() {
+fn if_held_skip_exits_69_when_blocked_by_a_minority_key() {
     let site = Site::start(3);
     site.cluster[0].kill();
     let mut node = site.cluster[1].probe();
@@ -269,7 +269,7 @@ fn job_waits_for_nodes_restarted_with_data() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn process_that_keeps_the_lock_after_the_command_is_named() {
+fn run_reports_a_leftover_process_that_keeps_the_lock() {
     let site = Site::start(1);
     // The background process exits once the log has named it, or after about 20 s.
     let job = "(for _ in $(seq 400); do grep -q 'left running' log && break; sleep 0.05; done) & echo $! > pid";

@@ -20,7 +20,7 @@ fn nonblock_and_timeout_limit_the_wait() {
 }
 
 #[test]
-fn dash_c_runs_a_shell_line_unless_it_follows_the_command() {
+fn dash_c_runs_a_shell_line_unless_given_after_the_program() {
     let site = Site::start(1);
     for args in [
         &["job", "-c", "echo $QUORUMLOCK_RESOURCE; exit 3"][..],

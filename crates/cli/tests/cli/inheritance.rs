@@ -11,7 +11,7 @@ use support::helpers::*;
 use support::*;
 
 #[test]
-fn arguments_arrive_byte_for_byte() {
+fn child_receives_its_arguments_unchanged() {
     let site = Site::start(3);
     let odd = OsString::from_vec(vec![b'x', 0xff, b'\n', b'y']);
     let plain = [
@@ -110,7 +110,7 @@ fn shell(site: &Site, script: &str) -> Running {
 }
 
 #[test]
-fn environment_gains_only_resource_and_token() {
+fn child_environment_gains_only_resource_and_token() {
     let site = Site::start(3);
     let mut plain = site.command(&[]);
     plain.env("QUORUMLOCK_WAIT", "5s").env("OTHER", "x\ny");

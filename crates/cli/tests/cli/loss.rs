@@ -19,7 +19,7 @@ fn last(text: &str) -> u64 {
 }
 
 #[test]
-fn partitioned_job_dies_before_the_rival_starts() {
+fn partitioned_job_is_killed_before_the_next_holder_starts() {
     let site = Site::with(5, Duration::from_secs(1));
     let (rounds, together) = pick((1, 3), (20, 5));
     for round in 0..rounds {

@@ -112,21 +112,21 @@ fn assert_names_cause(site: &Site, args: &[&str], text: &str, cause: &str) {
 }
 
 #[test]
-fn refused_connections_are_named() {
+fn subcommands_report_refused_connections() {
     let site = site();
     site.cluster.iter().take(2).for_each(Server::kill);
     assert_all_fail(&site, "connection refused");
 }
 
 #[test]
-fn hung_nodes_are_named() {
+fn subcommands_report_hung_nodes_as_timed_out() {
     let site = site();
     site.cluster.iter().take(2).for_each(Server::pause);
     assert_all_fail(&site, "timed out");
 }
 
 #[test]
-fn wrong_password_is_named() {
+fn subcommands_report_a_wrong_password() {
     let site = site();
     for server in site.cluster.iter().take(2) {
         server
@@ -143,7 +143,7 @@ fn wrong_password_is_named() {
 }
 
 #[test]
-fn unknown_error_is_quoted() {
+fn subcommands_quote_an_unknown_server_error() {
     let site = site();
     let stubs = [0, 1].map(|_| {
         Stub::start(|_, words| match &words[0][..] {
@@ -185,14 +185,14 @@ fn incompatible_server_is_refused_at_once() {
 }
 
 #[test]
-fn pending_vote_is_named() {
+fn subcommands_report_nodes_in_their_restart_delay() {
     let site = site();
     site.cluster.iter().take(2).for_each(Server::restart_empty);
     assert_all_fail(&site, "it restarted");
 }
 
 #[test]
-fn replica_is_named() {
+fn subcommands_report_nodes_that_are_read_only_replicas() {
     let (site, primary) = (site(), Stub::never_speaks());
     let port = primary.port().to_string();
     for server in site.cluster.iter().take(2) {
@@ -205,7 +205,7 @@ fn replica_is_named() {
 /// passed. `run`, `watch` and `status` must all say so.
 #[test]
 #[ignore = "waits for a failover"]
-fn slow_wait_after_a_failover_is_explained() {
+fn slow_subcommands_report_the_delay_after_a_failover() {
     let (site, service) = (
         Site::start(1),
         SentinelService::start(&Server::builder(), 20 * LIMIT),
@@ -226,7 +226,7 @@ fn slow_wait_after_a_failover_is_explained() {
 /// Two nodes refuse writes but serve reads, so the lock's status is free. The messages must take the cause from the
 /// failed acquire attempts.
 #[test]
-fn refused_writes_are_named() {
+fn run_and_check_report_nodes_that_refuse_writes() {
     let site = site();
     for server in site.cluster.iter().take(2) {
         server
@@ -242,7 +242,7 @@ fn refused_writes_are_named() {
 /// Two dead nodes make the attempt fail while the third node is still connecting. The message must count only two
 /// failures.
 #[test]
-fn node_that_is_still_connecting_is_not_blamed() {
+fn connecting_node_is_not_reported_as_failed() {
     let site = site();
     site.cluster.iter().take(2).for_each(Server::kill);
     site.cluster[2].pause();
@@ -251,7 +251,7 @@ fn node_that_is_still_connecting_is_not_blamed() {
 }
 
 #[test]
-fn foreign_data_is_named() {
+fn subcommands_report_a_key_that_is_not_a_lock() {
     let site = site();
     for server in site.cluster.iter().take(2) {
         server
@@ -267,7 +267,7 @@ fn foreign_data_is_named() {
 }
 
 #[test]
-fn watch_names_a_holder_without_a_label() {
+fn watch_reports_unknown_leader_if_holder_has_no_label() {
     let site = Site::start(1);
     site.occupy("job", 2 * LIMIT);
     let line = first_line(&site, WATCH);

@@ -27,7 +27,7 @@ fn one_host_runs_the_job_and_four_skip_silently() {
 }
 
 #[test]
-fn failed_run_is_repeated_unless_it_was_marked_first() {
+fn failed_scheduled_job_is_retried_except_with_mark_first() {
     for (flags, expected) in [(&[][..], "failed\nran\n"), (&["--mark-first"], "failed\n")] {
         let site = Site::start(1);
         assert_eq!(
@@ -57,7 +57,7 @@ fn waiting_host_takes_over_from_a_runner_that_dies() {
 }
 
 #[test]
-fn unusable_period_or_combination_is_wrong_usage() {
+fn invalid_schedule_options_exit_64() {
     let site = Site::start(1);
     for flags in [
         &["--once-per", "0"][..],
@@ -91,7 +91,7 @@ fn call(site: &Site, flags: &[&str]) -> (bool, String) {
 }
 
 #[test]
-fn once_for_runs_each_time_once_and_reports_an_earlier_one() {
+fn once_for_skips_repeated_and_earlier_scheduled_times() {
     let site = Site::start(1);
     let at = |time| call(&site, &["--once-for", time]);
     assert_eq!(at("2020-05-02T03:00:00Z"), (true, String::new()));
@@ -105,7 +105,7 @@ fn once_for_runs_each_time_once_and_reports_an_earlier_one() {
 
 /// The schedule fires only on 29 February, so all runs of this test fall into the same tick.
 #[test]
-fn hosts_in_different_zones_share_the_ticks_of_a_named_zone() {
+fn schedule_with_time_zone_ignores_each_hosts_local_zone() {
     let site = Site::start(1);
     let host = |zone: &str, program: &str| {
         let schedule = ["--schedule", "0 3 29 2 *", "--time-zone", "Asia/Tokyo"];
@@ -136,7 +136,7 @@ fn hosts_in_different_zones_share_the_ticks_of_a_named_zone() {
 }
 
 #[test]
-fn future_mark_is_reported_listed_and_forgotten() {
+fn future_dated_job_mark_is_reported_and_can_be_deleted() {
     let site = Site::start(3);
     let operator = |args: &[&str]| site.spawn_patient(args).finish();
     for keys in [&[][..], &["--plain"]] {
@@ -168,7 +168,7 @@ fn future_mark_is_reported_listed_and_forgotten() {
 }
 
 #[test]
-fn skip_behind_the_run_of_an_earlier_tick_is_reported() {
+fn skip_is_reported_if_an_earlier_run_still_holds_the_lock() {
     let site = Site::start(1);
     let script = "touch began; while [ ! -e enough ]; do sleep 0.02; done";
     let (first, second) = ("2020-05-01T03:00:00Z", "2020-05-02T03:00:00Z");

@@ -82,7 +82,7 @@ fn every_subcommand_works_on_postgresql() {
 }
 
 #[test]
-fn config_and_status_agree_on_schema_fingerprint() {
+fn config_and_status_fingerprints_match_for_each_schema() {
     let (server, dir) = (Postgres::start(), tempfile::tempdir().expect("a directory"));
     let table = quorumlock::POSTGRES_TABLE;
     server.psql(&format!(

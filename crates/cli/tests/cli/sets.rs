@@ -11,7 +11,7 @@ fn end(site: &Site, name: &str, running: Running) {
 }
 
 #[test]
-fn also_acquires_all_locks_or_none() {
+fn run_with_also_flag_acquires_all_locks_or_none() {
     let site = Site::start(3);
     let first = [
         "run", "--also", "b", "--also", "c", "a", "sh", "-c", WORK, "one",
@@ -117,7 +117,7 @@ fn status_of_a_semaphore_shows_its_permits() {
 }
 
 #[test]
-fn permits_that_cannot_be_read_are_not_called_free() {
+fn status_reports_unreadable_permits_as_unknown() {
     let site = Site::start(1);
     site.occupy("up/1", LIMIT * 2);
     // Deny access to all permits but the first. The semaphore's bare name and the library's bookkeeping keys stay

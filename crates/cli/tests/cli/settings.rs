@@ -164,7 +164,7 @@ fn home_that_is_not_a_directory_is_ignored() {
 }
 
 #[test]
-fn config_shows_schemes_and_prints_a_file_that_reads_back() {
+fn config_toml_output_reloads_to_the_same_settings() {
     let dir = tempfile::tempdir().expect("a directory");
     let with_env = |args: &[&str]| {
         let mut command = command(dir.path(), args);

@@ -193,7 +193,7 @@ fn resumed_job_is_not_stopped_again_by_its_orphan() {
 }
 
 #[test]
-fn run_ignores_a_stop_that_has_already_ended() {
+fn run_does_not_stop_for_a_killed_or_resumed_descendant() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
     // First case: an orphan is stopped, and then killed. Its stop must not stop the job when the child exits.
@@ -275,7 +275,7 @@ fn ctrl_c_ends_the_calling_loop_or_script() {
 /// Ctrl-C arrives after the child has exited, while the command still waits for a hung node. It must end the shell's
 /// loop.
 #[test]
-fn interrupt_after_the_commands_exit_still_ends_the_script() {
+fn ctrl_c_after_child_exit_still_ends_the_calling_loop() {
     let site = Site::with(5, LONG);
     let mut session = shell(&site);
     site.cluster[0].pause();
@@ -393,7 +393,7 @@ fn orphaned_run_exits_on_terminal_read() {
 }
 
 #[test]
-fn colour_is_for_terminals_only() {
+fn output_is_coloured_only_on_a_terminal() {
     let site = Site::start(3);
     let plain = site.run(&["status", "job"]);
     assert!(!plain.out.contains('\u{1b}'), "{plain:?}");

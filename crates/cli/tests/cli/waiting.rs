@@ -83,7 +83,7 @@ fn signal_racing_a_release_starts_no_child() {
 /// The command is stopped while the grant and SIGTERM arrive, so both are pending when it resumes. It must exit without
 /// starting the child.
 #[test]
-fn signal_wins_over_a_simultaneous_grant() {
+fn signal_arriving_with_the_grant_starts_no_child() {
     let site = Site::start(3);
     let proxies = Proxy::in_front_of_all(site.cluster.ports());
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
@@ -160,7 +160,7 @@ fn waiter_runs_when_the_lock_is_released() {
 
 /// When several commands each try once at the same moment, at least one of them runs its job.
 #[test]
-fn contenders_that_try_once_do_not_all_miss() {
+fn at_least_one_of_several_non_waiting_runs_gets_the_lock() {
     let site = Site::start(5);
     for round in 0..pick(4, 50) {
         let resource = format!("job-{round}");

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn min_replicas_without_a_spare_warns_if_node_is_needed() {
+    fn check_warns_if_required_primary_has_no_spare_replica() {
         let severity = |url, required, replicas| {
             let change = |node: &mut NodeReport| {
                 (node.min_replicas, node.replicas) = (Some(required), Some(replicas));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn shard_without_a_replica_can_stop_the_whole_cluster() {
+    fn check_reports_cluster_shard_without_a_replica() {
         let findings = found(Config::new([CLUSTER]), 0, |node| node.replicas = Some(0));
         assert!(severity_of(&findings, "cluster-require-full-coverage").is_some());
     }

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_remedy_speaks_of_redis() {
+    fn remedies_for_other_stores_do_not_mention_redis() {
         use FaultKind::*;
         let kinds = [
             Auth,

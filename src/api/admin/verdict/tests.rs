@@ -62,7 +62,7 @@ fn shared(nodes: usize, millis: u64) -> LockState {
 }
 
 #[test]
-fn silent_nodes_do_not_count_as_free() {
+fn unreachable_nodes_do_not_count_as_free_in_status() {
     for (text, state) in [
         ("00000", LockState::Free),
         ("11111", held(1, 5, 1002)),
@@ -93,7 +93,7 @@ fn silent_nodes_do_not_count_as_free() {
 /// Tries every combination of key states on up to five nodes, and then fills in an answer for the silent nodes. The new
 /// answers must not contradict the earlier state, unless that state was `Unknown`.
 #[test]
-fn late_answers_never_contradict_a_verdict() {
+fn late_node_replies_never_contradict_a_known_lock_state() {
     let signs = ['0', '1', 's', 'f', 'x'];
     for count in 1..=5_u32 {
         for case in 0..5_usize.pow(count) {
@@ -122,7 +122,7 @@ fn only_the_holders_label_is_shown() {
 }
 
 #[test]
-fn key_without_expiry_counts_as_longest() {
+fn key_without_expiry_has_the_longest_time_left() {
     let lock = |left| KeyState::Lock {
         owner: owner(1),
         left,

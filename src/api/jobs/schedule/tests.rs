@@ -52,7 +52,7 @@ proptest! {
     /// For each tick, up to four hosts call within a fifth of a period, and get the lock in any order. Only the first
     /// host must run the job.
     #[test]
-    fn timers_off_by_a_tenth_run_each_tick_once(ticks in vec(vec(offset(), 1..5), 1..40)) {
+    fn job_runs_once_per_tick_with_ten_percent_timer_error(ticks in vec(vec(offset(), 1..5), 1..40)) {
         let mut store = Store::default();
         for (tick, hosts) in (0..).zip(ticks) {
             for (place, offset) in hosts.into_iter().enumerate() {
@@ -66,7 +66,7 @@ proptest! {
     /// Some runs fail and are retried, at least a fifth of a period before the next tick's earliest timer. Each retry
     /// must run, and so must each following tick.
     #[test]
-    fn repeats_of_failed_runs_cost_no_later_tick(
+    fn retry_of_failed_job_does_not_suppress_the_next_tick(
         ticks in vec((offset(), proptest::option::of(200..799_u64)), 1..40),
     ) {
         let mut store = Store::default();
@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn successful_calls_keep_their_distance_and_their_rate(gaps in vec(0..900_u64, 1..200)) {
+    fn job_runs_respect_minimum_gap_and_average_rate(gaps in vec(0..900_u64, 1..200)) {
         let times = gaps.into_iter().scan(0, |time, gap| {
             *time += gap;
             Some(*time)
@@ -93,25 +93,25 @@ proptest! {
 }
 
 #[test]
-fn constant_caller_runs_once_per_period() {
+fn job_called_constantly_runs_once_per_period() {
     assert_eq!(runs(0..4_000), [0, 750, 1_500, 2_500, 3_500]);
 }
 
 /// A manual run happens 0.23 periods after a regular tick time. The timer then fires on time three times, and once a
 /// tenth of a period early. Every call must run.
 #[test]
-fn off_phase_run_does_not_reduce_the_tolerance() {
+fn off_schedule_job_run_does_not_suppress_later_ticks() {
     let calls = [230, 1_000, 2_000, 3_000, 3_900];
     assert_eq!(runs(calls), calls);
 }
 
 #[test]
-fn missed_periods_are_not_made_up_for() {
+fn job_does_not_catch_up_on_missed_periods() {
     assert_eq!(runs([0, 9_000, 9_001, 9_500, 10_000]), [0, 9_000, 10_000]);
 }
 
 #[test]
-fn one_run_covers_the_ticks_that_waited_behind_a_stuck_one() {
+fn ticks_queued_behind_a_stuck_job_run_only_once() {
     for order in [[1, 2, 3, 4, 5], [3, 5, 1, 4, 2], [5, 4, 3, 2, 1]] {
         let mut store = Store::default();
         assert!(store.runs(0));
@@ -129,7 +129,7 @@ fn shorter_period_takes_effect_at_once() {
 }
 
 #[test]
-fn skip_of_a_period_names_its_reason() {
+fn skipped_periodic_job_reports_the_reason() {
     let mut store = Store::default();
     assert!(store.runs(10_000));
     for (fired, now, reason) in [
@@ -143,7 +143,7 @@ fn skip_of_a_period_names_its_reason() {
 }
 
 #[test]
-fn scheduled_time_covers_itself_and_earlier_ones() {
+fn scheduled_job_is_skipped_for_same_or_earlier_time() {
     let last = DoneMark::at(START);
     let reason = |time, now| {
         let call = Call {

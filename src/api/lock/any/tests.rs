@@ -49,7 +49,7 @@ fn crowd(configure: fn(Lock) -> Lock) -> Crowd {
 /// 1,000 tasks wait for 100 permits. All must be served without idle permits, using fewer than six requests per task.
 /// If every task requested every permit, the client's thread would fall behind and held locks would expire.
 #[test]
-fn waiters_keep_permits_busy_with_few_requests() {
+fn semaphore_serves_many_waiters_with_few_requests() {
     let crowd = crowd(Lock::wait_forever);
     assert_eq!(crowd.served.len(), TASKS);
     assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
@@ -58,7 +58,7 @@ fn waiters_keep_permits_busy_with_few_requests() {
 }
 
 #[test]
-fn tasks_that_try_once_share_their_sweeps() {
+fn concurrent_semaphore_tries_send_few_requests() {
     let crowd = crowd(|lock| lock.wait(Duration::ZERO));
     assert_eq!(crowd.served.len(), PERMITS);
     assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);
@@ -67,7 +67,7 @@ fn tasks_that_try_once_share_their_sweeps() {
 }
 
 #[test]
-fn timeouts_are_cheap_and_report_the_whole_wait() {
+fn semaphore_timeouts_send_few_requests_and_report_full_wait() {
     let crowd = crowd(|lock| lock.wait(WORK * 5 / 2));
     assert_eq!(crowd.served.len(), 3 * PERMITS);
     assert!(crowd.requests < 6 * TASKS, "{} requests", crowd.requests);

@@ -65,7 +65,7 @@ fn credit(facts: &Facts, location: &Location) -> (u64, bool) {
 }
 
 #[test]
-fn wait_counts_from_the_failover_that_sentinels_date() {
+fn restart_delay_counts_from_failover_reported_by_sentinels() {
     let facts = with_marker_of("a", promoted(900));
     assert_eq!(credit(&facts, &sentinels(300, 1)), (300, false));
     assert_eq!(
@@ -76,7 +76,7 @@ fn wait_counts_from_the_failover_that_sentinels_date() {
 }
 
 #[test]
-fn wait_counts_from_the_restart_behind_witnesses_only() {
+fn uptime_shortens_the_wait_only_with_sentinel_or_cluster() {
     assert_eq!(credit(&primary(31), &sentinels(300, 0)), (30, false));
     assert_eq!(
         credit(&primary(31), &Location::Slot("db:1".into())),
@@ -92,7 +92,7 @@ fn wait_counts_from_the_restart_behind_witnesses_only() {
 }
 
 #[test]
-fn new_set_up_may_found_its_set() {
+fn freshly_deployed_server_is_treated_as_new() {
     assert!(credit(&primary(5), &sentinels(4, 0)).1);
     assert!(
         credit(&primary(3), &sentinels(4, 0)).1,
@@ -105,7 +105,7 @@ fn new_set_up_may_found_its_set() {
 }
 
 #[test]
-fn missing_marker_that_was_expected_is_a_loss_now() {
+fn missing_expected_marker_counts_as_a_fresh_data_loss() {
     let Eligibility::Primary(decision) = decide(&primary(900), &sentinels(800, 0), true) else {
         panic!("a primary");
     };
@@ -124,7 +124,7 @@ fn marker_from_the_future_is_renewed() {
 }
 
 #[test]
-fn unsigned_marker_is_kept_if_the_process_is_older() {
+fn marker_without_run_id_is_kept_if_the_process_is_older() {
     let facts = with_marker_of("", primary(999));
     assert!(decision(&facts, &Location::Fixed).is_stored(&facts.stored));
     assert_eq!(

@@ -518,7 +518,7 @@ const SETUPS: [Setup; 4] = [
 ];
 
 #[test]
-fn rule_holds_with_info() {
+fn vote_eligibility_is_safe_when_clients_may_run_info() {
     for setup in SETUPS {
         for is_new in [false, true] {
             assert_holds(Scenario {
@@ -530,14 +530,14 @@ fn rule_holds_with_info() {
 }
 
 #[test]
-fn rule_holds_with_mixed_permissions() {
+fn vote_eligibility_is_safe_with_mixed_permissions() {
     for setup in SETUPS {
         assert_holds(scenario(setup, MIXED));
     }
 }
 
 #[test]
-fn rule_holds_beside_released_clients() {
+fn vote_eligibility_is_safe_alongside_version_0_1_1_clients() {
     const FLEETS: [&[Client]; 4] = [
         &[Client::Full, Client::ReleasedFull],
         &[Client::Full, Client::ReleasedRestricted],

@@ -53,7 +53,7 @@ fn register_above_proposal_is_raised_to_a_new_value() {
 }
 
 #[test]
-fn late_grant_decides_before_the_raise_returns() {
+fn late_grant_decides_the_token_while_a_raise_is_pending() {
     let mut fence = fence(&[Some(1280), None]);
     decide(&mut fence, &[2]);
     fence.granted(2, Some(1280));
@@ -78,7 +78,7 @@ fn grant_without_a_vote_yields_no_token() {
 }
 
 #[test]
-fn one_register_far_ahead_does_not_drag_the_others_along() {
+fn registers_are_not_raised_to_a_far_ahead_outlier() {
     let far = 1280 + 2 * REACH;
     let mut fence = fence(&[Some(1280), Some(far)]);
     assert_eq!(decide(&mut fence, &[2]), Agreement::Open);

@@ -44,14 +44,14 @@ fn settled(mode: RestartGuard) -> Roster {
 }
 
 #[test]
-fn unread_node_has_no_vote() {
+fn unidentified_node_has_no_vote() {
     let mut roster = roster(RestartGuard::Off);
     assert_eq!(counted(&mut roster, at(0)), [0usize; 0]);
     assert_eq!(roster.standing(0, at(0)), Standing::Unread);
 }
 
 #[test]
-fn old_set_votes_at_once() {
+fn long_running_nodes_vote_at_once() {
     for mode in [RestartGuard::Auto, RestartGuard::Strict, RestartGuard::Off] {
         assert_eq!(counted(&mut settled(mode), at(0)), [0, 1, 2]);
     }
@@ -97,7 +97,7 @@ fn flushed_node_waits_despite_its_uptime() {
 }
 
 #[test]
-fn data_lost_between_two_connections_shows_in_the_marker() {
+fn node_that_lost_data_between_connections_loses_its_vote() {
     let mut roster = settled(RestartGuard::Auto);
     roster.read(0, reading("a", 0), at(5));
     assert_eq!(counted(&mut roster, at(5)), [1, 2]);
@@ -113,7 +113,7 @@ fn suspended_node_waits_for_the_restart_delay() {
 }
 
 #[test]
-fn new_client_detects_a_lost_marker() {
+fn new_client_gives_no_vote_to_an_emptied_node() {
     let mut roster = roster(RestartGuard::Auto);
     roster.read(0, reading("a", 3600), at(0));
     roster.read(1, reading("b", 3600), at(0));
@@ -201,7 +201,7 @@ fn set_that_lost_all_data_is_not_new() {
 }
 
 #[test]
-fn restart_in_a_new_set_costs_the_vote() {
+fn node_that_restarts_in_a_new_set_loses_its_vote() {
     let mut roster = roster(RestartGuard::Auto);
     for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
         roster.read(node, reading(id, 0), at(0));
@@ -230,7 +230,7 @@ fn one_server_under_two_addresses_has_one_vote() {
 }
 
 #[test]
-fn marker_decides_when_info_is_forbidden() {
+fn data_age_decides_the_vote_when_info_is_forbidden() {
     let silent = |age| Reading {
         run_id: None,
         ..reading("", age)
@@ -291,7 +291,7 @@ fn restarted_single_node_waits_unless_guard_is_off() {
 /// nodes were proved unused within the same second. Otherwise it may have granted a lease together with one of those
 /// nodes.
 #[test]
-fn unused_quorum_admits_an_unmarked_node_only_at_the_same_moment() {
+fn unmarked_node_votes_only_if_read_with_an_unused_quorum() {
     use FirstSight::{Marked, Unmarked, Unused};
     let votes = |sights: [FirstSight; 3], third_at| {
         let mut roster = roster(RestartGuard::Auto);

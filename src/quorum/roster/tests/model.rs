@@ -200,7 +200,7 @@ fn assert_fault(found: &Found<Step>, what: &str) {
 }
 
 #[test]
-fn founders_vote_for_later_clients_and_emptied_nodes_do_not() {
+fn later_client_counts_original_nodes_but_not_emptied_ones() {
     for (nodes, losses, sparse) in [(3, 2, false), (3, 1, true), (5, 2, false), (5, 1, true)] {
         let found = run(Rule::Right, nodes, losses, sparse);
         assert!(found.complete && found.fault.is_none(), "{nodes}: {found}");
@@ -208,7 +208,7 @@ fn founders_vote_for_later_clients_and_emptied_nodes_do_not() {
 }
 
 #[test]
-fn missing_record_delays_or_allows_two_holders() {
+fn no_founding_record_delays_votes_or_allows_two_holders() {
     assert_fault(&run(Rule::NoRecord, 5, 0, false), "has no vote");
     assert_fault(&run(Rule::NoRecord, 3, 1, true), "two holders");
 }
@@ -219,6 +219,6 @@ fn record_without_markers_allows_two_holders() {
 }
 
 #[test]
-fn ignoring_other_records_allows_two_holders() {
+fn ignoring_other_nodes_founding_records_allows_two_holders() {
     assert_fault(&run(Rule::OwnRecordOnly, 3, 1, false), "two holders");
 }

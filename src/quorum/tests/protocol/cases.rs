@@ -336,7 +336,7 @@ fn restoring_every_key_revives_a_deleted_lock() {
 }
 
 #[test]
-fn rollback_of_known_grants_only_orphans_a_key() {
+fn rolling_back_only_confirmed_grants_orphans_a_key() {
     broken(
         &Scenario {
             rule: Rule::RollbackWhereGranted,
@@ -495,14 +495,14 @@ fn reader_deleting_shared_key_admits_a_writer() {
 }
 
 #[test]
-fn expiring_readers_by_another_ttl_admits_a_writer() {
+fn expiring_a_reader_by_another_readers_ttl_admits_a_writer() {
     for rule in [Rule::OneEndForAll, Rule::ReadersByAskersTtl] {
         broken(&Scenario { rule, ..READERS }, "two holders");
     }
 }
 
 #[test]
-fn reader_without_quorum_or_guard_overlaps_a_writer() {
+fn reader_without_quorum_or_restart_guard_overlaps_a_writer() {
     let rule = Rule::ReaderNeedsOneNode;
     broken(&Scenario { rule, ..READ }, "two holders");
     let (rule, losses) = (Rule::NoRestartGuard, 1);

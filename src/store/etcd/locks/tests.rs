@@ -262,7 +262,7 @@ async fn key_without_a_lease_gets_no_waiter_mark() {
 
 /// Each holder's fencing token exceeds the previous holder's, even if the proposed token is lower.
 #[tokio::test]
-async fn too_low_proposal_is_raised() {
+async fn too_low_fencing_token_proposal_is_raised() {
     let server = Server::start();
     let mut store = server.connect().await;
     let mut last = 0;

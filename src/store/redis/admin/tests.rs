@@ -64,7 +64,7 @@ fn readers_are_counted_if_the_node_allows_it() {
 }
 
 #[test]
-fn label_counts_only_with_the_holders_token() {
+fn label_without_the_holders_token_is_ignored() {
     let label = |text: &str| match state(TOKEN, 1, text) {
         KeyState::Lock { label, .. } => label,
         other => panic!("{other:?}"),

@@ -96,14 +96,14 @@ fn client_never_overestimates_session_expiry() {
 }
 
 #[test]
-fn each_step_left_out_has_a_counterexample() {
+fn renewal_rule_without_any_one_step_overestimates_expiry() {
     for rule in [Rule::NoWaitForPing, Rule::OneRoundTrip, Rule::AssumedTick] {
         assert!((0..100).any(|seed| overestimates(rule, seed)), "{rule:?}");
     }
 }
 
 #[test]
-fn heartbeats_cover_the_ttl_with_slow_round_trips() {
+fn session_outlasts_the_ttl_despite_slow_heartbeats() {
     let mut client = Renewals::new(timeout_for(TTL, None), at(0));
     assert_eq!(client.heartbeat_interval(), Duration::from_millis(500));
     for sent in (500..30_000).step_by(500) {
@@ -119,7 +119,7 @@ fn heartbeats_cover_the_ttl_with_slow_round_trips() {
 }
 
 #[test]
-fn single_request_renews_only_when_standalone() {
+fn one_request_renews_a_session_only_on_a_standalone_server() {
     for (zxid, renewed) in [(7, true), (IN_ENSEMBLE + 7, false), (0, false)] {
         let mut client = Renewals::new(TTL, at(0));
         let proof = client.on_request(at(5000));

@@ -39,7 +39,7 @@ fn unused_and_closed_clients_report_idle_nodes() {
 }
 
 #[test]
-fn nodes_reports_each_state() {
+fn node_states_follow_faults_and_recovery() {
     let clock = Clock::new();
     let cluster = Cluster::with_clock(5, &clock);
     let config = cluster.config().ttl(SECOND).max_ttl(SECOND);

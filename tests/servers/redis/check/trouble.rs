@@ -29,7 +29,7 @@ async fn faulty_nodes_do_not_delay_checking_the_others() {
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_named_and_not_shown() {
+async fn check_reports_wrong_password_without_revealing_it() {
     let cluster = Cluster::with(3, |_, server| server.args(["--requirepass", "right"]));
     let mut config = settings([""; 0]);
     for (server, password) in cluster.iter().zip(["right", PASSWORD, "right"]) {
@@ -75,7 +75,7 @@ async fn replica_is_reported_with_a_remedy() {
 }
 
 #[tokio::test]
-async fn one_server_under_two_addresses_is_named() {
+async fn check_reports_one_server_under_two_addresses() {
     let cluster = Cluster::start(3);
     let again = Proxy::in_front_of(cluster[1].port());
     let urls = cluster.urls().into_iter().chain([again.url()]);
@@ -105,7 +105,7 @@ async fn evicting_policy_is_critical_but_maxmemory_is_not() {
 }
 
 #[tokio::test]
-async fn write_failures_are_found_without_locking() {
+async fn check_finds_write_failures_without_taking_a_lock() {
     let cluster = Cluster::start(3);
     let client = Client::with_config(settings(cluster.urls())).expect("usable settings");
     assert!(client.check().await.good);
@@ -126,7 +126,7 @@ async fn write_failures_are_found_without_locking() {
 }
 
 #[tokio::test]
-async fn facts_hidden_by_acl_are_unknown() {
+async fn check_reports_server_details_as_unknown_without_info() {
     let cluster = Cluster::start(3);
     let rules = ["~*", "+@all", "-info", "-config"];
     let report = check(as_user(&cluster, &rules)).await;

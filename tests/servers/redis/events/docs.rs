@@ -99,7 +99,7 @@ fn redis_page_opens_with_the_table_of_the_matrix() {
 }
 
 #[test]
-fn table_shows_every_cell_with_a_second_holder() {
+fn docs_table_covers_every_unsafe_matrix_cell() {
     for (setup, event, cell) in all_cells() {
         let has_row = ROWS.iter().any(|(_, setups)| setups.contains(&setup));
         let has_column = COLUMNS.iter().any(|(_, shown)| *shown == event);
@@ -111,7 +111,7 @@ fn table_shows_every_cell_with_a_second_holder() {
 /// The exceptions to mutual exclusion in `docs/guarantees.md` that cite this matrix must be exactly the exceptions that
 /// its cells expect.
 #[test]
-fn exceptions_agree_with_the_matrix() {
+fn documented_exceptions_match_the_event_matrix() {
     let opening = |exception| match exception {
         Exception::OnlyAddressForgets => "| The only Redis address in `nodes`",
         Exception::KeysDeleted => "| The keys are deleted",
@@ -137,7 +137,7 @@ fn exceptions_agree_with_the_matrix() {
 }
 
 #[test]
-fn no_event_behind_witnesses_may_give_two_holders() {
+fn sentinel_and_cluster_cells_all_expect_a_single_holder() {
     for (setup, event, cell) in all_cells() {
         if matches!(
             setup,

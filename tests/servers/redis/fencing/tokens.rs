@@ -61,7 +61,7 @@ async fn each_reader_has_its_own_token_bound_to_its_ticket() {
 }
 
 #[tokio::test]
-async fn unrecorded_ticket_is_checked_against_register() {
+async fn forged_ticket_token_is_refused_without_a_ticket_record() {
     let cluster = Cluster::start(1);
     let config = Config::new(cluster.urls()).node_timeout(3 * TTL);
     let client = Client::with_config(config).unwrap();

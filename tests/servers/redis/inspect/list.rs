@@ -77,7 +77,7 @@ async fn names_come_back(urls: &[String], prefix: &str) {
 }
 
 #[tokio::test]
-async fn names_come_back_byte_for_byte() {
+async fn list_and_status_return_unusual_names_unchanged() {
     let cluster = Cluster::start(3);
     for prefix in ["quorumlock:", "", "{p}*:[x]\\"] {
         names_come_back(&cluster.urls(), prefix).await;
@@ -85,7 +85,7 @@ async fn names_come_back_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn names_come_back_from_servers_that_check_slots() {
+async fn unusual_names_are_listed_unchanged_in_cluster_mode() {
     let cluster = Cluster::with(1, |_, server| server.args(["--cluster-enabled", "yes"]));
     for server in cluster.iter() {
         let mut probe = server.probe();

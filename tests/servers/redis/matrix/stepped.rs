@@ -50,7 +50,7 @@ async fn extended(held: &Guard) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn minority_clock_jump_costs_votes_but_not_the_lock() {
+async fn minority_clock_jump_suspends_those_nodes_and_keeps_lock() {
     let Some(site) = site().await else { return };
     let holder = client(&site, Duration::from_millis(300));
     let rival = client(&site, Duration::from_millis(300));
@@ -82,7 +82,7 @@ async fn minority_clock_jump_costs_votes_but_not_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn fencing_protects_after_majority_clock_jump() {
+async fn old_holder_is_fenced_after_majority_clock_jump() {
     let Some(site) = site().await else { return };
     let holder = client(&site, Duration::from_millis(1800));
     let rival = client(&site, Duration::from_millis(1800));

@@ -164,7 +164,7 @@ async fn acquire_retries_a_failing_credentials_hook() {
 }
 
 #[tokio::test]
-async fn credentials_are_asked_for_at_each_connection() {
+async fn credentials_hook_is_called_for_each_connection() {
     let cluster = Cluster::with(3, |_, node| node.args(["--requirepass", "first"]));
     let token = Arc::new(Mutex::new("first".to_owned()));
     let of_hook = Arc::clone(&token);

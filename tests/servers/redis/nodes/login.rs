@@ -36,7 +36,7 @@ async fn acquire_with(node: impl Into<Node>) {
 }
 
 #[tokio::test]
-async fn password_is_exact_from_url_setter_and_file() {
+async fn special_password_works_from_url_setter_and_file() {
     let server = closed();
     acquire_with(
         server
@@ -78,7 +78,7 @@ async fn password_is_exact_from_environment() {
 
 #[cfg(feature = "tls")]
 #[tokio::test]
-async fn password_is_exact_over_tls() {
+async fn special_password_works_over_tls() {
     use super::tls_front::{TlsFront, authority};
 
     let server = closed();

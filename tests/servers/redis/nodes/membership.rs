@@ -67,7 +67,7 @@ fn replicate(replica: &Server, master: &Server) {
 }
 
 #[tokio::test]
-async fn demoted_node_costs_only_its_vote() {
+async fn held_lock_survives_demotion_of_one_node_to_replica() {
     let cluster = Cluster::start(5);
     let client = client(brisk(cluster.urls()));
     let guard = client.lock("job").acquire().await.expect("a free lock");

@@ -132,7 +132,7 @@ async fn empty_restart_suspends_vote_for_restart_delay() {
 }
 
 #[tokio::test]
-async fn unguarded_restart_allows_a_fenced_second_holder() {
+async fn without_restart_guard_second_holder_fences_the_first() {
     let fixture = Fixture::young();
     let rival = fixture.client(&[0, 1], RestartGuard::Off);
     let warm = rival.lock("other").acquire().await;
@@ -192,7 +192,7 @@ async fn flush_does_not_allow_a_second_holder() {
 /// After `REPLICAOF <other>` and `REPLICAOF NO ONE`, a node has the other node's data instead of its own. The restart
 /// guard must treat that as data loss, so that a rival does not get the held lock.
 #[tokio::test]
-async fn former_replica_waits_for_its_vote() {
+async fn former_replica_cannot_grant_during_restart_delay() {
     let fixture = Fixture::of_age().await;
     let held = fixture.held_on_three(RestartGuard::Auto).await;
     let rival = fixture.client(&[0, 1], RestartGuard::Auto);

@@ -59,7 +59,7 @@ impl SetUp {
 }
 
 #[tokio::test]
-async fn connect_failures_end_in_time_and_are_named() {
+async fn acquire_fails_in_time_and_names_each_connect_failure() {
     let set_up = SetUp::new();
     let second = match cfg!(feature = "tls") {
         true => FaultKind::Tls,

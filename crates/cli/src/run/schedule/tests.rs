@@ -24,7 +24,7 @@ fn times<const N: usize>(expression: &str, zone: &str, from: &str, format: &str)
 
 /// Checks the first four days on which each expression fires in 2027, which begins on a Friday.
 #[test]
-fn day_fields_have_the_meaning_of_crontab() {
+fn schedule_day_fields_follow_crontab_rules() {
     for (expression, days) in [
         ("0 3 * * 1-5", ["01", "04", "05", "06"]),
         ("0 3 * * MON-fri", ["01", "04", "05", "06"]),
@@ -47,7 +47,7 @@ fn day_fields_have_the_meaning_of_crontab() {
 /// In Berlin the hour from 02:00 to 03:00 is skipped on 28 March 2027, and occurs twice on 31 October. A job with a
 /// fixed time must run once on both days, while an hourly job follows the hours that really occur.
 #[test]
-fn summer_time_moves_fixed_times_as_cron_does() {
+fn schedule_handles_daylight_saving_changes_like_cron() {
     let (spring, autumn) = ("2027-03-28T01:00:00+01:00", "2027-10-31T01:00:00+02:00");
     for (expression, from, expected) in [
         ("30 2 * * *", spring, ["28 03:00+0200", "29 02:30+0200"]),
@@ -68,7 +68,7 @@ fn summer_time_moves_fixed_times_as_cron_does() {
 }
 
 #[test]
-fn call_belongs_to_the_latest_tick_unless_it_is_just_early() {
+fn run_counts_for_last_scheduled_time_unless_slightly_early() {
     for (expression, now, tick, is_late) in [
         ("0 3 * * *", "05T02:58:59.9", "04T03:00", true),
         ("0 3 * * *", "05T02:59:00", "05T03:00", false),

@@ -269,12 +269,12 @@ fn simulate_all(seeds: std::ops::Range<u64>, days: usize) {
 
 /// The simulation begins in November, so 135 days include the start of summer time.
 #[test]
-fn winter_of_jobs_neither_skips_nor_repeats() {
+fn scheduled_jobs_run_once_per_tick_over_135_simulated_days() {
     simulate_all(0..1, 135);
 }
 
 #[test]
 #[ignore = "simulates each schedule for three years: runs in scripts/test --full"]
-fn slow_years_of_jobs_neither_skip_nor_repeat() {
+fn slow_scheduled_jobs_run_once_per_tick_over_simulated_years() {
     simulate_all(1..4, 366);
 }

@@ -122,7 +122,7 @@ fn votes_are_counted_against_the_configured_nodes() {
 }
 
 #[test]
-fn pending_vote_shows_cause_and_remaining_time() {
+fn check_shows_cause_and_time_left_of_restart_delay() {
     let left = 50 * SECOND;
     let young = |has_begun| {
         judged(&config(3), 3, |measurements| {
@@ -161,7 +161,7 @@ fn pending_vote_shows_cause_and_remaining_time() {
 }
 
 #[test]
-fn advice_fits_the_fault() {
+fn check_gives_severity_and_remedy_by_fault_kind() {
     let advice = |fault: Fault| {
         let report = judged(&config(3), 3, |measurements| {
             measurements[0] = failed(1, fault)
@@ -258,7 +258,7 @@ fn restart_guard_off_requires_fsync_always() {
 }
 
 #[test]
-fn hidden_server_info_is_not_a_fault() {
+fn check_passes_when_info_command_is_forbidden() {
     let report = judged(&config(3), 3, |measurements| {
         for (index, measurement) in measurements.iter_mut().enumerate() {
             let samples = std::mem::take(&mut measurement.samples);
@@ -324,7 +324,7 @@ fn skewed_clock_is_reported() {
 }
 
 #[test]
-fn extreme_clock_value_is_handled() {
+fn check_reports_extreme_node_clock_without_panic() {
     let report = judged(&config(3), 3, |measurements| {
         let far = Some(Duration::from_secs(u64::MAX));
         measurements[0]
