@@ -6,8 +6,8 @@
 //! worker.rs     how a service uses the library: read this one
 //! reporter.rs   the worker's pipes to the parent process
 //! scenario.rs   the faults, and what must happen after each
-//! witness.rs    checks that no two workers run the job at the same time
-//! workers.rs, nodes.rs, news.rs    worker processes, nodes, and the events on the pipes
+//! overlap_check.rs    checks that no two workers run the job at the same time
+//! workers.rs, nodes.rs, events.rs    worker processes, nodes, and the events on the pipes
 //! ```
 //!
 //! The program exits with 0 only if every step had the expected result. Otherwise it names the step that failed.
@@ -15,11 +15,11 @@
 use std::env;
 use std::process::ExitCode;
 
-mod news;
+mod events;
 mod nodes;
+mod overlap_check;
 mod reporter;
 mod scenario;
-mod witness;
 mod worker;
 mod workers;
 

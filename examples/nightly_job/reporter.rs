@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorumlock::{Attempt, Loss};
 
-use crate::news::{News, What, clock};
+use crate::events::{EventKind, WorkerEvent, clock};
 use crate::worker::{MARGIN, TTL};
 
 /// Set when the parent says that the job needs no more pages.
@@ -42,12 +42,12 @@ impl Reporter {
     }
 
     pub fn begin(&self, left: Duration) {
-        self.tell(What::Won(left));
+        self.tell(EventKind::Won(left));
         self.valid_until.set(clock() + left);
     }
 
     pub fn page(&self, left: Duration) {
-        self.tell(What::Page(left));
+        self.tell(EventKind::Page(left));
         self.valid_until.set(clock() + left);
     }
 
@@ -57,7 +57,7 @@ impl Reporter {
     }
 
     pub fn done(&self) {
-        self.tell(What::Done);
+        self.tell(EventKind::Done);
     }
 
     /// Reports a lost lock, and whether the worker noticed the loss before another client could acquire the lock. That
@@ -66,11 +66,11 @@ impl Reporter {
         let keys_end = self.valid_until.get() + DRIFT_ALLOWANCE;
         let now = clock();
         self.tell(match keys_end.checked_sub(now) {
-            Some(spare) => What::Lost {
+            Some(spare) => EventKind::Lost {
                 spare,
                 why: loss.to_string(),
             },
-            None => What::LostLate { by: now - keys_end },
+            None => EventKind::LostLate { by: now - keys_end },
         });
     }
 
@@ -83,12 +83,12 @@ impl Reporter {
         if let Some(fault) = faults.first() {
             why = format!("{why} ({fault})");
         }
-        self.tell(What::Unavailable { after, why });
+        self.tell(EventKind::Unavailable { after, why });
     }
 
-    fn tell(&self, what: What) {
+    fn tell(&self, what: EventKind) {
         // A failed write means that the parent has exited, so the worker exits too.
-        if writeln!(io::stdout(), "{}", News::now(what)).is_err() {
+        if writeln!(io::stdout(), "{}", WorkerEvent::now(what)).is_err() {
             exit(0);
         }
     }

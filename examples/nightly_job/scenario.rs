@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
-use crate::news::{News, What, clock};
+use crate::events::{EventKind, WorkerEvent, clock};
 use crate::nodes::Nodes;
-use crate::witness::Witness;
+use crate::overlap_check::OverlapCheck;
 use crate::worker::{MAX_TTL, TTL, WAIT};
 use crate::workers::{WORKERS, Workers};
 
@@ -36,7 +36,7 @@ pub async fn run() -> Result<(), String> {
     let mut scenario = Scenario {
         began: Instant::now(),
         workers: Workers::start()?,
-        witness: Witness::default(),
+        witness: OverlapCheck::default(),
         nodes,
     };
     scenario.say("three workers start; five nodes are up");
@@ -64,7 +64,7 @@ fn named<T>(step: &str, outcome: Result<T, String>) -> Result<T, String> {
 struct Scenario {
     began: Instant,
     workers: Workers,
-    witness: Witness,
+    witness: OverlapCheck,
     nodes: Nodes,
 }
 
@@ -137,13 +137,13 @@ impl Scenario {
         self.workers.complete(worker).await?;
         // Each worker has its own pipe, so the next winner's event may be read before the previous holder's.
         let (began, mut done, mut next) = (self.began, false, None);
-        let both = |who: usize, news: &News| {
+        let both = |who: usize, news: &WorkerEvent| {
             match news.what {
-                What::Done if who == worker => {
+                EventKind::Done if who == worker => {
                     say(began, &format!("worker {} is done, and lets go", who + 1));
                     done = true;
                 }
-                What::Won(_) => next = Some(who),
+                EventKind::Won(_) => next = Some(who),
                 _ => {}
             }
             next.filter(|_| done)
@@ -166,15 +166,17 @@ impl Scenario {
         let mut told = [false; WORKERS];
         while !(lost && told.iter().all(|&told| told)) {
             let within = TTL + budget + SLACK;
-            let wanted = |who, news: &News| match &news.what {
-                What::Lost { .. } | What::Unavailable { .. } => Some((who, news.what.clone())),
+            let wanted = |who, news: &WorkerEvent| match &news.what {
+                EventKind::Lost { .. } | EventKind::Unavailable { .. } => {
+                    Some((who, news.what.clone()))
+                }
                 _ => None,
             };
             match self
                 .wait_for("a word from each worker", within, wanted)
                 .await?
             {
-                (who, What::Lost { spare, why }) if who == holder => {
+                (who, EventKind::Lost { spare, why }) if who == holder => {
                     lost = true;
                     let spare = spare.as_millis();
                     self.say(&format!(
@@ -182,7 +184,7 @@ impl Scenario {
                         who + 1
                     ));
                 }
-                (who, What::Unavailable { after, why }) => {
+                (who, EventKind::Unavailable { after, why }) => {
                     if after > budget + budget / 5 {
                         let who = who + 1;
                         return Err(format!("worker {who} heard of it only after {after:.2?}"));
@@ -224,7 +226,8 @@ impl Scenario {
 
     async fn the_end(mut self, worker: usize) -> Result<(), String> {
         self.workers.complete(worker).await?;
-        let done = |who, news: &News| (who == worker && news.what == What::Done).then_some(());
+        let done =
+            |who, news: &WorkerEvent| (who == worker && news.what == EventKind::Done).then_some(());
         self.wait_for("the end of the report", SLACK, done).await?;
         self.say(&format!("worker {} is done", worker + 1));
         let began = self.began;
@@ -239,7 +242,9 @@ impl Scenario {
 
     /// Waits until a worker starts the job. Returns the worker and the time.
     async fn somebody_wins(&mut self, within: Duration) -> Result<(usize, Duration), String> {
-        let won = |who, news: &News| matches!(news.what, What::Won(_)).then_some((who, news.at));
+        let won = |who, news: &WorkerEvent| {
+            matches!(news.what, EventKind::Won(_)).then_some((who, news.at))
+        };
         self.wait_for("a winner", within, won).await
     }
 
@@ -247,18 +252,19 @@ impl Scenario {
     async fn stays_at_work(&mut self, worker: usize, time: Duration) -> Result<(), String> {
         let until = clock() + time;
         loop {
-            let page = |who, news: &News| match &news.what {
-                What::Page(_) | What::Won(_) | What::Done | What::Lost { .. } => {
-                    Some((who, news.clone()))
-                }
+            let page = |who, news: &WorkerEvent| match &news.what {
+                EventKind::Page(_)
+                | EventKind::Won(_)
+                | EventKind::Done
+                | EventKind::Lost { .. } => Some((who, news.clone())),
                 _ => None,
             };
             match self.wait_for("a page", SLACK, page).await? {
                 (
                     who,
-                    News {
+                    WorkerEvent {
                         at,
-                        what: What::Page(_),
+                        what: EventKind::Page(_),
                     },
                 ) if who == worker => {
                     if at >= until {
@@ -273,7 +279,7 @@ impl Scenario {
     /// Records the remaining events of a killed worker, until its process has exited.
     async fn drain(&mut self, dead: usize) -> Result<(), String> {
         while let Ok(Some((who, news))) = timeout(SLACK, self.workers.news()).await {
-            if who == dead && matches!(news.what, What::Gone(_)) {
+            if who == dead && matches!(news.what, EventKind::Gone(_)) {
                 return Ok(());
             }
             self.witness.note(who, &news)?;
@@ -281,13 +287,13 @@ impl Scenario {
         Err(format!("worker {} has not ended", dead + 1))
     }
 
-    /// Waits for the first event that `wanted` accepts. Every event is also passed to the `Witness`, which checks
+    /// Waits for the first event that `wanted` accepts. Every event is also passed to the `OverlapCheck`, which checks
     /// mutual exclusion.
     async fn wait_for<T>(
         &mut self,
         what: &str,
         within: Duration,
-        mut wanted: impl FnMut(usize, &News) -> Option<T>,
+        mut wanted: impl FnMut(usize, &WorkerEvent) -> Option<T>,
     ) -> Result<T, String> {
         let end = Instant::now() + within;
         loop {

@@ -9,7 +9,7 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::news::{News, What};
+use crate::events::{EventKind, WorkerEvent};
 
 /// How many workers there are.
 pub const WORKERS: usize = 3;
@@ -17,8 +17,8 @@ pub const WORKERS: usize = 3;
 /// The worker processes. Dropping this value kills them.
 pub struct Workers {
     workers: Vec<Worker>,
-    sender: UnboundedSender<(usize, News)>,
-    news: UnboundedReceiver<(usize, News)>,
+    sender: UnboundedSender<(usize, WorkerEvent)>,
+    news: UnboundedReceiver<(usize, WorkerEvent)>,
 }
 
 struct Worker {
@@ -39,7 +39,7 @@ impl Workers {
     }
 
     /// The next event from any worker, with that worker's index.
-    pub async fn news(&mut self) -> Option<(usize, News)> {
+    pub async fn news(&mut self) -> Option<(usize, WorkerEvent)> {
         self.news.recv().await
     }
 
@@ -77,7 +77,7 @@ impl Workers {
 }
 
 impl Worker {
-    fn start(index: usize, sender: &UnboundedSender<(usize, News)>) -> Result<Self, String> {
+    fn start(index: usize, sender: &UnboundedSender<(usize, WorkerEvent)>) -> Result<Self, String> {
         let failed = |error| format!("worker {} cannot be started: {error}", index + 1);
         let mut process = Command::new(env::current_exe().map_err(failed)?)
             .arg("worker")
@@ -102,7 +102,7 @@ impl Worker {
                 }
             }
             let why = last.unwrap_or_else(|| "its process has ended".into());
-            drop(sender.send((index, News::now(What::Gone(why)))));
+            drop(sender.send((index, WorkerEvent::now(EventKind::Gone(why)))));
         });
         Ok(Worker { process, stdin })
     }

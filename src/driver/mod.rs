@@ -24,10 +24,10 @@ use tokio::sync::mpsc;
 use tokio::task::{unconstrained, yield_now};
 
 use self::barrier::{IS_DRIVER, Waiters};
-use self::link::NodeTransport;
 use self::logs::Logs;
 use self::spin::SpinPolicy;
 use self::timer::Timer;
+use self::transport::NodeTransport;
 use self::witnesses::Witnesses;
 use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
@@ -35,7 +35,6 @@ use crate::engine::{Command, EngineConfig, Handle, Random};
 use crate::hub::Hub;
 
 mod barrier;
-mod link;
 mod logs;
 #[cfg(feature = "metrics")]
 mod metrics;
@@ -44,11 +43,12 @@ mod spin;
 #[cfg(feature = "test-util")]
 pub(crate) mod task;
 mod timer;
+mod transport;
 mod witnesses;
 
 #[cfg(feature = "test-util")]
 pub(crate) use crate::net::socket::Socket;
-pub(crate) use link::Peer;
+pub(crate) use transport::Peer;
 
 /// Everything that the thread needs to start.
 pub(crate) struct Setup {

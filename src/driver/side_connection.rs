@@ -10,7 +10,7 @@ use redis::Value;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::link::MAX_ATTEMPTS;
+use super::transport::MAX_ATTEMPTS;
 use crate::net::dial::{DialAttempts, Endpoint, Target, dial, socket_fault};
 use crate::net::socket::Socket;
 use crate::proto::{Fault, FaultKind};

@@ -8,9 +8,9 @@ mod network;
 mod containers;
 mod workers;
 // The containers run the `nightly_job` example, so the example's own modules are used to parse their output.
-#[path = "../../examples/nightly_job/news.rs"]
+#[path = "../../examples/nightly_job/events.rs"]
 #[allow(dead_code)]
-mod news;
-#[path = "../../examples/nightly_job/witness.rs"]
+mod events;
+#[path = "../../examples/nightly_job/overlap_check.rs"]
 #[allow(dead_code)]
-mod witness;
+mod overlap_check;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorumlock::{Client, Config};
 
 use crate::containers::{NODES, Network, WORKERS};
-use crate::news::What;
+use crate::events::What;
 use crate::workers::Workers;
 
 /// `TTL` and `MAX_TTL` match the settings in examples/nightly_job/worker.rs.
@@ -52,7 +52,7 @@ fn lock_is_safe_under_partitions_and_restarts() {
     println!("every node is restarted, one after the other, under load");
     let calm = workers.now();
     let grants = roll_a_restart_under_load(&network);
-    assert!(!workers.heard(calm, |_, what| matches!(what, What::Lost { .. })));
+    assert!(!workers.heard(calm, |_, what| matches!(what, EventKind::Lost { .. })));
     workers.stays_at_work(successor, TTL);
 
     // The worker that was cut off must eventually win the job again.
@@ -72,13 +72,14 @@ fn lock_is_safe_under_partitions_and_restarts() {
 
 fn lost(workers: &Workers, from: usize, worker: usize) {
     workers.expect(from, "a loss", |who, what| {
-        who == worker && matches!(what, What::Lost { .. })
+        who == worker && matches!(what, EventKind::Lost { .. })
     });
 }
 
 fn unavailable(workers: &Workers, from: usize, worker: usize, reason: &str) {
     workers.expect(from, reason, |who, what| {
-        who == worker && matches!(what, What::Unavailable { why, .. } if why.starts_with(reason))
+        who == worker
+            && matches!(what, EventKind::Unavailable { why, .. } if why.starts_with(reason))
     });
 }
 

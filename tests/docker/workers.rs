@@ -7,8 +7,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::containers::{self, Network};
-use crate::news::{News, What, clock};
-use crate::witness::Witness;
+use crate::events::{EventKind, WorkerEvent, clock};
+use crate::overlap_check::OverlapCheck;
 
 pub const WORKERS: usize = containers::WORKERS.len();
 
@@ -20,8 +20,8 @@ pub struct Workers {
 
 #[derive(Default)]
 struct Reports {
-    news: Vec<(usize, News)>,
-    witness: Witness,
+    news: Vec<(usize, WorkerEvent)>,
+    witness: OverlapCheck,
     /// The violations of mutual exclusion that `witness` has found in the workers' reports.
     wrong: Vec<String>,
 }
@@ -40,7 +40,7 @@ impl Workers {
             let (stdin, reports) = (process.stdin.take().expect("a pipe"), Arc::clone(&reports));
             std::thread::spawn(move || {
                 for line in lines.map_while(Result::ok) {
-                    let news: News = line.parse().unwrap_or_else(|error| panic!("{error}"));
+                    let news: WorkerEvent = line.parse().unwrap_or_else(|error| panic!("{error}"));
                     let mut reports = reports.lock().unwrap();
                     let noted = reports.witness.note(index, &news);
                     reports.wrong.extend(noted.err());
@@ -105,14 +105,14 @@ impl Workers {
     /// Asserts that `worker` keeps writing pages for `time`, and that no other worker takes over.
     pub fn stays_at_work(&self, worker: usize, time: Duration) {
         let (from, until) = (self.now(), clock() + time);
-        let page = |news: &News| matches!(news.what, What::Page(_)) && news.at >= until;
+        let page = |news: &WorkerEvent| matches!(news.what, EventKind::Page(_)) && news.at >= until;
         self.wait("a page", || {
             self.reports().news[from..]
                 .iter()
                 .any(|(who, news)| *who == worker && page(news))
                 .then_some(())
         });
-        let others = |who, what: &What| who != worker && matches!(what, What::Won(_));
+        let others = |who, what: &What| who != worker && matches!(what, EventKind::Won(_));
         assert!(
             !self.heard(from, others),
             "another took over from worker {worker}"
@@ -127,7 +127,7 @@ impl Workers {
             .write_all(b"complete\n")
             .expect("it listens");
         self.expect(from, "the end of the job", |who, what| {
-            who == worker && *what == What::Done
+            who == worker && *what == EventKind::Done
         });
     }
 

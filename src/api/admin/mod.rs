@@ -3,7 +3,7 @@
 //! ```text
 //!   status, list, force_release ─┐                      ┌─► verdict.rs: what the keys mean by quorum
 //!                                ├─ Command::Query × N ─┤
-//!   check ───────────────────────┘                      └─► check/judge.rs: what should be fixed
+//!   check ───────────────────────┘                      └─► check/findings.rs: what should be fixed
 //! ```
 //!
 //! All nodes are queried concurrently, over the client's own connections. A lock's state is derived from their replies,

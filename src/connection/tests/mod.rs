@@ -12,15 +12,15 @@ use crate::store::redis::Keyspace;
 use crate::store::redis::Script;
 
 mod batches;
-mod failing;
+mod commands;
 mod failover_model;
+mod faults;
 mod login;
 mod properties;
 mod proxies;
 #[cfg(unix)]
-mod real;
+mod real_server;
 mod release_batches;
-mod serving;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 const PREFIX: &[u8] = b"q:";

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
+use super::encoding::digits;
 use super::errors::fault;
 use super::pipeline::Pipeline;
 use super::restricted::{optional_commands, read_clock};
-use super::words::digits;
 use super::{Script, plain};
 use crate::proto::queue::all_clients_channel;
 use crate::proto::record::{DONE, Record};

@@ -14,6 +14,7 @@
 
 mod admin;
 mod channel;
+mod encoding;
 mod errors;
 mod identity;
 mod keyspace;
@@ -28,7 +29,6 @@ mod requests;
 mod restricted;
 mod script;
 pub(crate) mod witness;
-mod words;
 mod wrong_url;
 
 pub(crate) use channel::{Output, RedisChannel};

@@ -6,11 +6,11 @@ use std::mem;
 
 use redis::{PushKind, Value};
 
+use super::encoding::Words;
 use super::errors::fault;
 use super::login::Step;
 use super::redaction::screen;
 use super::replies::Replies;
-use super::words::Words;
 use super::{Script, plain};
 use crate::clock::Instant;
 use crate::proto::{Fault, FaultKind, Op, PendingRelease, Work};

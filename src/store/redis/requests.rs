@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use redis::Value;
 
+use super::encoding::digits;
 use super::errors::{code, fault};
 use super::pipeline::Pipeline;
-use super::words::digits;
 use super::{Script, admin, queue};
 use crate::proto::register::{founders_key, register_of};
 use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};

@@ -8,9 +8,9 @@ use std::time::Duration;
 use redis::{InfoDict, Value, from_redis_value_ref};
 
 use super::Keyspace;
+use super::encoding::Words;
 use super::errors::{code, fault};
 use super::identity::{is_word, marker_key};
-use super::words::Words;
 use crate::proto::topology::SentinelReport;
 use crate::proto::{Credentials, Fault, FaultKind, HostPort, printable};
 

@@ -46,14 +46,14 @@ mod queue;
 mod renewal;
 mod root;
 mod session;
-mod waiters;
+mod subscriptions;
 
 use error::{Error, UNIMPLEMENTED};
 use locks::{Locks, Queueing, retry};
 use pool::Pool;
 use root::Root;
 use session::Session;
-use waiters::Waiters;
+use subscriptions::Waiters;
 
 pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
     default_port: 2181,
@@ -258,7 +258,7 @@ impl ZookeeperStore {
 
 /// Checks the server's version, opens the root node, and derives the ensemble's identity from that node.
 async fn identify(session: &Session, root: &mut Root) -> Result<NodeIdentity, Error> {
-    let watched = waiters::watch(session, &root.scratch_path());
+    let watched = subscriptions::watch(session, &root.scratch_path());
     let opened = root.open(session).await;
     // A server before 3.6 has no persistent watches. It replies `UNIMPLEMENTED`, and then closes the connection.
     if watched.await == Err(Error::Code(UNIMPLEMENTED)) {

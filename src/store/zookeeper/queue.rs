@@ -11,7 +11,7 @@ use super::error::{Error, NO_NODE};
 use super::format::{Entry, Holder};
 use super::locks::{Locks, Queueing, retry};
 use super::messages::{CreateMode, Multi, Node};
-use super::waiters::Purpose;
+use super::subscriptions::Purpose;
 use crate::proto::Reply;
 use crate::proto::queue::Place;
 use crate::store::queue::turn_of;

@@ -15,9 +15,9 @@ use support::{
     SentinelService, Server, ServerBuilder, ShardedCluster, boot_nanos, eventually, pick,
 };
 
+use super::exclusive::Book;
 use super::history::{History, Notes};
 use super::linearizability::{Promise, check};
-use super::runs::Book;
 use super::worker::{MAX_TTL, NAME, TTL, hold, look, token};
 
 /// Sentinels and cluster members replace a primary that has been silent for this long.

@@ -8,11 +8,11 @@
 //! `scripts/soak HOURS --real` spends half of its time here.
 
 mod checker_tests;
+mod exclusive;
 mod failover;
 mod history;
 mod linearizability;
 mod nemesis;
-mod runs;
 mod search;
 mod sets;
 mod shared;

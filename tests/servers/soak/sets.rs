@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use quorumlock::{Client, Lock, RestartGuard};
 
+use super::exclusive::{Book, heals, span};
 use super::history::{History, Notes};
 use super::linearizability::{Promise, check};
 use super::nemesis::Scene;
-use super::runs::{Book, heals, span};
 use super::worker::{TTL, hold, token};
 use support::helpers::*;
 use support::*;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use quorumlock::{Guard, RestartGuard};
 
+use super::exclusive::{Book, heals, span};
 use super::nemesis::Scene;
-use super::runs::{Book, heals, span};
 use super::worker::{MAX_TTL, NAME, TTL};
 use support::boot_nanos;
 use support::helpers::*;

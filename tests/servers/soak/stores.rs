@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use super::exclusive::{Book, span};
 use super::history::History;
 use super::linearizability::{Promise, check};
-use super::runs::{Book, span};
 use super::worker::{NAME, TTL, WORKER};
 use crate::contract::fixture::Fixture;
 use support::eventually;

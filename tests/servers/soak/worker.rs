@@ -22,7 +22,7 @@ const TASKS: usize = 2;
 pub const WORKER: &str = "soak::worker::worker";
 
 #[test]
-#[ignore = "a process of the tests in runs.rs"]
+#[ignore = "a process of the tests in exclusive.rs"]
 fn worker() {
     let urls = told_urls();
     // A store other than Redis counts as a single node, so no other node can make up for a late reply. It gets longer

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   measure.rs: server information, round trips, clock ─┐
-//!   the engine: whose vote counts, and why not ─────────┼─► judge.rs (pure) ─► Report
+//!   the engine: whose vote counts, and why not ─────────┼─► findings.rs (pure) ─► Report
 //!   settings ───────────────────────────────────────────┘
 //! ```
 
@@ -15,7 +15,7 @@ use crate::store::StoreKind;
 pub use crate::proto::Severity;
 
 mod failover;
-mod judge;
+mod findings;
 mod marks;
 mod measure;
 mod stores;
@@ -217,7 +217,7 @@ impl Client {
             measurement.report.no_vote = status.no_vote;
             measurement.report.record_state(status.state);
         }
-        let mut report = judge::judge(self.core().settings(), measurements, grace);
+        let mut report = findings::judge(self.core().settings(), measurements, grace);
         self.check_marks(&mut report).await;
         report
     }

@@ -3,10 +3,10 @@
 use redis::Value;
 
 use super::Script;
+use super::encoding::digits;
 use super::errors::code;
 use super::pipeline::Pipeline;
 use super::requests::{granted, held};
-use super::words::digits;
 use crate::proto::queue::{Place, QueueOp, client_channel};
 use crate::proto::register::register_of;
 use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};

@@ -1,9 +1,9 @@
 //! Tests of `Client::check` on real and in-memory nodes: what it reports, and that it changes nothing.
 
 mod common;
-mod harmless;
+mod faults;
+mod healthy;
+mod latency;
 #[cfg(feature = "test-util")]
 mod memory;
-mod slow;
-mod sound;
-mod trouble;
+mod read_only;

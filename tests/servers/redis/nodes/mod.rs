@@ -8,7 +8,6 @@ mod errors;
 mod faults;
 mod half_open;
 mod hooks;
-mod life;
 mod login;
 mod membership;
 mod moved_name;
@@ -17,6 +16,7 @@ mod outages;
 mod permissions;
 mod restarts;
 mod silent_dns;
+mod states;
 mod timeouts;
 #[cfg(feature = "tls")]
 mod tls_front;

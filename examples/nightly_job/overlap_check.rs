@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::news::{News, What};
+use crate::events::{EventKind, WorkerEvent};
 use crate::workers::WORKERS;
 
 /// One interval in which a worker ran the job.
@@ -15,21 +15,21 @@ struct Shift {
 
 /// All intervals of work so far.
 #[derive(Debug, Default)]
-pub struct Witness {
+pub struct OverlapCheck {
     shifts: Vec<Shift>,
     /// The end of validity that each worker last reported.
     valid_until: [Duration; WORKERS],
 }
 
-impl Witness {
+impl OverlapCheck {
     /// Records a worker's event.
     ///
     /// # Errors
     ///
     /// The worker wrote after its lease, noticed a loss too late, or exited.
-    pub fn note(&mut self, worker: usize, news: &News) -> Result<(), String> {
+    pub fn note(&mut self, worker: usize, news: &WorkerEvent) -> Result<(), String> {
         match &news.what {
-            What::Won(left) => {
+            EventKind::Won(left) => {
                 self.shifts.push(Shift {
                     worker,
                     from: news.at,
@@ -37,22 +37,22 @@ impl Witness {
                 });
                 self.valid_until[worker] = news.at + *left;
             }
-            What::Page(left) if left.is_zero() => {
+            EventKind::Page(left) if left.is_zero() => {
                 return Err(format!(
                     "worker {} wrote a page after its lease",
                     worker + 1
                 ));
             }
-            What::Page(left) => self.valid_until[worker] = news.at + *left,
-            What::Done | What::Lost { .. } => self.ends(worker, news.at),
-            What::LostLate { by } => {
+            EventKind::Page(left) => self.valid_until[worker] = news.at + *left,
+            EventKind::Done | EventKind::Lost { .. } => self.ends(worker, news.at),
+            EventKind::LostLate { by } => {
                 let worker = worker + 1;
                 return Err(format!(
                     "worker {worker} heard of its loss {by:.1?} too late"
                 ));
             }
-            What::Unavailable { .. } => {}
-            What::Gone(why) => return Err(format!("worker {} is gone: {why}", worker + 1)),
+            EventKind::Unavailable { .. } => {}
+            EventKind::Gone(why) => return Err(format!("worker {} is gone: {why}", worker + 1)),
         }
         Ok(())
     }

@@ -6,15 +6,15 @@ use std::time::{Duration, SystemTime};
 
 /// A worker's event with its timestamp.
 #[derive(Clone, Debug)]
-pub struct News {
+pub struct WorkerEvent {
     /// Unix time. All processes of the demo share this machine's clock.
     pub at: Duration,
-    pub what: What,
+    pub what: EventKind,
 }
 
 /// The kind of event.
 #[derive(Clone, Debug, PartialEq)]
-pub enum What {
+pub enum EventKind {
     /// The worker acquired the lock with this validity, and starts the job.
     Won(Duration),
     /// The worker wrote a page, with this much validity left.
@@ -31,9 +31,9 @@ pub enum What {
     Gone(String),
 }
 
-impl News {
-    pub fn now(what: What) -> Self {
-        News { at: clock(), what }
+impl WorkerEvent {
+    pub fn now(what: EventKind) -> Self {
+        WorkerEvent { at: clock(), what }
     }
 }
 
@@ -43,16 +43,16 @@ pub fn clock() -> Duration {
     now.unwrap_or_default()
 }
 
-impl fmt::Display for News {
+impl fmt::Display for WorkerEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (word, time, text) = match &self.what {
-            What::Won(left) => ("won", *left, ""),
-            What::Page(left) => ("page", *left, ""),
-            What::Done => ("done", Duration::ZERO, ""),
-            What::Lost { spare, why } => ("lost", *spare, why.as_str()),
-            What::LostLate { by } => ("late", *by, ""),
-            What::Unavailable { after, why } => ("unavailable", *after, why.as_str()),
-            What::Gone(why) => ("gone", Duration::ZERO, why.as_str()),
+            EventKind::Won(left) => ("won", *left, ""),
+            EventKind::Page(left) => ("page", *left, ""),
+            EventKind::Done => ("done", Duration::ZERO, ""),
+            EventKind::Lost { spare, why } => ("lost", *spare, why.as_str()),
+            EventKind::LostLate { by } => ("late", *by, ""),
+            EventKind::Unavailable { after, why } => ("unavailable", *after, why.as_str()),
+            EventKind::Gone(why) => ("gone", Duration::ZERO, why.as_str()),
         };
         write!(
             f,
@@ -63,7 +63,7 @@ impl fmt::Display for News {
     }
 }
 
-impl FromStr for News {
+impl FromStr for WorkerEvent {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
@@ -78,15 +78,15 @@ impl FromStr for News {
         let (at, word, time, text) = (micros(part()?)?, part()?, micros(part()?)?, part()?);
         let why = text.to_owned();
         let what = match word {
-            "won" => What::Won(time),
-            "page" => What::Page(time),
-            "done" => What::Done,
-            "lost" => What::Lost { spare: time, why },
-            "late" => What::LostLate { by: time },
-            "unavailable" => What::Unavailable { after: time, why },
-            "gone" => What::Gone(why),
+            "won" => EventKind::Won(time),
+            "page" => EventKind::Page(time),
+            "done" => EventKind::Done,
+            "lost" => EventKind::Lost { spare: time, why },
+            "late" => EventKind::LostLate { by: time },
+            "unavailable" => EventKind::Unavailable { after: time, why },
+            "gone" => EventKind::Gone(why),
             _ => return Err(nonsense()),
         };
-        Ok(News { at, what })
+        Ok(WorkerEvent { at, what })
     }
 }

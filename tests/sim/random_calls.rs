@@ -34,7 +34,7 @@ const LIMIT: Duration = ms(15_000);
 #[test]
 fn random_programs_leave_no_key() {
     let seeds = count(45, 20_000);
-    let tally = all_pass("programs::random_programs", seeds, make, |world| {
+    let tally = all_pass("random_calls::random_programs", seeds, make, |world| {
         let outcome = drive(world);
         world.end();
         outcome
