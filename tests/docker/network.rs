@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorumlock::{Client, Config};
 
 use crate::containers::{NODES, Network, WORKERS};
-use crate::events::What;
+use crate::events::EventKind;
 use crate::workers::Workers;
 
 /// `TTL` and `MAX_TTL` match the settings in examples/nightly_job/worker.rs.

@@ -69,7 +69,7 @@ impl Workers {
     }
 
     /// Whether a matching event has occurred since `from`.
-    pub fn heard(&self, from: usize, wanted: impl Fn(usize, &What) -> bool) -> bool {
+    pub fn heard(&self, from: usize, wanted: impl Fn(usize, &EventKind) -> bool) -> bool {
         let reports = self.reports();
         reports.news[from..]
             .iter()
@@ -77,7 +77,7 @@ impl Workers {
     }
 
     /// Waits for a matching event since `from`.
-    pub fn expect(&self, from: usize, what: &str, wanted: impl Fn(usize, &What) -> bool) {
+    pub fn expect(&self, from: usize, what: &str, wanted: impl Fn(usize, &EventKind) -> bool) {
         self.wait(what, || self.heard(from, &wanted).then_some(()));
     }
 
@@ -112,7 +112,7 @@ impl Workers {
                 .any(|(who, news)| *who == worker && page(news))
                 .then_some(())
         });
-        let others = |who, what: &What| who != worker && matches!(what, EventKind::Won(_));
+        let others = |who, what: &EventKind| who != worker && matches!(what, EventKind::Won(_));
         assert!(
             !self.heard(from, others),
             "another took over from worker {worker}"
