@@ -351,7 +351,7 @@ impl NodeAddress {
     }
 
     /// The address of a store other than Redis.
-    pub(super) fn of_store(parsed: ParsedUrl) -> Self {
+    pub(super) fn of_store(parsed: ParsedUrl<crate::store::Address>) -> Self {
         NodeAddress {
             name: parsed.name,
             location: Location::Store(parsed.address),

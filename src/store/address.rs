@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Worker;
 #[cfg(feature = "etcd")]
 use super::etcd;
 #[cfg(feature = "etcd")]
@@ -13,6 +12,7 @@ use super::members::Members;
 use super::postgres;
 #[cfg(feature = "zookeeper")]
 use super::zookeeper;
+use super::{ParsedUrl, Worker};
 use crate::error::ConfigError;
 use crate::net::dial::{DialAttempts, Target};
 use crate::net::tls::{TlsOptions, TlsVerify};
@@ -47,35 +47,32 @@ impl fmt::Display for StoreKind {
     }
 }
 
-/// A store's URL, taken apart.
-pub(crate) struct ParsedUrl {
-    /// The name in errors and logs. It contains no secret.
-    pub(crate) name: String,
-    pub(crate) address: Address,
-    pub(crate) username: Option<String>,
-    pub(crate) password: Option<String>,
-}
-
 impl Address {
     /// Parses a URL, or PostgreSQL's `key=value` pairs. Returns `None` if its scheme is Redis's or unknown.
-    pub(crate) fn read(url: &str) -> Option<Result<ParsedUrl, ConfigError>> {
+    pub(crate) fn read(url: &str) -> Option<Result<ParsedUrl<Address>, ConfigError>> {
         match store_of(url)?.as_str() {
             #[cfg(feature = "postgres")]
-            "postgres" => Some(postgres::Address::read(url)),
+            "postgres" => {
+                let wrap = |address| Address::Postgres(Box::new(address));
+                Some(postgres::Address::read(url).map(|it| it.map(wrap)))
+            }
             #[cfg(not(feature = "postgres"))]
             "postgres" => Some(Err(ConfigError::new(
                 "names a PostgreSQL server, which this build has no support for",
                 "enable the feature `postgres` of quorumlock",
             ))),
             #[cfg(feature = "etcd")]
-            "etcd" | "etcds" => Some(etcd::URL_SYNTAX.parse(url)),
+            "etcd" | "etcds" => Some(etcd::URL_SYNTAX.parse(url).map(|it| it.map(Address::Etcd))),
             #[cfg(not(feature = "etcd"))]
             "etcd" | "etcds" => Some(Err(ConfigError::new(
                 "names an etcd server, which this build has no support for",
                 "enable the feature `etcd` of quorumlock",
             ))),
             #[cfg(feature = "zookeeper")]
-            "zookeeper" | "zookeepers" => Some(zookeeper::URL_SYNTAX.parse(url)),
+            "zookeeper" | "zookeepers" => {
+                let wrap = |members| Address::Zookeeper(zookeeper::Ensemble::new(members));
+                Some(zookeeper::URL_SYNTAX.parse(url).map(|it| it.map(wrap)))
+            }
             #[cfg(not(feature = "zookeeper"))]
             "zookeeper" | "zookeepers" => Some(Err(ConfigError::new(
                 "names a ZooKeeper server, which this build has no support for",

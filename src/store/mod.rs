@@ -24,6 +24,7 @@ mod address;
 mod etcd;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod members;
+mod parsed_url;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
@@ -36,7 +37,8 @@ mod worker;
 #[cfg(feature = "zookeeper")]
 mod zookeeper;
 
-pub(crate) use address::{Address, ParsedUrl, StoreKind};
+pub(crate) use address::{Address, StoreKind};
+pub(crate) use parsed_url::ParsedUrl;
 pub(crate) use worker::Worker;
 
 /// One connection to a database or consensus store. It runs on a thread of its own, and may block.

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
-use super::address::Address;
 use super::members::{Account, Logins, Members, UrlSyntax};
 use super::queue::watched::Queues;
 use super::{Notifier, Store};
@@ -49,7 +48,6 @@ pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
     has_chroot: false,
     remedy: "write etcd://host:2379, or with TLS etcds://host:2379; give user names and passwords \
              before the host, encoded as in %40 for @",
-    address: Address::Etcd,
 };
 
 /// One connection to an etcd cluster.

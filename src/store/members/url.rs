@@ -6,7 +6,7 @@ use url::Url;
 use super::{Member, Members};
 use crate::error::ConfigError;
 use crate::net::tls::{TLS_PARAMETERS, TlsOptions};
-use crate::store::address::{Address, ParsedUrl};
+use crate::store::ParsedUrl;
 
 /// How the URLs of one kind of cluster are written.
 pub(crate) struct UrlSyntax {
@@ -17,7 +17,6 @@ pub(crate) struct UrlSyntax {
     pub(crate) has_chroot: bool,
     /// The advice in an error about a URL.
     pub(crate) remedy: &'static str,
-    pub(crate) address: fn(Members) -> Address,
 }
 
 impl UrlSyntax {
@@ -25,7 +24,7 @@ impl UrlSyntax {
     ///
     /// # Errors
     /// The URL is invalid. The error does not quote it, because it may contain a password.
-    pub(crate) fn parse(&self, text: &str) -> Result<ParsedUrl, ConfigError> {
+    pub(crate) fn parse(&self, text: &str) -> Result<ParsedUrl<Members>, ConfigError> {
         let wrong = |problem: &str| ConfigError::new(problem, self.remedy);
         let url = Url::parse(text).map_err(|_| wrong("the URL cannot be read"))?;
         // If a password contains an unescaped `/`, `?` or `#`, its remainder is parsed as a path, query or fragment.
@@ -67,11 +66,11 @@ impl UrlSyntax {
         }
         Ok(ParsedUrl {
             name: format!("{member}{chroot}"),
-            address: (self.address)(Members {
+            address: Members {
                 all: vec![member],
                 tls: is_tls.then_some(tls),
                 chroot,
-            }),
+            },
             username: Some(decode(url.username())).filter(|name| !name.is_empty()),
             password: url.password().map(decode),
         })
@@ -108,8 +107,9 @@ fn tls_options(url: &Url) -> Result<TlsOptions, ConfigError> {
 #[cfg(all(test, feature = "etcd", feature = "zookeeper"))]
 mod tests {
     use super::*;
+    use crate::store::Address;
 
-    fn parse(url: &str) -> Result<ParsedUrl, String> {
+    fn parse(url: &str) -> Result<ParsedUrl<Address>, String> {
         let parsed = Address::read(url).expect("the URL of a store");
         parsed.map_err(|error| error.to_string())
     }

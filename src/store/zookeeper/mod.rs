@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::address::Address;
 use super::members::{self, Account, Endpoint, Logins, Members, UrlSyntax};
 use super::queue::is_inbox;
 use super::queue::watched::{Grant, Queues};
@@ -61,7 +60,6 @@ pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
     has_chroot: true,
     remedy: "write zookeeper://host:2181/optional/path, or with TLS zookeepers://host:2281; give user \
              names and passwords before the host, encoded as in %40 for @",
-    address: |members| Address::Zookeeper(Ensemble::new(members)),
 };
 
 /// How often the client looks for its own locks whose TTL has run out.
@@ -86,7 +84,7 @@ pub(crate) struct Ensemble {
 }
 
 impl Ensemble {
-    fn new(members: Members) -> Self {
+    pub(super) fn new(members: Members) -> Self {
         let next_ttl = Arc::default();
         Ensemble { members, next_ttl }
     }

@@ -13,7 +13,7 @@ use tokio_postgres::config::ChannelBinding;
 
 use crate::error::ConfigError;
 use crate::net::tls::TlsOptions;
-use crate::store::address::{self, ParsedUrl};
+use crate::store::ParsedUrl;
 
 mod parameters;
 mod search_path;
@@ -130,19 +130,22 @@ impl Address {
     ///
     /// # Errors
     /// The error names the parameter that is wrong, and never a value.
-    pub(crate) fn read(text: &str) -> Result<ParsedUrl, ConfigError> {
+    pub(crate) fn read(text: &str) -> Result<ParsedUrl<Address>, ConfigError> {
         let environment = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
         Address::read_in(text, &environment)
     }
 
-    fn read_in(text: &str, environment: Environment<'_>) -> Result<ParsedUrl, ConfigError> {
+    fn read_in(
+        text: &str,
+        environment: Environment<'_>,
+    ) -> Result<ParsedUrl<Address>, ConfigError> {
         let mut parameters = syntax::parse(text)?;
         let (username, password) = (parameters.text("user"), parameters.text("password"));
         parameters.add_defaults(environment)?;
         let address = Address::new(&parameters, environment)?;
         Ok(ParsedUrl {
             name: address.name(),
-            address: address::Address::Postgres(Box::new(address)),
+            address,
             username,
             password,
         })

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn read_in(text: &str, variables: &[(&str, &str)]) -> Result<ParsedUrl, String> {
+fn read_in(text: &str, variables: &[(&str, &str)]) -> Result<ParsedUrl<Address>, String> {
     let variables = [variables, &[("HOME", "/nonexistent")]].concat();
     let environment = |name: &str| {
         let found = variables.iter().find(|(it, _)| *it == name);
@@ -11,7 +11,7 @@ fn read_in(text: &str, variables: &[(&str, &str)]) -> Result<ParsedUrl, String> 
     Address::read_in(text, &environment).map_err(|error| error.to_string())
 }
 
-fn read(text: &str) -> ParsedUrl {
+fn read(text: &str) -> ParsedUrl<Address> {
     read_in(text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
@@ -67,8 +67,8 @@ fn all_spellings_of_one_connection_are_equal() {
 
 fn address(text: &str, variables: &[(&str, &str)]) -> Address {
     match read_in(text, variables).map(|parsed| parsed.address) {
-        Ok(address::Address::Postgres(address)) => *address,
-        other => panic!("{text}: {other:?}"),
+        Ok(address) => address,
+        Err(error) => panic!("{text}: {error}"),
     }
 }
 
