@@ -4,10 +4,11 @@
 //! and the error shows the right form for that store. It may contain a password anywhere, so no
 //! message repeats any part of it.
 
-use super::parts::is_keyword_string;
+use super::keywords::is_keyword_string;
 use super::text::unprocessed;
 use super::url::ENCODING;
 use crate::error::ConfigError;
+use crate::net::url::{LoginEnd, UrlParts, scheme_before_slash, split_scheme};
 
 const REDIS: &str = "write redis://host:6379, or with TLS and a password \
                      rediss://:PASSWORD@host:6380";
@@ -34,7 +35,7 @@ pub(super) fn unrecognized(text: &str) -> ConfigError {
         return error;
     }
     let by_port = form_by_port(&lower);
-    let Some((scheme, _)) = lower.split_once("://") else {
+    let Some((scheme, _)) = split_scheme(&lower) else {
         if lower.starts_with(['/', '.']) {
             return ConfigError::new("is a path, and has no scheme", SOCKET);
         }
@@ -42,7 +43,7 @@ pub(super) fn unrecognized(text: &str) -> ConfigError {
         if lower.ends_with(':') || !lower.contains(char::is_alphanumeric) {
             return ConfigError::new("is not a URL", ONLY_URLS);
         }
-        if let Some(form) = lower.split_once(":/").and_then(|it| form_by_name(it.0)) {
+        if let Some(form) = scheme_before_slash(&lower).and_then(form_by_name) {
             return ConfigError::new("the scheme must be followed by ://", form);
         }
         // Several hosts before one path are how ZooKeeper's clients write a chroot.
@@ -73,11 +74,10 @@ pub(super) fn explain(text: &str) -> Option<ConfigError> {
         let is_other_store = form_for_keywords(text) != POSTGRES;
         return other_syntax(&lower).filter(|_| is_other_store);
     }
-    let (scheme, rest) = lower.split_once("://")?;
-    let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let host = place.split(['/', '?']).next().unwrap_or_default();
-    let query = place.split_once('?').map(|(_, query)| query);
-    let query = query.filter(|it| !it.is_empty() && !it.contains("pass"));
+    let (scheme, rest) = split_scheme(&lower)?;
+    let url = UrlParts::split(&lower, LoginEnd::Last)?;
+    let (login, host) = (url.login.unwrap_or_default(), url.hosts);
+    let query = (url.query).filter(|it| !it.is_empty() && !it.contains("pass"));
     if let Some(cause) = query.and_then(unprocessed) {
         return Some(cause);
     }

@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
-use percent_encoding::percent_decode_str;
-
+use super::keywords::{is_keyword_string, keyword_pairs};
 use super::node::{Node, Password};
-use super::parts::{UrlParts, is_keyword_string, keyword_pairs};
 use super::table::Values;
 use super::value::quote;
 use super::{Config, NODES, misread, topology};
 use crate::error::{ConfigError, Origin};
+use crate::net::url::{UrlParts, decode_lossy, query_pairs, split_pair, split_query};
 
 impl Config {
     /// The text of a TOML file that reads back to the same settings. Settings that were never set
@@ -123,11 +122,7 @@ fn node_to_toml(node: &Node, index: usize) -> String {
 /// A connection string without its passwords, and whether the node's own password was among them.
 pub(super) fn without_password(text: &str) -> (String, bool) {
     let mut removed = false;
-    let key_of = |pair: &str| {
-        let key = pair.split_once('=').map_or(pair, |(key, _)| key);
-        let key = percent_decode_str(key.trim()).decode_utf8_lossy();
-        key.to_ascii_lowercase()
-    };
+    let key_of = |pair: &str| decode_lossy(split_pair(pair).0.trim()).to_ascii_lowercase();
     let is_own_password = |pair: &str| matches!(&*key_of(pair), "pass" | "password");
     let mut is_public = |pair: &&str| {
         let key = key_of(pair);
@@ -143,8 +138,8 @@ pub(super) fn without_password(text: &str) -> (String, bool) {
             // An empty password is kept, since it only shows that the user has none. A password in the query overrides it.
             let in_query = url
                 .query
-                .is_some_and(|it| it.split('&').any(is_own_password));
-            let login = url.login.and_then(|it| it.split_once(':'));
+                .is_some_and(|it| query_pairs(it).any(is_own_password));
+            let login = url.user_and_password();
             let login = login.filter(|(_, password)| !password.is_empty() || in_query);
             if let Some((user, _)) = login {
                 // Without any login, a later @ would be read as the end of one.
@@ -157,15 +152,15 @@ pub(super) fn without_password(text: &str) -> (String, bool) {
             (url.to_url(), query, login.is_some())
         }
         None => {
-            let (url, query) = text.split_once('?').unwrap_or((text, ""));
-            (url.to_owned(), query, false)
+            let (url, query) = split_query(text);
+            (url.to_owned(), query.unwrap_or_default(), false)
         }
     };
-    if !in_login && query.split('&').all(|pair| is_public(&pair)) {
+    if !in_login && query_pairs(query).all(|pair| is_public(&pair)) {
         return (text.to_owned(), false);
     }
     let had_query = !query.is_empty() || text.ends_with('?');
-    let pairs = query.split_terminator('&');
+    let pairs = query_pairs(query);
     let query = pairs.filter(&mut is_public).collect::<Vec<_>>().join("&");
     removed |= in_login;
     // After a password is removed, the new end of the URL must not look like a trailing separator or a stray quote.

@@ -4,9 +4,13 @@
 //! before a scheme, and a URL only between parts that look like hosts. Ambiguous text is left whole, for its parser to
 //! report.
 
-use super::Node;
-use super::parts::{UrlParts, is_host, is_keyword_string, keyword_pairs};
+use super::keywords::{is_keyword_string, keyword_pairs};
+use super::node::Node;
 use super::text::{check_len, unquote};
+use crate::net::url::{
+    LoginEnd, UrlParts, is_host, query_pairs, scheme_before_colon, scheme_before_slash, split_path,
+    split_query, starts_with_scheme,
+};
 
 /// Schemes whose URLs name one host each, so that `scheme://a,b` is short for two URLs. In other
 /// URLs (PostgreSQL, Sentinel, Cluster) the hosts together are one node.
@@ -45,8 +49,8 @@ impl Node {
         if is_keyword_string(&self.url) {
             return "postgres".to_owned();
         }
-        let parts = self.url.split_once(":/").or(self.url.split_once(':'));
-        parts.unwrap_or_default().0.to_ascii_lowercase()
+        let scheme = scheme_before_slash(&self.url).or(scheme_before_colon(&self.url));
+        scheme.unwrap_or_default().to_ascii_lowercase()
     }
 }
 
@@ -107,9 +111,11 @@ fn push_entry(entries: &mut Vec<String>, entry: &str) {
 }
 
 fn ends_in_password(url: &str) -> bool {
-    let query = url.split_once('?').map_or("", |(_, query)| query);
-    let last = query.rsplit('&').next().unwrap_or_default();
-    let key = last.split_once('=').map_or("", |(key, _)| key);
+    let query = split_query(url).1.filter(|query| !query.ends_with('&'));
+    let last = query.and_then(|query| query_pairs(query).last());
+    let key = last
+        .and_then(|it| it.split_once('='))
+        .map_or("", |(key, _)| key);
     key.contains("pass") && !url.starts_with(['"', '\''])
 }
 
@@ -118,14 +124,6 @@ fn split_before_scheme(text: &str) -> Option<(&str, &str)> {
     let separators = text.match_indices(is_separator);
     let mut cuts = separators.map(|(at, separator)| text.split_at(at + separator.len()));
     cuts.find(|(_, after)| starts_with_scheme(after.strip_prefix(['"', '\'']).unwrap_or(after)))
-}
-
-fn starts_with_scheme(text: &str) -> bool {
-    let in_scheme = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | ':');
-    let (scheme, rest) = text.split_at(text.find(|c| !in_scheme(c)).unwrap_or(text.len()));
-    // `unix:/path` needs only one slash.
-    (scheme.ends_with(':') && rest.starts_with("//"))
-        || (scheme.to_ascii_lowercase().ends_with("unix:") && rest.starts_with('/'))
 }
 
 fn expand_hosts(url: &str) -> Vec<String> {
@@ -149,7 +147,7 @@ fn host_list(text: &str) -> Option<Vec<(&str, &str)>> {
     }
     let by_spaces = entries.clone().any(|it| it.contains(char::is_whitespace));
     let hosts: Vec<(&str, &str)> = (entries.flat_map(str::split_whitespace))
-        .map(|it| it.split_at(it.find('/').unwrap_or(it.len())))
+        .map(split_path)
         .collect();
     // `redis://my host` is a typo and not two nodes.
     let is_clear = |host: &str| is_host(host) && (!by_spaces || host.contains(['.', ':']));
@@ -159,22 +157,30 @@ fn host_list(text: &str) -> Option<Vec<(&str, &str)>> {
 /// Turns `etcd://user:pw@a,b/path` into one URL for each host. They share user, password and query,
 /// and the path if only the last host has one.
 fn one_url_per_host(url: &str) -> Option<Vec<String>> {
-    let (scheme, rest) = url.split_once("://")?;
-    if !ONE_HOST_SCHEMES.contains(&&*scheme.to_ascii_lowercase()) {
+    let parts = UrlParts::split(url, LoginEnd::LastBeforeQuery)?;
+    if !ONE_HOST_SCHEMES.contains(&&*parts.scheme.to_ascii_lowercase()) {
         return None;
     }
-    let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-    let (user, hosts) = rest.split_at(rest.rfind('@').map_or(0, |at| at + 1));
-    // With an unencoded / or ? in a password, its parts could be taken for hosts and be shown.
-    if user.contains('/') || (user.is_empty() && query.contains('@') && !query.contains("pass")) {
+    // If a password has an unencoded `/` or `?`, its pieces could be mistaken for hosts and appear in messages.
+    let may_be_password = match parts.login {
+        Some(login) => login.contains('/'),
+        None => (parts.query).is_some_and(|it| it.contains('@') && !it.contains("pass")),
+    };
+    if may_be_password {
         return None;
     }
-    let hosts = host_list(hosts)?;
+    let hosts = parts.hosts_and_path();
+    let hosts = host_list(&hosts)?;
     let ((_, last_path), others) = hosts.split_last()?;
     let shares_path = others.iter().all(|(_, path)| path.is_empty());
-    let url = |(host, path): &(&str, &str)| {
-        let path = if shares_path { last_path } else { path };
-        format!("{scheme}://{user}{host}{path}{query}")
+    let url = |&(hosts, path): &(&str, &str)| {
+        let path = if shares_path { *last_path } else { path };
+        UrlParts {
+            hosts,
+            path,
+            ..parts
+        }
+        .to_url()
     };
     Some(hosts.iter().take(MAX_ENTRIES).map(url).collect())
 }

@@ -5,9 +5,10 @@
 
 use super::advice;
 use super::export::without_password;
-use super::parts::{UrlParts, is_host, is_keyword_string, keyword_pairs};
+use super::keywords::{is_keyword_string, keyword_pairs};
 use super::text::{unexpanded, unprocessed};
 use crate::error::ConfigError;
+use crate::net::url::{UrlParts, is_host};
 
 const SEPARATORS: [char; 3] = [',', ';', ' '];
 
@@ -73,7 +74,7 @@ fn hides_hosts(login: &str) -> bool {
 /// Finds a comment, a quote or a variable that a parser would take for a part of a name. Passwords may
 /// contain any of them, so the login and the query are not searched.
 fn leftovers(url: &UrlParts<'_>) -> Option<ConfigError> {
-    let place = format!("{}{}", url.hosts, url.path);
+    let place = url.hosts_and_path();
     let is_variable = |piece: &str| {
         let is_for_cmd = piece.len() > 2 && piece.starts_with('%') && piece.ends_with('%');
         is_for_cmd || piece.starts_with('$') || piece.contains("${")

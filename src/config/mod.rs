@@ -27,11 +27,11 @@ mod export;
 #[cfg(feature = "serde")]
 mod file;
 mod fingerprint;
+mod keywords;
 mod list;
 mod misread;
 mod names;
 mod node;
-mod parts;
 mod prefix;
 #[cfg(feature = "serde")]
 mod reader;

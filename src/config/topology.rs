@@ -9,14 +9,13 @@
 
 use std::sync::Arc;
 
-use percent_encoding::percent_decode_str;
-
 use super::node::{Location, NodeAddress, Password};
-use super::url;
+use super::url::{self, decode};
 use crate::error::ConfigError;
 use crate::net::dial::{Endpoint, Target};
 use crate::net::discovery::Discovery;
 use crate::net::hook::Hooks;
+use crate::net::url::{LoginEnd, UrlParts, has_port, query_pairs, split_pair};
 use crate::proto::{HostPort, Locator};
 
 const SENTINEL_PORT: u16 = 26_379;
@@ -53,11 +52,11 @@ pub(super) struct SentinelLogin {
 /// # Errors
 /// The part that is wrong, never with a password.
 pub(super) fn parse(text: &str) -> Option<Result<NodeAddress, ConfigError>> {
-    let (scheme, rest) = text.split_once("://")?;
-    let scheme = scheme.to_ascii_lowercase();
+    let parts = UrlParts::split(text, LoginEnd::Standard)?;
+    let scheme = parts.scheme.to_ascii_lowercase();
     let (base, kind) = scheme.split_once('+')?;
     let known = matches!(base, "redis" | "rediss" | "valkey" | "valkeys");
-    (known && matches!(kind, "sentinel" | "cluster")).then(|| read(base, kind == "sentinel", rest))
+    (known && matches!(kind, "sentinel" | "cluster")).then(|| read(base, kind == "sentinel", parts))
 }
 
 /// Whether `text` is a Sentinel URL with the sentinels' password in it.
@@ -66,36 +65,33 @@ pub(super) fn has_sentinel_password(text: &str) -> bool {
     topology.is_some_and(|it| !it.sentinel.passwords.is_empty())
 }
 
-fn read(scheme: &str, is_sentinel: bool, rest: &str) -> Result<NodeAddress, ConfigError> {
+fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddress, ConfigError> {
     let form = if is_sentinel {
         SENTINEL_FORM
     } else {
         CLUSTER_FORM
     };
     let wrong = |problem: &str| ConfigError::new(problem, form);
-    let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-    // An `@` behind the hosts is the end of a password that was cut at a `/` or `?`.
-    let mut names = query
-        .split('&')
-        .map(|pair| pair.split('=').next().unwrap_or(pair));
+    let (hosts, path, query) = (parts.hosts, parts.path, parts.query.unwrap_or_default());
+    // An `@` in the path or in a parameter's name is the real end of a password that has an unencoded `/` or `?`.
+    let mut names = query_pairs(query).map(|pair| split_pair(pair).0);
     if path.contains('@') || names.any(|name| name.contains('@')) {
         let problem = "the user name or password contains a character that must be encoded";
         return Err(ConfigError::new(problem, url::ENCODING));
     }
-    if authority.ends_with("#insecure") || rest.ends_with("#insecure") {
+    if hosts.ends_with("#insecure") || parts.query.unwrap_or(path).ends_with("#insecure") {
         let remedy = "write the parameter tls_verify=none";
         return Err(ConfigError::new("the URL contains a #", remedy));
     }
-    if rest.contains(|c: char| c.is_whitespace() || c.is_control() || c == '#') {
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || c == '#';
+    if path.contains(is_forbidden) || query.contains(is_forbidden) {
         return Err(wrong("the URL contains white space or a #"));
     }
-    let (user, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
     let witnesses = witnesses(hosts, is_sentinel).map_err(wrong)?;
 
     let (mut sentinel, mut slots, mut others) = (SentinelLogin::default(), None, Vec::new());
-    for pair in query.split_terminator('&') {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+    for pair in query_pairs(query) {
+        let (name, value) = split_pair(pair);
         match (&*name.to_ascii_lowercase(), is_sentinel) {
             ("sentinel_user" | "sentinel_username", true) => {
                 sentinel.usernames.push(decode(value)?)
@@ -128,18 +124,24 @@ fn read(scheme: &str, is_sentinel: bool, rest: &str) -> Result<NodeAddress, Conf
         .map(ToString::to_string)
         .min()
         .unwrap_or_default();
-    // An error must not quote an unknown parameter that may be the rest of a sentinel's password.
     let others = others.join("&");
-    let mut address = url::parse_redis(&format!("{scheme}://{user}{first}/{database}?{others}"))
-        .map_err(
-            |error| match sentinel.passwords.is_empty() || others.is_empty() {
-                true => error,
-                false => ConfigError::new(
-                    "a part of the URL cannot be read",
-                    "write & in a password as %26",
-                ),
-            },
-        )?;
+    let plain = UrlParts {
+        scheme,
+        login: parts.login,
+        hosts: &first,
+        path: &format!("/{database}"),
+        query: Some(&others),
+    };
+    // An error must not quote an unknown parameter, which may be the rest of a sentinel's password.
+    let mut address = url::parse_redis(&plain.to_url()).map_err(|error| {
+        match sentinel.passwords.is_empty() || others.is_empty() {
+            true => error,
+            false => ConfigError::new(
+                "a part of the URL cannot be read",
+                "write & in a password as %26",
+            ),
+        }
+    })?;
     if !is_sentinel && address.database != 0 {
         return Err(wrong("a cluster has only database 0"));
     }
@@ -154,14 +156,6 @@ fn read(scheme: &str, is_sentinel: bool, rest: &str) -> Result<NodeAddress, Conf
     Ok(address)
 }
 
-fn decode(text: &str) -> Result<String, ConfigError> {
-    let problem = "a part of the URL is not UTF-8 text once it is decoded";
-    let decoded = percent_decode_str(text).decode_utf8();
-    Ok(decoded
-        .map_err(|_| ConfigError::new(problem, url::ENCODING))?
-        .into_owned())
-}
-
 fn witnesses(hosts: &str, is_sentinel: bool) -> Result<Vec<HostPort>, &'static str> {
     let mut witnesses = Vec::new();
     for entry in hosts.split(',') {
@@ -169,13 +163,9 @@ fn witnesses(hosts: &str, is_sentinel: bool) -> Result<Vec<HostPort>, &'static s
         let Ok(Location::Redis(Endpoint::Tcp { host, port })) = location else {
             return Err("an entry in the list of hosts is not host or host:port");
         };
-        let has_port = entry
-            .rsplit(']')
-            .next()
-            .is_some_and(|end| end.contains(':'));
         let witness = HostPort {
             host: host.to_ascii_lowercase().into(),
-            port: if is_sentinel && !has_port {
+            port: if is_sentinel && !has_port(entry) {
                 SENTINEL_PORT
             } else {
                 port

@@ -1,16 +1,17 @@
 //! Parses the URL of a node.
 
-use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
 use super::node::{Location, NodeAddress, Password};
-use super::parts::UrlParts;
 use super::text::check_len;
 use super::value::Value;
 use super::{advice, misread};
 use crate::error::ConfigError;
 use crate::net::dial::Endpoint;
 use crate::net::tls::{TLS_PARAMETERS, TlsOptions};
+use crate::net::url::{
+    self as syntax, UrlParts, parse_standard, query_pairs, scheme_before_colon, split_pair,
+};
 use crate::store;
 
 const DEFAULT_PORT: u16 = 6379;
@@ -54,24 +55,14 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
         let located = located.map_err(|error| advice::explain(text).unwrap_or(error));
         return located.map(NodeAddress::of_store);
     }
-    let (scheme, rest) = text.split_once(':').unwrap_or_default();
-    let scheme = scheme.to_ascii_lowercase();
-    // The path of a socket may be relative, as in `unix:run/redis.sock`.
-    let is_url = rest.starts_with('/') || scheme.ends_with("unix") && !rest.contains("://");
-    if !is_url || !SCHEMES.contains(&&*scheme) {
+    let scheme = scheme_before_colon(text).unwrap_or_default();
+    if !SCHEMES.contains(&&*scheme.to_ascii_lowercase()) {
         return Err(advice::unrecognized(text));
     }
     parse_redis(text).map_err(|error| advice::explain(text).unwrap_or(error))
 }
 
 pub(super) fn parse_redis(text: &str) -> Result<NodeAddress, ConfigError> {
-    let decode = |text: &str| match percent_decode_str(text).decode_utf8() {
-        Ok(text) => Ok(text.into_owned()),
-        Err(_) => Err(ConfigError::new(
-            "a part of the URL is not UTF-8 text once it is decoded",
-            ENCODING,
-        )),
-    };
     let number = |text: &str| match text.parse::<u32>() {
         Ok(number) => Ok(i64::from(number)),
         Err(_) => Err(wrong("the database is not a number")),
@@ -108,8 +99,7 @@ pub(super) fn parse_redis(text: &str) -> Result<NodeAddress, ConfigError> {
     if url.fragment().is_some() {
         tls.push(("skip_verify".to_owned(), "true".to_owned()));
     }
-    for pair in url.query().unwrap_or_default().split_terminator('&') {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+    for (key, value) in query_pairs(url.query().unwrap_or_default()).map(split_pair) {
         let is_tls = matches!(url.scheme(), "rediss" | "valkeys");
         match (&*key.to_ascii_lowercase(), &*value.to_ascii_lowercase()) {
             ("db" | "database", _) => database = number(value)?,
@@ -152,6 +142,12 @@ pub(super) fn parse_redis(text: &str) -> Result<NodeAddress, ConfigError> {
     })
 }
 
+/// Decodes the percent escapes in one part of a Redis URL.
+pub(super) fn decode(text: &str) -> Result<String, ConfigError> {
+    let problem = "a part of the URL is not UTF-8 text once it is decoded";
+    syntax::decode(text).ok_or_else(|| ConfigError::new(problem, ENCODING))
+}
+
 fn unknown_parameter(key: &str, may_be_secret: bool) -> ConfigError {
     let has_any = |words: &[&str]| words.iter().any(|word| key.contains(word));
     let remedy = if has_any(&["ssl", "tls", "cert", "_file", "verify", "insecure"]) {
@@ -175,7 +171,7 @@ fn read(text: &str) -> Result<Url, ConfigError> {
     if text.contains(|c: char| c.is_whitespace() || c.is_control()) {
         return Err(wrong("the URL contains white space"));
     }
-    let url = Url::parse(text).map_err(|error| match error {
+    let url = parse_standard(text).map_err(|error| match error {
         ParseError::EmptyHost => wrong("the URL has no host"),
         ParseError::InvalidPort => wrong("the port is not a number from 1 to 65535"),
         _ => wrong("the host is neither a name nor an address"),

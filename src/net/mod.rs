@@ -14,3 +14,4 @@ pub(crate) mod hook;
 pub(crate) mod no_signal;
 pub(crate) mod socket;
 pub(crate) mod tls;
+pub(crate) mod url;

@@ -16,6 +16,7 @@ use super::{ParsedUrl, Worker};
 use crate::error::ConfigError;
 use crate::net::dial::{DialAttempts, Target};
 use crate::net::tls::{TlsOptions, TlsVerify};
+use crate::net::url::split_scheme;
 
 /// The address of a store other than Redis.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,7 +186,7 @@ fn store_of(text: &str) -> Option<String> {
     {
         return Some("postgres".to_owned());
     }
-    let scheme = text.split_once("://")?.0.to_ascii_lowercase();
+    let scheme = split_scheme(text)?.0.to_ascii_lowercase();
     // JDBC puts a prefix before the scheme, and SQLAlchemy a driver after it.
     match scheme.trim_start_matches("jdbc:").split('+').next() {
         Some("postgres" | "postgresql") => Some("postgres".to_owned()),

@@ -1,11 +1,11 @@
 //! The URL of one member: `scheme://[user[:password]@]host[:port][/chroot][?ca_file=…]`.
 
-use percent_encoding::percent_decode_str;
 use url::Url;
 
 use super::{Member, Members};
 use crate::error::ConfigError;
 use crate::net::tls::{TLS_PARAMETERS, TlsOptions};
+use crate::net::url::{decode_lossy as decode, has_at_after_host, parse_standard, query_pairs};
 use crate::store::ParsedUrl;
 
 /// How the URLs of one kind of cluster are written.
@@ -99,7 +99,7 @@ fn tls_options(url: &Url) -> Result<TlsOptions, ConfigError> {
         }
         Some((name, _)) => Err(wrong(format!("unknown parameter `{name}`"))),
     };
-    let pairs = url.query().unwrap_or_default().split('&');
+    let pairs = query_pairs(url.query().unwrap_or_default());
     let parameters: Result<Vec<_>, _> = pairs.filter(|it| !it.is_empty()).map(parameter).collect();
     TlsOptions::from_parameters(&parameters?).map_err(wrong)
 }

@@ -3,10 +3,9 @@
 //! No error repeats a value. A character that should have been escaped can move part of a password
 //! into any other part of the string.
 
-use percent_encoding::percent_decode_str;
-
 use super::parameters::{Parameters, is_known};
 use crate::error::ConfigError;
+use crate::net::url::{self, LoginEnd, UrlParts, query_pairs, split_query, split_scheme};
 
 const URL_FORM: &str = "write postgres://user@host:5432/database?sslmode=verify-full; in user names \
                         and passwords write @ as %40, / as %2F, ? as %3F, & as %26 and % as %25";
@@ -16,10 +15,8 @@ const PAIRS_FORM: &str = "write host=db.example dbname=app user=app, and put a v
 
 /// Splits a connection string into its parameters. Of two with one name the later one counts.
 pub(super) fn parse(text: &str) -> Result<Parameters, ConfigError> {
-    match text.split_once("://") {
-        Some((scheme, rest)) if !scheme.contains('=') => {
-            parse_url(rest, scheme.to_ascii_lowercase().starts_with("jdbc:"))
-        }
+    match UrlParts::split(text, LoginEnd::Libpq) {
+        Some(url) if !url.scheme.contains('=') => parse_url(url),
         _ => parse_pairs(text),
     }
 }
@@ -29,24 +26,19 @@ fn invalid_url(problem: &str) -> ConfigError {
 }
 
 fn decode(text: &str) -> Result<String, ConfigError> {
-    match percent_decode_str(text).decode_utf8() {
-        Ok(text) if !text.contains('\0') => Ok(text.into_owned()),
+    match url::decode(text) {
+        Some(text) if !text.contains('\0') => Ok(text),
         _ => Err(invalid_url("a part of the URL does not decode to text")),
     }
 }
 
-/// Parses `[user[:password]@][host][:port][,…][/database][?key=value&…]`.
-fn parse_url(url: &str, is_jdbc: bool) -> Result<Parameters, ConfigError> {
-    let (account, rest) = match url.split_once('@') {
-        Some((account, rest)) if !account.contains('/') => (account, rest),
-        _ => ("", url),
-    };
-    let (user, password) = account.split_once(':').unwrap_or((account, ""));
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (servers, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let in_account = account
-        .split_once('?')
-        .and_then(|(_, it)| it.split_once('='));
+/// Reads the parameters from `scheme://[user[:password]@][host][:port][,…][/database][?key=value&…]`.
+fn parse_url(url: UrlParts<'_>) -> Result<Parameters, ConfigError> {
+    let is_jdbc = url.scheme.to_ascii_lowercase().starts_with("jdbc:");
+    let (account, query) = (url.login.unwrap_or_default(), url.query.unwrap_or_default());
+    let (user, password) = url.user_and_password().unwrap_or((account, ""));
+    let database = url.path.strip_prefix('/').unwrap_or_default();
+    let in_account = split_query(account).1.and_then(|it| it.split_once('='));
     if in_account.is_some_and(|(key, _)| is_known(key)) || database.contains(['&', '=']) {
         return Err(invalid_url("a parameter is taken for a part of a name"));
     }
@@ -57,11 +49,12 @@ fn parse_url(url: &str, is_jdbc: bool) -> Result<Parameters, ConfigError> {
             remedy,
         ));
     }
-    if rest.contains('@') {
+    if url.hosts_and_path().contains('@') {
         return Err(invalid_url("the URL has an @ in its host or database"));
     }
 
-    let servers: Vec<_> = servers
+    let servers: Vec<_> = url
+        .hosts
         .split(',')
         .map(split_port)
         .collect::<Result<_, _>>()?;
@@ -85,7 +78,7 @@ fn parse_url(url: &str, is_jdbc: bool) -> Result<Parameters, ConfigError> {
     // sqlx ends each URL that it prints with this parameter.
     let is_from_sqlx = query.contains("&statement-cache-capacity=");
     let (mut previous, mut jdbc_ssl) = (String::new(), false);
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+    for pair in query_pairs(query).filter(|pair| !pair.is_empty()) {
         let Some((key, value)) = pair.split_once('=') else {
             return Err(invalid_url("a parameter of the URL has no ="));
         };
@@ -161,7 +154,7 @@ fn parse_pairs(text: &str) -> Result<Parameters, ConfigError> {
             }
         }
         // The URL's password would be shown wherever the value is.
-        let has_login = (value.split_once("://")).is_some_and(|(_, url)| url.contains('@'));
+        let has_login = split_scheme(&value).is_some_and(|(_, url)| url.contains('@'));
         if has_login && key != "password" {
             let problem = "a value of the connection string is a URL";
             return Err(ConfigError::new(
