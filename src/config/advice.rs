@@ -6,7 +6,6 @@
 
 use super::keywords::is_keyword_string;
 use super::text::unprocessed;
-use super::url::ENCODING;
 use crate::error::ConfigError;
 use crate::net::url::{LoginEnd, UrlParts, scheme_before_slash, split_scheme};
 
@@ -22,6 +21,10 @@ const SOCKET: &str = "write unix:///run/redis.sock for Redis, or \
 const ANY: &str =
     "begin it with redis://, rediss://, unix://, postgres://, etcd:// or zookeeper://";
 const ONLY_URLS: &str = "give only the URLs, with commas between them";
+
+/// The remedy for a user name or password with a character that must be percent-encoded.
+pub(super) const ENCODING: &str = "in user names and passwords write @ as %40, / as %2F, ? as %3F, # as %23, % as %25 \
+                        and a space as %20, or give them apart from the URL";
 
 /// Explains why `text` is no URL of a supported store.
 pub(super) fn unrecognized(text: &str) -> ConfigError {

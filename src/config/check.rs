@@ -3,8 +3,8 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use super::address::NodeAddress;
 use super::duration::show;
-use super::node::NodeAddress;
 use super::settings::Settings;
 use super::table::Values;
 use super::{Config, NODES, Node};

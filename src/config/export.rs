@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use super::keywords::{is_keyword_string, keyword_pairs};
-use super::node::{Node, Password};
+use super::node::Node;
+use super::password::{Password, is_any_password, is_node_password};
 use super::table::Values;
 use super::value::quote;
 use super::{Config, NODES, misread, topology};
 use crate::error::{ConfigError, Origin};
-use crate::net::url::{UrlParts, decode_lossy, query_pairs, split_pair, split_query};
+use crate::net::url::{UrlParts, query_pairs, split_query};
 
 impl Config {
     /// The text of a TOML file that reads back to the same settings. Settings that were never set
@@ -120,14 +121,11 @@ fn node_to_toml(node: &Node, index: usize) -> String {
 }
 
 /// A connection string without its passwords, and whether the node's own password was among them.
-pub(super) fn without_password(text: &str) -> (String, bool) {
+fn without_password(text: &str) -> (String, bool) {
     let mut removed = false;
-    let key_of = |pair: &str| decode_lossy(split_pair(pair).0.trim()).to_ascii_lowercase();
-    let is_own_password = |pair: &str| matches!(&*key_of(pair), "pass" | "password");
     let mut is_public = |pair: &&str| {
-        let key = key_of(pair);
-        removed |= is_own_password(pair);
-        !key.ends_with("pass") && !key.contains("password")
+        removed |= is_node_password(pair);
+        !is_any_password(pair)
     };
     if is_keyword_string(text) {
         let public: Vec<&str> = keyword_pairs(text).into_iter().filter(is_public).collect();
@@ -138,7 +136,7 @@ pub(super) fn without_password(text: &str) -> (String, bool) {
             // An empty password is kept, since it only shows that the user has none. A password in the query overrides it.
             let in_query = url
                 .query
-                .is_some_and(|it| query_pairs(it).any(is_own_password));
+                .is_some_and(|it| query_pairs(it).any(is_node_password));
             let login = url.user_and_password();
             let login = login.filter(|(_, password)| !password.is_empty() || in_query);
             if let Some((user, _)) = login {

@@ -1,6 +1,6 @@
 //! A digest of the settings that all clients of one set of locks must agree on.
 
-use super::node::{Location, NodeAddress};
+use super::address::{Location, NodeAddress};
 use super::{Config, Settings};
 use crate::error::ConfigError;
 use crate::store::Address;

@@ -4,8 +4,8 @@
 //! much like them, so every rule is narrow, and its error says how to write the literal meaning.
 
 use super::advice;
-use super::export::without_password;
 use super::keywords::{is_keyword_string, keyword_pairs};
+use super::password::is_any_password;
 use super::text::{unexpanded, unprocessed};
 use crate::error::ConfigError;
 use crate::net::url::{UrlParts, is_host};
@@ -107,7 +107,7 @@ fn list_in_path(url: &UrlParts<'_>) -> Option<ConfigError> {
 /// and connect to the local server or to another database.
 fn in_keywords(text: &str) -> Option<ConfigError> {
     // To libpq, `password=x,ssl=True,host:6380` is only a password.
-    if without_password(text).0.is_empty() {
+    if keyword_pairs(text).into_iter().all(is_any_password) {
         return Some(advice::unrecognized(text));
     }
     let is_free_text = |key: &str| ["pass", "options", "app"].iter().any(|it| key.contains(it));

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 
+mod address;
 mod advice;
 mod check;
 #[cfg(feature = "serde")]
@@ -32,10 +33,12 @@ mod list;
 mod misread;
 mod names;
 mod node;
+mod password;
 mod prefix;
 #[cfg(feature = "serde")]
 mod reader;
 mod redis_rs;
+mod redis_url;
 #[cfg(feature = "serde")]
 mod serde;
 mod settings;
@@ -49,9 +52,9 @@ use self::table::Values;
 use crate::error::{ConfigError, Origin};
 use crate::net::hook::{Connected, Credentials, Hooks};
 
+pub(crate) use address::Location;
 pub(crate) use check::{check_resource, check_shared};
 pub(crate) use duration::show;
-pub(crate) use node::Location;
 pub use node::Node;
 pub use redis_rs::AsConnectionInfo;
 pub(crate) use settings::Settings;
@@ -343,6 +346,13 @@ impl Config {
         Ok(nodes.chain(values.rows()).collect())
     }
 
+    /// Adds the warning that the setting [`names::RETIRED`], given as `name`, has no effect.
+    pub(crate) fn ignore_retired(&mut self, name: &str, origin: &Origin) {
+        let problem = "has no effect, since fencing registers never expire";
+        let warning = ConfigError::new(problem, "remove it");
+        self.warnings.push(warning.of(name, "", origin));
+    }
+
     /// Parses `text` and assigns it to the setting `name`.
     ///
     /// # Errors
@@ -350,12 +360,18 @@ impl Config {
     fn set(&mut self, name: &str, text: &str, origin: &Origin) -> Result<(), ConfigError> {
         let name = names::canonical(name).unwrap_or(name);
         text::check_len(text).map_err(|error| error.of(name, "", origin))?;
-        // The first release spelled it this way. For `wait` the word would be ambiguous.
-        if name == "max_hold" && text::unquote(text).eq_ignore_ascii_case("none") {
-            return self.values.set(name, "forever", origin);
-        }
         if name != NODES {
-            return self.values.set(name, text, origin);
+            // The first release wrote `max_hold = "none"` for no limit. `wait` rejects the word, which could mean zero.
+            let is_none = name == "max_hold" && text::unquote(text).eq_ignore_ascii_case("none");
+            let text = if is_none { "forever" } else { text };
+            return match self.values.set(name, text, origin)? {
+                true => Ok(()),
+                false => Err(names::unknown(
+                    name,
+                    origin,
+                    names::hint(name, str::to_owned),
+                )),
+            };
         }
         self.nodes = Node::url(text).from(origin).split();
         for node in &self.nodes {

@@ -1,20 +1,10 @@
 //! Spellings of setting names, and suggestions for unknown ones.
 
-use super::Config;
 use super::table::NAMES;
 use crate::error::{ConfigError, Origin};
 
 /// A setting of the first release. It is still accepted, so that old files keep working.
 pub(super) const RETIRED: &str = "fence_retention";
-
-impl Config {
-    /// Adds the warning that the setting [`RETIRED`], given as `name`, has no effect.
-    pub(crate) fn ignore_retired(&mut self, name: &str, origin: &Origin) {
-        let problem = "has no effect, since fencing registers never expire";
-        let warning = ConfigError::new(problem, "remove it");
-        self.warnings.push(warning.of(name, "", origin));
-    }
-}
 
 /// A name without letter case and word separators, so that `max_ttl`, `MAX-TTL` and `maxTtl` are equal.
 pub(super) fn fold(name: &str) -> String {

@@ -1,18 +1,14 @@
-//! A node as the user configures it ([`Node`]), and its parsed form for connecting ([`NodeAddress`]).
+//! A node as the user configures it, and its validation into a [`NodeAddress`].
 
-use std::env::{self, VarError};
 use std::fmt;
-use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use super::topology::{SentinelLogin, Topology};
+use super::address::{Location, NodeAddress};
+use super::password::{Password, SentinelLogin};
 use super::url;
 use crate::error::{ConfigError, Origin};
-use crate::net::dial::{Endpoint, Target};
-use crate::net::hook::Hooks;
+use crate::net::dial::Endpoint;
 use crate::net::tls::{TlsOptions, TlsVerify};
-use crate::store::ParsedUrl;
 
 /// One node: its URL, and optional credentials and TLS settings that are kept out of the URL.
 ///
@@ -67,14 +63,6 @@ pub struct Node {
     pub(super) tls_verify: Option<String>,
     pub(super) sentinel: SentinelLogin,
     pub(super) origin: Origin,
-}
-
-/// The source of a password.
-#[derive(Clone)]
-pub(super) enum Password {
-    Given(String),
-    Env(String),
-    File(PathBuf),
 }
 
 impl Node {
@@ -312,156 +300,13 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Where a node is, and which kind of store it is.
-#[derive(Clone)]
-pub(crate) enum Location {
-    Redis(Endpoint),
-    Store(crate::store::Address),
-}
-
-/// A node that a client can connect to.
-#[derive(Clone)]
-pub(crate) struct NodeAddress {
-    /// The name for messages: `host:port` or `unix:/path`, and the database unless it is 0.
-    pub(crate) name: String,
-    pub(crate) location: Location,
-    pub(super) database: i64,
-    pub(super) username: Option<String>,
-    pub(super) password: Option<Password>,
-    /// For Sentinel and Cluster, how the primary is discovered. `location` then gives only the TLS settings.
-    pub(crate) topology: Option<Topology>,
-}
-
-impl NodeAddress {
-    /// What a connection needs to know.
-    pub(crate) fn target(&self, hooks: &Hooks) -> Target {
-        let password = self.password.clone();
-        Target {
-            name: self.name.clone(),
-            database: self.database,
-            username: self.username.clone(),
-            password: Arc::new(move || {
-                password
-                    .as_ref()
-                    .map(|it| it.read("password_env"))
-                    .transpose()
-            }),
-            hooks: hooks.clone(),
-        }
-    }
-
-    /// The address of a store other than Redis.
-    pub(super) fn of_store(parsed: ParsedUrl<crate::store::Address>) -> Self {
-        NodeAddress {
-            name: parsed.name,
-            location: Location::Store(parsed.address),
-            database: 0,
-            username: parsed.username,
-            password: parsed.password.map(Password::Given),
-            topology: None,
-        }
-    }
-
-    /// Adds another member of the same store to this address. Returns `false` if `other` is not such a member.
-    pub(super) fn join(&mut self, other: &NodeAddress) -> bool {
-        let joined = match (&mut self.location, &other.location) {
-            (Location::Store(address), Location::Store(other)) => address.join(other),
-            _ => false,
-        };
-        if joined {
-            self.name = format!("{},{}", self.name, other.name);
-        }
-        joined
-    }
-
-    /// Whether the node is PostgreSQL, etcd or ZooKeeper, which grant locks without a client-side quorum.
-    pub(super) fn is_store(&self) -> bool {
-        matches!(self.location, Location::Store(_))
-    }
-
-    /// How much of the server's certificate is verified, if the node requires TLS.
-    pub(crate) fn tls_verify(&self) -> Option<TlsVerify> {
-        match &self.location {
-            Location::Redis(Endpoint::Tls { options, .. }) => {
-                Some(options.verify.unwrap_or_default())
-            }
-            Location::Redis(_) => None,
-            Location::Store(address) => address.tls_verify(),
-        }
-    }
-
-    /// Whether it is one slot of a cluster.
-    pub(super) fn is_slot(&self) -> bool {
-        (self.topology.as_ref())
-            .is_some_and(|it| matches!(it.locator(), crate::proto::Locator::Slot(_)))
-    }
-
-    /// Whether both addresses evidently name the same server, ignoring the database. Host names are not resolved.
-    pub(super) fn is_server_of(&self, other: &NodeAddress) -> bool {
-        let place = |address: &NodeAddress| match &address.location {
-            Location::Redis(Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. }) => {
-                let host = host.trim_end_matches('.').to_ascii_lowercase();
-                let local = matches!(&*host, "127.0.0.1" | "::1" | "0.0.0.0");
-                (if local { "localhost".into() } else { host }, *port)
-            }
-            // Collecting the parts drops doubled slashes.
-            Location::Redis(Endpoint::Unix { path }) => {
-                let path: PathBuf = path.components().collect();
-                (path.display().to_string(), 0)
-            }
-            Location::Store(_) => (address.name.clone(), 0),
-        };
-        match (&self.topology, &other.topology) {
-            (None, None) => place(self) == place(other),
-            (Some(ours), Some(theirs)) => ours.is_same_node(theirs),
-            _ => false,
-        }
-    }
-}
-
-impl fmt::Debug for NodeAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}
-
-impl Password {
-    /// Reads the password anew, since it may have changed. Errors contain no part of it.
-    /// `env_setting` is the setting that names its variable, if it is in one.
-    pub(super) fn read(&self, env_setting: &str) -> Result<String, String> {
-        match self {
-            Password::Given(password) => Ok(password.clone()),
-            Password::Env(name) => {
-                let why = match env::var(name) {
-                    Ok(text) if !text.is_empty() => return Ok(text),
-                    Ok(_) => "is empty",
-                    Err(VarError::NotPresent) => "is not set",
-                    Err(VarError::NotUnicode(_)) => "is not UTF-8 text",
-                };
-                Err(format!(
-                    "the environment variable {name}, named by {env_setting}, {why}"
-                ))
-            }
-            Password::File(file) => {
-                let wrong = |why: &str| format!("the password file {} {why}", file.display());
-                let text = fs::read_to_string(file)
-                    .map_err(|error| wrong(&format!("cannot be read: {error}")))?;
-                // Strip the one newline that editors append. Further newlines are part of the password.
-                let text = text.strip_suffix('\n').unwrap_or(&text);
-                match text.strip_suffix('\r').unwrap_or(text) {
-                    "" => Err(wrong("is empty")),
-                    text => Ok(text.to_owned()),
-                }
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::ready;
+    use std::sync::Arc;
 
     use super::*;
+    use crate::net::hook::Hooks;
     use futures::executor::block_on;
     use proptest::prelude::*;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::address::{Location, NodeAddress};
 use super::duration::show;
-use super::node::{Location, NodeAddress};
 use super::table::Values;
 use super::value::{Range, Value};
 use crate::error::{ConfigError, Origin};

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::names::{hint, unknown};
 use super::value::{Limit, Range, Value};
 use super::{Config, Effective, NODES};
 use crate::error::{ConfigError, Origin};
@@ -50,25 +49,25 @@ macro_rules! settings {
         }
 
         impl Values {
-            /// Reads one setting from text.
+            /// Reads one setting from text. Returns `false` if the table has no setting of this name.
             ///
             /// # Errors
-            /// A value that cannot be read, or no setting of this name.
+            /// The value cannot be read.
             pub(super) fn set(
                 &mut self,
                 name: &str,
                 text: &str,
                 origin: &Origin,
-            ) -> Result<(), ConfigError> {
+            ) -> Result<bool, ConfigError> {
                 match name {
                     $($name => {
                         self.$field = Value::read(text)
                             .map_err(|error| error.of(name, &format!("{text:?}"), origin))?;
                         self.origins.insert($name, origin.clone());
                     })*
-                    _ => return Err(unknown(name, origin, hint(name, str::to_owned))),
+                    _ => return Ok(false),
                 }
-                Ok(())
+                Ok(true)
             }
 
             pub(super) fn rows(&self) -> Vec<Effective> {

@@ -7,14 +7,12 @@
 //!
 //! The parts that these share with a `redis://` URL are passed on to the parser of `redis://` URLs.
 
-use std::sync::Arc;
-
-use super::node::{Location, NodeAddress, Password};
-use super::url::{self, decode};
+use super::address::{Location, NodeAddress, Topology};
+use super::advice::ENCODING;
+use super::password::{Password, SentinelLogin};
+use super::redis_url::{self, decode};
 use crate::error::ConfigError;
-use crate::net::dial::{Endpoint, Target};
-use crate::net::discovery::Discovery;
-use crate::net::hook::Hooks;
+use crate::net::dial::Endpoint;
 use crate::net::url::{LoginEnd, UrlParts, has_port, query_pairs, split_pair};
 use crate::proto::{HostPort, Locator};
 
@@ -30,22 +28,6 @@ const MAX_WITNESSES: usize = 15;
 
 const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379,host3:26379/service";
 const CLUSTER_FORM: &str = "write redis+cluster://host1:6379,host2:6379,host3:6379";
-
-/// The part of a node's address that says how its primary is found.
-#[derive(Clone)]
-pub(crate) struct Topology {
-    /// One for each node of the URL, and exactly one after [`NodeAddress::into_nodes`].
-    locators: Vec<Locator>,
-    witnesses: Vec<HostPort>,
-    sentinel: SentinelLogin,
-}
-
-/// The credentials for the sentinels, which have accounts of their own.
-#[derive(Clone, Default)]
-pub(super) struct SentinelLogin {
-    pub(super) usernames: Vec<String>,
-    pub(super) passwords: Vec<Password>,
-}
 
 /// Reads a Sentinel or cluster URL. `None` if `text` has another scheme.
 ///
@@ -77,7 +59,7 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
     let mut names = query_pairs(query).map(|pair| split_pair(pair).0);
     if path.contains('@') || names.any(|name| name.contains('@')) {
         let problem = "the user name or password contains a character that must be encoded";
-        return Err(ConfigError::new(problem, url::ENCODING));
+        return Err(ConfigError::new(problem, ENCODING));
     }
     if hosts.ends_with("#insecure") || parts.query.unwrap_or(path).ends_with("#insecure") {
         let remedy = "write the parameter tls_verify=none";
@@ -133,7 +115,7 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
         query: Some(&others),
     };
     // An error must not quote an unknown parameter, which may be the rest of a sentinel's password.
-    let mut address = url::parse_redis(&plain.to_url()).map_err(|error| {
+    let mut address = redis_url::parse(&plain.to_url()).map_err(|error| {
         match sentinel.passwords.is_empty() || others.is_empty() {
             true => error,
             false => ConfigError::new(
@@ -159,7 +141,7 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
 fn witnesses(hosts: &str, is_sentinel: bool) -> Result<Vec<HostPort>, &'static str> {
     let mut witnesses = Vec::new();
     for entry in hosts.split(',') {
-        let location = url::parse_redis(&format!("redis://{entry}")).map(|it| it.location);
+        let location = redis_url::parse(&format!("redis://{entry}")).map(|it| it.location);
         let Ok(Location::Redis(Endpoint::Tcp { host, port })) = location else {
             return Err("an entry in the list of hosts is not host or host:port");
         };
@@ -199,27 +181,6 @@ fn read_slots(text: &str) -> Result<Vec<u16>, ConfigError> {
     Ok(slots)
 }
 
-impl Topology {
-    /// What this node's witnesses are asked about.
-    pub(crate) fn locator(&self) -> &Locator {
-        &self.locators[0]
-    }
-
-    /// Whether both evidently name the same service or slot: they have the same locators and a witness in common.
-    pub(super) fn is_same_node(&self, other: &Topology) -> bool {
-        self.locators == other.locators
-            && self.witnesses.iter().any(|it| other.witnesses.contains(it))
-    }
-
-    /// The name of this node, where `name` is that of its URL.
-    fn node_name(&self, name: &str) -> String {
-        match self.locator() {
-            Locator::Slot(slot) => format!("slot-{slot}@{name}"),
-            Locator::Service(_) => name.to_owned(),
-        }
-    }
-}
-
 impl NodeAddress {
     /// Adds the sentinels' credentials that were given beside the URL.
     ///
@@ -251,52 +212,6 @@ impl NodeAddress {
                 "give each once, in the URL or beside it",
             )),
         }
-    }
-
-    /// The nodes that this address stands for: one for each slot of a cluster, and otherwise itself.
-    pub(super) fn into_nodes(self) -> Vec<NodeAddress> {
-        let Some(topology) = &self.topology else {
-            return vec![self];
-        };
-        let node = |locator: &Locator| {
-            let topology = Topology {
-                locators: vec![locator.clone()],
-                ..topology.clone()
-            };
-            NodeAddress {
-                name: topology.node_name(&self.name),
-                topology: Some(topology),
-                ..self.clone()
-            }
-        };
-        topology.locators.iter().map(node).collect()
-    }
-
-    /// How the node's primary is found, if the node has no fixed address.
-    pub(crate) fn discovery(&self, hooks: &Hooks) -> Option<Discovery> {
-        let (Some(topology), Location::Redis(endpoint)) = (&self.topology, &self.location) else {
-            return None;
-        };
-        let primary_login = self.target(hooks);
-        let mut witness_login = Target {
-            database: 0,
-            ..primary_login.clone()
-        };
-        if let Locator::Service(_) = topology.locator() {
-            // The password of the data servers is never sent to a sentinel.
-            let password = topology.sentinel.passwords.first().cloned();
-            witness_login.username = topology.sentinel.usernames.first().cloned();
-            let read = |it: &Password| it.read("sentinel_password_env");
-            witness_login.password = Arc::new(move || password.as_ref().map(read).transpose());
-            witness_login.hooks.credentials = None;
-        }
-        Some(Discovery {
-            locator: topology.locator().clone(),
-            witnesses: topology.witnesses.clone(),
-            primary_login,
-            witness_login,
-            endpoint: endpoint.clone(),
-        })
     }
 }
 

@@ -1,0 +1,201 @@
+//! The address of a node after parsing, with everything that a connection to it needs.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::password::{Password, SentinelLogin};
+use crate::net::dial::{Endpoint, Target};
+use crate::net::discovery::Discovery;
+use crate::net::hook::Hooks;
+use crate::net::tls::TlsVerify;
+use crate::proto::{HostPort, Locator};
+use crate::store::{self, ParsedUrl};
+
+/// Where a node is, and which kind of store it is.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Redis(Endpoint),
+    Store(store::Address),
+}
+
+/// A node that a client can connect to.
+#[derive(Clone)]
+pub(crate) struct NodeAddress {
+    /// The name for messages: `host:port` or `unix:/path`, and the database unless it is 0.
+    pub(crate) name: String,
+    pub(crate) location: Location,
+    pub(super) database: i64,
+    pub(super) username: Option<String>,
+    pub(super) password: Option<Password>,
+    /// For Sentinel and Cluster, how the primary is discovered. `location` then gives only the TLS settings.
+    pub(crate) topology: Option<Topology>,
+}
+
+impl NodeAddress {
+    /// What a connection needs to know.
+    pub(crate) fn target(&self, hooks: &Hooks) -> Target {
+        let password = self.password.clone();
+        Target {
+            name: self.name.clone(),
+            database: self.database,
+            username: self.username.clone(),
+            password: Arc::new(move || {
+                password
+                    .as_ref()
+                    .map(|it| it.read("password_env"))
+                    .transpose()
+            }),
+            hooks: hooks.clone(),
+        }
+    }
+
+    /// The address of a store other than Redis.
+    pub(super) fn of_store(parsed: ParsedUrl<store::Address>) -> Self {
+        NodeAddress {
+            name: parsed.name,
+            location: Location::Store(parsed.address),
+            database: 0,
+            username: parsed.username,
+            password: parsed.password.map(Password::Given),
+            topology: None,
+        }
+    }
+
+    /// Adds another member of the same store to this address. Returns `false` if `other` is not such a member.
+    pub(super) fn join(&mut self, other: &NodeAddress) -> bool {
+        let joined = match (&mut self.location, &other.location) {
+            (Location::Store(address), Location::Store(other)) => address.join(other),
+            _ => false,
+        };
+        if joined {
+            self.name = format!("{},{}", self.name, other.name);
+        }
+        joined
+    }
+
+    /// Whether the node is PostgreSQL, etcd or ZooKeeper, which grant locks without a client-side quorum.
+    pub(super) fn is_store(&self) -> bool {
+        matches!(self.location, Location::Store(_))
+    }
+
+    /// How much of the server's certificate is verified, if the node requires TLS.
+    pub(crate) fn tls_verify(&self) -> Option<TlsVerify> {
+        match &self.location {
+            Location::Redis(Endpoint::Tls { options, .. }) => {
+                Some(options.verify.unwrap_or_default())
+            }
+            Location::Redis(_) => None,
+            Location::Store(address) => address.tls_verify(),
+        }
+    }
+
+    /// Whether it is one slot of a cluster.
+    pub(super) fn is_slot(&self) -> bool {
+        (self.topology.as_ref()).is_some_and(|it| matches!(it.locator(), Locator::Slot(_)))
+    }
+
+    /// Whether both addresses evidently name the same server, ignoring the database. Host names are not resolved.
+    pub(super) fn is_server_of(&self, other: &NodeAddress) -> bool {
+        let place = |address: &NodeAddress| match &address.location {
+            Location::Redis(Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. }) => {
+                let host = host.trim_end_matches('.').to_ascii_lowercase();
+                let local = matches!(&*host, "127.0.0.1" | "::1" | "0.0.0.0");
+                (if local { "localhost".into() } else { host }, *port)
+            }
+            // Collecting the parts drops doubled slashes.
+            Location::Redis(Endpoint::Unix { path }) => {
+                let path: PathBuf = path.components().collect();
+                (path.display().to_string(), 0)
+            }
+            Location::Store(_) => (address.name.clone(), 0),
+        };
+        match (&self.topology, &other.topology) {
+            (None, None) => place(self) == place(other),
+            (Some(ours), Some(theirs)) => ours.is_same_node(theirs),
+            _ => false,
+        }
+    }
+
+    /// The nodes that this address stands for: one for each slot of a cluster, and otherwise itself.
+    pub(super) fn into_nodes(self) -> Vec<NodeAddress> {
+        let Some(topology) = &self.topology else {
+            return vec![self];
+        };
+        let node = |locator: &Locator| {
+            let topology = Topology {
+                locators: vec![locator.clone()],
+                ..topology.clone()
+            };
+            NodeAddress {
+                name: topology.node_name(&self.name),
+                topology: Some(topology),
+                ..self.clone()
+            }
+        };
+        topology.locators.iter().map(node).collect()
+    }
+
+    /// How the node's primary is found, if the node has no fixed address.
+    pub(crate) fn discovery(&self, hooks: &Hooks) -> Option<Discovery> {
+        let (Some(topology), Location::Redis(endpoint)) = (&self.topology, &self.location) else {
+            return None;
+        };
+        let primary_login = self.target(hooks);
+        let mut witness_login = Target {
+            database: 0,
+            ..primary_login.clone()
+        };
+        if let Locator::Service(_) = topology.locator() {
+            // The password of the data servers is never sent to a sentinel.
+            let password = topology.sentinel.passwords.first().cloned();
+            witness_login.username = topology.sentinel.usernames.first().cloned();
+            let read = |it: &Password| it.read("sentinel_password_env");
+            witness_login.password = Arc::new(move || password.as_ref().map(read).transpose());
+            witness_login.hooks.credentials = None;
+        }
+        Some(Discovery {
+            locator: topology.locator().clone(),
+            witnesses: topology.witnesses.clone(),
+            primary_login,
+            witness_login,
+            endpoint: endpoint.clone(),
+        })
+    }
+}
+
+impl fmt::Debug for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+/// The part of a node's address that says how its primary is found.
+#[derive(Clone)]
+pub(crate) struct Topology {
+    /// One for each node of the URL, and exactly one after [`NodeAddress::into_nodes`].
+    pub(super) locators: Vec<Locator>,
+    pub(super) witnesses: Vec<HostPort>,
+    pub(super) sentinel: SentinelLogin,
+}
+
+impl Topology {
+    /// What this node's witnesses are asked about.
+    pub(crate) fn locator(&self) -> &Locator {
+        &self.locators[0]
+    }
+
+    /// Whether both evidently name the same service or slot: they have the same locators and a witness in common.
+    fn is_same_node(&self, other: &Topology) -> bool {
+        self.locators == other.locators
+            && self.witnesses.iter().any(|it| other.witnesses.contains(it))
+    }
+
+    /// The name of this node, where `name` is that of its URL.
+    fn node_name(&self, name: &str) -> String {
+        match self.locator() {
+            Locator::Slot(slot) => format!("slot-{slot}@{name}"),
+            Locator::Service(_) => name.to_owned(),
+        }
+    }
+}

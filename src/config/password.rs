@@ -1,0 +1,69 @@
+//! Passwords: where a node's password comes from, and which parameters of a connection string hold one.
+
+use std::env::{self, VarError};
+use std::fs;
+use std::path::PathBuf;
+
+use crate::net::url::{decode_lossy, split_pair};
+
+/// The source of a password.
+#[derive(Clone)]
+pub(super) enum Password {
+    Given(String),
+    Env(String),
+    File(PathBuf),
+}
+
+impl Password {
+    /// Reads the password anew, since it may have changed. Errors contain no part of it.
+    /// `env_setting` is the setting that names its variable, if it is in one.
+    pub(super) fn read(&self, env_setting: &str) -> Result<String, String> {
+        match self {
+            Password::Given(password) => Ok(password.clone()),
+            Password::Env(name) => {
+                let why = match env::var(name) {
+                    Ok(text) if !text.is_empty() => return Ok(text),
+                    Ok(_) => "is empty",
+                    Err(VarError::NotPresent) => "is not set",
+                    Err(VarError::NotUnicode(_)) => "is not UTF-8 text",
+                };
+                Err(format!(
+                    "the environment variable {name}, named by {env_setting}, {why}"
+                ))
+            }
+            Password::File(file) => {
+                let wrong = |why: &str| format!("the password file {} {why}", file.display());
+                let text = fs::read_to_string(file)
+                    .map_err(|error| wrong(&format!("cannot be read: {error}")))?;
+                // Strip the one newline that editors append. Further newlines are part of the password.
+                let text = text.strip_suffix('\n').unwrap_or(&text);
+                match text.strip_suffix('\r').unwrap_or(text) {
+                    "" => Err(wrong("is empty")),
+                    text => Ok(text.to_owned()),
+                }
+            }
+        }
+    }
+}
+
+/// The credentials for the sentinels, which have accounts of their own.
+#[derive(Clone, Default)]
+pub(super) struct SentinelLogin {
+    pub(super) usernames: Vec<String>,
+    pub(super) passwords: Vec<Password>,
+}
+
+/// Whether the `key=value` pair holds the password with which the client logs in to the node itself.
+pub(super) fn is_node_password(pair: &str) -> bool {
+    matches!(&*key_of(pair), "pass" | "password")
+}
+
+/// Whether the `key=value` pair holds any password, including that of the sentinels.
+pub(super) fn is_any_password(pair: &str) -> bool {
+    let key = key_of(pair);
+    key.ends_with("pass") || key.contains("password")
+}
+
+fn key_of(pair: &str) -> String {
+    decode_lossy(split_pair(pair).0.trim()).to_ascii_lowercase()
+}
