@@ -8,8 +8,8 @@ use super::keywords::{is_keyword_string, keyword_pairs};
 use super::node::Node;
 use super::text::{check_len, unquote};
 use crate::net::url::{
-    LoginEnd, UrlParts, is_host, query_pairs, scheme_before_colon, scheme_before_slash, split_path,
-    split_query, starts_with_scheme,
+    LoginEnd, UrlParts, is_host, query_pairs, scheme_of, split_path, split_query,
+    starts_with_scheme,
 };
 
 /// Schemes whose URLs name one host each, so that `scheme://a,b` is short for two URLs. In other
@@ -49,8 +49,7 @@ impl Node {
         if is_keyword_string(&self.url) {
             return "postgres".to_owned();
         }
-        let scheme = scheme_before_slash(&self.url).or(scheme_before_colon(&self.url));
-        scheme.unwrap_or_default().to_ascii_lowercase()
+        scheme_of(&self.url).to_ascii_lowercase()
     }
 }
 

@@ -128,6 +128,13 @@ pub(crate) fn scheme_before_colon(text: &str) -> Option<&str> {
     (rest.starts_with('/') || is_socket).then_some(scheme)
 }
 
+/// The scheme of a valid URL, including a prefix such as `jdbc:`.
+pub(crate) fn scheme_of(text: &str) -> &str {
+    let before_colon = text.split_once(':').map(|(scheme, _)| scheme);
+    let scheme = scheme_before_slash(text).or(before_colon);
+    scheme.unwrap_or_default()
+}
+
 /// Whether `text` begins with `scheme://`, or with `unix:/`, which needs only one slash.
 pub(crate) fn starts_with_scheme(text: &str) -> bool {
     let in_scheme = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | ':');
