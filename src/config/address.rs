@@ -12,7 +12,7 @@ use crate::net::tls::TlsVerify;
 use crate::proto::{HostPort, Locator};
 use crate::store::{self, ParsedUrl};
 
-/// Where a node is, and which kind of store it is.
+/// A node's network location, and the kind of store that runs there.
 #[derive(Clone)]
 pub(crate) enum Location {
     Redis(Endpoint),
@@ -33,7 +33,7 @@ pub(crate) struct NodeAddress {
 }
 
 impl NodeAddress {
-    /// What a connection needs to know.
+    /// The name, database, credentials and hooks with which a connection to this node logs in.
     pub(crate) fn target(&self, hooks: &Hooks) -> Target {
         let password = self.password.clone();
         Target {
@@ -90,7 +90,7 @@ impl NodeAddress {
         }
     }
 
-    /// Whether it is one slot of a cluster.
+    /// Whether this node is one hash slot of a Redis cluster.
     pub(super) fn is_slot(&self) -> bool {
         (self.topology.as_ref()).is_some_and(|it| matches!(it.locator(), Locator::Slot(_)))
     }
@@ -103,7 +103,7 @@ impl NodeAddress {
                 let local = matches!(&*host, "127.0.0.1" | "::1" | "0.0.0.0");
                 (if local { "localhost".into() } else { host }, *port)
             }
-            // Collecting the parts drops doubled slashes.
+            // Rebuilding the path from its components removes doubled slashes.
             Location::Redis(Endpoint::Unix { path }) => {
                 let path: PathBuf = path.components().collect();
                 (path.display().to_string(), 0)
@@ -117,7 +117,7 @@ impl NodeAddress {
         }
     }
 
-    /// The nodes that this address stands for: one for each slot of a cluster, and otherwise itself.
+    /// Expands a cluster's address into one node for each slot. Any other address remains a single node.
     pub(super) fn into_nodes(self) -> Vec<NodeAddress> {
         let Some(topology) = &self.topology else {
             return vec![self];
@@ -136,7 +136,7 @@ impl NodeAddress {
         topology.locators.iter().map(node).collect()
     }
 
-    /// How the node's primary is found, if the node has no fixed address.
+    /// The settings for discovering the node's primary. Returns `None` unless the node uses Sentinel or Cluster.
     pub(crate) fn discovery(&self, hooks: &Hooks) -> Option<Discovery> {
         let (Some(topology), Location::Redis(endpoint)) = (&self.topology, &self.location) else {
             return None;
@@ -170,28 +170,30 @@ impl fmt::Debug for NodeAddress {
     }
 }
 
-/// The part of a node's address that says how its primary is found.
+/// How the primary of a Sentinel service or cluster slot is found: the client queries the witnesses, which are the
+/// sentinels or cluster members that the URL lists.
 #[derive(Clone)]
 pub(crate) struct Topology {
-    /// One for each node of the URL, and exactly one after [`NodeAddress::into_nodes`].
+    /// The service, or the slots, that the URL names. Exactly one remains after [`NodeAddress::into_nodes`].
     pub(super) locators: Vec<Locator>,
     pub(super) witnesses: Vec<HostPort>,
     pub(super) sentinel: SentinelLogin,
 }
 
 impl Topology {
-    /// What this node's witnesses are asked about.
+    /// The service or slot whose primary the witnesses report.
     pub(crate) fn locator(&self) -> &Locator {
         &self.locators[0]
     }
 
-    /// Whether both evidently name the same service or slot: they have the same locators and a witness in common.
+    /// Whether both topologies evidently name the same service or slot, because they have the same locators and a
+    /// witness in common.
     fn is_same_node(&self, other: &Topology) -> bool {
         self.locators == other.locators
             && self.witnesses.iter().any(|it| other.witnesses.contains(it))
     }
 
-    /// The name of this node, where `name` is that of its URL.
+    /// The node's display name: `name`, which comes from the URL, prefixed with the slot for a cluster.
     fn node_name(&self, name: &str) -> String {
         match self.locator() {
             Locator::Slot(slot) => format!("slot-{slot}@{name}"),

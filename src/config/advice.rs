@@ -1,8 +1,7 @@
-//! Errors for connection strings that no store's parser claims, or that it cannot read.
+//! Builds the errors for connection strings that have no supported scheme, or that their store's parser rejects.
 //!
-//! Such a string was usually copied from another tool. Its shape tells which store it belongs to,
-//! and the error shows the right form for that store. It may contain a password anywhere, so no
-//! message repeats any part of it.
+//! These strings were usually copied from another tool. Their shape suggests the intended store, and the error shows
+//! the correct URL form for that store. A password may be anywhere in the string, so no message quotes the string.
 
 use super::keywords::is_keyword_string;
 use super::text::unprocessed;
@@ -26,7 +25,7 @@ const ONLY_URLS: &str = "give only the URLs, with commas between them";
 pub(super) const ENCODING: &str = "in user names and passwords write @ as %40, / as %2F, ? as %3F, # as %23, % as %25 \
                         and a space as %20, or give them apart from the URL";
 
-/// Explains why `text` is no URL of a supported store.
+/// Explains why `text` is not a URL of a supported store.
 pub(super) fn unrecognized(text: &str) -> ConfigError {
     if text.is_empty() {
         let remedy =
@@ -70,7 +69,8 @@ pub(super) fn unrecognized(text: &str) -> ConfigError {
     }
 }
 
-/// Returns a more precise cause for a parser's error, if the text shows one that the parser cannot detect.
+/// Looks for a common mistake in `text`, which its parser has rejected. Returns an error that is more precise than the
+/// parser's, or `None` to keep the parser's error.
 pub(super) fn explain(text: &str) -> Option<ConfigError> {
     let lower = text.to_ascii_lowercase();
     if is_keyword_string(text) {
@@ -118,7 +118,8 @@ pub(super) fn explain(text: &str) -> Option<ConfigError> {
     Some(ConfigError::new(problem, remedy))
 }
 
-/// The form for `key=value` pairs, which are PostgreSQL's unless their port is another store's.
+/// The URL form to recommend for a `key=value` string. It is PostgreSQL's form, unless the string contains the
+/// well-known port of another store.
 pub(super) fn form_for_keywords(text: &str) -> &'static str {
     form_by_port(text).unwrap_or(POSTGRES)
 }
@@ -157,7 +158,7 @@ fn other_syntax(text: &str) -> Option<ConfigError> {
     Some(ConfigError::new(problem, form))
 }
 
-/// The store that a scheme or a program of another tool belongs to, as in `zk` or `redis+tls`.
+/// The URL form to recommend for another tool's scheme or program name, such as `zk` or `redis+tls`.
 fn form_by_name(name: &str) -> Option<&'static str> {
     let forms = [
         ("sentinel", SENTINEL),
@@ -177,7 +178,7 @@ fn form_by_name(name: &str) -> Option<&'static str> {
     found.map(|(_, form)| form)
 }
 
-/// The store whose well-known port is in `text`.
+/// The URL form of the store whose well-known port appears in `text`.
 fn form_by_port(text: &str) -> Option<&'static str> {
     let after_colons = text.split([':', '=']).skip(1);
     let mut ports = after_colons.filter_map(|it| it.split(|c: char| !c.is_ascii_digit()).next());

@@ -15,7 +15,8 @@ use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Wait};
 
 const MAX_PREFIX_LEN: usize = 1024;
 
-/// A grant reserves 127 tokens for exclusive holders: one for the first, and one for each hand-over.
+/// The limit of `cohort.max_handoffs` with fencing. A grant reserves 127 fencing tokens for exclusive holders: one for
+/// the first holder, and one for each handover within the client.
 const MAX_HANDOFFS: u32 = 126;
 
 impl Config {
@@ -76,7 +77,8 @@ impl Config {
             let error = ConfigError::new("no node is given", remedy);
             return Err(error.of(NODES, "", &self.nodes_origin));
         }
-        // Given a string for the list, rustc suggests adding `.chars()`, which then compiles.
+        // If a caller passes one string instead of a list, rustc suggests adding `.chars()`. That compiles, and turns
+        // each character into a node.
         let is_character = |node: &Node| node.url.chars().count() <= 1;
         if count > 1 && self.nodes_origin == Origin::Code && self.nodes.iter().all(is_character) {
             let remedy = "pass [url] and not url.chars(), or call Client::open_url";
@@ -141,8 +143,8 @@ impl Values {
         if self.prefix.len() > MAX_PREFIX_LEN {
             return wrong("prefix", "is longer than 1 KiB", "use a shorter one");
         }
-        // A program may choose any prefix, and gets a warning instead. That is also how it stays
-        // compatible with clients that already run with such a prefix.
+        // Stray characters in a prefix that was set in code cause only a warning. This lets a program keep sharing
+        // locks with clients that already run with that prefix.
         if self.origin("prefix") != Origin::Code
             && let Some(error) = super::prefix::stray_characters(&self.prefix)
         {
@@ -166,7 +168,7 @@ impl Values {
             return wrong("cohort.max_handoffs", problem, remedy);
         }
         match Drift::new(self.drift_factor, self.drift_margin) {
-            // At 1 the allowance is the whole TTL.
+            // With a factor of 1, the drift allowance would consume the whole TTL.
             Some(drift) if self.drift_factor < 1.0 => Ok(drift),
             _ => {
                 let problem = "is not a number from 0 to below 1";
@@ -179,7 +181,7 @@ impl Values {
         }
     }
 
-    /// Checks that the nodes can store plain keys (P39).
+    /// Checks that the nodes support `plain_keys`, which stores each lock under its bare name (P39).
     fn check_plain_keys(&self, nodes: &[NodeAddress]) -> Result<(), ConfigError> {
         let (problem, remedy) = if !self.plain_keys {
             return Ok(());
@@ -198,7 +200,7 @@ impl Values {
         Err(self.attribute("plain_keys", ConfigError::new(problem, remedy)))
     }
 
-    /// How the restart guard works, and how long a node waits for its vote (P10).
+    /// Returns the effective restart guard, and how long a restarted node is excluded from quorums (P10).
     fn restart(
         &self,
         nodes: &[NodeAddress],
@@ -206,7 +208,8 @@ impl Values {
         drift: Drift,
     ) -> Result<(RestartGuard, Duration), ConfigError> {
         let guard = match self.restart_guard {
-            // A database or consensus store is durable, and has no peers to outvote it.
+            // A database or consensus store keeps its locks across a restart and is the only node, so it needs no
+            // guard.
             _ if single_store => RestartGuard::Off,
             // A single server loses its locks in a restart, and `Auto` accepts that. The guard stays on for Sentinel,
             // where a promoted replica can wait for the old leases to expire.
@@ -215,7 +218,7 @@ impl Values {
             }
             guard => guard,
         };
-        // A node may have forgotten a lease of `max_ttl`, and tells its uptime in whole seconds.
+        // A restarted node may have lost a lease of `max_ttl`, and reports its uptime only in whole seconds.
         let max_ttl = self.max_ttl;
         let share = drift.allowance(max_ttl).saturating_sub(self.drift_margin);
         let least = max_ttl + share + Duration::from_secs(1);
@@ -236,7 +239,8 @@ impl Values {
         Err(self.attribute("restart_delay", ConfigError::new(problem, remedy)))
     }
 
-    /// Attributes an error to the first of `names` that was set, or else to the first of them.
+    /// Attributes an error to one of the space-separated settings in `names`: the first that the user set, or the first
+    /// in the list if all have their defaults.
     pub(super) fn attribute(&self, names: &str, error: ConfigError) -> ConfigError {
         let rows = self.rows();
         let mut rows = names
@@ -250,6 +254,8 @@ impl Values {
     }
 }
 
+/// Checks the number of nodes.
+///
 /// # Errors
 /// There are more nodes than a client supports.
 pub(super) fn check_node_count(count: usize, origin: &Origin) -> Result<(), ConfigError> {
@@ -274,7 +280,7 @@ pub(crate) fn check_resource(resource: &[u8]) -> Result<(), ConfigError> {
     Err(ConfigError::new(problem, remedy).of("resource", &format!("{length} bytes"), &Origin::Code))
 }
 
-/// Whether locks on these nodes can be shared.
+/// Checks that the nodes support shared (read) locks.
 ///
 /// # Errors
 /// The store is not Redis or Valkey.

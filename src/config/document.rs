@@ -1,4 +1,4 @@
-//! Settings as a tree that no longer depends on its format. TOML and serde both produce it, and
+//! Settings as a tree that is independent of the input format. The TOML parser and serde both produce this tree, and
 //! [`super::reader`] turns it into a [`Config`](super::Config).
 
 use crate::error::Origin;
@@ -28,7 +28,7 @@ pub(super) struct Entry {
 }
 
 impl Data {
-    /// The text of a single value.
+    /// The text of a scalar value. Returns `None` for null, a list or a table.
     pub(super) fn text(&self) -> Option<&str> {
         match self {
             Data::String(text) | Data::Literal(text) => Some(text),

@@ -1,6 +1,6 @@
 //! Durations as people and other tools write them: `1m 30s`, `90 Seconds`, `PT1M30S`, `00:01:30`.
 //!
-//! Each notation is rewritten into that of `humantime`, which does the arithmetic.
+//! Each notation is rewritten into the syntax of the `humantime` crate, which does the arithmetic.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn is_number(text: &str) -> bool {
 /// Parses a duration, without surrounding quotes or white space.
 ///
 /// # Errors
-/// The text is no duration, or has more than one plausible meaning.
+/// The text is not a duration, or has more than one plausible meaning.
 pub(super) fn parse(text: &str) -> Result<Duration, ConfigError> {
     if text.len() > 64 {
         return Err(invalid("is too long for a duration"));
@@ -38,7 +38,8 @@ pub(super) fn parse(text: &str) -> Result<Duration, ConfigError> {
         let remedy = format!("write \"{text}s\" or \"{text}ms\"");
         return Err(ConfigError::new("a duration needs a unit", remedy));
     }
-    // `show` prints up to twelve digits of milliseconds, which is more than the guard below allows.
+    // Plain milliseconds are parsed here, because `show` prints up to twelve digits and the overflow check below allows
+    // only nine.
     if let Some(Ok(millis)) = text.strip_suffix("ms").map(str::parse) {
         return Ok(Duration::from_millis(millis));
     }
@@ -51,7 +52,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, ConfigError> {
         }
         None => from_words(&text.replace(" and ", " "))?,
     };
-    // humantime can overflow on longer numbers.
+    // humantime can overflow on numbers with more than nine digits.
     let mut numbers = plain.split(|c: char| !c.is_ascii_digit());
     if numbers.any(|digits| digits.len() > 9) {
         return Err(invalid("is out of range"));
@@ -59,7 +60,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, ConfigError> {
     humantime::parse_duration(&plain).map_err(|_| invalid("is not a duration"))
 }
 
-/// Splits `1h 30 min` into pairs of a number and a unit. Either may be empty.
+/// Splits `1h 30 min` into pairs of a number and a unit. The number or the unit may be empty.
 fn terms(mut text: &str) -> Vec<(&str, &str)> {
     let mut terms = Vec::new();
     while !text.is_empty() {
@@ -78,7 +79,7 @@ fn from_words(text: &str) -> Result<String, ConfigError> {
     let beside_hours_or_seconds = terms.iter().any(|(_, unit)| matches!(*unit, "H" | "S"));
     let mut plain = String::new();
     for (index, (number, unit)) in terms.into_iter().enumerate() {
-        // As in "1 minute, 30 seconds".
+        // A comma may separate terms, as in "1 minute, 30 seconds".
         let number = match number.strip_prefix(", ") {
             Some(number) if index > 0 => number,
             _ => number,
@@ -107,7 +108,7 @@ fn from_words(text: &str) -> Result<String, ConfigError> {
     Ok(plain)
 }
 
-/// `text` is what follows the `P`, in lower case.
+/// Rewrites an ISO 8601 duration for humantime. `text` is the part after the `P`, in lower case.
 fn from_iso_8601(text: &str) -> Result<String, ConfigError> {
     let (date, time) = text.split_once('t').unwrap_or((text, ""));
     let mut plain = String::new();
@@ -129,7 +130,8 @@ fn from_iso_8601(text: &str) -> Result<String, ConfigError> {
     Ok(plain)
 }
 
-/// `hh:mm:ss`, with an optional fraction, and with days as .NET prints them: `1.02:00:00`.
+/// Rewrites `hh:mm:ss` for humantime. The seconds may have a fraction, and days may precede the hours, as in .NET's
+/// `1.02:00:00`.
 fn from_clock(text: &str) -> Result<String, ConfigError> {
     let parts: Vec<&str> = text.split(':').collect();
     if !parts.iter().copied().all(is_number) {
@@ -205,9 +207,10 @@ mod tests {
     }
 
     proptest! {
-        /// Released versions passed the text to humantime as it was.
+        /// Released versions pass the text directly to humantime, so any text that humantime accepts must give the same
+        /// duration here.
         #[test]
-        fn what_humantime_accepts_keeps_its_meaning(
+        fn duration_accepted_by_humantime_has_the_same_value(
             text in "([0-9]{1,6}(\\.[0-9]{1,3})? ?(ns|us|ms|s|m|h|d|w|y|µs|mins|months) ?){1,4}",
         ) {
             let text = text.trim();
@@ -217,14 +220,14 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_the_parser_panic(
+        fn duration_parser_never_panics(
             text in "[Pp]?([0-9]{0,12}([.,:][0-9]{0,12})? ?(ns|ms|S|T|h|d|w|M|y|µs|.)? ?){0,6}",
         ) {
             let _ = parse(&text);
         }
 
         #[test]
-        fn shown_durations_read_back(millis in 0..=315_360_000_000_u64) {
+        fn formatted_duration_parses_to_the_same_value(millis in 0..=315_360_000_000_u64) {
             let duration = Duration::from_millis(millis);
             prop_assert_eq!(parse(&show(duration)).unwrap(), duration);
         }

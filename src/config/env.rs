@@ -10,11 +10,12 @@ use crate::error::{ConfigError, Origin};
 
 const PREFIX: &str = "QUORUMLOCK_";
 
-/// Other variables with this prefix, which belong to the command and to this project's scripts.
+/// Variables that begin with `PREFIX` and one of these words belong to the command or to this project's scripts. They
+/// are not reported as unknown settings.
 const NON_SETTINGS: &str = "BENCH BLESS CLUSTER COMMAND CONFIG DEMO FENCING_TOKEN FIRST_SEED FULL FUZZ INSTALL \
                             PGBOUNCER POSTGRES RESOURCE SEEDS SERVER SOAK TIMELINES ZOOKEEPER";
 
-/// The variable of a setting, without the prefix.
+/// The name of a setting's environment variable, without the prefix.
 fn in_capitals(name: &str) -> String {
     name.replace('.', "_").to_ascii_uppercase()
 }
@@ -41,7 +42,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Overrides the settings that environment variables set.
+    /// Overrides settings with the values of environment variables.
     ///
     /// The variable of a setting is `QUORUMLOCK_` and its name in capitals, with `_` for the dot:
     /// `QUORUMLOCK_TTL=5s`, `QUORUMLOCK_RETRY_MAX_DELAY=200ms`. `QUORUMLOCK_NODES` contains the URLs
@@ -51,8 +52,7 @@ impl Config {
     /// Words and units may have any letter case. A duration is `90s`, `1m 30s`, `PT1M30S` or `00:01:30`,
     /// a boolean may be `yes`, `on` or `1`, and `drift.factor` may be `2%`.
     ///
-    /// Another variable that begins with `QUORUMLOCK_` is not an error but one of
-    /// [`Config::warnings`].
+    /// An unknown variable that begins with `QUORUMLOCK_` is not an error. It is reported by [`Config::warnings`].
     ///
     /// # Errors
     /// A value that cannot be read.
@@ -65,7 +65,7 @@ impl Config {
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
     pub fn with_env(self) -> Result<Self, ConfigError> {
-        // Bytes that are not text become replacement characters, which no setting takes.
+        // Invalid UTF-8 becomes replacement characters, which no setting accepts.
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         self.with_vars(env::vars_os().map(|(name, value)| (text(name), text(value))))
     }
@@ -97,7 +97,8 @@ impl Config {
             let name = exact(variable).unwrap_or_default();
             self.set(name, value, &Origin::Env(variable.as_str().into()))?;
         }
-        // The order of the environment is arbitrary, and must not decide between two spellings.
+        // The order of the environment is arbitrary. Sorting makes the result deterministic if two variables spell the
+        // same setting differently.
         respelled.sort();
         for (variable, value) in respelled {
             self.set_respelled(&variable, &value);
@@ -107,8 +108,8 @@ impl Config {
 
     /// Handles a variable that has our prefix but is not exactly the variable of a setting.
     ///
-    /// Released versions ignore such a variable. So it never becomes an error, and it never changes a
-    /// setting that this client must share with clients of those versions.
+    /// Released versions ignore these variables. For compatibility, the variable therefore never causes an error, and
+    /// never changes a setting on which this client must agree with clients of those versions.
     fn set_respelled(&mut self, variable: &str, value: &str) {
         let origin = Origin::Env(variable.into());
         let tail = variable[PREFIX.len()..].to_ascii_uppercase();

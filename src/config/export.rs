@@ -12,12 +12,12 @@ use crate::error::{ConfigError, Origin};
 use crate::net::url::{UrlParts, query_pairs, split_query};
 
 impl Config {
-    /// The text of a TOML file that reads back to the same settings. Settings that were never set
-    /// are comments, so that derived values keep following the others. Does no I/O.
+    /// The text of a TOML file that reads back to the same settings. Settings that were never set are written as
+    /// comments, so that their values are still derived from the other settings. Does no I/O.
     ///
-    /// No password is written. A node that has one gets `password_env = "LOCK_NODE_0_PASSWORD"`,
-    /// with its index. The functions of [`Config::connect_with`] and [`Config::credentials_with`]
-    /// are left out.
+    /// No password is written. A node with a password gets `password_env = "LOCK_NODE_0_PASSWORD"` instead, where the
+    /// number is the node's index. The functions of [`Config::connect_with`] and [`Config::credentials_with`] are left
+    /// out.
     ///
     /// # Errors
     /// As for [`Config::validate`], and a value from code that a file cannot express, such as a
@@ -34,7 +34,7 @@ impl Config {
         self.write_toml(Some(self.check()?.values()?))
     }
 
-    /// Only the settings that were set, as TOML. They need not be complete.
+    /// Only the settings that were set, as TOML. The settings need not form a complete configuration.
     ///
     /// # Errors
     /// An invalid node, or a value that a file cannot express.
@@ -47,7 +47,8 @@ impl Config {
         self.write_toml(None)
     }
 
-    /// With `effective`, the settings that were never set are written as comments.
+    /// Writes the nodes and the settings that were set. If `effective` is given, the remaining settings are written as
+    /// comments with their effective values.
     fn write_toml(&self, effective: Option<Values>) -> Result<String, ConfigError> {
         let mut text = String::new();
         if !self.nodes.is_empty() {
@@ -58,7 +59,7 @@ impl Config {
             text.push_str("]\n");
         }
         let effective = effective.map_or(Vec::new(), |values| values.rows());
-        // The effective `restart_guard` can differ from the given one, which is what a file states.
+        // The file must state the values as the user gave them, because the effective `restart_guard` can differ.
         for (index, given) in self.values.rows().iter().enumerate() {
             let (name, value) = (given.name(), given.value());
             if *given.origin() != Origin::Default {
@@ -120,7 +121,8 @@ fn node_to_toml(node: &Node, index: usize) -> String {
     }
 }
 
-/// A connection string without its passwords, and whether the node's own password was among them.
+/// Removes all passwords from a connection string. Also returns whether the node's own password was removed, as opposed
+/// to only the sentinels' password.
 fn without_password(text: &str) -> (String, bool) {
     let mut removed = false;
     let mut is_public = |pair: &&str| {
@@ -133,14 +135,15 @@ fn without_password(text: &str) -> (String, bool) {
     }
     let (url, query, in_login) = match UrlParts::of(text) {
         Some(mut url) => {
-            // An empty password is kept, since it only shows that the user has none. A password in the query overrides it.
+            // An empty password in the login is no secret and is kept, unless a password in the query overrides it.
             let in_query = url
                 .query
                 .is_some_and(|it| query_pairs(it).any(is_node_password));
             let login = url.user_and_password();
             let login = login.filter(|(_, password)| !password.is_empty() || in_query);
             if let Some((user, _)) = login {
-                // Without any login, a later @ would be read as the end of one.
+                // An empty login is kept if the URL has a later `@`, which would otherwise be read as the end of a
+                // login.
                 let has_later_at = [url.path, url.query.unwrap_or_default()]
                     .concat()
                     .contains('@');
@@ -177,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn password_is_removed_from_every_place_it_can_have() {
+    fn password_is_removed_from_login_query_and_keywords() {
         for (text, expected) in [
             ("redis://:s@h/1", "redis://h/1"),
             ("redis://u:s:@s@h:1", "redis://u@h:1"),

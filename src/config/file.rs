@@ -21,8 +21,8 @@ impl Config {
     /// [`Config::with_env`] describes.
     ///
     /// # Errors
-    /// Invalid TOML, unknown keys, and values that cannot be read, with the line and the key that was
-    /// most likely meant. Also a text of more than 1 MiB.
+    /// The TOML is invalid or larger than 1 MiB, a key is unknown, or a value cannot be read. An error in the text
+    /// names its line, and for an unknown key the setting that was most likely meant.
     ///
     /// ```
     /// use quorumlock::Config;
@@ -128,7 +128,7 @@ fn check_file_len(len: usize) -> Result<(), ConfigError> {
 
 /// Reads a file as UTF-8, or as the UTF-16 that Windows PowerShell writes.
 fn read_text(path: &Path) -> Result<String, ConfigError> {
-    // The read is bounded, because pipes and devices do not tell their size.
+    // The read is bounded, because pipes and devices do not report their size.
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(MAX_FILE_LEN as u64 + 1).read_to_end(&mut bytes))
@@ -148,7 +148,7 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
     text.ok_or_else(|| ConfigError::new("is not UTF-8 text", "save it with that encoding"))
 }
 
-/// Parses TOML into its top-level table. In origins, `name` precedes the line number.
+/// Parses TOML into its top-level table. Each value's origin is `name` followed by the line number.
 ///
 /// # Errors
 /// Invalid TOML.
@@ -171,7 +171,8 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// The parser's own `Display` is not used: it quotes the line, with any password on it.
+    /// Converts a TOML syntax error. The parser's own `Display` is not used, because it quotes the line, which may
+    /// contain a password.
     fn syntax_error(&self, error: &toml::de::Error) -> ConfigError {
         let span = error.span().unwrap_or_default();
         let origin = self.origin(&span);
@@ -202,7 +203,7 @@ impl Source<'_> {
         entries.collect()
     }
 
-    /// The parser limits the depth of a document, and so this recursion.
+    /// Converts a value recursively. The recursion is bounded, because the TOML parser limits the nesting depth.
     fn item(&self, item: &Spanned<DeValue<'_>>) -> Item {
         let written = || self.text.get(item.span()).unwrap_or_default().to_owned();
         let data = match item.get_ref() {
@@ -214,7 +215,8 @@ impl Source<'_> {
             DeValue::Integer(number) => Data::Literal(number.as_str().to_owned()),
             DeValue::Float(number) => Data::Literal(number.as_str().to_owned()),
             DeValue::Boolean(flag) => Data::Literal(flag.to_string()),
-            // To TOML, `ttl = 00:00:30` is a time of day.
+            // TOML parses `ttl = 00:00:30` as a time of day, so the original text is passed on to be read as a
+            // duration.
             DeValue::Datetime(_) => Data::Literal(written()),
             DeValue::Array(items) => Data::List(items.iter().map(|it| self.item(it)).collect()),
             DeValue::Table(table) => Data::Table(self.table(table)),
@@ -224,7 +226,7 @@ impl Source<'_> {
     }
 }
 
-/// The likely cause of a syntax error on this line.
+/// A remedy for the likely cause of a syntax error on this line, or an empty string.
 fn syntax_hint(line: &str) -> &'static str {
     let (key, value) = line.split_once('=').unwrap_or((line, ""));
     let value = value.trim_start();

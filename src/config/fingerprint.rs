@@ -19,9 +19,9 @@ pub(super) const SHARED: &[&str] = &[
 ];
 
 impl Config {
-    /// Eight hexadecimal digits that stand for every setting that clients must agree on: the store,
-    /// its nodes in any order, `prefix`, `max_ttl`, `drift.*`, `restart_*`, `fencing` and `plain_keys`. Clients with
-    /// different fingerprints may not exclude each other. Passwords and TLS do not count. Does no I/O.
+    /// Eight hexadecimal digits that are a digest of every setting that clients must agree on: the store, its nodes in
+    /// any order, `prefix`, `max_ttl`, `drift.*`, `restart_*`, `fencing` and `plain_keys`. Clients with different
+    /// fingerprints may not exclude each other. Passwords and TLS do not count. Does no I/O.
     ///
     /// # Errors
     /// As for [`Config::validate`].
@@ -40,11 +40,12 @@ impl Config {
     }
 }
 
-/// What identifies the keys behind an address, as lines whose order does not matter.
+/// The lines that a node contributes to the fingerprint. They identify where its keys are stored, and the caller sorts
+/// them.
 fn identity(node: &NodeAddress) -> Vec<String> {
     let store = match &node.location {
         Location::Store(store) => store,
-        // Letter case counts in a path and in the name of a service, and not in that of a host.
+        // Socket paths and Sentinel service names are case-sensitive. Host names are not.
         _ if node.topology.is_some() || node.name.starts_with("unix:") => {
             return vec![node.name.clone()];
         }
@@ -61,7 +62,7 @@ fn identity(node: &NodeAddress) -> Vec<String> {
     members.chain([namespace(store)]).collect()
 }
 
-/// The kind of store, and whatever else selects its keys and is not part of its name.
+/// The kind of store. For PostgreSQL, also the schema and database where the node's name does not show them.
 fn namespace(store: &Address) -> String {
     match *store {
         #[cfg(feature = "postgres")]
@@ -81,7 +82,7 @@ impl Settings {
     pub(crate) fn fingerprint(&self) -> String {
         let mut lines: Vec<String> = self.nodes.iter().flat_map(identity).collect();
         lines.sort_unstable();
-        // Derived values count, so that stating a default does not change the fingerprint.
+        // The digest uses effective values, so that setting a default explicitly does not change the fingerprint.
         let mut values = self.given.clone();
         values.restart_guard = self.restart_guard;
         values.restart_delay = Some(self.restart_delay);

@@ -1,8 +1,8 @@
 //! Splits a list of nodes into one connection string for each node.
 //!
 //! Commas, semicolons and spaces also occur inside passwords, socket paths and multi-host URLs. So a list is split only
-//! before a scheme, and a URL only between parts that look like hosts. Ambiguous text is left whole, for its parser to
-//! report.
+//! before a scheme, and a URL only between parts that look like hosts. Ambiguous text is not split, and the store's
+//! parser reports the error.
 
 use super::keywords::{is_keyword_string, keyword_pairs};
 use super::node::Node;
@@ -25,8 +25,8 @@ const ONE_HOST_SCHEMES: [&str; 8] = [
     "zookeepers",
 ];
 
-/// Splitting stops here. That is far enough for the error about too many nodes, and it bounds the memory
-/// for the copies of a long password.
+/// The most entries that a list is split into. The limit is high enough to trigger the error about too many nodes, and
+/// bounds the memory used when each entry gets a copy of a long password.
 const MAX_ENTRIES: usize = 64;
 
 impl Node {
@@ -59,8 +59,8 @@ fn is_separator(c: char) -> bool {
 
 /// The connection strings in `text`. There is always at least one, which may be empty.
 ///
-/// An empty entry before the last separator is kept, and becomes an error. It is usually a variable that was
-/// not set, and dropping it would give this client another quorum than its peers.
+/// An empty entry before the last separator is kept, and later fails validation. It usually comes from an unset
+/// variable, and dropping it would give this client a different quorum from its peers.
 fn split(text: &str) -> Vec<String> {
     let mut rest = unquote(text);
     if is_keyword_string(rest) {
@@ -69,7 +69,7 @@ fn split(text: &str) -> Vec<String> {
         let bare = rest.strip_suffix([',', ';']).filter(|_| !is_password);
         return vec![bare.unwrap_or(rest).to_owned()];
     }
-    // A JSON or TOML array in a variable.
+    // A variable may contain a JSON or TOML array, whose brackets are removed here.
     let inside = rest.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
     rest = inside
         .filter(|it| it.contains("://"))
@@ -118,7 +118,7 @@ fn ends_in_password(url: &str) -> bool {
     key.contains("pass") && !url.starts_with(['"', '\''])
 }
 
-/// Cuts `text` after the first separator that a scheme follows.
+/// Splits `text` after the first separator that is followed by a scheme.
 fn split_before_scheme(text: &str) -> Option<(&str, &str)> {
     let separators = text.match_indices(is_separator);
     let mut cuts = separators.map(|(at, separator)| text.split_at(at + separator.len()));
@@ -138,7 +138,7 @@ fn with_commas(url: &str) -> Option<String> {
     Some(UrlParts { hosts, ..url }.to_url())
 }
 
-/// The hosts in `text`, each with its path, if it is clearly a list of several.
+/// Splits `text` into hosts, each with its path. Returns `None` unless `text` is clearly a list of several hosts.
 fn host_list(text: &str) -> Option<Vec<(&str, &str)>> {
     let entries = text.split([',', ';']).map(str::trim);
     if entries.clone().any(str::is_empty) {
@@ -153,8 +153,8 @@ fn host_list(text: &str) -> Option<Vec<(&str, &str)>> {
     (hosts.len() > 1 && hosts.iter().all(|(host, _)| is_clear(host))).then_some(hosts)
 }
 
-/// Turns `etcd://user:pw@a,b/path` into one URL for each host. They share user, password and query,
-/// and the path if only the last host has one.
+/// Turns `etcd://user:pw@a,b/path` into one URL for each host. Each URL gets the same user, password and query. If only
+/// the last host has a path, each URL gets that path too.
 fn one_url_per_host(url: &str) -> Option<Vec<String>> {
     let parts = UrlParts::split(url, LoginEnd::LastBeforeQuery)?;
     if !ONE_HOST_SCHEMES.contains(&&*parts.scheme.to_ascii_lowercase()) {
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_separator_and_wrapping_gives_the_same_list() {
+    fn node_list_accepts_all_separators_quotes_and_brackets() {
         for text in [
             "redis://a:1,redis://b:2",
             "redis://a:1 , redis://b:2 ,\r",
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_entry_before_the_end_is_kept() {
+    fn empty_entry_inside_a_node_list_is_kept() {
         assert_eq!(split(",redis://a"), ["", "redis://a"]);
         assert_eq!(
             split("redis://a, ,redis://b"),

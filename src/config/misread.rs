@@ -1,7 +1,7 @@
 //! Detects connection strings that a parser would accept, but with a meaning that their author did not intend.
 //!
-//! Each would give this client fewer nodes or another database than its peers. Valid strings look
-//! much like them, so every rule is narrow, and its error says how to write the literal meaning.
+//! A misread string would give this client fewer nodes than its peers, or a different database. Valid strings can look
+//! very similar, so every rule is narrow, and its error says how to write the string unambiguously.
 
 use super::advice;
 use super::keywords::{is_keyword_string, keyword_pairs};
@@ -12,7 +12,7 @@ use crate::net::url::{UrlParts, is_host};
 
 const SEPARATORS: [char; 3] = [',', ';', ' '];
 
-/// The reason why `text`, which is one node, must not be handed to its parser.
+/// Returns an error if the parser would misread `text`, which is the connection string of one node.
 pub(super) fn find(text: &str) -> Option<ConfigError> {
     if is_keyword_string(text) {
         return in_keywords(text);
@@ -21,7 +21,7 @@ pub(super) fn find(text: &str) -> Option<ConfigError> {
     if url.login.is_some_and(hides_hosts) {
         return Some(several_logins());
     }
-    // A URL parser drops control characters at the end, and nowhere else.
+    // A URL parser would silently drop a control character at the end of the text.
     if (text.trim_end()).ends_with(|last: char| last.is_ascii_control()) {
         let problem = "ends with an invisible character";
         return Some(ConfigError::new(problem, "type the value again"));
@@ -32,8 +32,8 @@ pub(super) fn find(text: &str) -> Option<ConfigError> {
     leftovers(&url).or_else(|| list_in_path(&url))
 }
 
-/// Refuses `redis://x@a,y@b` in a variable or a flag. A comma separates URLs there, so the text looks like two
-/// logins, but would be read as one login for `b`.
+/// Rejects `redis://x@a,y@b` in a variable or a flag. Commas separate nodes in those sources, so the text looks like
+/// two nodes with a login each. The parser would read it as the single host `b` with the login `x@a,y`.
 pub(super) fn check_one_login(text: &str) -> Result<(), ConfigError> {
     let login = UrlParts::of(text).and_then(|url| url.login?.split_once('@'));
     match login.is_some_and(|(_, rest)| rest.contains(',')) && !is_keyword_string(text) {
@@ -49,7 +49,7 @@ fn several_logins() -> ConfigError {
     ConfigError::new(problem, remedy)
 }
 
-/// Whether the login of `redis://u:p@a,u:p@b` or `redis://a:6379,u:p@b` has swallowed the host `a`.
+/// Whether the login of `redis://u:p@a,u:p@b` or `redis://a:6379,u:p@b` contains `a`, which was meant as a host.
 fn hides_hosts(login: &str) -> bool {
     let (first, rest) = match login.split_once('@') {
         Some((first, rest)) => (Some(first), rest),
@@ -71,8 +71,8 @@ fn hides_hosts(login: &str) -> bool {
     }
 }
 
-/// Finds a comment, a quote or a variable that a parser would take for a part of a name. Passwords may
-/// contain any of them, so the login and the query are not searched.
+/// Finds a comment, a quote or an unexpanded variable that a parser would read as part of a host or database name.
+/// Passwords may contain the same characters, so the login and the query are not searched.
 fn leftovers(url: &UrlParts<'_>) -> Option<ConfigError> {
     let place = url.hosts_and_path();
     let is_variable = |piece: &str| {
@@ -103,10 +103,11 @@ fn list_in_path(url: &UrlParts<'_>) -> Option<ConfigError> {
     })
 }
 
-/// Finds the syntax of other tools in `key=value` pairs. libpq would make it a part of one value,
-/// and connect to the local server or to another database.
+/// Finds the syntax of other tools in `key=value` pairs. libpq would read the foreign syntax as part of one value, and
+/// then connect to the local server or to the wrong database.
 fn in_keywords(text: &str) -> Option<ConfigError> {
-    // To libpq, `password=x,ssl=True,host:6380` is only a password.
+    // libpq would read all of `password=x,ssl=True,host:6380` as one password, so a string of only passwords is
+    // rejected.
     if keyword_pairs(text).into_iter().all(is_any_password) {
         return Some(advice::unrecognized(text));
     }

@@ -7,8 +7,8 @@
 //!                         with origins       cannot be wrong            fit to each other
 //! ```
 //!
-//! Nothing here opens a connection. Files and variables with passwords are read when a connection
-//! is made, and no message contains a password.
+//! Nothing here opens a connection. Password files and password variables are read only when a connection is made, and
+//! no message contains a password.
 
 use std::fmt;
 use std::io;
@@ -62,15 +62,14 @@ pub(crate) use settings::Settings;
 /// Settings that only apply to Redis and Valkey.
 const REDIS_ONLY: [&str; 2] = ["restart_guard", "restart_delay"];
 
-/// The one setting that is a list.
+/// The name of the only setting whose value is a list.
 const NODES: &str = "nodes";
 
 /// The settings of a client.
 ///
-/// Begin with [`Config::new`], [`Config::from_env`] or [`Config::from_redis`]. With the feature `serde`
-/// it can also be read by `Config::from_file`, or deserialized as a field of your own settings. A later
-/// value replaces an earlier one. Settings are checked when a client is made of them, or earlier by
-/// [`Config::validate`].
+/// Begin with [`Config::new`], [`Config::from_env`] or [`Config::from_redis`]. With the feature `serde` it can also be
+/// read by `Config::from_file`, or deserialized as a field of your own settings. A later value replaces an earlier one.
+/// Settings are checked when a client is created, or earlier by [`Config::validate`].
 ///
 /// `Debug` shows the settings that were given and their origins, but no password.
 ///
@@ -89,7 +88,7 @@ const NODES: &str = "nodes";
 #[must_use = "settings do nothing before a client is made of them"]
 pub struct Config {
     nodes: Vec<Node>,
-    /// Where the list as a whole came from.
+    /// The source of the node list as a whole. Each node also records its own origin.
     nodes_origin: Origin,
     values: Values,
     hooks: Hooks,
@@ -97,10 +96,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Begins with the URLs of the nodes: `redis://`, `valkey://`, the same with TLS (`rediss://`,
-    /// `valkeys://`, feature `tls`) or `unix://`; or that of one PostgreSQL server, `postgres://` (feature
-    /// `postgres`), or those of an etcd cluster, `etcd://` (feature `etcd`), or of ZooKeeper, `zookeeper://`
-    /// (feature `zookeeper`). See [`Node`] for nodes that need more than a URL.
+    /// Creates a configuration from the URLs of the nodes. Redis and Valkey use `redis://`, `valkey://` or `unix://`,
+    /// and with TLS `rediss://` or `valkeys://` (feature `tls`). The other stores use `postgres://` for one PostgreSQL
+    /// server (feature `postgres`), `etcd://` for the members of an etcd cluster (feature `etcd`), and `zookeeper://`
+    /// for ZooKeeper servers (feature `zookeeper`). See [`Node`] for nodes that need more than a URL.
     ///
     /// One string may hold several nodes, as in `"redis://a, redis://b"` or `"etcd://a,b,c"`.
     ///
@@ -139,19 +138,19 @@ impl Config {
         self
     }
 
-    /// Makes connections to TCP nodes by `connect`, which gets the host and the port of the URL. Use
-    /// it for a SOCKS proxy, an SSH tunnel, or a name service of your own.
+    /// Opens connections to TCP nodes by calling `connect` with the host and the port of the URL. Use it for a SOCKS
+    /// proxy, an SSH tunnel, or a name service of your own.
     ///
-    /// It returns a connected `TcpStream` or `UnixStream`, of the standard library or of tokio, on
-    /// which nothing was sent yet. With `rediss://`, TLS is added here and checks the certificate
-    /// against the host of the URL. Other kinds of streams do not fit, since the client reads and
-    /// writes the socket itself; let the tunnel listen on a local port instead. Connections from a
-    /// pool do not fit either: the client must own each connection from its start to its end.
+    /// The function returns a connected `TcpStream` or `UnixStream`, of the standard library or of tokio, on which
+    /// nothing was sent yet. With `rediss://`, the client adds TLS on top and checks the certificate against the host
+    /// of the URL. Other kinds of streams are not supported, since the client reads and writes the socket itself; let
+    /// the tunnel listen on a local port instead. Pooled connections are not supported either: the client must own each
+    /// connection from its start to its end.
     ///
-    /// The function runs on a thread of its own, and may block. Its tokio runtime ends when the connection
-    /// is made, and with it what was spawned there. It is called for every new connection, and has two seconds or two node
-    /// timeouts, whichever is longer. After four calls for one node that did not return, no more
-    /// are started for that node.
+    /// The function runs on a thread of its own, and may block. Its tokio runtime shuts down once the connection is
+    /// made, which cancels any tasks that the function spawned. The function is called for every new connection, and
+    /// must return within two seconds or two node timeouts, whichever is longer. While four calls for one node have not
+    /// returned, no further call is started for that node.
     ///
     /// # Errors
     /// An error becomes the node's [`Fault`](crate::Fault), and its text appears in errors and logs.
@@ -184,14 +183,15 @@ impl Config {
         self
     }
 
-    /// Gets user name and password from `credentials` for every new connection, instead of from the
-    /// node. Use it for passwords that expire, such as the tokens of a cloud provider. It gets the
-    /// node's name: `host:port`, the path of a socket, or all members of a cluster.
+    /// Gets user name and password from `credentials` for every new connection, instead of from the node. Use it for
+    /// passwords that expire, such as the tokens of a cloud provider. The function receives the node's name:
+    /// `host:port`, the path of a socket, or all members of a cluster.
     ///
-    /// If it gives no user name, that of the node is used, as in `redis://user:@host` or `postgres://user@host`.
+    /// If the function returns no user name, the node's user name is used, as in `redis://user:@host` or
+    /// `postgres://user@host`.
     ///
-    /// It runs as the function of [`Config::connect_with`] does. For passwords in files and
-    /// variables, which are read for every new connection, too, see [`Node::password_file`].
+    /// The function runs on its own thread, like the function of [`Config::connect_with`]. Password files and variables
+    /// are also read for every new connection; see [`Node::password_file`].
     ///
     /// # Errors
     /// An error becomes the node's [`Fault`](crate::Fault) of the kind `Auth`. Its text appears in
@@ -219,8 +219,7 @@ impl Config {
         self
     }
 
-    /// Checks all settings, alone and against each other, without any I/O. Making a client does the
-    /// same.
+    /// Checks all settings, alone and against each other, without any I/O. Creating a client runs the same checks.
     ///
     /// # Errors
     /// The first setting that cannot be used.
@@ -236,9 +235,9 @@ impl Config {
         self.check().map(drop)
     }
 
-    /// Problems that do not stop a client: variables of the environment that begin with `QUORUMLOCK_`
-    /// and are no settings, settings that have no effect with this store, and a prefix or password that
-    /// looks like `${NAME}`. They are logged when a client is made.
+    /// Problems that do not stop a client: environment variables that begin with `QUORUMLOCK_` but name no setting,
+    /// settings that have no effect with this store, and a prefix or password that looks like `${NAME}`. They are
+    /// logged when a client is made.
     #[must_use]
     pub fn warnings(&self) -> Vec<ConfigError> {
         let mut warnings = self.warnings.clone();
@@ -251,7 +250,7 @@ impl Config {
             let stray = prefix::stray_characters(&self.values.prefix);
             warnings.extend(stray.map(|warning| self.values.attribute("prefix", warning)));
         }
-        // These are valid text, so they are used as they are.
+        // A prefix or password that looks like `${NAME}` is still valid. It is used literally, with a warning.
         if text::has_variable(&self.values.prefix) {
             warnings.push(self.values.attribute("prefix", text::unexpanded()));
         }
@@ -276,9 +275,9 @@ impl Config {
         warnings
     }
 
-    /// Replaces one setting by the value of a command's argument, which is read like a variable of
-    /// the environment. `flag` is the name of the argument for messages, `setting` the full name of
-    /// the setting. `nodes` takes URLs with commas between them.
+    /// Replaces one setting with the value of a command-line argument, which is parsed like an environment variable.
+    /// `flag` is the name of the argument for messages, `setting` the full name of the setting. `nodes` takes URLs with
+    /// commas between them.
     ///
     /// # Errors
     /// A value that cannot be read, or no setting of that name.
@@ -300,11 +299,11 @@ impl Config {
         Ok(self)
     }
 
-    /// Reads a duration as settings do: `90s`, `1m 30s`, `PT1M30S`, `00:01:30`. Use it for the flags of
-    /// your own command, so that they accept the same forms.
+    /// Parses a duration in any form that settings accept: `90s`, `1m 30s`, `PT1M30S`, `00:01:30`. Use it for the flags
+    /// of your own command, so that they accept the same forms.
     ///
     /// # Errors
-    /// The text is no duration, or is ambiguous, like `10` or `5M`.
+    /// The text is not a duration, or is ambiguous, like `10` or `5M`.
     ///
     /// ```
     /// use quorumlock::Config;
@@ -406,13 +405,13 @@ pub struct Effective {
 }
 
 impl Effective {
-    /// Its full name, as in `retry.max_delay` or `nodes[2]`.
+    /// The setting's full name, as in `retry.max_delay` or `nodes[2]`.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The value as TOML; for a node its address, without user and password.
+    /// The value as TOML. For a node, this is its address without user and password.
     #[must_use]
     pub fn value(&self) -> &str {
         &self.value
@@ -424,7 +423,7 @@ impl Effective {
         self.scheme.as_deref()
     }
 
-    /// Where the value came from. A derived value, such as that of `node_timeout`, counts as a default.
+    /// Where the value came from. A derived value, such as an unset `node_timeout`, counts as a default.
     #[must_use]
     pub fn origin(&self) -> &Origin {
         &self.origin
@@ -436,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_can_be_read_back() {
+    fn every_effective_setting_parses_back_to_its_value() {
         let config = Config::new(["redis://a:6379", "redis://b"]).wait_forever();
         for row in config.effective().unwrap().iter().skip(2) {
             let text = row.value().trim_matches('"');

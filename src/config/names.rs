@@ -3,7 +3,7 @@
 use super::table::NAMES;
 use crate::error::{ConfigError, Origin};
 
-/// A setting of the first release. It is still accepted, so that old files keep working.
+/// A setting of the first release that has no effect. It is accepted so that old config files keep working.
 pub(super) const RETIRED: &str = "fence_retention";
 
 /// A name without letter case and word separators, so that `max_ttl`, `MAX-TTL` and `maxTtl` are equal.
@@ -23,7 +23,7 @@ pub(super) fn unknown(name: &str, origin: &Origin, hint: String) -> ConfigError 
     ConfigError::new("is not a setting of quorumlock", hint).of(name, "", origin)
 }
 
-/// Settings of other libraries that have no counterpart here, and what takes their place.
+/// Settings of other libraries that quorumlock does not have, each with advice on what to use instead.
 const ELSEWHERE: &[(&[&str], &str)] = &[
     (
         &["tls", "ssl", "usetls", "usessl"],
@@ -39,10 +39,11 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// Advice for a name that is no setting, or an empty string: no hint is better than a wrong one.
-/// `spell` writes a setting's name as the source of `wrong` would.
+/// Returns advice for the unknown setting name `wrong`. The advice is empty if no setting matches clearly, because a
+/// wrong suggestion would mislead. `spell` formats a suggested name for the source of `wrong`, for example as an
+/// environment variable.
 pub(super) fn hint(wrong: &str, spell: impl Fn(&str) -> String) -> String {
-    // Comparing takes quadratic time.
+    // Long names are skipped, because computing the edit distance takes quadratic time.
     if wrong.len() > 64 {
         return String::new();
     }
@@ -68,10 +69,10 @@ pub(super) fn hint(wrong: &str, spell: impl Fn(&str) -> String) -> String {
     }
 }
 
-/// The one setting that `wrong` is an alias or a misspelling of.
+/// The setting of which `wrong` is an alias or a misspelling. Returns `None` if two settings match equally well.
 fn nearest(wrong: &str) -> Option<&'static str> {
     let last = |name: &str| name.rsplit('.').next().map(fold);
-    // The right key in the wrong table.
+    // The key may be correct but placed in the wrong table, as in `retry.ttl`.
     if let Some((name, _)) = NAMES.iter().find(|(name, _)| last(name) == last(wrong)) {
         return Some(name);
     }
@@ -93,8 +94,8 @@ fn nearest(wrong: &str) -> Option<&'static str> {
     }
 }
 
-/// The number of typos in `wrong`, if it is a misspelling of `right`: at most one in each word. With
-/// more, it is another word, as `min_ttl` is to `max_ttl`.
+/// The number of typos in `wrong`, if it is a misspelling of `right`. Each word may have one typo. A word with more is
+/// taken to be a different word, so `min_ttl` is not a misspelling of `max_ttl`.
 fn typos(wrong: &str, right: &str) -> Option<usize> {
     let distance = |wrong: &str, right: &str| {
         Some(strsim::damerau_levenshtein(&fold(wrong), &fold(right))).filter(|typos| *typos <= 1)
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn other_words_suggest_no_setting() {
+    fn unrelated_name_gets_no_suggestion() {
         let words = "min_ttl max_idle max_size pool_size port name mode strict auto_commit node_id \
                      connect_timeout colour_of_the_sky";
         for wrong in words.split(' ').chain([""]) {

@@ -12,27 +12,26 @@ use crate::net::tls::{TlsOptions, TlsVerify};
 
 /// One node: its URL, and optional credentials and TLS settings that are kept out of the URL.
 ///
-/// The URL is `redis://[user[:password]@]host[:port][/database]`, or the same with `valkey://`;
-/// with `rediss://` or `valkeys://` for TLS (feature `tls`); or
-/// `unix:///path[?db=3&user=..&pass=..]`. User and password are percent-encoded there; the methods
-/// here take them as they are. Give a password in one place only.
+/// The URL is `redis://[user[:password]@]host[:port][/database]`, or the same with `valkey://`; with `rediss://` or
+/// `valkeys://` for TLS (feature `tls`); or `unix:///path[?db=3&user=..&pass=..]`. User and password are
+/// percent-encoded there; the methods of `Node` take them unencoded. Give a password in one place only.
 ///
-/// `redis+sentinel://[user:password@]sentinel1[:26379],sentinel2,…/service[/database]` is the primary that
-/// these sentinels name. `redis+cluster://[user:password@]member1[:6379],member2,…[?slots=1,2,3]` is three slots
-/// of a cluster, each of which is a node. Both also begin with `rediss`, `valkey` or `valkeys`.
+/// `redis+sentinel://[user:password@]sentinel1[:26379],sentinel2,…/service[/database]` is the primary that these
+/// sentinels report. `redis+cluster://[user:password@]member1[:6379],member2,…[?slots=1,2,3]` is three slots of a
+/// cluster, each of which is a node. In both schemes, `rediss`, `valkey` or `valkeys` may replace `redis`.
 ///
-/// With the feature `postgres`, `postgres://[user[:password]@]host[:port]/database` is a PostgreSQL
-/// server, which is the whole set by itself. Parameters, `key=value` strings, `PG*` variables and
-/// `~/.pgpass` work as in psql, except that `sslmode=require` (feature `tls`) always checks the certificate.
+/// With the feature `postgres`, `postgres://[user[:password]@]host[:port]/database` is a PostgreSQL server, which must
+/// be the only node. Parameters, `key=value` strings, `PG*` variables and `~/.pgpass` work as in psql, except that
+/// `sslmode=require` (feature `tls`) always checks the certificate.
 ///
-/// With the feature `etcd`, `etcd://[user[:password]@]host[:port]` is a member of an etcd cluster, and with
-/// TLS `etcds://`. All members together are one store; user and password are those of the first.
+/// With the feature `etcd`, `etcd://[user[:password]@]host[:port]` is a member of an etcd cluster, and with TLS
+/// `etcds://`. All members together are one store; the first member's user and password apply to all.
 ///
-/// With the feature `zookeeper`, `zookeeper://[user[:password]@]host[:port][/chroot]` is a server of ZooKeeper,
-/// and with TLS `zookeepers://`. User and password are for its scheme `digest`.
+/// With the feature `zookeeper`, `zookeeper://[user[:password]@]host[:port][/chroot]` is a server of ZooKeeper, and
+/// with TLS `zookeepers://`. User and password are used for ZooKeeper's `digest` authentication.
 ///
 /// With TLS, the URL of every store takes the parameters `ca_file`, `cert_file`, `key_file` and `tls_verify`. The
-/// methods here override them.
+/// methods of `Node` override these parameters.
 ///
 /// Neither `Debug` nor `Display` shows a password.
 ///
@@ -101,8 +100,8 @@ impl Node {
         self
     }
 
-    /// The file with the password, without the newline at its end. It is read for every new
-    /// connection, so a changed password needs no restart.
+    /// The file that contains the password. One trailing newline is ignored. The file is read for every new connection,
+    /// so a changed password needs no restart.
     #[must_use]
     pub fn password_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.passwords.push(Password::File(file.into()));
@@ -116,7 +115,8 @@ impl Node {
         self
     }
 
-    /// The password for the sentinels of a `redis+sentinel://` URL. They never get the node's own.
+    /// The password for the sentinels of a `redis+sentinel://` URL. The node's own password is never sent to the
+    /// sentinels.
     ///
     /// ```
     /// use quorumlock::{Config, Node};
@@ -171,8 +171,8 @@ impl Node {
         self
     }
 
-    /// How much of the server's certificate is verified. The default is [`TlsVerify::Full`], or what PostgreSQL's
-    /// `sslmode` says.
+    /// How much of the server's certificate is verified. The default is [`TlsVerify::Full`], or for PostgreSQL the
+    /// level that `sslmode` implies.
     ///
     /// ```
     /// use quorumlock::{Config, Node, TlsVerify};
@@ -191,7 +191,7 @@ impl Node {
         self
     }
 
-    /// The TLS settings that are given beside the URL.
+    /// The TLS settings that were given separately from the URL.
     fn tls_options(&self) -> Result<TlsOptions, ConfigError> {
         let wrong = || ConfigError::new("has an unknown tls_verify", "write full, chain or none");
         let verify = self.tls_verify.as_deref();
@@ -219,7 +219,7 @@ impl Node {
         self
     }
 
-    /// The variables that hold a password.
+    /// The names of the environment variables that hold this node's passwords.
     pub(super) fn password_variables(&self) -> impl Iterator<Item = &str> {
         let passwords = self.passwords.iter().chain(&self.sentinel.passwords);
         passwords.filter_map(|password| match password {
@@ -228,10 +228,11 @@ impl Node {
         })
     }
 
-    /// Checks the node. Reads no file and no variable, since their contents may change.
+    /// Validates the node and returns its parsed address. Password files and variables are not read here, since their
+    /// contents may change.
     ///
     /// # Errors
-    /// What is wrong, without any part of a password.
+    /// The node is invalid. The error contains no part of a password.
     pub(super) fn address(&self) -> Result<NodeAddress, ConfigError> {
         let mut address = url::parse(&self.url)?;
         address.add_sentinel_login(&self.sentinel)?;
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_password_names_its_source() {
+    fn unreadable_password_error_names_its_source() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let by_file = Node::url("redis://h").password_file(file.path());
         for (content, why) in [(&b"\n"[..], "is empty"), (b"\xff\xfe", "cannot be read")] {
@@ -435,7 +436,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_password_survives_the_url(password in "\\PC{1,30}") {
+        fn percent_encoded_password_is_decoded_unchanged(password in "\\PC{1,30}") {
             let encoded = percent_encoding::utf8_percent_encode(
                 &password,
                 percent_encoding::NON_ALPHANUMERIC,
@@ -448,7 +449,7 @@ mod tests {
         fn no_error_repeats_a_password(rest in "\\PC{0,20}") {
             let node = Node::url(format!("redis://user:hunter2{rest}"));
             let said = format!("{node} {node:?} {:?}", node.address().err());
-            // Without a following @, the text may be a host name, which errors may show.
+            // Unless an `@` follows, `user:hunter2` may be read as a host and port, which errors are allowed to show.
             prop_assert!(!rest.contains('@') || !said.contains("hunter2"), "{}", said);
         }
     }

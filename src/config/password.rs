@@ -15,8 +15,8 @@ pub(super) enum Password {
 }
 
 impl Password {
-    /// Reads the password anew, since it may have changed. Errors contain no part of it.
-    /// `env_setting` is the setting that names its variable, if it is in one.
+    /// Reads the password from its source on every call, since it may have changed. Errors contain no part of the
+    /// password. If the source is an environment variable, errors cite `env_setting` as the setting that named it.
     pub(super) fn read(&self, env_setting: &str) -> Result<String, String> {
         match self {
             Password::Given(password) => Ok(password.clone()),

@@ -5,10 +5,10 @@ use crate::error::ConfigError;
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
 
-/// Finds what an env file, a CRLF line end or a paste has left in a prefix.
+/// Finds stray characters that an env file, a CRLF line ending or pasting has left in a prefix.
 ///
-/// Such a prefix is never trimmed. Clients may already run with it, and trimming would move this
-/// client to other keys than theirs.
+/// The characters are never trimmed silently. Other clients may already run with the untrimmed prefix, and this client
+/// would then use different keys from them.
 pub(super) fn stray_characters(prefix: &str) -> Option<ConfigError> {
     let found = if prefix.contains('\r') {
         "contains a carriage return, as a CRLF line end leaves it"

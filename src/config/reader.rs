@@ -1,4 +1,4 @@
-//! Reads settings from a document, whatever its format was.
+//! Builds a `Config` from the format-independent tree that TOML and serde produce.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// Reads the keys of `table`. `path` is empty at the top level, and else ends with a dot.
+    /// Reads the keys of `table`. `path` is empty at the top level, and otherwise is the table's name followed by a
+    /// dot.
     fn table(&mut self, path: &str, table: &[Entry]) -> Result<(), ConfigError> {
         for Entry { key, origin, value } in table {
             let written = format!("{path}{key}");
@@ -86,8 +87,8 @@ impl Reader {
     }
 }
 
-/// The error for `null`. It does not select the default, because in YAML it often comes from an unset template
-/// variable.
+/// The error for a `null` value. `null` does not select the default, because in YAML it often comes from an unset
+/// template variable.
 fn empty(name: &str, origin: &Origin) -> ConfigError {
     ConfigError::new("is empty", "give it a value, or leave it out").of(name, "", origin)
 }
@@ -126,7 +127,7 @@ fn node(name: &str, item: &Item) -> Result<Node, ConfigError> {
         let text = match &value.data {
             Data::String(text) => text,
             Data::Null => return Err(empty(&name, origin)),
-            // It may be a password without its quotes, so it is not shown.
+            // The value may be an unquoted password, so the error does not show it.
             _ => return Err(wrong_type(&name, "write it in quotes", origin)),
         };
         check_len(text).map_err(|error| error.of(&name, "", origin))?;
@@ -162,7 +163,7 @@ fn wrong_type(name: &str, remedy: &str, origin: &Origin) -> ConfigError {
     ConfigError::new("has the wrong type", remedy).of(name, "", origin)
 }
 
-/// The problem and the remedy for a top-level setting that stands in the table with this TOML header.
+/// The problem and the remedy for a top-level setting that was written inside the table with this TOML header.
 fn nested(header: &str, origin: &Origin) -> (String, &'static str) {
     match origin {
         Origin::Deserialized => (
@@ -187,13 +188,13 @@ fn section(table: &str) -> Vec<&'static str> {
         .collect()
 }
 
-/// Whether a table holds what belongs at the top level, as `[default]` or `[tool.quorumlock]` does.
+/// Whether a table, such as `[default]` or `[tool.quorumlock]`, only wraps keys that belong at the top level.
 fn wraps_settings(table: &[Entry]) -> bool {
     let is_ours = |key: &str| canonical(key).is_some() || fold(key) == "quorumlock";
     !table.is_empty() && table.iter().all(|entry| is_ours(&entry.key))
 }
 
-/// The error for a key that is no setting at this place.
+/// The error for a key that is not a valid setting in the table at `path`.
 fn misplaced(path: &str, key: &str, origin: &Origin) -> ConfigError {
     let name = format!("{path}{key}");
     let settings = section(&name);

@@ -32,15 +32,15 @@ impl<T: AsConnectionInfo> AsConnectionInfo for &T {
 }
 
 impl Config {
-    /// Begins with the servers of `redis::Client` or `redis::ConnectionInfo` values (`redis` 1.x), one for
-    /// each node.
+    /// Creates a configuration from the servers of `redis::Client` or `redis::ConnectionInfo` values (`redis` 1.x), one
+    /// for each node.
     ///
-    /// The address, the database, the user name, the password and `insecure` are taken over. The client makes its
-    /// own connections, so the protocol version, the library name and the TCP options do not apply.
+    /// The address, the database, the user name, the password and `insecure` are copied. The client makes its own
+    /// connections, so the protocol version, the library name and the TCP options do not apply.
     ///
     /// # Errors
-    /// A setting that cannot be taken over: certificates that were loaded into the `redis` client, or TLS
-    /// without the feature `tls`. For certificates, see [`Node::ca_file`].
+    /// A setting cannot be copied: certificates that were loaded into the `redis` client, or TLS without the feature
+    /// `tls`. For certificates, see [`Node::ca_file`].
     ///
     /// ```
     /// use quorumlock::{Client, Config};
@@ -63,7 +63,7 @@ impl Config {
     }
 }
 
-/// Everything that could be read as a delimiter of a URL, or of a list of URLs.
+/// The characters to percent-encode in a host name. They include every delimiter of a URL and of a list of URLs.
 const HOST: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 const PATH: &AsciiSet = &HOST.remove(b'/');
 
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn address_and_database_are_taken_over() {
+    fn from_redis_copies_address_and_database() {
         for (url, name) in [
             ("redis://a", "a:6379"),
             (
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn login_is_taken_over_unchanged() {
+    fn from_redis_copies_the_login_unchanged() {
         let login = |settings: RedisConnectionInfo| {
             let info = info(ConnectionAddr::Tcp("a".into(), 1)).set_redis_settings(settings);
             let target = node(&info)
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_stays_on() {
+    fn from_redis_keeps_tls_enabled() {
         match Config::from_redis([tls(false)]) {
             Ok(config) => assert_eq!(config.effective().unwrap()[0].scheme(), Some("rediss")),
             Err(error) => assert!(error.problem().contains("this build"), "{error}"),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_setting_is_named_with_its_node() {
+    fn from_redis_error_names_the_node_and_setting() {
         let good = info(ConnectionAddr::Tcp("a".into(), 1));
         let negative = RedisConnectionInfo::default().set_db(-1);
         for (bad, cause) in [

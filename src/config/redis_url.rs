@@ -25,7 +25,8 @@ pub(super) const SCHEMES: [&str; 7] = [
 
 const FORM: &str = "write redis://host:6379, rediss://host:6379 or unix:///path";
 
-/// Parameters of other Redis clients that cannot affect a lock, so that their URLs work unchanged.
+/// Parameters of other Redis clients that cannot affect a lock. They are ignored, so that URLs written for those
+/// clients work unchanged.
 const IGNORED: &str = "protocol decode_responses encoding client_name clientname connection_name \
                        health_check_interval socket_keepalive max_connections pool_size min_idle_conns family";
 
@@ -65,12 +66,12 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
     };
     let login = UrlParts::of(text).and_then(|parts| parts.login);
     let mut password = match url.password() {
-        // The parser does not tell an empty password from none.
+        // The `url` crate returns `None` for an empty password too, so the login as written decides.
         None if login.is_some_and(|it| it.ends_with(':')) => Some(String::new()),
         password => password.map(decode).transpose()?,
     };
     let mut tls = Vec::new();
-    // This is how redis-rs turns verification off. `read` allows no other fragment.
+    // The fragment `#insecure` is how redis-rs turns certificate verification off. `read` allows no other fragment.
     if url.fragment().is_some() {
         tls.push(("skip_verify".to_owned(), "true".to_owned()));
     }
@@ -80,7 +81,7 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
             ("db" | "database", _) => database = number(value)?,
             ("user" | "username", _) => username = Some(decode(value)?),
             ("pass" | "password", _) => password = Some(decode(value)?),
-            // These only repeat what the scheme says.
+            // An `ssl` or `tls` flag is accepted only if it agrees with the scheme.
             ("ssl" | "tls", flag) if bool::parse(flag).is_ok_and(|flag| flag == is_tls) => {}
             (key, _) if TlsOptions::is_parameter(key) => tls.push((key.to_owned(), decode(value)?)),
             (key, _) if IGNORED.split(' ').any(|ignored| ignored == key) => {}
@@ -142,7 +143,7 @@ fn unknown_parameter(key: &str, may_be_secret: bool) -> ConfigError {
 }
 
 fn read(text: &str) -> Result<Url, ConfigError> {
-    // The URL parser would silently drop some of these characters.
+    // The `url` crate would silently drop some white space and control characters.
     if text.contains(|c: char| c.is_whitespace() || c.is_control()) {
         return Err(wrong("the URL contains white space"));
     }
@@ -152,7 +153,8 @@ fn read(text: &str) -> Result<Url, ConfigError> {
         _ => wrong("the host is neither a name nor an address"),
     })?;
     match url.fragment() {
-        // After `pass=`, it may be the rest of a password, which must not switch verification off.
+        // After `pass=`, `#insecure` may be the end of a password with an unencoded `#`, which must not switch
+        // verification off.
         Some("insecure")
             if url
                 .query()

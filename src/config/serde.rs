@@ -12,10 +12,10 @@ use crate::error::{ConfigError, Origin};
 /// Reads the keys and forms of [`Config::from_toml`] from any self-describing format: TOML, YAML, JSON,
 /// figment, the `config` crate. Needs the feature `serde`.
 ///
-/// A setting that is `null` is an error, as an empty one is. As with a file, the settings are checked against
-/// each other when a client is made.
+/// A `null` value is an error, like an empty value. As with a file, the settings are checked against each other when a
+/// client is made.
 ///
-/// These errors show no password, but some parsers add the offending line of the input to them.
+/// The errors of quorumlock show no password, but some parsers append the offending line of the input.
 ///
 /// ```
 /// #[derive(serde::Deserialize)]
@@ -33,7 +33,7 @@ impl<'de> Deserialize<'de> for Config {
         let config = match Data::deserialize(deserializer)? {
             Data::Table(table) => reader::read(&table),
             Data::Null => Ok(Config::default()),
-            // It may be a URL with a password, so it is not shown.
+            // The value may be a URL with a password, so the error does not show it.
             _ => {
                 let error = ConfigError::new("is not a table", "put URLs under the key nodes");
                 Err(error.of("the value for quorumlock", "", &Origin::Default))
@@ -46,7 +46,7 @@ impl<'de> Deserialize<'de> for Config {
 /// Writes the settings that were set, as [`Config::to_toml`] does: a password is replaced by a
 /// `password_env` key, so it does not survive a round trip. Needs the feature `serde`.
 ///
-/// It fails for an invalid node, whose password could not be told from the rest of its URL.
+/// Serializing fails if a node is invalid, because a password cannot be removed reliably from an invalid URL.
 impl Serialize for Config {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let table = self.given_as_toml().and_then(|text| file::parse(&text, ""));
@@ -80,7 +80,7 @@ impl<'de> Deserialize<'de> for Data {
 /// Accepts every kind of value, because serde's own error for a wrong type quotes the value.
 struct AnyValue;
 
-/// `toml` passes a time, and `serde_json` a number of arbitrary precision, as a map with one of these keys.
+/// The private map keys under which `toml` wraps a time value, and `serde_json` an arbitrary-precision number.
 const WRAPPERS: [&str; 2] = ["$__toml_private_datetime", "$serde_json::private::Number"];
 
 macro_rules! literals {

@@ -12,7 +12,7 @@ use crate::proto::topology::CONFIRMED_FOR;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
 use crate::store;
 
-/// The settings of a client. All that is left to check is a lock's own TTL.
+/// The validated settings of a client. Only a TTL that an individual lock overrides still needs to be checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) nodes: Vec<NodeAddress>,
@@ -43,11 +43,12 @@ pub(crate) struct Settings {
 impl Settings {
     /// Whether waiting clients queue on the nodes (P32).
     pub(crate) fn has_queue(&self) -> bool {
-        // Other libraries would take a reservation under a plain key for a holder, and would never wake the queue.
+        // Plain keys are shared with other lock libraries. Those would mistake a key that is reserved for the next
+        // waiter for a held lock, and their releases would never wake the queue.
         self.queue && !self.plain_keys
     }
 
-    /// The times of a lock with this TTL, or with the TTL of the settings.
+    /// Derives a lock's timing from its `own` TTL, or from the client's TTL if `own` is `None`.
     ///
     /// # Errors
     /// The TTL is out of range, or too short for another setting. The error names the setting at fault.
@@ -89,11 +90,11 @@ impl Settings {
         Err(self.attribute(own, names, ConfigError::new(problem, remedy)))
     }
 
-    /// The times of a lock, and how long after each grant or extension the next one is due: `None`
-    /// unless the lease is extended at all.
+    /// Returns a lock's timing, and the interval from each grant or extension to the next extension. The interval is
+    /// `None` if `auto_extend` is off.
     ///
     /// # Errors
-    /// As for [`Settings::timing`], and where an extension could end after the validity.
+    /// As for [`Settings::timing`], and if an extension could finish after the validity has ended.
     pub(crate) fn terms(
         &self,
         own: Option<Duration>,
@@ -106,7 +107,8 @@ impl Settings {
         let (ttl, node_timeout) = (timing.ttl(), timing.node_timeout());
         let validity = ttl.saturating_sub(self.drift.allowance(ttl));
         let fits = |every: &Duration| every.saturating_add(node_timeout) < validity;
-        // A lock with a short TTL of its own is extended more often than the client's others.
+        // If the lock's own TTL is too short for the client's `extend_every`, the default interval for that TTL
+        // applies.
         let every = self.extend_every.filter(|it| own.is_none() || fits(it));
         let every = every.unwrap_or((ttl / 3).min(validity / 2));
         if fits(&every) {
@@ -126,12 +128,14 @@ impl Settings {
         Err(self.attribute(own, names, error))
     }
 
-    /// A twentieth of the TTL within 50 ms to 500 ms, but a quarter of the validity where that would be
-    /// half of it or more. Other stores than Redis get twice as long where there is room.
+    /// The default `node_timeout`: a twentieth of the TTL, clamped to between 50 ms and 500 ms. If that is at least
+    /// half of the validity, the timeout is a quarter of the validity instead. Stores other than Redis get a tenth of
+    /// the TTL, up to 1 s, if that leaves time for an extension.
     fn derived_node_timeout(&self, ttl: Duration, validity: Duration) -> Duration {
         let usual = (ttl / 20).clamp(Duration::from_millis(50), Duration::from_millis(500));
-        // A database or consensus store needs more round trips than Redis, and no other node can answer
-        // in its place. The longer default must not make settings invalid that fit the usual one.
+        // A database or consensus store needs more round trips than Redis, and no other node can answer in its place.
+        // The longer timeout applies only where it fits, so that settings that are valid with the usual timeout stay
+        // valid.
         let longer = usual.max((ttl / 10).min(Duration::from_secs(1)));
         let every = self.extend_every.filter(|every| *every < validity);
         let room = validity.saturating_sub(every.unwrap_or_default());
@@ -140,12 +144,13 @@ impl Settings {
         } else if usual < validity / 2 {
             usual
         } else {
-            // Never zero, whatever is left.
+            // The timeout must be positive, however short the validity is.
             (validity / 4).max(Duration::from_nanos(1))
         }
     }
 
-    /// As [`Values::attribute`]; a lock's own TTL was set in code.
+    /// Like [`Values::attribute`], but an error about the TTL refers to the lock's `own` TTL if it has one. That TTL
+    /// always comes from code.
     fn attribute(&self, own: Option<Duration>, names: &str, error: ConfigError) -> ConfigError {
         match own.filter(|_| names.starts_with("ttl")) {
             Some(ttl) => error.of("ttl", &ttl.show(), &Origin::Code),
@@ -190,8 +195,8 @@ impl Settings {
         }
     }
 
-    /// For how long a node that may have lost data has no vote. A previous primary may grant leases until
-    /// the switchover ends, so `restart_delay` begins only then.
+    /// How long a node that may have lost data is excluded from quorums. A previous primary may grant leases until the
+    /// switchover ends, so `restart_delay` begins only then.
     pub(crate) fn vote_delay(&self) -> Duration {
         self.restart_delay.saturating_add(self.switchover())
     }

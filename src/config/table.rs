@@ -1,4 +1,4 @@
-//! The table of all settings but `nodes`: this is the only place where one is defined.
+//! The table that defines every setting except `nodes`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use super::{Config, Effective, NODES};
 use crate::error::{ConfigError, Origin};
 use crate::quorum::{Jitter, RestartGuard};
 
-/// Each row has the documentation, the name in files, the method of [`Config`] with its argument,
-/// the type, the default, the durations that it takes, and its names in other libraries, for suggestions.
+/// Defines the settings. Each row gives a setting's documentation, its name in files, the method of [`Config`] with its
+/// argument type, the stored type, the default, and the allowed range if it is a duration. The final list holds the
+/// setting's names in other libraries, which are used to suggest the right name.
 macro_rules! settings {
     ($(
         $(#[$doc:meta])*
@@ -18,7 +19,7 @@ macro_rules! settings {
         #[derive(Clone, Debug)]
         pub(super) struct Values {
             $(pub(super) $field: $type,)*
-            /// The origin of each setting that was given, by name. The others have their defaults.
+            /// The origin of each setting that was given, by name. A setting without an entry has its default value.
             origins: BTreeMap<&'static str, Origin>,
         }
 
@@ -79,7 +80,7 @@ macro_rules! settings {
                 },)*]
             }
 
-            /// Checks every duration by itself.
+            /// Checks that each duration is within its own allowed range.
             pub(super) fn check_durations(&self) -> Result<(), ConfigError> {
                 $(if let Some(duration) = self.$field.duration() {
                     let in_range = Range::$range.check(duration);
@@ -105,9 +106,9 @@ const fn ms(millis: u64) -> Duration {
 settings! {
     /// The text before every key, up to 1 KiB. Default: `quorumlock:`.
     ///
-    /// Locks under different prefixes are independent of each other. So a prefix that begins or
-    /// ends with a quote or white space, or contains a control character, is refused in files,
-    /// variables and flags. Set in code, it is used as it is, with one of [`Config::warnings`].
+    /// Locks under different prefixes are independent of each other. So a prefix that begins or ends with a quote or
+    /// white space, or contains a control character, is refused in files, variables and flags. In code the same prefix
+    /// is used unchanged, and is reported by [`Config::warnings`].
     "prefix" prefix(impl Into<String>): String = "quorumlock:".to_owned(), OrZero, ["key_prefix", "namespace"];
 
     /// How long a lease lasts unless it is extended: whole milliseconds, up to `max_ttl`. A holder
@@ -116,29 +117,30 @@ settings! {
         "lock_ttl", "default_ttl", "expiry", "expire", "lease", "lease_ttl", "lease_time", "lease_duration"
     ];
 
-    /// The longest TTL that any client of these nodes may use. It must be the same for all of them,
-    /// since `restart_delay` depends on it. Default: 60 s.
+    /// The longest TTL that any client of these nodes may use. It must be the same for all clients, since
+    /// `restart_delay` depends on it. Default: 60 s.
     "max_ttl" max_ttl(Duration): Duration = ms(60_000), Stored, [];
 
     /// How long [`Lock::acquire`](crate::Lock::acquire) waits for a lock that is not free; zero for a
     /// single round. Independent of `ttl`. Default: 30 s.
     "wait" wait(Duration): Limit = Limit(Some(ms(30_000))), OrZero, ["wait_timeout", "acquire_timeout", "max_wait"];
 
-    /// How long one node may take to answer in one round. Connecting may take 2 s, or twice this if that is
-    /// longer. Default: a twentieth of the TTL, within 50 ms to 500 ms; less if the TTL is very short. On
-    /// PostgreSQL, etcd and ZooKeeper a tenth, up to 1 s, if that leaves time for an extension.
+    /// How long one node may take to answer in one round. Connecting may take 2 s, or twice this if that is longer.
+    /// Default: a twentieth of the TTL, within 50 ms to 500 ms; less if the TTL is very short. On PostgreSQL, etcd and
+    /// ZooKeeper the default is a tenth of the TTL, up to 1 s, if that leaves time for an extension.
     "node_timeout" node_timeout(Duration): Option<Duration> = None, Positive, ["timeout"];
 
     /// The allowance for clock drift, as a fraction of the TTL: from 0 to below 1. Default: 0.01, which is one percent.
     ///
-    /// This covers the clocks of the holder and of the nodes. A time daemon may adjust a clock faster
-    /// than that: chrony by up to 8.3 % unless its `maxslewrate` says otherwise.
+    /// This covers the clocks of the holder and of the nodes. A time daemon may adjust a clock faster than the default
+    /// allows: chrony slews by up to 8.3 % unless its `maxslewrate` is lowered.
     "drift.factor" drift_factor(f64): f64 = 0.01, OrZero, ["clock_drift_factor"];
 
     /// A constant that is added to the drift allowance. Default: 2 ms.
     "drift.margin" drift_margin(Duration): Duration = ms(2), OrZero, [];
 
-    /// The shortest validity worth having: a lock that is granted with less is released again. Default: 0.
+    /// The minimum validity of a new lease. A lock that is granted with less validity left is released again. Default:
+    /// 0.
     "min_validity" min_validity(Duration): Duration = ms(0), OrZero, [];
 
     /// The first delay between two rounds, before jitter; it doubles with each round. Default: 20 ms.
@@ -152,7 +154,7 @@ settings! {
     /// How much of a delay is random. Default: [`Jitter::Full`].
     "retry.jitter" retry_jitter(Jitter): Jitter = Jitter::Full, OrZero, [];
 
-    /// The most rounds of one acquire, including the first: 1 for no retry. Default: as many as `wait`
+    /// The maximum number of rounds in one acquire, including the first: 1 for no retry. Default: as many as `wait`
     /// allows, `"unlimited"` in files.
     ///
     /// A call fails when its attempts are used up, even if most of `wait` is left.
@@ -173,9 +175,8 @@ settings! {
     /// Use it to get a lock back from a worker that is stuck but still running.
     "max_hold" max_hold(Duration): Limit = Limit(None), Positive, [];
 
-    /// How often in a row a released lock goes directly to the next caller of the same client, without
-    /// a round trip, before other clients get their turn; 0 for never. Default: 64. At most 126 with
-    /// `fencing`.
+    /// How many times in a row a released lock goes directly to the next caller of the same client, without a round
+    /// trip, before other clients get their turn; 0 for never. Default: 64. At most 126 with `fencing`.
     ///
     /// Each holder has a guard, a loss signal and a fencing token of its own. Locks without
     /// `auto_extend` are never handed over like this, since their holders count on a whole TTL.
@@ -184,15 +185,15 @@ settings! {
     /// How long after its grant a lock may still be handed over within the client. Default: 200 ms.
     "cohort.max_time" cohort_max_time(Duration): Duration = ms(200), OrZero, [];
 
-    /// Whether a node that has just started has a vote. Default: [`RestartGuard::Auto`].
+    /// Whether a node that has just started counts towards a quorum. Default: [`RestartGuard::Auto`].
     "restart_guard" restart_guard(RestartGuard): RestartGuard = RestartGuard::Auto, OrZero, [];
 
-    /// How long a node that has restarted waits for its vote. Default and minimum: `max_ttl` × (1 +
-    /// `drift.factor`) + 1 s; the default is rounded up to whole seconds.
+    /// How long a restarted node is excluded from quorums. Default and minimum: `max_ttl` × (1 + `drift.factor`) + 1 s;
+    /// the default is rounded up to whole seconds.
     "restart_delay" restart_delay(Duration): Option<Duration> = None, Positive, [];
 
-    /// Whether grants carry a fencing token: a number that grows from holder to holder, so that a
-    /// resource can refuse the late writes of a paused one. Default: yes.
+    /// Whether grants carry a fencing token: a number that grows from holder to holder, so that a resource can refuse
+    /// the late writes of a paused holder. Default: yes.
     ///
     /// Without it guards have [`FencingToken::NONE`](crate::FencingToken::NONE). All clients of one
     /// lock must agree on it.
@@ -204,10 +205,11 @@ settings! {
     /// without it can share a lock.
     "queue" queue(bool): bool = true, OrZero, ["fairness", "fifo"];
 
-    /// Whether a lock's key on Redis is its bare name, as with redsync, node-redlock, redis-py and rslock. Such
-    /// a lock excludes theirs and waits for them. Default: no.
+    /// Whether a lock's key on Redis is its bare name, as with redsync, node-redlock, redis-py and rslock. The lock is
+    /// then mutually exclusive with those libraries' locks of the same name. Default: no.
     ///
-    /// It does not exclude a client without this setting, so all clients of one lock must agree on it. Waiters
-    /// poll. It cannot be used with `redis+cluster://` or with other stores.
+    /// A client with this setting does not exclude a client without it, so all clients of one lock must agree on the
+    /// setting. Waiters poll instead of being notified. The setting cannot be used with `redis+cluster://` or with
+    /// other stores.
     "plain_keys" plain_keys(bool): bool = false, OrZero, ["plain"];
 }

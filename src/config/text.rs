@@ -28,7 +28,7 @@ pub(super) fn unquote(text: &str) -> &str {
     inside.map_or(text, str::trim)
 }
 
-/// Control characters, a byte order mark and the zero-width spaces.
+/// Whether `c` is a control character, a byte order mark or a zero-width character.
 pub(super) fn is_invisible(c: char) -> bool {
     c.is_control() || matches!(c, '\u{feff}' | '\u{200b}'..='\u{200f}')
 }
@@ -43,8 +43,8 @@ pub(super) fn unexpanded() -> ConfigError {
     ConfigError::new("contains a variable that was not expanded", remedy)
 }
 
-/// Finds a cause of failure that does not depend on the type of the value: the text never went
-/// through the shell or the parser that its author had in mind.
+/// Finds signs that `text` was not processed by the shell or parser that its author expected, such as an unexpanded
+/// variable, a comment or a stray quote. These mistakes can occur in a value of any type.
 pub(super) fn unprocessed(text: &str) -> Option<ConfigError> {
     let text = unquote(text);
     let (problem, remedy) = if text.is_empty() {

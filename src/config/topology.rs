@@ -5,7 +5,7 @@
 //! redis+cluster://user:pw@a:6379,b,c?slots=2730,8192,13653                              one node for each slot
 //! ```
 //!
-//! The parts that these share with a `redis://` URL are passed on to the parser of `redis://` URLs.
+//! The login, the database and the remaining parameters are handled by the parser of plain `redis://` URLs.
 
 use super::address::{Location, NodeAddress, Topology};
 use super::advice::ENCODING;
@@ -19,11 +19,11 @@ use crate::proto::{HostPort, Locator};
 const SENTINEL_PORT: u16 = 26_379;
 const SLOTS: u16 = 16_384;
 
-/// The middles of three equal ranges. They lie on different primaries of any cluster whose three or more
-/// shards have contiguous ranges of equal size.
+/// The midpoints of three equal ranges of hash slots. These slots lie on different primaries of any cluster whose three
+/// or more shards have contiguous ranges of equal size.
 const DEFAULT_SLOTS: [u16; 3] = [2730, 8192, 13_653];
 
-/// Each witness costs a connection and two queries per second.
+/// The most sentinels or cluster members (witnesses) in one URL. Each costs a connection and two queries per second.
 const MAX_WITNESSES: usize = 15;
 
 const SENTINEL_FORM: &str = "write redis+sentinel://host1:26379,host2:26379,host3:26379/service";
@@ -32,7 +32,7 @@ const CLUSTER_FORM: &str = "write redis+cluster://host1:6379,host2:6379,host3:63
 /// Reads a Sentinel or cluster URL. `None` if `text` has another scheme.
 ///
 /// # Errors
-/// The part that is wrong, never with a password.
+/// The URL is invalid. The error names the faulty part, and never contains a password.
 pub(super) fn parse(text: &str) -> Option<Result<NodeAddress, ConfigError>> {
     let parts = UrlParts::split(text, LoginEnd::Standard)?;
     let scheme = parts.scheme.to_ascii_lowercase();
@@ -100,7 +100,8 @@ fn read(scheme: &str, is_sentinel: bool, parts: UrlParts<'_>) -> Result<NodeAddr
         (slots.into_iter().map(Locator::Slot).collect(), path)
     };
 
-    // Clients that list the witnesses in another order give the node the same name.
+    // The node is named after the alphabetically first host, so that the name does not depend on the order of the
+    // hosts.
     let first = witnesses
         .iter()
         .map(ToString::to_string)
@@ -182,10 +183,10 @@ fn read_slots(text: &str) -> Result<Vec<u16>, ConfigError> {
 }
 
 impl NodeAddress {
-    /// Adds the sentinels' credentials that were given beside the URL.
+    /// Adds the sentinels' credentials that were given separately from the URL.
     ///
     /// # Errors
-    /// They are given twice, are incomplete, or the node has no sentinels.
+    /// The credentials are given twice or are incomplete, or the node has no sentinels.
     pub(super) fn add_sentinel_login(&mut self, given: &SentinelLogin) -> Result<(), ConfigError> {
         let topology = self.topology.as_mut();
         let Some(topology) = topology.filter(|it| matches!(it.locator(), Locator::Service(_)))
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn sentinel_service_is_one_node_in_any_order() {
+    fn sentinel_node_name_ignores_the_order_of_hosts() {
         assert_eq!(names("redis+sentinel://b,a,[::1]:1/main"), ["main@[::1]:1"]);
         assert_eq!(
             names("VALKEY+SENTINEL://u:p@b,a/main/3"),
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_service_and_stray_login_are_refused() {
+    fn duplicate_service_or_unused_sentinel_login_is_refused() {
         let twice = Config::new(["redis+sentinel://a,b/m", "redis+sentinel://b,c/m"]);
         assert!(
             twice

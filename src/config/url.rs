@@ -7,7 +7,7 @@ use crate::error::ConfigError;
 use crate::net::url::scheme_before_colon;
 use crate::store;
 
-/// Reads a URL.
+/// Parses the connection string of one node, for any store.
 ///
 /// # Errors
 /// The URL is invalid. The error names the faulty part, and never quotes it.

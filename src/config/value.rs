@@ -12,10 +12,10 @@ pub(super) trait Value: Sized {
     /// Parses a value that has no quotes or white space around it.
     ///
     /// # Errors
-    /// A text of the wrong form. Ranges are checked later, for all sources.
+    /// The text has the wrong form. Ranges are checked later, so that the check also covers values set in code.
     fn parse(text: &str) -> Result<Self, ConfigError>;
 
-    /// Reads what a file, a variable or a flag says.
+    /// Parses the raw text from a file, a variable or a flag, which may have quotes or white space around it.
     ///
     /// # Errors
     /// As for [`Value::parse`].
@@ -26,7 +26,7 @@ pub(super) trait Value: Sized {
     /// The value as TOML.
     fn show(&self) -> String;
 
-    /// The duration, for settings that are one.
+    /// The value as a duration, or `None` if the value is not a duration.
     fn duration(&self) -> Option<Duration> {
         None
     }
@@ -37,7 +37,7 @@ pub(super) trait Value: Sized {
 pub(super) enum Range {
     OrZero,
     Positive,
-    /// Above zero and in whole milliseconds, since the nodes store it.
+    /// Above zero and in whole milliseconds, since the nodes store the duration in that unit.
     Stored,
 }
 
@@ -97,7 +97,7 @@ impl Value for Duration {
     }
 }
 
-/// A duration that follows from other settings unless it is set.
+/// A duration that is derived from other settings unless it is set.
 impl Value for Option<Duration> {
     fn parse(text: &str) -> Result<Self, ConfigError> {
         Duration::parse(text).map(Some)
@@ -112,7 +112,7 @@ impl Value for Option<Duration> {
     }
 }
 
-/// A duration, or none: `"forever"`.
+/// A time limit. `None` means no limit, and is written `"forever"`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit(pub(super) Option<Duration>);
 
@@ -153,7 +153,7 @@ impl Value for String {
         Ok(text.to_owned())
     }
 
-    /// Text becomes part of keys, so it is never trimmed.
+    /// The only string setting is the key prefix. It is never trimmed, because trimming would change the keys.
     fn read(text: &str) -> Result<Self, ConfigError> {
         Self::parse(text)
     }
@@ -181,14 +181,16 @@ impl Value for bool {
 impl Value for f64 {
     fn parse(text: &str) -> Result<Self, ConfigError> {
         let text = text.to_ascii_lowercase();
-        // An exponent scales exactly, whereas 7.0 / 100.0 and 0.07 can differ in the last bit.
+        // The unit is rewritten as an exponent, so that `7%` parses to exactly the same number as `0.07`. Dividing by
+        // 100 could change the last bit.
         let scale = |(unit, exponent): (&str, &str)| {
             let number = text.strip_suffix(unit)?.trim_end();
             Some(format!("{number}{exponent}"))
         };
         let units = [("%", "e-2"), ("percent", "e-2"), ("ppm", "e-6")];
         let number = units.into_iter().find_map(scale).unwrap_or(text);
-        // A comma cannot separate thousands after a zero, or before fewer than three digits.
+        // A comma is a decimal point if it follows a lone zero or precedes fewer than three digits, because it cannot
+        // be a thousands separator there.
         let is_decimal = number.split_once(',').is_some_and(|(whole, rest)| {
             whole == "0" || rest.chars().take_while(char::is_ascii_digit).count() < 3
         });
@@ -230,8 +232,8 @@ impl Value for Option<u32> {
     }
 }
 
-/// Enums whose variants have names in files. `false` selects the variant that turns the feature off.
-/// `true` stays an error, because several variants turn it on.
+/// Implements `Value` for enums whose variants are written as words. `false` selects the variant that turns the feature
+/// off. `true` is an error, because several variants turn the feature on.
 macro_rules! choice {
     ($($name:ident (off = $off:ident) { $($variant:ident = $word:literal,)* })*) => {
         $(impl Value for $name {

@@ -29,7 +29,7 @@ pub(crate) enum Address {
     Zookeeper(zookeeper::Ensemble),
 }
 
-/// Which store an [`Address`] leads to.
+/// The kind of store that an [`Address`] refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(dead_code, reason = "each is made only with its feature")]
 pub(crate) enum StoreKind {
@@ -109,7 +109,8 @@ impl Address {
         }
     }
 
-    /// What selects the store's keys besides its name, as far as its URL says or a connection has learnt.
+    /// For PostgreSQL, the schema and database that hold the locks, where the node's name does not show them. The value
+    /// comes from the URL until a connection has queried the server.
     pub(crate) fn namespace(&self) -> Option<String> {
         match self {
             #[cfg(feature = "postgres")]
@@ -175,11 +176,11 @@ impl Address {
     }
 }
 
-/// The scheme of a URL in lower case, and `postgres` for every spelling that leads to PostgreSQL.
+/// The scheme of a URL in lower case. Every form of a PostgreSQL connection string gives `postgres`.
 fn store_of(text: &str) -> Option<String> {
     let is_key =
         |key: &str| !key.is_empty() && key.chars().all(|it| it.is_ascii_lowercase() || it == '_');
-    // A value of such a pair may contain `://`, so pairs are recognised first.
+    // A value in libpq's `key=value` form may contain `://`, so that form is recognised before the scheme.
     if text
         .split_once('=')
         .is_some_and(|(key, _)| is_key(key.trim()))

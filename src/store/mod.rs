@@ -1,16 +1,16 @@
-//! The stores that keep locks, side by side.
+//! The stores in which locks are kept, one submodule for each.
 //!
-//! [`redis`] only encodes commands and decodes replies; the driver owns its sockets. PostgreSQL,
-//! etcd and ZooKeeper implement [`Store`], and each is a set of one node (P24):
+//! [`redis`] only encodes commands and decodes replies; the driver owns its sockets. PostgreSQL, etcd and ZooKeeper
+//! implement [`Store`], and each counts as a single node with a quorum of one (P24):
 //!
 //! ```text
 //!   Connection ── batch ────► Worker ──► its thread ── Store::serve ──► the server
 //!              ◄── replies ──        ◄──            ◄── Notifier ─────
 //! ```
 //!
-//! To the engine such a store is a node like any other. Rounds, extensions, losses, waiting, tokens
-//! and metrics are shared with Redis, so a store only has to connect and to carry out requests.
-//! `docs/design.md` shows how to add one.
+//! The engine treats each of these stores like any other node. Rounds, extensions, losses, waiting, tokens and metrics
+//! are shared with Redis, so a store only has to connect and to carry out requests. `docs/design.md` shows how to add
+//! one.
 
 use std::time::Duration;
 
@@ -43,15 +43,15 @@ pub(crate) use worker::Worker;
 
 /// One connection to a database or consensus store. It runs on a thread of its own, and may block.
 pub(crate) trait Store: Sized {
-    /// What the store's URL says, without the credentials.
+    /// The store's parsed URL, without the credentials.
     type Address: Clone + Send + 'static;
 
-    /// The most requests in a batch. A store that needs several round trips for each request takes
-    /// fewer, because an extension that comes meanwhile waits for the whole batch.
+    /// The maximum number of requests in a batch. A store that needs several round trips for each request sets a lower
+    /// limit, because a lease extension must wait until the current batch has finished.
     const MAX_BATCH: usize = 128;
 
-    /// Connects, logs in, and identifies the server. `default_ttl` is the setting `ttl`, for a store
-    /// whose sessions must fit its leases.
+    /// Connects, logs in, and identifies the server. `default_ttl` is the client's `ttl` setting, which a store needs
+    /// if its session timeout depends on the TTL of the leases.
     ///
     /// # Errors
     /// No connection could be made. The next attempt follows after a pause.
@@ -62,16 +62,16 @@ pub(crate) trait Store: Sized {
         default_ttl: Duration,
     ) -> Result<(Self, NodeIdentity), Fault>;
 
-    /// Carries out a batch in any order, and returns the replies in the order of the requests. An
-    /// error that concerns only some requests is their reply.
+    /// Carries out a batch in any order, and returns the replies in the order of the requests. An error that affects
+    /// only some requests is returned as the reply to those requests.
     ///
     /// # Errors
-    /// The connection is unusable. It is dropped, the outcome of the batch is unknown, and its
+    /// The connection is unusable. The connection is dropped, the outcome of the batch is unknown, and the batch's
     /// releases are sent again over the next connection.
     async fn serve(&mut self, batch: &[Op]) -> Result<BatchReply, Fault>;
 }
 
-/// What a store's thread reports to the driver.
+/// An event that a store's thread reports to the driver.
 pub(crate) enum StoreEvent {
     Ready(NodeIdentity),
     Replies(BatchReply),
@@ -82,7 +82,7 @@ pub(crate) enum StoreEvent {
     Disconnected(Fault),
 }
 
-/// Lets a store report what happens between batches.
+/// Lets a store report events that are not replies: releases, queue messages and the end of the connection.
 #[derive(Clone)]
 pub(crate) struct Notifier {
     events: UnboundedSender<StoreEvent>,
@@ -91,32 +91,33 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    /// Also returns the receivers of the immediate and the deferred events.
+    /// Creates a notifier, and returns it with the receivers of the immediate and the deferred events.
     fn new() -> (Self, [UnboundedReceiver<StoreEvent>; 2]) {
         let (events, immediate) = unbounded_channel();
         let (deferred, between_batches) = unbounded_channel();
         (Notifier { events, deferred }, [immediate, between_batches])
     }
 
-    /// The locks whose keys begin with `prefix` were released.
+    /// Reports that the locks whose keys begin with `prefix` were released.
     pub(crate) fn released(&self, prefix: Vec<u8>) {
         self.send(StoreEvent::Released(prefix));
     }
 
-    /// The client should look at a lock in whose queue it waits.
+    /// Delivers a message about the lock with this key, in whose queue the client is waiting.
     ///
-    /// The engine discards a message that arrives before the reply to its round, as older than that reply. Here
-    /// it may be newer, so it is delivered after the replies to the batch that is being served.
+    /// The engine assumes that a message which arrives before the reply to an acquire round is older than that reply,
+    /// and discards the message. With these stores the message may be newer than the reply, so it is held back until
+    /// the replies to the current batch have been delivered.
     pub(crate) fn queue_message(&self, key: Vec<u8>, message: QueueMessage) {
         let _ = self.deferred.send(StoreEvent::Queue(key, message));
     }
 
-    /// The connection has ended.
+    /// Reports that the connection has ended.
     pub(crate) fn disconnected(&self, why: Fault) {
         self.send(StoreEvent::Disconnected(why));
     }
 
-    /// Sending fails only if the driver has given the connection up, and then needs no events.
+    /// A send error is ignored. It means that the driver has abandoned the connection and needs no more events.
     fn send(&self, event: StoreEvent) {
         let _ = self.events.send(event);
     }

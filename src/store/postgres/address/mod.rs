@@ -1,7 +1,7 @@
 //! A PostgreSQL connection string, with the meaning that libpq gives it.
 //!
-//! tokio-postgres has a parser of its own. It lacks most TLS parameters and the environment, and
-//! appends `?host=` and `?port=` where libpq replaces them.
+//! The parser of tokio-postgres is not used. It lacks most TLS parameters and the `PG*` variables, and it adds `?host=`
+//! and `?port=` to the URL's host and port, whereas libpq replaces them.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -29,18 +29,18 @@ pub(super) use ssl::{Ssl, SslMode};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(super) servers: Vec<Server>,
-    /// `load_balance_hosts=random`.
+    /// Whether the servers are tried in random order (`load_balance_hosts=random`).
     pub(super) shuffle: bool,
-    /// `target_session_attrs=read-write`.
+    /// Whether the session must accept writes (`target_session_attrs=read-write`).
     pub(super) needs_writable: bool,
     pub(super) database: Option<String>,
-    /// User and password from the service file or the environment. They yield to those of the node.
+    /// User and password from the service file or the environment. The node's own user and password take precedence.
     pub(super) default_user: Option<String>,
     pub(super) default_password: Option<Secret>,
     pub(super) password_file: Option<PathBuf>,
     pub(super) options: Option<String>,
     pub(super) application_name: String,
-    /// The limit for each address of each server.
+    /// The time limit for connecting, which applies separately to each address of each server.
     pub(super) connect_timeout: Option<Duration>,
     pub(super) tcp: Tcp,
     pub(super) channel_binding: ChannelBinding,
@@ -56,7 +56,7 @@ pub(crate) struct Address {
 pub(super) struct Server {
     /// A name, an IP address, or the directory of a socket.
     pub(super) host: String,
-    /// `hostaddr`: where to connect without looking `host` up.
+    /// The address from `hostaddr`. If it is set, the client connects to it without resolving `host`.
     pub(super) ip: Option<IpAddr>,
     pub(super) port: u16,
 }
@@ -71,7 +71,8 @@ pub(super) struct Tcp {
     pub(super) user_timeout: Option<Duration>,
 }
 
-/// What the user says of a pooler. Without it, any pooler is taken to be in transaction mode.
+/// The mode of a connection pooler, as the `pool_mode` parameter declares it. Without that parameter, a pooler is
+/// assumed to be in transaction mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PoolMode {
     Session,
@@ -88,11 +89,11 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// What the node's name leaves open about the table, for the fingerprint: a schema other than
-/// `public`, and a database that the connection string does not name.
+/// The parts of the lock table's location that the node's name does not show, but that the configuration fingerprint
+/// must include: a schema other than `public`, and a database that the connection string does not name.
 ///
-/// Only the server knows these for certain, so each connection records them here, for all clones.
-/// Until then the schemas of the connection string's `search_path` stand in.
+/// Only the server knows these for certain, so each connection records them here, and all clones share the value.
+/// Before the first connection, the schemas in the connection string's `search_path` are used instead.
 #[derive(Clone, Debug)]
 pub(crate) struct Namespace(Arc<Mutex<Option<String>>>);
 
@@ -113,7 +114,8 @@ impl Namespace {
     }
 }
 
-/// It is learnt, or follows from `options`, so it does not tell two addresses apart.
+/// All namespaces compare equal. A namespace is reported by the server or derived from `options`, so it must not make
+/// two otherwise equal addresses differ.
 impl PartialEq for Namespace {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -152,7 +154,8 @@ impl Address {
     }
 
     fn new(parameters: &Parameters, environment: Environment<'_>) -> Result<Address, ConfigError> {
-        // These have one value that works here.
+        // These parameters are only validated: the client supports neither GSSAPI encryption, nor a protocol other than
+        // 3.0, nor replication connections.
         parameters.choice("gssencmode", &[("disable", ()), ("prefer", ())])?;
         parameters.choice("min_protocol_version", &[("3.0", ())])?;
         parameters.choice(
@@ -237,7 +240,7 @@ fn is_plain(text: &str) -> bool {
         .all(|it| it.is_ascii_alphanumeric() || "-_.:".contains(it))
 }
 
-/// A number for which libpq takes zero or less to mean the default.
+/// Reads a numeric parameter. Returns `None` for zero or less, which libpq takes to mean the default.
 fn positive(parameters: &Parameters, key: &str) -> Result<Option<u64>, ConfigError> {
     let number = parameters.number::<i32>(key)?;
     Ok(number
@@ -289,8 +292,8 @@ fn servers(parameters: &Parameters) -> Result<Vec<Server>, ConfigError> {
     (0..count).map(server).collect()
 }
 
-/// Where psql connects without a host. libpq's build decides that: distributions use the first
-/// directory, and PostgreSQL's own default is the second.
+/// The host that psql uses if none is given. On Unix it is a socket directory that is chosen when libpq is built:
+/// distributions use `/var/run/postgresql`, and PostgreSQL's own default is `/tmp`.
 pub(super) fn default_host() -> &'static str {
     const PACKAGED: &str = "/var/run/postgresql";
     match cfg!(unix) {
@@ -319,7 +322,7 @@ impl fmt::Display for Server {
 }
 
 impl Tcp {
-    /// By default a server that has vanished is noticed within seconds, as with Redis.
+    /// Reads the TCP parameters. The default keepalives detect an unreachable server within seconds, as for Redis.
     fn new(parameters: &Parameters) -> Result<Tcp, ConfigError> {
         let or = |key, default| Ok::<_, ConfigError>(positive(parameters, key)?.unwrap_or(default));
         Ok(Tcp {

@@ -46,16 +46,16 @@ const PARAMETERS: &[(&str, &str)] = &[
     ("gssencmode", "PGGSSENCMODE"),
     ("min_protocol_version", "PGMINPROTOCOLVERSION"),
     ("replication", ""),
-    // Not libpq's: says what kind of pooler is in between.
+    // This parameter is quorumlock's own. It declares the mode of a connection pooler in front of the server.
     ("pool_mode", ""),
-    // The TLS parameters of all stores.
+    // These are quorumlock's TLS parameters, which the URLs of all stores accept.
     ("ca_file", ""),
     ("cert_file", ""),
     ("key_file", ""),
     ("tls_verify", ""),
     // sqlx adds this parameter for its own connections. It is ignored.
     ("statement-cache-capacity", ""),
-    // Without effect here: lock names are bytes, servers no longer compress, GSSAPI is not used, and
+    // These are accepted but have no effect: lock names are bytes, servers no longer compress, GSSAPI is not used, and
     // the protocol is 3.0.
     ("client_encoding", ""),
     ("sslcompression", ""),
@@ -65,8 +65,8 @@ const PARAMETERS: &[(&str, &str)] = &[
     ("max_protocol_version", ""),
 ];
 
-/// libpq's parameters that cannot be honoured, each with its variable and an alternative. Most of
-/// them restrict whom the client trusts, so ignoring them would be unsafe.
+/// libpq's parameters that cannot be honoured, each with its variable and an alternative. Most of them restrict which
+/// servers the client trusts, so ignoring them would be unsafe.
 const UNSUPPORTED: &[(&str, &str, &str)] = &[
     (
         "require_auth",
@@ -87,8 +87,8 @@ const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("sslkeylogfile", "", "session keys are never logged"),
 ];
 
-/// Parameters that may not be empty. libpq refuses that too, and a default in its place could switch off what the
-/// environment demands.
+/// Parameters that may not be empty. libpq also rejects an empty value. An empty value overrides the environment, so
+/// falling back to the default could disable a protection that a `PG*` variable requires.
 const NEVER_EMPTY: [&str; 9] = [
     "sslmode",
     "channel_binding",
@@ -111,12 +111,13 @@ pub(super) struct Parameters(BTreeMap<&'static str, Value>);
 
 struct Value {
     text: String,
-    /// The environment variable that it came from, for errors.
+    /// The environment variable that the value came from, for errors.
     variable: Option<&'static str>,
 }
 
 impl Parameters {
-    /// Sets a parameter. If it is unknown, the error calls it `hidden` where that is given.
+    /// Sets a parameter. If `key` is unknown and `hidden` is given, the error shows `hidden` instead of the key, which
+    /// may be part of a password.
     pub(super) fn set(
         &mut self,
         key: &str,
@@ -127,7 +128,8 @@ impl Parameters {
             // libpq's old spelling.
             ("requiressl", "1") => ("sslmode", "require".to_owned()),
             ("requiressl", "0") => ("sslmode", "prefer".to_owned()),
-            // libpq reads this as `require`, and node-postgres knows `false`. Neither may weaken an `sslmode`.
+            // libpq reads `ssl=true` as `sslmode=require`, and node-postgres also accepts `ssl=false`. Neither form may
+            // weaken an `sslmode` that is already set.
             ("ssl", "true") if matches!(self.get("sslmode"), Some("verify-ca" | "verify-full")) => {
                 return Ok(());
             }
@@ -153,7 +155,7 @@ impl Parameters {
         Ok(())
     }
 
-    /// Fills in what the connection string leaves out.
+    /// Fills in unset parameters, first from the service file and then from the environment.
     pub(super) fn add_defaults(&mut self, environment: Environment<'_>) -> Result<(), ConfigError> {
         let service = self.get("service").map(str::to_owned);
         if let Some(service) = service.or_else(|| environment("PGSERVICE")) {
@@ -184,13 +186,13 @@ impl Parameters {
         }
     }
 
-    /// A parameter's value. An empty one counts as unset, and still overrides the environment.
+    /// A parameter's value. An empty value gives `None`, but still overrides the environment.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
         let value = self.0.get(key)?;
         Some(&*value.text).filter(|text| !text.is_empty())
     }
 
-    /// Whether it is set, but to nothing.
+    /// Whether the parameter is set to the empty string.
     pub(super) fn is_empty(&self, key: &str) -> bool {
         self.0.get(key).is_some_and(|value| value.text.is_empty())
     }
@@ -210,7 +212,8 @@ impl Parameters {
         number.map_err(|_| self.invalid(key, "is not a whole number", "correct it"))
     }
 
-    /// The meaning of a parameter that takes one of several words.
+    /// Reads a parameter whose value must be one of the words in `choices`, and returns the value paired with that
+    /// word.
     pub(super) fn choice<T: Copy>(
         &self,
         key: &str,
@@ -264,8 +267,8 @@ fn unknown(key: &str, hidden: Option<&str>) -> ConfigError {
     ConfigError::new(problem, remedy)
 }
 
-/// Where libpq looks for one of the user's files: `unix` in the home directory, or on Windows
-/// `windows` in `%APPDATA%\postgresql`.
+/// The path of one of libpq's per-user files. On Unix it is the name `unix` in the home directory, and on Windows the
+/// name `windows` in `%APPDATA%\postgresql`.
 pub(super) fn user_file(
     environment: Environment<'_>,
     unix: &str,
@@ -282,7 +285,7 @@ pub(super) fn user_file(
     Some(home.or_else(std::env::home_dir)?.join(unix))
 }
 
-/// Reads the section `[service]` of the user's service file, or else of the system's.
+/// Reads the section `[service]` of the user's service file, or else of the system-wide service file.
 fn read_service(service: &str, environment: Environment<'_>) -> Result<Parameters, ConfigError> {
     let own = environment("PGSERVICEFILE").map(PathBuf::from);
     let own = own.or_else(|| user_file(environment, ".pg_service.conf", ".pg_service.conf"));

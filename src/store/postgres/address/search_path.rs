@@ -1,8 +1,8 @@
-//! The `search_path` that a connection string's `options` set, for the fingerprint of a client that has not
-//! connected.
+//! Extracts the `search_path` from a connection string's `options`. The configuration fingerprint uses this path until
+//! the client has connected.
 
-/// The schemas that `options` put on the path, in the server's spelling and separated by commas. Returns
-/// `None` if they set no path, or one that leads where the default does.
+/// The schemas that `options` put on the path, in the server's spelling and separated by commas. Returns `None` if
+/// `options` sets no path, or a path that is equivalent to the default.
 pub(super) fn schemas(options: &str) -> Option<String> {
     let mut words = words(options).into_iter();
     let mut path = None;
@@ -12,7 +12,8 @@ pub(super) fn schemas(options: &str) -> Option<String> {
             Some(setting) => setting.to_owned(),
             None => continue,
         };
-        // The server ignores the case of a name, and reads its dashes as underscores. The last one counts.
+        // The server ignores the case of a name, and reads its dashes as underscores. If the path is set twice, the
+        // last value wins.
         if let Some((name, value)) = setting.split_once('=')
             && name.replace('-', "_").eq_ignore_ascii_case("search_path")
         {
@@ -39,7 +40,7 @@ fn words(options: &str) -> Vec<String> {
     words
 }
 
-/// Reads a list of identifiers, and quotes those that need it. Unquoted ones are folded to lower case.
+/// Reads a list of identifiers, and adds quotes where SQL requires them. Unquoted identifiers are folded to lower case.
 fn identifiers(list: &str) -> Vec<String> {
     let mut is_quoted = false;
     let items = list.split(|character| {

@@ -10,11 +10,11 @@ use crate::net::tls::{TLS_PARAMETERS, TlsOptions, TlsVerify};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SslMode {
     Disable,
-    /// Without TLS first, and with it if the server refuses that.
+    /// Connects without TLS first, and retries with TLS if the server refuses the connection.
     Allow,
-    /// With TLS first, and without it if that fails.
+    /// Connects with TLS first, and retries without TLS if the first attempt fails.
     Prefer,
-    /// libpq's `require`, under the name that node-postgres gives it.
+    /// Requires TLS but does not verify the certificate. This is libpq's `require`, under node-postgres's name for it.
     NoVerify,
     /// Unlike in libpq, this checks the certificate even if no root certificate is named.
     Require,
@@ -28,7 +28,7 @@ impl SslMode {
     }
 }
 
-/// A file that a parameter names, or the one that libpq uses by default if it exists.
+/// A TLS file: either the path that a parameter names, or libpq's default path, which is used only if it exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct File {
     path: Option<PathBuf>,
@@ -41,7 +41,8 @@ impl File {
         is_named: false,
     };
 
-    /// The path to read. Certificates come and go, so this is asked for each connection.
+    /// The path to read, or `None` if an optional file is missing. Each connection calls this again, because
+    /// certificate files may be added or removed at any time.
     pub(crate) fn find(&self) -> Option<PathBuf> {
         self.path
             .clone()
@@ -52,9 +53,9 @@ impl File {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ssl {
     pub(crate) mode: SslMode,
-    /// `sslnegotiation=direct`: the handshake starts without asking the server first.
+    /// `sslnegotiation=direct`: the TLS handshake starts at once, without PostgreSQL's `SSLRequest` message.
     pub(crate) is_direct: bool,
-    /// Without this file, the system's authorities are trusted.
+    /// The root certificates. Without this file, the system's certificate authorities are trusted.
     pub(crate) roots: File,
     pub(crate) revocations: File,
     pub(crate) certificate: File,
@@ -117,12 +118,12 @@ impl Ssl {
         let file = |key: &str, default: &str| File {
             path: (parameters.get(key).map(PathBuf::from))
                 .or_else(|| user_file(environment, &format!(".postgresql/{default}"), default)),
-            // Where TLS is optional, libpq goes on without a file that is missing.
+            // If TLS is optional, libpq ignores a missing file even if a parameter names it.
             is_named: parameters.get(key).is_some() && mode.is_required(),
         };
         let mut roots = file("sslrootcert", "root.crt");
-        // An empty `sslrootcert=` hides PGSSLROOTCERT. libpq then needs its default file, and the system's
-        // authorities must not take the place of a private one.
+        // An empty `sslrootcert=` hides PGSSLROOTCERT. libpq then requires its default root file. Without that file
+        // this is an error, because the system's authorities must not silently replace a private authority.
         if parameters.is_empty("sslrootcert")
             && matches!(mode, SslMode::VerifyCa | SslMode::VerifyFull)
             && roots.find().is_none()
@@ -149,17 +150,19 @@ impl Ssl {
         })
     }
 
-    /// Completes the node's `own` settings with libpq's files, and with the level that `sslmode` stands for.
+    /// Completes the node's `own` settings with libpq's files, and with the verification level that `sslmode` implies.
     pub(super) fn complete(&self, own: TlsOptions) -> TlsOptions {
         let has_ca_file = own.ca.is_some();
         let ca = self.roots.find();
         let verify = match self.mode {
             SslMode::NoVerify => TlsVerify::None,
             SslMode::VerifyFull => TlsVerify::Full,
-            // With libpq's root file, `require` means `verify-ca`. With `ca_file` it has always checked the name.
+            // With quorumlock's `ca_file`, `require` also checks the host name, as in released versions. With libpq's
+            // root file it means `verify-ca`, which the next arm handles.
             SslMode::Require if has_ca_file => TlsVerify::Full,
             _ if has_ca_file || ca.is_some() => TlsVerify::Chain,
-            // Public authorities sign certificates for everybody, so with them only the name proves anything.
+            // Anyone can get a certificate from a public authority, so without a private root the host name must be
+            // checked.
             mode if mode.is_required() => TlsVerify::Full,
             _ => TlsVerify::None,
         };

@@ -13,7 +13,7 @@ const URL_FORM: &str = "write postgres://user@host:5432/database?sslmode=verify-
 const PAIRS_FORM: &str = "write host=db.example dbname=app user=app, and put a value that has \
                           spaces in single quotes";
 
-/// Splits a connection string into its parameters. Of two with one name the later one counts.
+/// Splits a connection string into its parameters. If a name occurs twice, the later value wins.
 pub(super) fn parse(text: &str) -> Result<Parameters, ConfigError> {
     match UrlParts::split(text, LoginEnd::Libpq) {
         Some(url) if !url.scheme.contains('=') => parse_url(url),
@@ -95,7 +95,8 @@ fn parse_url(url: UrlParts<'_>) -> Result<Parameters, ConfigError> {
         }
         previous = key;
     }
-    // To the JDBC driver, `ssl` is the default of `sslmode` wherever it stands: `verify-full`, or else `prefer`.
+    // In a JDBC URL, `ssl` only sets the default of `sslmode`, regardless of the order of the parameters. The default
+    // is `verify-full` if `ssl` is true, and `prefer` otherwise.
     if jdbc_ssl && parameters.get("sslmode").is_none() && !parameters.is_empty("sslmode") {
         parameters.set("sslmode", "verify-full".to_owned(), None)?;
     }
@@ -111,7 +112,8 @@ fn decode_sqlx(key: &str, value: &str) -> Result<String, ConfigError> {
     }
 }
 
-/// What to call an unknown parameter that follows `previous`, if its own name may be a secret.
+/// How an error refers to an unknown parameter that follows the parameter `previous`. After `password`, the unknown
+/// name may be the rest of the password, and must not be shown.
 fn describe(previous: &str) -> Option<&'static str> {
     (previous == "password").then_some("the parameter after `password`")
 }
@@ -153,7 +155,7 @@ fn parse_pairs(text: &str) -> Result<Parameters, ConfigError> {
                 _ => break,
             }
         }
-        // The URL's password would be shown wherever the value is.
+        // A URL with a login is rejected as a value, because any message that shows the value would leak its password.
         let has_login = split_scheme(&value).is_some_and(|(_, url)| url.contains('@'));
         if has_login && key != "password" {
             let problem = "a value of the connection string is a URL";

@@ -73,7 +73,7 @@ fn address(text: &str, variables: &[(&str, &str)]) -> Address {
 }
 
 #[test]
-fn ssl_parameter_is_as_strong_as_in_its_own_tool() {
+fn ssl_parameter_maps_to_sslmode_as_in_jdbc_and_libpq() {
     use SslMode::*;
     for (text, mode) in [
         ("jdbc:postgresql://h?ssl=true", VerifyFull),
@@ -97,7 +97,7 @@ fn ssl_parameter_is_as_strong_as_in_its_own_tool() {
 }
 
 #[test]
-fn empty_parameter_cannot_switch_off_the_environment() {
+fn empty_security_parameter_is_refused() {
     let variables = [
         ("PGSSLMODE", "verify-full"),
         ("PGCHANNELBINDING", "require"),
@@ -116,7 +116,7 @@ fn empty_parameter_cannot_switch_off_the_environment() {
     }
 }
 
-/// The forms are those of `PgConnectOptions::to_url_lossy`.
+/// URLs in the forms that sqlx's `PgConnectOptions::to_url_lossy` prints must be parsed with sqlx's meaning.
 #[test]
 fn url_printed_by_sqlx_is_accepted() {
     let url = |query: &str| format!("postgres://ada:p%40s@h:5432/app?{query}");
@@ -165,7 +165,8 @@ fn string_overrides_service_file_which_overrides_environment() {
     ] {
         let parsed = read_in(text, &variables).unwrap();
         assert_eq!(parsed.name, name, "{text}");
-        // Otherwise they would collide with a user or password that is set beside the URL.
+        // Credentials from the service file or the environment must not count as part of the URL. They would conflict
+        // with a user or password that is set on the node.
         assert_eq!((parsed.username, parsed.password), (None, None));
         assert!(!format!("{:?}", parsed.address).contains("\"secret"));
     }
@@ -220,7 +221,7 @@ fn error_repeats_no_part_of_a_badly_escaped_password() {
 
 proptest! {
     #[test]
-    fn any_text_is_parsed_or_refused(text in "(postgres://|host=)[a-z0-9é@:/?&=,%'\\\\ \\[\\]]{0,30}") {
+    fn connection_string_parser_never_panics(text in "(postgres://|host=)[a-z0-9é@:/?&=,%'\\\\ \\[\\]]{0,30}") {
         let _ = read_in(&text, &[]);
     }
 }
