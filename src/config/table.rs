@@ -139,8 +139,7 @@ settings! {
     /// A constant that is added to the drift allowance. Default: 2 ms.
     "drift.margin" drift_margin(Duration): Duration = ms(2), OrZero, [];
 
-    /// The minimum validity of a new lease. A lock that is granted with less validity left is released again. Default:
-    /// 0.
+    /// The minimum validity of a new lease. A lock granted with less validity is released again. Default: 0.
     "min_validity" min_validity(Duration): Duration = ms(0), OrZero, [];
 
     /// The first delay between two rounds, before jitter; it doubles with each round. Default: 20 ms.
