@@ -26,10 +26,10 @@ impl UrlSyntax {
     /// The URL is invalid. The error does not quote it, because it may contain a password.
     pub(crate) fn parse(&self, text: &str) -> Result<ParsedUrl<Members>, ConfigError> {
         let wrong = |problem: &str| ConfigError::new(problem, self.remedy);
-        let url = Url::parse(text).map_err(|_| wrong("the URL cannot be read"))?;
+        let url = parse_standard(text).map_err(|_| wrong("the URL cannot be read"))?;
         // If a password contains an unescaped `/`, `?` or `#`, its remainder is parsed as a path, query or fragment.
         // Reject the URL, so that the remainder is not used or shown.
-        if url[url::Position::BeforePath..].contains('@') || url.fragment().is_some() {
+        if has_at_after_host(&url) || url.fragment().is_some() {
             return Err(wrong("an @ or # stands behind the host"));
         }
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.[]:".contains(c);
@@ -75,10 +75,6 @@ impl UrlSyntax {
             password: url.password().map(decode),
         })
     }
-}
-
-fn decode(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 /// Whether `name` is a valid znode name, by the rule of ZooKeeper's `PathUtils.validatePath`. Commas are forbidden too,
