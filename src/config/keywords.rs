@@ -2,7 +2,7 @@
 
 /// Whether `text` begins like `host=db dbname=app`.
 pub(super) fn is_keyword_string(text: &str) -> bool {
-    let is_key = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | ' ');
+    let is_key = |c: char| c.is_ascii_alphabetic() || c == '_' || c.is_whitespace();
     let key = text.split_once('=').map_or("", |(key, _)| key);
     !key.is_empty() && key.chars().all(is_key)
 }

@@ -130,15 +130,19 @@ pub(crate) fn scheme_before_colon(text: &str) -> Option<&str> {
 
 /// The scheme of a valid URL, including a prefix such as `jdbc:`.
 pub(crate) fn scheme_of(text: &str) -> &str {
+    // A relative socket path has no slash after its scheme, and its password may contain `:/`.
+    let before_slash = scheme_before_slash(text).filter(|it| it.chars().all(is_in_scheme));
     let before_colon = text.split_once(':').map(|(scheme, _)| scheme);
-    let scheme = scheme_before_slash(text).or(before_colon);
-    scheme.unwrap_or_default()
+    before_slash.or(before_colon).unwrap_or_default()
+}
+
+fn is_in_scheme(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | ':')
 }
 
 /// Whether `text` begins with `scheme://`, or with `unix:/`, which needs only one slash.
 pub(crate) fn starts_with_scheme(text: &str) -> bool {
-    let in_scheme = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | ':');
-    let (scheme, rest) = text.split_at(text.find(|c| !in_scheme(c)).unwrap_or(text.len()));
+    let (scheme, rest) = text.split_at(text.find(|c| !is_in_scheme(c)).unwrap_or(text.len()));
     (scheme.ends_with(':') && rest.starts_with("//"))
         || (scheme.to_ascii_lowercase().ends_with("unix:") && rest.starts_with('/'))
 }

@@ -377,3 +377,20 @@ mod toml {
         }
     }
 }
+
+/// A password may contain `:/`, and libpq allows any whitespace around a key.
+#[test]
+fn scheme_of_a_node_reveals_no_password() {
+    let mut nodes = vec![("unix:run/x?pass=secret:/x", "unix")];
+    if cfg!(feature = "postgres") {
+        nodes.push(("host\t=a password=secret:x", "postgres"));
+        nodes.push(("jdbc:postgresql://a/db?password=secret", "jdbc:postgresql"));
+    }
+    for (node, scheme) in nodes {
+        let config = Config::new([node]);
+        let effective = config.effective().expect("a valid node");
+        assert_eq!(effective[0].scheme(), Some(scheme));
+        let exported = config.to_toml().expect("a valid node");
+        assert!(!exported.contains("secret"), "{exported}");
+    }
+}
