@@ -327,14 +327,23 @@ impl Case<'_> {
     /// Reports a node that can lose a held lock in a restart while `restart_guard` is off. Only an append-only file
     /// with `appendfsync always` keeps all locks across a restart.
     fn forgets(&mut self, node: &NodeReport) {
-        let keeps = node.aof == Some(true) && node.fsync.as_deref().is_none_or(|it| it == "always");
+        let (severity, measured) = match (node.aof, node.fsync.as_deref()) {
+            (None, _) | (Some(true), Some("always")) => return,
+            (Some(true), None) => (
+                Severity::Warning,
+                "restart_guard is off, which needs appendfsync always, and that setting cannot be read",
+            ),
+            _ => (
+                Severity::Critical,
+                "restart_guard is off, and a restart of this node can forget a lock",
+            ),
+        };
         // Skip a single node: `restart_guard = auto` also means off there, and `size` already reports that risk.
         let off = self.settings.restart_guard == RestartGuard::Off && self.quorum.nodes() > 1;
-        if off && !keeps && node.aof.is_some() {
-            let measured = "restart_guard is off, and a restart of this node can forget a lock";
+        if off {
             let remedy = "set restart_guard to auto; or, on the server, appendonly to yes and \
                           appendfsync to always";
-            self.find(Severity::Critical, Some(node), measured, remedy);
+            self.find(severity, Some(node), measured, remedy);
         }
     }
 

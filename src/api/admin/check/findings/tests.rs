@@ -258,6 +258,15 @@ fn restart_guard_off_requires_fsync_always() {
 }
 
 #[test]
+fn restart_guard_off_warns_if_appendfsync_is_unreadable() {
+    let off = config(3).restart_guard(RestartGuard::Off);
+    let report = judged(&off, 3, |measurements| measurements[0].report.fsync = None);
+    let finding = found(&report, "that setting cannot be read");
+    assert_eq!(finding.severity, Severity::Warning);
+    assert_eq!(finding.node.as_deref(), Some("n1:6379"));
+}
+
+#[test]
 fn check_passes_when_info_command_is_forbidden() {
     let report = judged(&config(3), 3, |measurements| {
         for (index, measurement) in measurements.iter_mut().enumerate() {
