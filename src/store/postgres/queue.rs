@@ -231,14 +231,16 @@ impl Wait {
             None if ahead == 0 => HELD,
             None => {
                 let turn = parse_turn(position.first.split(':').nth(1).unwrap_or_default());
-                let left =
-                    self.timer
-                        .observe((position.first, position.token), turn, Instant::now());
                 // A busy lock is free most of the time, between two holders. If every waiter checked it after each
-                // turn, the server's load would grow with the queue. So the waiters further back leave the first
-                // entry to those ahead of them, until two of their own rounds have shown no grant in between.
-                let turns = if is_stalled { 1 } else { ahead };
-                let left = left.saturating_mul(u32::try_from(turns).unwrap_or(u32::MAX));
+                // turn, the server's load would grow with the queue. So only the second waiter times the first entry.
+                // The others do so once two of their own rounds have shown no grant in between.
+                let left = if ahead == 1 || is_stalled {
+                    let first = (position.first, position.token);
+                    self.timer.observe(first, turn, Instant::now())
+                } else {
+                    self.timer.reset();
+                    turn.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX))
+                };
                 queued(Owner::Reservation, Some(left), ahead, false)
             }
         }
@@ -290,6 +292,8 @@ mod tests {
         let mut wait = Wait::default();
         assert_eq!(sleep_after(&mut wait, 128, 60), Duration::from_secs(2));
         assert_eq!(sleep_after(&mut wait, 256, 4), 4 * FIRST_TURN);
+        // Its next round, which usually wins the lock, must not be delayed by an attempt to evict an entry.
+        assert_eq!(wait.timer.missed(Instant::now() + 4 * FIRST_TURN), None);
         assert_eq!(sleep_after(&mut wait, 384, 1), FIRST_TURN);
     }
 
