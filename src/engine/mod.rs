@@ -417,7 +417,7 @@ impl Engine {
 
     fn query(&mut self, node: usize, op: AdminOp, reply: oneshot::Sender<Reply>, now: Instant) {
         // Queued releases are sent before the query, so that the query never reports a lock as held after the caller
-        // has released it (P2).
+        // has released it (P2). The exception is a client that already has the largest number of jobs in flight.
         while op.is_about_locks()
             && let Some(id) = self.parts.scheduler.next_release()
         {

@@ -60,7 +60,7 @@ pub(crate) enum Action {
     },
     /// Print a line for each change of a lock's leader, until interrupted
     ///
-    /// A leader is a holder with a label, as every `quorumlock run` is. Its term is its fencing token. A
+    /// A leader is a holder with a label, as an exclusive `quorumlock run` is. Its term is its fencing token. A
     /// line says who leads, "nobody", or "cannot tell". With --json each line is one object.
     Watch {
         resource: OsString,

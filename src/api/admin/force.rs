@@ -56,7 +56,8 @@ impl Client {
     /// Frees the lock on `resource`, regardless of its holder. This is for an operator who knows that the holder is
     /// gone, or must be stopped.
     ///
-    /// The lock's key is deleted on every node. Anything that is not a lock is left alone.
+    /// The lock's key is deleted on every node. Anything that is not a lock is left alone. On Redis and Valkey, every
+    /// string of 40 lower-case hexadecimal digits counts as a lock here, even one without an expiry.
     ///
     /// **The holder may still be at work.** It learns of the loss
     /// ([`Loss::Deleted`](crate::Loss::Deleted)) at its next extension, within `extend_every` and a

@@ -240,8 +240,9 @@ impl Lock {
     }
 
     /// Waits for the lock and returns the guard that holds it. The wait is limited by [`Lock::wait`] or the setting
-    /// `wait`, 30 seconds by default. Tasks of one client are served in order of arrival, and on Redis and Valkey so
-    /// are clients. The lock is not reentrant: a task that acquires a lock it already holds waits for itself.
+    /// `wait`, 30 seconds by default. Tasks of one client are served in order of arrival, and so are clients that
+    /// wait in the store's queue. The lock is not reentrant: a task that acquires a lock it already holds waits for
+    /// itself.
     ///
     /// For a single try see [`Lock::try_acquire`]; for work that must stop when the lock is lost see
     /// [`Lock::run`].
