@@ -17,6 +17,10 @@ pub fn many() -> usize {
     if is_measured() { 64 } else { 4 }
 }
 
+/// The turns that each client takes before the measurement. A PostgreSQL connection plans each statement at its first
+/// two uses, which would otherwise fall into a third of the measured turns of 64 clients, and into few of 2 clients.
+const WARM_UP_TURNS: usize = 3;
+
 struct Hold {
     client: usize,
     asked: Instant,
@@ -114,16 +118,17 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Lets `count` clients take the lock `name` again and again for `time`. They are new ones, because on PostgreSQL an
-/// idle client that has waited before would get a signal for each handover.
+/// Lets `count` clients take the lock `name` again and again for `time`. The clients are new, because on
+/// PostgreSQL an idle client that has waited before would still get a signal for each handover.
 fn contend(urls: &[String], count: usize, name: &str, time: Duration) -> Figures {
     let clients = Vec::from_iter((0..count).map(|_| patient_client(urls)));
     let barrier = &Barrier::new(clients.len());
     let mut holds: Vec<_> = std::thread::scope(|scope| {
         let threads = Vec::from_iter(clients.iter().enumerate().map(|(number, client)| {
             scope.spawn(move || {
-                // Connecting is not measured.
-                take_turns(number, client, &format!("{name}:{number}"), Instant::now());
+                for _ in 0..WARM_UP_TURNS {
+                    take_turns(number, client, &format!("{name}:warm"), Instant::now());
+                }
                 barrier.wait();
                 take_turns(number, client, name, Instant::now() + time)
             })
