@@ -174,7 +174,7 @@ fn past_a_stopped_waiter(fixture: &Fixture, signal: i32) {
         ("WORKER_PREFIX", prefix(fixture)),
         ("WORKER_LOCK", &name),
     ];
-    let mut worker = Worker::start("order::waiter", &told);
+    let mut worker = Worker::start("order::child_process_waits_for_the_lock", &told);
     block_on(async {
         await_waiters(&holder, &name, 1).await;
         let served = Turns::default().spawn(1, &behind, &name);
@@ -198,8 +198,8 @@ fn past_a_stopped_waiter(fixture: &Fixture, signal: i32) {
 }
 
 #[test]
-#[ignore = "a process of the tests above"]
-fn waiter() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_waits_for_the_lock() {
     let client = open(config(told_urls(), &told("WORKER_PREFIX")));
     let lock = client.lock(told("WORKER_LOCK")).wait(2 * LONG);
     let guard = block_on(lock.acquire()).expect("its turn");

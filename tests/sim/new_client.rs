@@ -20,9 +20,12 @@ fn unused() -> World {
     world
 }
 
-/// At most one of three nodes is down at a time, and in the end only node 0 has lost the lease. A new client sees that
-/// all three nodes have recent data, as on a new set whose nodes may vote at once. But two nodes restarted after the
-/// set came into use, so the client must not get the held lock.
+/// Node 2 is down while nodes 0 and 1 grant the lease. Then nodes 2 and 0 restart empty, one after the other. Only node
+/// 0 loses the lease, because node 2 never had it, but the two now form a majority without the lease.
+///
+/// A new client sees that each node's data began only seconds ago, as in a newly deployed set, whose nodes may vote at
+/// once. But node 1 shows that the set was in use before the other two restarted, so the client must not get the held
+/// lock.
 #[test]
 fn young_set_with_data_loss_is_not_taken_as_new() {
     let world = unused();

@@ -79,7 +79,11 @@ impl NamedStore {
         let mut command = in_namespace("mount --bind \"$0\" /etc/hosts && exec \"$@\"");
         command.arg(hosts.path());
         command.arg(std::env::current_exe().expect("this program"));
-        command.args(["contract::addresses::client", "--exact", "--ignored"]);
+        command.args([
+            "contract::addresses::child_process_takes_each_lock_named_on_stdin",
+            "--exact",
+            "--ignored",
+        ]);
         command.arg("--nocapture").env("RESOLV_MULTI", "on");
         let url = url.replace("HOST", &format!("store.test:{port}"));
         command.env("WORKER_URLS", url).stdin(Stdio::piped());
@@ -109,8 +113,8 @@ impl Drop for NamedStore {
 }
 
 #[test]
-#[ignore = "a process of the tests below"]
-fn client() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_takes_each_lock_named_on_stdin() {
     let client = open(patient(told_urls(), 4 * TTL));
     for name in io::stdin().lines().map_while(Result::ok) {
         let lock = client.lock(name).wait(60 * TTL);

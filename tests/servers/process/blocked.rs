@@ -135,7 +135,10 @@ fn hold_beside(blocked: &str) {
     let cluster = Cluster::start(5);
     let urls = cluster.urls().join(" ");
     let vars = [("WORKER_URLS", &*urls), ("WORKER_BLOCKS", blocked)];
-    let mut holder = Worker::start("process::blocked::holder_with_blocked_telemetry", &vars);
+    let mut holder = Worker::start(
+        "process::blocked::child_process_holds_a_lock_with_blocked_telemetry",
+        &vars,
+    );
     holder.hear("held", Duration::from_secs(10));
     cluster[4].kill();
     holder.hear("blocked", Duration::from_secs(10));
@@ -183,8 +186,8 @@ impl metrics::Recorder for Blocked {
 }
 
 #[test]
-#[ignore = "a process of the tests above"]
-fn holder_with_blocked_telemetry() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_holds_a_lock_with_blocked_telemetry() {
     match &*told("WORKER_BLOCKS") {
         #[cfg(feature = "metrics")]
         "metrics recorder" => metrics::set_global_recorder(Blocked).expect("the first recorder"),

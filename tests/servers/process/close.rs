@@ -130,7 +130,10 @@ async fn close_times_out_and_counts_unconfirmed_releases() {
 fn dropping_last_handle_releases_locks_and_ends_client_thread() {
     let cluster = Cluster::start(5);
     let urls = cluster.urls().join(" ");
-    let mut worker = Worker::start("process::close::dropping_worker", &[("WORKER_URLS", &urls)]);
+    let mut worker = Worker::start(
+        "process::close::child_process_drops_its_client_and_guards",
+        &[("WORKER_URLS", &urls)],
+    );
     worker.hear("left", Duration::from_secs(20));
     let probe = cluster.probe();
     assert!(eventually(TTL / 2, || lock_keys(&probe).is_empty()));
@@ -139,8 +142,8 @@ fn dropping_last_handle_releases_locks_and_ends_client_thread() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn dropping_worker() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_drops_its_client_and_guards() {
     let client = open(settings(told_urls(), TTL).extend_every(50 * MS));
     assert_eq!(threads(), 0, "a client without a lock has a thread");
     let mut guards = block_on(hold_many(&client));
@@ -169,7 +172,7 @@ fn guard_of_a_static_client_is_released_when_main_exits() {
     let urls = cluster.urls().join(" ");
     let probe = cluster.probe();
     for _ in 0..5 {
-        let entry = "process::close::static_client_worker";
+        let entry = "process::close::child_process_exits_main_with_a_static_client";
         let worker = Worker::start(entry, &[("WORKER_URLS", &urls)]);
         let (status, said) = worker.finish(Duration::from_secs(20));
         assert!(status.success(), "{said:#?}");
@@ -179,8 +182,8 @@ fn guard_of_a_static_client_is_released_when_main_exits() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn static_client_worker() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_exits_main_with_a_static_client() {
     static CLIENT: OnceLock<Client> = OnceLock::new();
     let main = || {
         let client = CLIENT.get_or_init(|| open(settings(told_urls(), 10 * TTL)));

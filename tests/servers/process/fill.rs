@@ -13,8 +13,8 @@ const COMPUTATION: Duration = Duration::from_millis(500);
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
-#[ignore = "a process of the tests below"]
-fn callers() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_calls_fill_once_concurrently() {
     let dir = told("WORKER_DIR");
     let file = |name| Path::new(&dir).join(name);
     block_on(async {
@@ -43,7 +43,12 @@ fn is_computed_once(store: &str, urls: &str) {
         ("WORKER_URLS", urls),
         ("WORKER_DIR", dir.path().to_str().unwrap()),
     ];
-    let mut workers = [(); 3].map(|()| Worker::start("process::fill::callers", &vars));
+    let mut workers = [(); 3].map(|()| {
+        Worker::start(
+            "process::fill::child_process_calls_fill_once_concurrently",
+            &vars,
+        )
+    });
     for worker in &mut workers {
         worker.hear("ready", LIMIT);
     }

@@ -27,7 +27,10 @@ fn owner_tokens_are_unique_across_forks() {
     // Every quorum of the five nodes includes one of these three.
     let monitors = [0, 1, 2].map(|node| Monitor::on(cluster[node].port()));
     let probe = cluster.probe();
-    let mut parent = family("process::forked::parent_of_eight", &cluster);
+    let mut parent = family(
+        "process::forked::child_process_forks_eight_times_while_holding_a_lock",
+        &cluster,
+    );
     parent.hear("held", Duration::from_secs(10));
     let token = probe.holder_by_quorum(key("parents")).expect("a holder");
     let deadline = Instant::now() + LONG;
@@ -74,8 +77,8 @@ fn owner_tokens_are_unique_across_forks() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn parent_of_eight() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_forks_eight_times_while_holding_a_lock() {
     // Seventeen clients and five servers share the CPU, so use a long TTL.
     let client = open(patient(told_urls(), 3 * TTL));
     let count: u32 = told("WORKER_COUNT").parse().expect("a number");
@@ -117,7 +120,10 @@ fn parent_of_eight() {
 fn child_does_not_extend_a_dead_parents_lock() {
     let cluster = Cluster::start(5);
     let probe = cluster.probe();
-    let mut parent = family("process::forked::parent_of_an_orphan", &cluster);
+    let mut parent = family(
+        "process::forked::child_process_holds_a_lock_and_forks_before_it_is_killed",
+        &cluster,
+    );
     parent.hear("child holds", Duration::from_secs(10));
     // After this sleep, the parent's lock and the child's lock have both been extended.
     std::thread::sleep(TTL);
@@ -136,8 +142,8 @@ fn child_does_not_extend_a_dead_parents_lock() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn parent_of_an_orphan() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_holds_a_lock_and_forks_before_it_is_killed() {
     let client = open(settings(told_urls(), TTL));
     let guard = block_on(client.lock("parents").acquire()).expect("the lock");
     if fork() == 0 {
@@ -157,14 +163,17 @@ fn parent_of_an_orphan() {
 #[test]
 fn fork_during_first_acquire_does_not_hang() {
     let cluster = Cluster::start(1);
-    let parent = family("process::forked::parent_forking_during_acquire", &cluster);
+    let parent = family(
+        "process::forked::child_process_forks_during_its_first_acquire",
+        &cluster,
+    );
     let (status, said) = parent.finish(LONG);
     assert!(status.success(), "{said:#?}");
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn parent_forking_during_acquire() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_forks_during_its_first_acquire() {
     let client = open(patient(told_urls(), 3 * TTL));
     let lock = client.lock("parents");
     let mut first = std::pin::pin!(lock.acquire());
@@ -189,15 +198,15 @@ fn child_drops_client_after_closing_descriptors() {
     let cluster = Cluster::start(3);
     let urls = cluster.urls().join(" ");
     let mut parent = Worker::start(
-        "process::forked::parent_of_a_daemon",
+        "process::forked::child_process_forks_a_daemon_that_closes_its_descriptors",
         &[("WORKER_URLS", &urls)],
     );
     parent.hear("the child has lived", LONG);
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn parent_of_a_daemon() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_forks_a_daemon_that_closes_its_descriptors() {
     let client = open(settings(told_urls(), TTL));
     drop(block_on(client.lock("job").acquire()).expect("a lock"));
     // Let the client's thread go to sleep.

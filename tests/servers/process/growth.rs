@@ -15,7 +15,10 @@ fn many_cycles_leak_no_resources() {
     let cluster = Cluster::with(5, |_, server| server.args(["--maxclients", "64"]));
     let proxies = Proxy::in_front_of_all(cluster.ports());
     let urls = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ");
-    let mut worker = Worker::start("process::growth::cycler", &[("WORKER_URLS", &urls)]);
+    let mut worker = Worker::start(
+        "process::growth::child_process_acquires_and_releases_many_locks",
+        &[("WORKER_URLS", &urls)],
+    );
     let limit = Duration::from_secs(pick(300, 1800));
     for tenth in 0..10 {
         worker.hear("tenth", limit);
@@ -46,8 +49,8 @@ fn many_cycles_leak_no_resources() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn cycler() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_acquires_and_releases_many_locks() {
     let (cycles, names) = pick((3_000, 150), (200_000, 10_000));
     let client = open(patient(told_urls(), TTL));
     let tenth = cycles / 10;

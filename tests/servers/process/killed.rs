@@ -18,7 +18,10 @@ fn waiter_acquires_when_killed_holders_lease_ends() {
     for run in 0..pick(2, 66) {
         let name = format!("held-{run}");
         let vars = [("WORKER_URLS", &*urls), ("WORKER_NAME", &name)];
-        let mut holder = Worker::start("process::killed::holder", &vars);
+        let mut holder = Worker::start(
+            "process::killed::child_process_holds_a_lock_until_killed",
+            &vars,
+        );
         holder.hear("held", Duration::from_secs(10));
         let lock = waiter.lock(&name).wait(3 * TTL);
         let waiting = std::thread::spawn(move || (block_on(lock.acquire()), Instant::now()));
@@ -53,8 +56,8 @@ fn free_at(probe: &ClusterProbe, name: &str) -> Instant {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn holder() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_holds_a_lock_until_killed() {
     let client = open(settings(told_urls(), TTL));
     block_on(async {
         let guard = take(&client, &told("WORKER_NAME")).await;

@@ -97,7 +97,10 @@ fn kill_at_the_limit(fixture: &Fixture, case: &str) {
         ("WORKER_PREFIX", &prefix),
         ("WORKER_CASE", case),
     ];
-    let mut worker = Worker::start("process::limits::holder", &vars);
+    let mut worker = Worker::start(
+        "process::limits::child_process_holds_locks_at_a_size_limit",
+        &vars,
+    );
     worker.hear("at the limit", 2 * PATIENCE);
     worker.kill();
 
@@ -119,8 +122,8 @@ fn kill_at_the_limit(fixture: &Fixture, case: &str) {
 }
 
 #[test]
-#[ignore = "a process of the tests in this file"]
-fn holder() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_holds_locks_at_a_size_limit() {
     let case = told("WORKER_CASE");
     let client = open(config(told_urls(), &told("WORKER_PREFIX")));
     let locks = locks(&client, &case, &told("WORKER_URLS"));

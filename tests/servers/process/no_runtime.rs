@@ -83,7 +83,10 @@ fn process_exits_cleanly_with_a_guard_in_a_static() {
             ("WORKER_URLS", &*cluster.urls().join(" ")),
             ("WORKER_CODE", code),
         ];
-        let mut worker = Worker::start("process::no_runtime::holder_in_a_static", &vars);
+        let mut worker = Worker::start(
+            "process::no_runtime::child_process_exits_with_a_guard_in_a_static",
+            &vars,
+        );
         worker.hear("held", Duration::from_secs(10));
         let (status, said) = worker.finish(Duration::from_secs(5));
         let expected = code.parse().unwrap_or(0);
@@ -97,8 +100,8 @@ fn process_exits_cleanly_with_a_guard_in_a_static() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn holder_in_a_static() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_exits_with_a_guard_in_a_static() {
     static HELD: OnceLock<Mutex<Option<(Client, Guard)>>> = OnceLock::new();
     let client = open(settings(told_urls(), Duration::from_secs(2)));
     let guard = block_on(client.lock("static").acquire()).expect("the lock");
@@ -116,7 +119,7 @@ fn locks_dropped_just_before_exit_are_released() {
     let probe = cluster.probe();
     let urls = cluster.urls().join(" ");
     for run in 0..pick(10, 200) {
-        let entry = "process::no_runtime::holder_until_the_end";
+        let entry = "process::no_runtime::child_process_drops_its_locks_and_exits_at_once";
         let worker = Worker::start(entry, &[("WORKER_URLS", &urls)]);
         let (status, said) = worker.finish(Duration::from_secs(10));
         assert!(status.success(), "{said:#?}");
@@ -126,8 +129,8 @@ fn locks_dropped_just_before_exit_are_released() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn holder_until_the_end() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_drops_its_locks_and_exits_at_once() {
     let client = open(settings(told_urls(), TTL));
     let lock = client.lock("alone");
     let guard = block_on(lock.acquire()).expect("the lock");

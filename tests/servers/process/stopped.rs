@@ -15,7 +15,10 @@ fn paused_holder_sees_expiry_on_first_check() {
     let rival = client(&cluster, 4 * TTL);
     let urls = cluster.urls().join(" ");
     for _ in 0..pick(1, 50) {
-        let mut holder = Worker::start("process::stopped::sleeper", &[("WORKER_URLS", &urls)]);
+        let mut holder = Worker::start(
+            "process::stopped::child_process_holds_a_lock_while_it_is_paused",
+            &[("WORKER_URLS", &urls)],
+        );
         holder.hear("held", Duration::from_secs(10));
         let lock = rival.lock("slept");
         let waiting = std::thread::spawn(move || block_on(lock.wait(4 * TTL).acquire()));
@@ -43,8 +46,8 @@ fn paused_holder_sees_expiry_on_first_check() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn sleeper() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_holds_a_lock_while_it_is_paused() {
     let client = open(settings(told_urls(), TTL));
     let guard = block_on(client.lock("slept").acquire()).expect("the lock");
     let lost = guard.lost();
@@ -77,7 +80,7 @@ fn paused_process_reads_replies_before_timing_out() {
     proxies.iter().for_each(|proxy| proxy.delay(100 * MS));
     let urls = proxies.iter().map(Proxy::url).collect::<Vec<_>>().join(" ");
     let mut worker = Worker::start(
-        "process::stopped::delayed_link_worker",
+        "process::stopped::child_process_acquires_and_extends_over_a_delayed_link",
         &[("WORKER_URLS", &urls)],
     );
     for _ in 0..pick(1, 20) {
@@ -98,8 +101,8 @@ fn paused_process_reads_replies_before_timing_out() {
 }
 
 #[test]
-#[ignore = "a process of the test above"]
-fn delayed_link_worker() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_acquires_and_extends_over_a_delayed_link() {
     // With this TTL, the node timeout is half a second.
     let ttl = Duration::from_secs(10);
     let client = open(settings(told_urls(), ttl).extend_every(9 * TTL));

@@ -53,8 +53,8 @@ fn choose_lock(client: &Client, kind: &str, dice: &mut Dice) -> Lock {
 }
 
 #[test]
-#[ignore = "a process of the tests in this file"]
-fn worker() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_takes_lock_sets_and_semaphore_permits() {
     let config = settings(told_urls(), TTL).max_ttl(Duration::from_millis(1_000));
     let client = open(config.restart_guard(RestartGuard::Auto));
     let book = PathBuf::from(told("WORKER_NOTES"));
@@ -113,7 +113,12 @@ fn holds_by_kind(book: &Path) -> [usize; 3] {
 #[test]
 fn sets_and_permits_are_linearizable_under_faults() {
     let book = Book::new();
-    let mut scene = Scene::new("soak::sets::worker", PROCESSES, book.path(), None);
+    let mut scene = Scene::new(
+        "soak::sets::child_process_takes_lock_sets_and_semaphore_permits",
+        PROCESSES,
+        book.path(),
+        None,
+    );
     let enough = |holds: [usize; 3]| holds.iter().all(|&holds| holds >= pick(10, 10_000));
     scene.run_until(span(), |_| enough(holds_by_kind(&book.path())));
     scene.over();
@@ -138,7 +143,12 @@ fn overlapping_sets_neither_deadlock_nor_starve() {
         ("WORKER_NOTES", path.to_str().expect("a plain path")),
         ("WORKER_TURNS", &turns.to_string()),
     ];
-    let start = |_| Worker::start("soak::sets::worker", &vars);
+    let start = |_| {
+        Worker::start(
+            "soak::sets::child_process_takes_lock_sets_and_semaphore_permits",
+            &vars,
+        )
+    };
     let workers: Vec<Worker> = (0..PROCESSES).map(start).collect();
     for worker in workers {
         let (status, said) = worker.finish(pick(180, 1_200) * Duration::from_secs(1));

@@ -17,8 +17,8 @@ use support::helpers::*;
 const TASKS: usize = 3;
 
 #[test]
-#[ignore = "a process of the test below"]
-fn worker() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_takes_shared_and_exclusive_locks() {
     let config = settings(told_urls(), TTL).max_ttl(MAX_TTL);
     let client = open(config.restart_guard(RestartGuard::Auto));
     let lock = client.lock(NAME).wait(Duration::from_secs(3));
@@ -123,7 +123,12 @@ fn together(holds: &BTreeMap<&str, Hold>) -> Option<(Hold, Hold)> {
 #[test]
 fn no_writer_overlaps_a_reader_under_faults() {
     let book = Book::new();
-    let mut scene = Scene::new("soak::shared::worker", 8, book.path(), None);
+    let mut scene = Scene::new(
+        "soak::shared::child_process_takes_shared_and_exclusive_locks",
+        8,
+        book.path(),
+        None,
+    );
     let notes = || {
         let notes = std::fs::read(book.path()).unwrap_or_default();
         String::from_utf8_lossy(&notes).into_owned()

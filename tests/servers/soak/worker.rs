@@ -19,11 +19,11 @@ pub const NAME: &str = "soaked";
 const TASKS: usize = 2;
 
 /// The name of the ignored test that serves as the worker's entry point.
-pub const WORKER: &str = "soak::worker::worker";
+pub const WORKER: &str = "soak::worker::child_process_takes_the_lock_and_records_its_history";
 
 #[test]
-#[ignore = "a process of the tests in exclusive.rs"]
-fn worker() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_takes_the_lock_and_records_its_history() {
     let urls = told_urls();
     // A store other than Redis counts as a single node, so no other node can make up for a late reply. It gets longer
     // timeouts.

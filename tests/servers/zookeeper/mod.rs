@@ -56,7 +56,10 @@ fn validity_ends_before_a_rival_gets_the_lock() {
     let told = told.each_ref().map(|(name, value)| (*name, &**value));
     for round in 0..pick(2, 30) {
         for trouble in ["paused", "paused while a member is killed", "cut off"] {
-            let mut holder = Worker::start("zookeeper::holder", &told);
+            let mut holder = Worker::start(
+                "zookeeper::child_process_holds_a_lock_and_reports_its_validity",
+                &told,
+            );
             holder.hear("held", PLENTY);
             let lock = rival.lock("job").wait(PLENTY);
             let next = std::thread::spawn(move || {
@@ -84,8 +87,8 @@ fn validity_ends_before_a_rival_gets_the_lock() {
 }
 
 #[test]
-#[ignore = "a worker process of the test above"]
-fn holder() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_holds_a_lock_and_reports_its_validity() {
     let client = open(patient(told_urls(), TTL).prefix(told("WORKER_PREFIX")));
     let guard = block_on(client.lock("job").wait(PLENTY).acquire()).expect("it is free");
     eprintln!("held");

@@ -195,7 +195,12 @@ fn more_waiters_than_max_client_cnxns_are_all_served() {
     let holder = client();
     let guard = block_on(take(&holder, "job"));
     let told = [("WORKER_URLS", &**url), ("WORKER_INSIDE", &*inside)];
-    let start = |_| Worker::start("zookeeper::sessions::waiter", &told);
+    let start = |_| {
+        Worker::start(
+            "zookeeper::sessions::child_process_waits_for_a_lock_with_a_long_ttl",
+            &told,
+        )
+    };
     let mut workers: Vec<_> = (0..waiters).map(start).collect();
     for worker in &mut workers {
         worker.hear("waiting", 6 * PLENTY);
@@ -219,8 +224,8 @@ fn more_waiters_than_max_client_cnxns_are_all_served() {
 
 /// One waiting process. Its lock's TTL needs a longer session than the one that its client first connects with.
 #[test]
-#[ignore = "a process of the test above"]
-fn waiter() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_waits_for_a_lock_with_a_long_ttl() {
     let client = open(patient(told_urls(), 4 * TTL).max_ttl(20 * TTL));
     eprintln!("waiting");
     block_on(async {

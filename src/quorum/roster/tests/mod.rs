@@ -287,9 +287,14 @@ fn restarted_single_node_waits_unless_guard_is_off() {
     }
 }
 
-/// The third node restarted before the set was first used. It votes at once only if it has no marker, and the other two
-/// nodes were proved unused within the same second. Otherwise it may have granted a lease together with one of those
-/// nodes.
+/// A client writes a marker key to each node before it uses the node, so only nodes with a marker can have granted a
+/// lease. A node without a marker is `Unused` if its server's history shows that it never had one, and `Unmarked` if it
+/// may have lost one.
+///
+/// The third node has restarted. It votes at once only if it has no marker and the other two nodes, a quorum, are
+/// `Unused`: then no lease has ever existed that it could have forgotten. The readings must be less than a second
+/// (`SPARE`) apart, because they go stale. In a longer gap, another client could have got a lease from one of those two
+/// nodes and the third, which then lost it in the restart.
 #[test]
 fn unmarked_node_votes_only_if_read_with_an_unused_quorum() {
     use FirstSight::{Marked, Unmarked, Unused};

@@ -29,7 +29,12 @@ fn tokens_fence_stale_writes_under_node_churn() {
     let vars = resources.vars(&urls);
     let vars: Vec<_> = vars.iter().map(|(name, value)| (*name, &**value)).collect();
     let workers: Vec<Worker> = (0..WORKERS)
-        .map(|_| Worker::start("redis::fencing::writer::writer", &vars))
+        .map(|_| {
+            Worker::start(
+                "redis::fencing::writer::child_process_makes_fenced_writes_under_the_lock",
+                &vars,
+            )
+        })
         .collect();
     let over = AtomicBool::new(false);
     let (stopped, troubles) = std::thread::scope(|scope| {

@@ -147,8 +147,8 @@ fn answer<E: std::fmt::Display>(who: &str, result: Result<(), E>, stale: bool) -
 }
 
 #[test]
-#[ignore = "a worker process of the churn test"]
-fn writer() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_makes_fenced_writes_under_the_lock() {
     let client = open(settings(told_urls(), TTL).wait(Duration::from_secs(60)));
     let lock = client.lock(NAME);
     let mut dice = Dice::new();

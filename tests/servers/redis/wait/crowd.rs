@@ -11,8 +11,8 @@ const NAME: &str = "crowd";
 
 /// Takes the lock repeatedly for `WORKER_MILLIS`, then prints the token and interval of each hold.
 #[test]
-#[ignore = "a process of the test below"]
-fn contender() {
+#[ignore = "runs as a child process of other tests"]
+fn child_process_competes_for_the_lock() {
     let millis: u64 = told("WORKER_MILLIS").parse().expect("milliseconds");
     block_on(async {
         let client = open(patient(told_urls(), TTL));
@@ -52,7 +52,12 @@ fn processes_take_turns_without_a_stampede() {
         ("WORKER_MILLIS", &*millis),
         ("WORKER_GO", go_text),
     ];
-    let start = |_| Worker::start("redis::wait::crowd::contender", &vars);
+    let start = |_| {
+        Worker::start(
+            "redis::wait::crowd::child_process_competes_for_the_lock",
+            &vars,
+        )
+    };
     let mut workers: Vec<Worker> = (0..8).map(start).collect();
     for worker in &mut workers {
         worker.hear("ready", Duration::from_secs(20));
