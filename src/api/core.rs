@@ -350,7 +350,7 @@ mod tests {
     /// Simulates a fork while another thread was starting the engine: the first slot belongs to another process and
     /// stays locked. The client must still be able to start an engine.
     #[test]
-    fn engine_starts_although_a_fork_left_its_slot_locked() {
+    fn engine_starts_in_forked_child_despite_an_inherited_locked_mutex() {
         let settings = Config::new(["redis://127.0.0.1:1"]).check().unwrap();
         let source = Source::servers(&settings);
         let core = Core::new(settings, source);

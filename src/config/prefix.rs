@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn prefix_with_stray_characters_is_refused_with_the_cause() {
+    fn key_prefix_with_quotes_comments_or_control_characters_is_refused() {
         for (prefix, cause) in STRAY {
             let error = from_env(prefix).validate().unwrap_err();
             assert_eq!(error.setting(), "prefix");

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn spins_once_after_a_quick_call() {
+    fn driver_busy_polls_briefly_after_a_quick_lock_call() {
         let mut policy = after_a_call(2, 50);
         assert!(policy.should_spin(at(2_039)));
         assert!(!policy.should_spin(at(2_040)));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn no_spin_after_a_slow_call_or_on_one_core() {
+    fn driver_does_not_busy_poll_after_a_slow_call_or_on_one_core() {
         assert!(!after_a_call(2, 500).should_spin(at(2_000)));
         assert!(!after_a_call(1, 50).should_spin(at(2_000)));
     }

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn paused_caller_does_not_block_ending_a_hold() {
+    fn paused_caller_thread_does_not_block_marking_its_lock_as_lost() {
         let hold = Hold::endless();
         let woken = Arc::new(Woken(AtomicBool::new(false)));
         let waker = Waker::from(Arc::clone(&woken));

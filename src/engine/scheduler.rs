@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn window_adapts_to_reply_latency() {
+    fn limit_on_requests_in_flight_adapts_to_reply_latency() {
         let mut scheduler = Scheduler::default();
         (0..20_000).for_each(|lock| scheduler.push_round(LockId(lock)));
         let budget = Duration::from_millis(100);

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn several_timers_per_key_do_not_cause_a_sweep_each_time() {
+    fn pruning_timers_takes_amortized_constant_time() {
         let mut timers = Timers::default();
         let looks = std::cell::Cell::new(0);
         for moment in 0..30_000 {

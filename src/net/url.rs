@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_rule_ends_the_login_at_its_own_at_sign() {
+    fn url_dialect_decides_which_at_sign_ends_the_credentials() {
         for (rule, login) in [
             (Libpq, "a"),
             (Standard, "a@b"),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn scheme_selects_the_rule_for_the_login() {
+    fn url_scheme_decides_how_credentials_are_parsed() {
         let login = |text| UrlParts::of(text).map(|parts| parts.login);
         assert_eq!(login("jdbc:postgresql://u:p?q@h"), Some(Some("u:p?q")));
         assert_eq!(login("redis://u:p?q@h"), Some(None));

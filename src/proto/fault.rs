@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn display_does_not_repeat_the_kind() {
+    fn error_message_does_not_repeat_the_error_kind_in_its_detail() {
         let text = |kind, detail: &str| Fault::new(kind, detail).to_string();
         let refused = text(
             FaultKind::ConnectionRefused,

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_owner_is_decoded() {
+    fn owner_token_decodes_to_holder_readers_waiting_writer_or_reservation() {
         let decode = |text: String| OwnerToken::parse(text.as_bytes()).unwrap().decode();
         let holder = OwnerToken::new([0xa7; 20]);
         assert_eq!(holder.decode(), Owner::Holder(0xa7a7_a7a7));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_shows_two_digits_only() {
+    fn debug_output_hides_all_but_two_digits_of_the_owner_token() {
         let token = OwnerToken::new([0xa7; 20]);
         assert_eq!(format!("{token:?}"), "OwnerToken(a7…)");
     }

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rank_encodes_turn_length_and_keeps_order() {
+    fn queue_position_encodes_the_waiters_timeout_and_keeps_arrival_order() {
         let ms = Duration::from_millis;
         for (rtt, turn) in [(0, 100), (49, 100), (50, 200), (250, 600), (9_000, 1_600)] {
             let place = Place {

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lock_has_a_register_in_its_own_slot() {
+    fn fencing_counter_is_in_the_same_cluster_slot_as_its_lock() {
         for number in 0..50_000 {
             let key = format!("p:{{job {number}}}").into_bytes();
             let register = register_key(b"p:", &key);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn each_tag_is_the_smallest_number_in_its_slot() {
+    fn hash_tag_of_each_slot_is_the_smallest_number_that_hashes_to_it() {
         let mut smallest = vec![None; SLOTS];
         for number in 0..TAG_LIMIT as u32 {
             smallest[usize::from(slot_of(number.to_string().as_bytes()))].get_or_insert(number);
@@ -181,7 +181,7 @@ mod tests {
 
     /// Register names are part of the stored format, which other releases rely on, so this name must never change.
     #[test]
-    fn register_names_are_stable() {
+    fn fencing_counter_key_names_are_stable() {
         assert_eq!(register_key(b"p:", b"p:{foo}"), b"p:{43681}:t");
     }
 }

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn rejection_gives_up_at_once() {
+    fn acquire_gives_up_at_once_on_a_permanent_error() {
         let mut after = acquisition(retry(0));
         let next = after(at(1), &failed(Shortfall::Rejected));
         assert_eq!(next, Next::GiveUp);

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_at_the_same_rate_is_not_ahead() {
+    fn node_clock_running_at_the_clients_rate_is_not_reported_as_a_jump() {
         let mut clock_monitor = clock_monitor();
         assert!(!clock_monitor.is_ahead(0, ms(5000), at(100), at(110)));
         assert!(!clock_monitor.is_ahead(0, ms(6000), at(1100), at(1110)));
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn older_reply_does_not_replace_the_baseline() {
+    fn older_clock_reading_does_not_replace_the_reference_reading() {
         let mut clock_monitor = clock_monitor();
         clock_monitor.is_ahead(0, ms(7000), at(2000), at(2010));
         assert!(!clock_monitor.is_ahead(0, ms(9000), at(1000), at(4000)));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_sent_before_the_baseline_is_ignored() {
+    fn clock_reading_requested_before_the_reference_reading_is_ignored() {
         let mut clock_monitor = clock_monitor();
         clock_monitor.is_ahead(0, ms(7000), at(2000), at(2010));
         assert!(!clock_monitor.is_ahead(0, ms(12_000), at(1000), at(4000)));
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_jump_is_ignored_after_its_baseline_is_dropped() {
+    fn clock_jump_is_not_reported_once_the_earlier_reading_is_discarded() {
         let mut clock_monitor = clock_monitor();
         clock_monitor.is_ahead(0, ms(5000), at(100), at(110));
         clock_monitor.is_ahead(1, ms(5000), at(200), at(210));

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn plurality_wins_and_larger_id_breaks_ties() {
+    fn client_with_most_grants_leads_a_split_vote_and_larger_id_breaks_ties() {
         let split = |rivals, first| Contested::Split { rivals, first };
         assert_eq!(standing(&[0, 1], &[(2, 7), (3, 8), (4, 9)]), split(3, true));
         assert_eq!(standing(&[0, 1], &[(2, 7), (3, 7), (4, 9)]), split(2, true));

@@ -191,13 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn three_failures_of_five_give_unknown_outcome() {
+    fn extension_outcome_is_unknown_if_three_of_five_nodes_fail() {
         assert_eq!(outcome(&[Failed, Failed], 301), Outcome::Open);
         assert_eq!(outcome(&[Failed, Failed, Failed], 301), Outcome::Unknown);
     }
 
     #[test]
-    fn three_deletions_of_five_are_a_loss_and_two_are_not() {
+    fn lock_is_lost_if_deleted_on_three_of_five_nodes_but_not_on_two() {
         assert_eq!(outcome(&[Deleted, Deleted, Renewed], 301), Outcome::Open);
         let votes = [Deleted, Deleted, Renewed, Renewed, Failed];
         assert_eq!(outcome(&votes, 301), Outcome::Unknown);
@@ -206,21 +206,21 @@ mod tests {
     }
 
     #[test]
-    fn extension_stays_open_while_a_loss_is_possible() {
+    fn extension_awaits_more_replies_while_they_could_prove_the_lock_lost() {
         assert_eq!(outcome(&[Failed, Deleted, Deleted], 301), Outcome::Open);
         let votes = [Failed, Deleted, Deleted, Deleted];
         assert_eq!(outcome(&votes, 301), Outcome::Deleted);
     }
 
     #[test]
-    fn another_owner_on_three_of_five_is_a_loss() {
+    fn lock_is_lost_if_another_client_holds_three_of_five_nodes() {
         assert_eq!(outcome(&[Taken; 3], 301), Outcome::Taken);
         let votes = [Taken, Taken, Renewed, Renewed, Renewed];
         assert!(matches!(outcome(&votes, 301), Outcome::Renewed { .. }));
     }
 
     #[test]
-    fn another_owner_on_two_of_five_is_not_a_loss() {
+    fn lock_is_not_lost_if_another_client_holds_two_of_five_nodes() {
         assert_eq!(outcome(&[Taken; 2], 301), Outcome::Open);
         // With three failures, no reply of the last node can complete a quorum or prove a loss.
         assert_eq!(outcome(&[Taken, Failed, Failed], 301), Outcome::Open);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_keys_on_a_quorum_are_a_loss_even_on_voteless_nodes() {
+    fn lock_is_lost_if_others_hold_a_quorum_that_includes_non_voting_nodes() {
         let unvoted = Renewal::TakenWithoutVote;
         assert_eq!(outcome(&[unvoted, Taken, Failed], 301), Outcome::Open);
         assert_eq!(outcome(&[unvoted, Taken, unvoted], 301), Outcome::Taken);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_renewal_counts_once() {
+    fn duplicate_extension_reply_from_one_node_counts_once() {
         let mut extension = Extension::begin(at(300), Quorum::of(3), timing(900));
         for _ in 0..3 {
             extension.vote(1, Renewed);

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_makes_earlier_notifications_stale() {
+    fn node_refusing_the_lock_voids_its_earlier_release_notification() {
         let mut notifications = of_five();
         notifications.freed(0);
         notifications.freed(1);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn grants_to_one_rival_on_a_quorum_report_the_lock_as_taken() {
+    fn grants_to_the_same_other_client_on_a_quorum_report_the_lock_as_taken() {
         let mut notifications = of_five();
         (0..3).for_each(|node| assert!(notifications.freed(node).is_none() || node == 2));
         assert_eq!(notifications.taken(0, 7, LEFT), None);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn new_subscription_counts_as_a_release() {
+    fn subscribing_on_a_quorum_wakes_the_waiter_as_a_release_would() {
         let mut notifications = of_five();
         assert!(!notifications.is_live());
         assert_eq!(notifications.confirmed(0), None);

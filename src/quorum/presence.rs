@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn two_missing_keys_of_five_are_restored() {
+    fn lock_key_missing_on_two_of_five_nodes_is_restored() {
         let mut presence = granted(five().all());
         presence.missed(1, true);
         presence.missed(3, true);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn key_is_missing_only_if_once_acknowledged() {
+    fn lock_key_is_considered_missing_only_on_nodes_that_once_had_it() {
         let mut presence = granted(set(&[0, 1, 2]));
         assert!(!presence.is_missing(1));
         presence.missed(1, true);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn data_loss_is_not_a_deletion() {
+    fn node_data_loss_is_not_mistaken_for_a_forced_release() {
         let mut presence = granted(five().all());
         for node in 0..3 {
             presence.missed(node, true);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn voteless_node_counts_if_key_was_always_ours() {
+    fn non_voting_node_counts_for_extension_if_it_held_our_key_without_a_gap() {
         let mut presence = granted(set(&[0, 1]));
         presence.forget(0);
         assert!(presence.stands(0, at(1_200), false, at(899)));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn deletion_or_foreign_key_interrupts_ownership() {
+    fn non_voting_node_cannot_extend_after_its_key_was_deleted_or_taken() {
         let mut presence = granted(five().all());
         presence.missed(0, false);
         assert!(presence.stands(0, at(1_200), false, at(10)), "a flush");
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn voteless_grant_does_not_start_ownership() {
+    fn grant_from_a_non_voting_node_does_not_count_for_later_extensions() {
         let mut presence = Presence::granted(five(), five().all(), set(&[0, 1, 2]), at(900));
         assert!(!presence.stands(3, at(1_200), false, at(10)));
         assert!(presence.stands(2, at(1_200), false, at(10)));

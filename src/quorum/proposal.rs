@@ -205,12 +205,12 @@ mod tests {
     }
 
     #[test]
-    fn no_proposal_before_any_clock_is_known() {
+    fn no_fencing_token_is_proposed_before_a_node_clock_is_read() {
         assert_eq!(proposals().next(0, at(5)), 0);
     }
 
     #[test]
-    fn proposal_is_median_node_time_in_whole_blocks() {
+    fn proposed_fencing_token_is_the_rounded_median_of_node_clocks() {
         let mut proposals = proposals();
         for (node, seconds) in [1_000, 5_000, 2_000].into_iter().enumerate() {
             proposals.read(node, Duration::from_secs(seconds), at(0), at(0));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn proposal_exceeds_known_register_value() {
+    fn proposed_fencing_token_exceeds_the_last_known_counter_value() {
         let mut proposals = proposals();
         proposals.read(0, Duration::from_secs(1_000), at(0), at(0));
         let first = proposals.next(7, at(10));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn exhausted_register_gets_no_proposal() {
+    fn no_fencing_token_is_proposed_when_the_counter_is_at_its_maximum() {
         let mut proposals = proposals();
         proposals.read(0, Duration::from_secs(1_000), at(0), at(0));
         proposals.saw(7, u64::MAX);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn proposal_far_ahead_of_node_clock_is_withheld() {
+    fn fencing_token_far_ahead_of_a_nodes_clock_is_not_sent_to_that_node() {
         let mut proposals = proposals();
         proposals.read(0, Duration::from_secs(1_000), at(0), at(0));
         assert!(proposals.may_send(0, 1_029 * SECOND, at(0)));

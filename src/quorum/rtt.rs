@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latest_sample_weighs_one_eighth() {
+    fn latest_sample_has_weight_one_eighth_in_the_mean_round_trip_time() {
         let mut rtt = RttEstimator::default();
         assert_eq!(rtt.mean(), Duration::from_millis(1));
         rtt.record(Duration::from_millis(9));

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn early_first_extension_is_rounded_down_to_a_shared_tick() {
+    fn early_first_extension_is_aligned_to_a_timer_shared_by_all_leases() {
         let mut lease = lease(None);
         lease.bring_forward(ms(100), ms(300));
         // A tick is a 64th of the period, 4.6875 ms. The last tick before 200 ms is the 42nd.

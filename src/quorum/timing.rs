@@ -160,13 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn allowance_is_ttl_share_plus_margin() {
+    fn drift_allowance_is_ttl_times_factor_plus_margin() {
         let allowance = drift(0.01, 2).allowance(Duration::from_secs(10));
         assert_eq!(allowance, Duration::from_millis(102));
     }
 
     #[test]
-    fn allowance_rounds_up_to_a_nanosecond() {
+    fn drift_allowance_rounds_up_to_a_nanosecond() {
         let allowance = drift(1e-9, 0).allowance(Duration::from_millis(1));
         assert_eq!(allowance, Duration::from_nanos(1));
     }
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn timing_returns_given_and_derived_times() {
+    fn validity_and_deadline_are_derived_from_ttl_and_drift() {
         let ms = Duration::from_millis;
         let timing = Timing::new(ms(1500), drift(0.01, 2), ms(50), ms(40)).unwrap();
         assert_eq!((timing.ttl(), timing.ttl_millis()), (ms(1500), 1500));
@@ -267,7 +267,7 @@ mod tests {
 
         /// For any TTL and factor, the allowance is at least the exact product of the two, and at most the TTL.
         #[test]
-        fn allowance_is_never_rounded_down(ttl in 1..=u64::MAX, factor in 0u32..=1_000_000_000) {
+        fn drift_allowance_is_never_rounded_down(ttl in 1..=u64::MAX, factor in 0u32..=1_000_000_000) {
             let drift = Drift { factor, margin: Duration::ZERO };
             let ttl = Duration::from_nanos(ttl);
             let allowance = drift.allowance(ttl).as_nanos();

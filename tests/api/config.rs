@@ -187,7 +187,7 @@ fn env_nodes_replace_those_set_in_code() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn postgres_hosts_form_one_node() {
+fn postgres_url_with_several_hosts_is_one_node() {
     let config = with_var("QUORUMLOCK_NODES", "postgres://a,b/app").unwrap();
     let rows = config.effective().expect("good settings");
     let nodes = rows.iter().filter(|row| row.name().starts_with("nodes["));
@@ -297,7 +297,7 @@ mod toml {
 
     #[cfg(all(feature = "etcd", feature = "tls"))]
     #[test]
-    fn etcd_tls_files_belong_on_the_first_member() {
+    fn etcd_tls_files_are_accepted_only_on_the_first_member_url() {
         let toml = "nodes = [{ url = \"etcds://a\", ca_file = \"ca.pem\" }, \"etcds://b\"]";
         Config::from_toml(toml).unwrap().validate().unwrap();
         let toml = "nodes = [\"etcds://a\", { url = \"etcds://b\", ca_file = \"ca.pem\" }]";
@@ -380,7 +380,7 @@ mod toml {
 
 /// A password may contain `:/`, and libpq allows any whitespace around a key.
 #[test]
-fn scheme_of_a_node_reveals_no_password() {
+fn url_scheme_is_parsed_without_exposing_the_password() {
     let mut nodes = vec![("unix:run/x?pass=secret:/x", "unix")];
     if cfg!(feature = "postgres") {
         nodes.push(("host\t=a password=secret:x", "postgres"));

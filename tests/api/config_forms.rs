@@ -254,7 +254,7 @@ fn node_list_variants_parse_like_the_canonical_form() {
 }
 
 #[test]
-fn foreign_formats_get_a_store_specific_hint() {
+fn unsupported_node_address_formats_are_refused_with_a_suggested_fix() {
     assert_refused(
         nodes,
         &[
@@ -377,7 +377,7 @@ fn comma_in_password_or_path_does_not_split_the_url() {
 }
 
 #[test]
-fn unexpanded_prefix_or_password_only_warns() {
+fn unexpanded_variable_in_prefix_or_password_is_only_a_warning() {
     for (config, setting) in [
         (env("PREFIX=${APP}:"), "prefix"),
         (nodes("redis://:${SECRET}@a"), "nodes[0]"),
@@ -528,7 +528,7 @@ proptest! {
     }
 
     #[test]
-    fn no_input_makes_the_reader_panic(
+    fn config_parser_never_panics_on_generated_input(
         (name, _) in assignment(),
         text in "(redis://|etcd://|postgres://|unix:/|host=|pass=|PT|[-,;:@/?&=#%'\" \\[\\]\r\n0-9.sé“]|\\PC){0,12}",
     ) {

@@ -114,7 +114,7 @@ fn serialization_omits_defaults_and_passwords() {
 }
 
 #[test]
-fn section_of_a_file_keeps_its_line_numbers() {
+fn error_in_a_config_section_reports_its_line_in_the_whole_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "ttl = [\"not ours\"]\n[app.locks]\nnodes = \"redis://a\"\n[app.locks.retry]\n\
                 delay = \"5ms\"\n[app.typo]\ntll = \"5s\"\n";

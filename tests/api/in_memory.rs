@@ -31,7 +31,7 @@ fn healthy_nodes_lock_exclude_and_release() {
 
 /// A resource that stores fencing tokens may outlive an in-memory cluster, so a later cluster must issue larger tokens.
 #[test]
-fn tokens_grow_from_one_cluster_to_the_next() {
+fn later_in_memory_cluster_issues_larger_fencing_tokens() {
     let token = |client: Client| {
         let guard = block_on(client.lock("job").acquire()).unwrap();
         u64::from(guard.fencing_token())
@@ -99,7 +99,7 @@ fn two_faulty_nodes_are_tolerated_but_not_three() {
 }
 
 #[test]
-fn permanent_fault_is_rejected_not_unavailable() {
+fn permission_error_fails_acquire_at_once_as_rejected() {
     let cluster = Cluster::new(3);
     let client = cluster.client();
     for node in 0..2 {
@@ -375,7 +375,7 @@ fn panicking_waker_loses_no_lock() {
 }
 
 #[test]
-fn shared_ticket_attaches_only_once_per_client() {
+fn detached_shared_lock_can_be_attached_only_once_per_client() {
     let client = Client::in_memory(3);
     block_on(async {
         let shared = client.lock("job").shared();
@@ -394,7 +394,7 @@ fn shared_ticket_attaches_only_once_per_client() {
 /// The client's `extend_every` of nine seconds is longer than the ticket's TTL. Attaching must still succeed, so the
 /// client has to use a shorter interval for this lock.
 #[test]
-fn ticket_shorter_than_extend_every_attaches() {
+fn detached_lock_attaches_even_if_its_ttl_is_below_extend_every() {
     let cluster = Cluster::new(3);
     let config = cluster
         .config()
@@ -436,7 +436,7 @@ fn extend_to_accepts_fractional_milliseconds() {
 }
 
 #[test]
-fn concurrent_tries_get_both_free_permits() {
+fn two_concurrent_try_acquires_get_the_last_two_semaphore_permits() {
     let client = Client::in_memory(3);
     let permits = client.semaphore("x", 4);
     let mut refused = 0;
@@ -457,7 +457,7 @@ fn concurrent_tries_get_both_free_permits() {
 }
 
 #[test]
-fn concurrent_calls_cannot_attach_one_shared_ticket_twice() {
+fn concurrent_calls_cannot_attach_a_detached_shared_lock_twice() {
     let client = Client::in_memory(3);
     block_on(async {
         let shared = client.lock("job").shared();
@@ -469,7 +469,7 @@ fn concurrent_calls_cannot_attach_one_shared_ticket_twice() {
 
 /// Some executors own a task only through its wakers, so dropping a waker can drop a guard.
 #[test]
-fn dropping_a_waker_may_drop_a_guard() {
+fn dropping_a_waker_that_owns_a_guard_releases_without_deadlock() {
     struct Task(#[expect(dead_code, reason = "it is only kept")] Guard);
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
@@ -504,7 +504,7 @@ fn zero_max_hold_is_invalid() {
 /// The client closes after the lock was granted but before the caller has polled the result. The caller must get
 /// `Closed` and no guard.
 #[test]
-fn close_before_grant_is_polled_returns_closed() {
+fn acquire_fails_if_client_closes_before_the_grant_is_polled() {
     let client = Client::in_memory(3);
     let lock = client.lock("job");
     let mut asked = pin!(lock.acquire());
@@ -533,7 +533,7 @@ fn concurrent_clock_advances_add_up() {
 }
 
 #[test]
-fn lock_any_ignores_a_rejected_alternative() {
+fn lock_any_skips_a_lock_whose_nodes_refuse_authentication() {
     let (good, bad) = (Cluster::new(3), Cluster::new(3));
     bad.nodes()
         .iter()

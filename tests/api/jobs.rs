@@ -62,7 +62,7 @@ async fn ignoring_warns(client: &Client) {
 }
 
 #[test]
-fn open_takes_any_list_and_open_url_one_string() {
+fn client_opens_from_any_list_of_urls_or_from_a_single_url() {
     fn generic<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> Client {
         Client::open(urls).unwrap()
     }
@@ -166,7 +166,7 @@ fn blocking_api_runs_jobs_elections_and_fills() {
 }
 
 #[tokio::test]
-async fn only_elections_need_fencing() {
+async fn with_fencing_off_jobs_run_but_leader_election_fails() {
     let cluster = quorumlock::testing::Cluster::new(3);
     let client = cluster
         .client_with(cluster.config().fencing(false))
@@ -179,7 +179,7 @@ async fn only_elections_need_fencing() {
 }
 
 #[tokio::test]
-async fn label_and_at_least_apply_to_a_whole_set() {
+async fn label_and_minimum_hold_time_apply_to_every_lock_of_a_set() {
     let clients = [Client::in_memory(3), Client::in_memory(5)];
     let set = Lock::all(clients.iter().map(|client| client.lock("ledger")));
     let set = set.label("moving").at_least(Duration::from_secs(50));

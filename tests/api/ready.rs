@@ -36,7 +36,7 @@ async fn connecting_may_take_longer_than_node_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_majority_is_reported_in_time_and_recovers() {
+async fn ready_fails_in_time_without_a_quorum_and_succeeds_after_recovery() {
     for fail in [Node::hang, Node::kill] {
         for is_connected in [false, true] {
             let cluster = Cluster::with_tokio_clock(3);
@@ -63,7 +63,7 @@ async fn failed_majority_is_reported_in_time_and_recovers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarted_majority_is_not_ready_until_it_votes() {
+async fn ready_fails_during_the_restart_delay_of_a_majority() {
     let cluster = Cluster::with_tokio_clock(3);
     let client = cluster.client();
     client.ready().await.unwrap();

@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[tokio::test(start_paused = true)]
-async fn timeout_does_not_fire_around_a_free_lock() {
+async fn acquiring_and_releasing_a_free_lock_takes_no_virtual_time() {
     let lock = Cluster::with_tokio_clock(5).client().lock("job");
     let begin = Instant::now();
     let guard = timeout(SECOND, lock.acquire()).await.unwrap().unwrap();
@@ -45,7 +45,7 @@ async fn unextended_lease_expires_and_passes_to_a_waiter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn advance_beyond_the_ttl_loses_the_lock() {
+async fn advancing_the_clock_beyond_the_ttl_loses_the_lock() {
     let lock = Cluster::with_tokio_clock(3).client().lock("job");
     let guard = lock.acquire().await.unwrap();
     let before = guard.remaining();
@@ -100,7 +100,7 @@ async fn hourly_job_runs_once_in_each_hour_of_a_day() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn spawned_candidate_leads_and_is_replaced() {
+async fn second_candidate_is_elected_when_the_leader_task_is_aborted() {
     let cluster = Cluster::with_tokio_clock(3);
     let (elected, mut leaders) = mpsc::unbounded_channel();
     let campaign = |client: Client, name: &'static str| {

@@ -55,7 +55,7 @@ async fn each_operation_has_a_span_with_its_outcome() {
 }
 
 #[tokio::test]
-async fn refusal_is_in_the_span_and_not_a_warning() {
+async fn contended_acquire_is_recorded_in_its_span_without_a_warning() {
     let log = Log::start();
     let cluster = Cluster::start(3);
     let client = client(settings(cluster.urls()));

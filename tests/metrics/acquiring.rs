@@ -73,7 +73,7 @@ fn each_outcome_of_an_acquisition_is_counted_once() {
 /// A semaphore's caller tries several permits at once, and may be granted two. Releasing the surplus permit must not
 /// count as a failed acquisition.
 #[test]
-fn surplus_permit_is_not_counted_as_unavailable() {
+fn releasing_a_surplus_semaphore_permit_is_not_a_failed_acquire() {
     let meters = Meters::start();
     let (_, cluster) = manual_cluster();
     let one = client(&cluster, |config| config);
@@ -88,7 +88,7 @@ fn surplus_permit_is_not_counted_as_unavailable() {
 }
 
 #[test]
-fn late_grant_counts_as_too_slow() {
+fn grant_with_too_little_validity_left_is_recorded_as_too_slow() {
     let meters = Meters::start();
     let cluster = Cluster::new(3);
     let slow = client(&cluster, |config| {
@@ -128,7 +128,7 @@ fn waits_and_holds_are_counted_to_the_millisecond() {
 }
 
 #[test]
-fn local_handoff_is_not_counted_as_a_round() {
+fn handover_within_a_client_is_not_counted_as_a_quorum_round() {
     let meters = Meters::start();
     let (clock, cluster) = manual_cluster();
     let one = client(&cluster, |config| config);
@@ -168,7 +168,7 @@ fn grant_margin_metric_counts_nodes_beyond_the_quorum() {
 /// Two nodes refuse the second client, because they still have the first client's key. These nodes are healthy, so both
 /// grants must have a margin of 2.
 #[test]
-fn grant_margin_metric_includes_nodes_with_a_rival_key() {
+fn grant_margin_metric_includes_nodes_with_another_clients_key() {
     let meters = Meters::start();
     let (_, cluster) = manual_cluster();
     let new = || {
@@ -215,7 +215,7 @@ fn grant_margin_metric_excludes_restarted_nodes() {
 /// The caller cancels while the nodes hang, and the nodes grant the lock afterwards. All five late grants must be
 /// released and counted.
 #[test]
-fn grants_after_the_end_of_their_round_are_counted() {
+fn grants_that_arrive_after_cancellation_are_released_and_counted() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let one = client(&cluster, |config| config.node_timeout(1_500 * MS));

@@ -41,7 +41,7 @@ async fn use_names(client: Client, who: usize, count: usize) {
 /// Each client proposes fencing tokens without knowing the other clients' proposals, and different locks share the
 /// registers in which nodes store the last token. Even so, at most 0.5 % of the grants may need a second round trip.
 #[test]
-fn free_locks_rarely_need_a_second_fencing_trip() {
+fn fencing_token_of_a_free_lock_rarely_needs_a_second_round_trip() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let clients = (0..5).map(|who| use_names(cluster.client(), who, grants() / 5));
@@ -51,7 +51,7 @@ fn free_locks_rarely_need_a_second_fencing_trip() {
 }
 
 #[test]
-fn contended_lock_rarely_needs_a_second_trip() {
+fn fencing_token_of_a_contended_lock_rarely_needs_a_second_round_trip() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let each = grants() / 25;
@@ -67,7 +67,7 @@ fn contended_lock_rarely_needs_a_second_trip() {
 }
 
 #[test]
-fn nodes_with_stale_tokens_cause_no_second_trip() {
+fn stale_fencing_counters_on_a_minority_cause_no_second_round_trip() {
     let meters = Meters::start();
     let cluster = Cluster::new(5);
     let config = cluster.config().restart_guard(RestartGuard::Off);

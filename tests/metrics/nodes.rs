@@ -123,7 +123,7 @@ fn node_state_gauge_shows_one_state_and_clears_on_close() {
 
 /// This test uses real servers, since only the socket driver records flushes.
 #[test]
-fn flush_records_bytes_and_requests() {
+fn socket_write_records_its_byte_and_request_counts() {
     let meters = Meters::start();
     let cluster = support::Cluster::start(3);
     let config = Config::new(cluster.urls()).restart_guard(RestartGuard::Off);

@@ -177,7 +177,7 @@ fn observe(program: &Path) -> Vec<(&'static str, BTreeSet<String>)> {
 }
 
 #[test]
-fn command_behaves_like_the_releases() {
+fn cli_behaviour_matches_the_snapshots_of_earlier_releases() {
     let observed = observe(Path::new(env!("CARGO_BIN_EXE_quorumlock")));
     let mut missing = BTreeSet::new();
     for record in RECORDS {
@@ -195,7 +195,7 @@ fn command_behaves_like_the_releases() {
 
 #[test]
 #[ignore = "writes the record of the last release, after a scenario was added"]
-fn record_the_released_command() {
+fn regenerate_cli_snapshot_of_the_last_release() {
     let section = |(scenario, facts): (&str, BTreeSet<String>)| {
         // A line with only a field's path is redundant if another line gives that field's type or one of its subfields.
         let is_implied = |fact: &String| {

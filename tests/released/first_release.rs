@@ -30,13 +30,13 @@ async fn deprecated_report_accessors_still_work() {
 }
 
 #[test]
-fn fence_memory_keeps_its_auto_traits() {
+fn in_memory_fence_type_keeps_its_auto_traits() {
     fn check<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     check::<quorumlock::fence::Memory>();
 }
 
 #[test]
-fn fence_memory_keeps_one_token_per_resource() {
+fn in_memory_fence_keeps_the_highest_token_of_each_resource() {
     let (memory, token) = (fence::Memory::new(), FencingToken::from_u64);
     assert_eq!(memory.write("a", token(5), || "written"), Ok("written"));
     assert!(memory.check("a", token(4)).is_err() && memory.check("b", token(4)).is_ok());
@@ -47,7 +47,7 @@ fn fence_memory_keeps_one_token_per_resource() {
 }
 
 #[test]
-fn blocking_held_and_wait_lost_still_work() {
+fn blocking_api_of_the_first_release_still_reports_lock_loss() {
     let lock = blocking::Client::in_memory(3).lock("job");
     let work = |held: blocking::Held| (held.wait_lost(Duration::ZERO), held);
     let (loss, held) = lock.run(work).unwrap();
@@ -59,7 +59,7 @@ fn blocking_held_and_wait_lost_still_work() {
 }
 
 #[test]
-fn retired_names_still_resolve() {
+fn deprecated_api_names_still_compile_and_work() {
     assert!(matches!(FaultKind::Register, FaultKind::Counter));
     let config = Config::new(["redis://a"]).fence_retention(Duration::from_secs(1));
     assert_eq!(config.warnings()[0].setting(), "fence_retention");

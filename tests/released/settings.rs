@@ -56,7 +56,7 @@ fn settings_keep_name_default_and_variable() {
 /// accepted may leave no room for the longer timeout. The default must then shrink to 500 ms, so that the configuration
 /// stays valid.
 #[test]
-fn released_extend_every_is_still_accepted() {
+fn extension_interval_accepted_by_an_earlier_release_is_still_valid() {
     for url in ["postgres://a/app", "etcd://a", "zookeeper://a"] {
         let config = Config::new([url]).extend_every(Duration::from_secs(9));
         assert_eq!(value(&config, "node_timeout"), "500ms", "{url}");
@@ -96,7 +96,7 @@ fn config_fingerprints_match_release_cc75394() {
 }
 
 #[test]
-fn value_forms_of_cc75394_are_accepted() {
+fn setting_values_of_release_cc75394_are_still_accepted() {
     for (variable, text, name, meaning) in [
         ("QUORUMLOCK_TTL", "PT20S", "ttl", "20s"),
         ("quorumlock_ttl", "20s", "ttl", "20s"),
@@ -109,7 +109,7 @@ fn value_forms_of_cc75394_are_accepted() {
 }
 
 #[test]
-fn url_forms_of_cc75394_are_accepted() {
+fn node_urls_of_release_cc75394_are_still_accepted() {
     let of_each_redis_scheme = ["redis", "rediss", "valkey", "valkeys"]
         .into_iter()
         .flat_map(|scheme| {
@@ -135,7 +135,7 @@ fn url_forms_of_cc75394_are_accepted() {
 }
 
 #[test]
-fn fence_retention_of_9a0668a_only_warns() {
+fn obsolete_fence_retention_setting_is_accepted_with_a_warning() {
     let file = Config::from_toml(include_str!("samples/config_9a0668a.toml"));
     let variable = ("QUORUMLOCK_FENCE_RETENTION".to_owned(), "24h".to_owned());
     for config in [file.unwrap(), three_nodes().with_vars([variable]).unwrap()] {

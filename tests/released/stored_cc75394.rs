@@ -368,7 +368,7 @@ async fn waiter_is_woken_by_a_holder_of_the_old_version() {
 }
 
 #[tokio::test]
-async fn founding_record_lets_two_of_three_new_nodes_grant() {
+async fn stored_list_of_initial_nodes_exempts_them_from_the_restart_delay() {
     let nodes = Cluster::start(3);
     let now = millis(SystemTime::now());
     let marker = |node: &Server| format!("1 {} {now} {now}", node.probe().info("server")["run_id"]);
@@ -392,7 +392,7 @@ async fn founding_record_lets_two_of_three_new_nodes_grant() {
 }
 
 #[tokio::test]
-async fn first_lock_writes_the_founding_record() {
+async fn first_lock_stores_the_list_of_initial_nodes() {
     let nodes = Cluster::start(3);
     let _guard = open(nodes.urls()).lock(RESOURCE).acquire().await.unwrap();
     let record = nodes.iter().find_map(|node| get(node, FOUNDERS_KEY));
@@ -408,7 +408,7 @@ async fn first_lock_writes_the_founding_record() {
 }
 
 #[tokio::test]
-async fn promoted_replica_keeps_marker_only_if_epoch_matches() {
+async fn promoted_replica_keeps_restart_marker_only_if_replication_id_matches() {
     let [_primary, promoted] = primary_and_replica();
     let mut probe = promoted.patient_probe();
     probe.command(&["REPLICAOF", "NO", "ONE"]);

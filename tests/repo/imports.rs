@@ -129,7 +129,7 @@ fn offences(name: &str, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn import_table_has_no_cycle() {
+fn allowed_imports_between_modules_have_no_cycle() {
     for (place, (module, allowed)) in IMPORTS.iter().enumerate() {
         for imported in *allowed {
             let is_above = IMPORTS[..place].iter().any(|(row, _)| row == imported);
@@ -139,7 +139,7 @@ fn import_table_has_no_cycle() {
 }
 
 #[test]
-fn modules_follow_import_table_and_io_rules() {
+fn library_modules_use_only_allowed_imports_and_io() {
     let sources = files().into_iter().filter(|(name, _)| {
         let is_source = name.starts_with("src/") && name.ends_with(".rs");
         is_source && name != "src/lib.rs" && !name.contains("/tests")

@@ -48,7 +48,7 @@ fn no_file_names_a_path_of_a_developers_machine() {
 }
 
 #[test]
-fn only_tier_rs_reads_quorumlock_full() {
+fn only_one_file_reads_the_env_variable_for_full_test_runs() {
     let variable = concat!("(\"QUORUMLOCK", "_FULL\")");
     let files = files().into_iter();
     let readers = files.filter_map(|(name, text)| text.contains(variable).then_some(name));
@@ -58,7 +58,7 @@ fn only_tier_rs_reads_quorumlock_full() {
 /// Each patch that plants a fault must still apply. A stale patch would otherwise go unnoticed until
 /// `scripts/plant-bugs` runs.
 #[test]
-fn planted_fault_patches_still_apply() {
+fn mutation_testing_patches_still_apply() {
     let patches = files()
         .into_iter()
         .filter(|(name, _)| name.ends_with(".patch"));
@@ -70,7 +70,7 @@ fn planted_fault_patches_still_apply() {
 }
 
 #[test]
-fn every_planted_fault_names_a_test_that_exists() {
+fn every_mutation_testing_patch_names_an_existing_test() {
     let files = files();
     for (name, patch) in files.iter().filter(|(name, _)| name.ends_with(".patch")) {
         let tests: Vec<&str> = patch
@@ -90,7 +90,7 @@ fn every_planted_fault_names_a_test_that_exists() {
 /// Crates outside the workspace have their own `Cargo.lock` and are built with `--locked`, so each lock file must list
 /// the library's current dependencies.
 #[test]
-fn lock_files_list_the_librarys_dependencies() {
+fn cargo_lock_files_list_the_librarys_dependencies() {
     let files = files();
     let text = |wanted: &str| files.iter().find(|(name, _)| name == wanted);
     let (_, manifest) = text("Cargo.toml").expect("the manifest");

@@ -48,7 +48,7 @@ macro_rules! on_stores {
 
             #[test]
             #[ignore = "takes hundreds of handovers; runs in scripts/test --full"]
-            fn slow_clients_inside_and_outside_the_queue_all_get_turns() {
+            fn slow_queueing_and_non_queueing_clients_all_get_the_lock() {
                 inside_and_outside_the_queue(&$fixture);
             }
         }

@@ -79,7 +79,7 @@ fn acquire_ends_at_wait_limit_and_zero_wait_tries_once() {
 }
 
 #[test]
-fn unlimited_waiter_acquires_after_release() {
+fn waiter_without_a_time_limit_acquires_after_release() {
     let (world, guard, me) = contended(|config| config.wait_forever());
     let lock = me.1.lock(JOB);
     let task = world.spawn(me.0, async move { lock.acquire().await });
@@ -114,7 +114,7 @@ fn release_after_expiry_reports_loss_at_once() {
 }
 
 #[test]
-fn release_reports_loss_only_if_majority_deleted() {
+fn release_reports_loss_only_if_key_was_deleted_on_a_majority() {
     for (gone, expected) in [(2, Ok(())), (3, Err(ReleaseError::Lost(Loss::Deleted)))] {
         let world = world(5);
         let me = process(&world, TTL);
@@ -237,7 +237,7 @@ fn try_after_pause_is_not_refused_by_a_lease_that_has_ended() {
 /// is paused. Afterwards the waiting caller gets the lock, so a new try must report a holder in the same client, and
 /// not the dead holder.
 #[test]
-fn try_after_pause_ignores_expired_holder_known_to_a_waiter() {
+fn try_acquire_after_pause_reports_current_holder_not_expired_one() {
     let world = world(3);
     let (dead, me) = (process(&world, TTL), process(&world, TTL));
     let _theirs = acquire(&world, &dead);
@@ -254,7 +254,7 @@ fn try_after_pause_ignores_expired_holder_known_to_a_waiter() {
 /// The client is paused with refusals unread, and the dead holder that they name expires meanwhile. After the pause the
 /// client's waiting caller gets the lock, so a new try must report that caller as the holder.
 #[test]
-fn try_after_pause_ignores_holder_seen_before_pause() {
+fn try_acquire_after_pause_ignores_stale_replies_about_the_holder() {
     let world = world(3);
     let (dead, me) = (process(&world, TTL), process(&world, TTL));
     let _theirs = acquire(&world, &dead);
@@ -303,7 +303,7 @@ fn acquire_counts_grants_that_arrived_during_a_pause() {
 /// The client is paused for longer than the node timeout while the grants arrive, and a second caller starts during the
 /// pause. Handling that caller's command must not time the round out before the grants are read.
 #[test]
-fn new_caller_after_a_pause_does_not_fail_a_round_with_unread_grants() {
+fn acquire_reads_grants_after_a_pause_despite_a_second_caller() {
     let world = world(5);
     let me = process(&world, TTL);
     drop(acquire(&world, &me));
@@ -322,7 +322,7 @@ fn new_caller_after_a_pause_does_not_fail_a_round_with_unread_grants() {
 /// Without fencing tokens, a refusal does not name the owner, so the client needs a second request to learn it. After a
 /// pause there is no time left for that request. The result must still be `Contended`.
 #[test]
-fn refusal_read_after_a_pause_is_contended() {
+fn refusal_read_after_a_process_pause_is_reported_as_contention() {
     let world = world(3);
     let them = process(&world, TTL);
     let _theirs = acquire(&world, &them);

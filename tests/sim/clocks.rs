@@ -19,7 +19,7 @@ fn pause(world: &World) {
 }
 
 #[test]
-fn pause_before_acquire_is_not_a_loss_without_fencing() {
+fn vm_pause_before_acquire_does_not_lose_the_lock_with_fencing_off() {
     let world = world(5);
     let config = settings(&world, TTL).fencing(false);
     let me = world.client(config).unwrap();
@@ -37,7 +37,7 @@ fn pause_before_acquire_is_not_a_loss_without_fencing() {
 }
 
 #[test]
-fn concurrent_locks_after_pause_keep_all_votes() {
+fn concurrent_acquires_after_a_vm_pause_cost_no_node_its_vote() {
     let world = world(5);
     let me = world.client(settings(&world, TTL)).unwrap();
     drop(acquire(&world, &me));

@@ -37,7 +37,7 @@ fn majority_deletion_loses_the_lock_for_good() {
 }
 
 #[test]
-fn minority_deletion_is_repaired() {
+fn holder_restores_keys_deleted_on_a_minority() {
     let (world, guard, _) = held();
     for node in 1..3 {
         world.server(node).delete(JOB);
@@ -188,7 +188,7 @@ fn forced_release_of_minority_is_unconfirmed() {
 }
 
 #[test]
-fn other_owner_on_majority_is_a_loss() {
+fn lock_is_lost_if_another_owner_has_keys_on_a_majority() {
     let (world, guard, me) = held();
     for node in 1..4 {
         world.server(node).overwrite(JOB, &"ab".repeat(20), TTL * 9);
@@ -200,7 +200,7 @@ fn other_owner_on_majority_is_a_loss() {
 }
 
 #[test]
-fn other_owner_on_minority_is_not_a_loss() {
+fn lock_is_kept_if_another_owner_has_keys_on_a_minority() {
     let (world, guard, _) = held();
     for node in 1..3 {
         world.server(node).overwrite(JOB, &"ab".repeat(20), TTL * 9);
@@ -211,7 +211,7 @@ fn other_owner_on_minority_is_not_a_loss() {
 }
 
 #[test]
-fn key_lost_in_a_restart_is_not_a_deletion() {
+fn holder_keeps_its_lock_and_restores_keys_lost_in_node_restarts() {
     let (world, guard, _) = held();
     for node in 0..2 {
         world.server(node).restart_empty();
@@ -228,7 +228,7 @@ fn key_lost_in_a_restart_is_not_a_deletion() {
 /// Three nodes restart empty around the time of an extension, which may have to wait for the reconnect. The missing
 /// keys must not count as deleted, because only the servers' previous processes had confirmed them.
 #[test]
-fn restarts_during_extension_are_not_a_deletion() {
+fn holder_keeps_its_lock_if_nodes_restart_empty_during_an_extension() {
     for micros in (0..30_000).step_by(500) {
         let world = world(5);
         let me = process(&world, TTL);

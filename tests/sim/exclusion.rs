@@ -8,9 +8,9 @@ use crate::seeds::{Tally, all_pass, count, search};
 use crate::swarm::{Plan, run, world_of};
 
 #[test]
-fn swarm_finds_no_violation() {
+fn random_fault_simulation_violates_no_invariant() {
     let seeds = count(50, 20_000);
-    let test = "exclusion::swarm_finds_no_violation";
+    let test = "exclusion::random_fault_simulation_violates_no_invariant";
     let tally = all_pass(test, seeds, world_of, |world| run(world, Plan::SOUND));
     let Tally {
         granted,
@@ -46,7 +46,7 @@ fn finds_two_holders(first: u64, plan: Plan) {
 }
 
 #[test]
-fn swarm_finds_two_holders_without_restart_guard() {
+fn random_fault_simulation_finds_two_holders_without_restart_guard() {
     let guard = Some(RestartGuard::Off);
     let plan = Plan {
         guard,
@@ -56,7 +56,7 @@ fn swarm_finds_two_holders_without_restart_guard() {
 }
 
 #[test]
-fn swarm_finds_two_holders_with_clock_jumps() {
+fn random_fault_simulation_finds_two_holders_with_clock_jumps() {
     let stepped_clocks = true;
     let plan = Plan {
         stepped_clocks,

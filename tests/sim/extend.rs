@@ -137,7 +137,7 @@ fn vm_pause_is_detected_by_a_quorum_of_clocks() {
 }
 
 #[test]
-fn two_clocks_set_forward_are_not_a_pause() {
+fn clock_jumps_on_two_of_five_nodes_do_not_lose_the_lock() {
     let world = world(5);
     let me = process(&world, TTL);
     let guard = acquire(&world, &me);
@@ -152,7 +152,7 @@ fn two_clocks_set_forward_are_not_a_pause() {
 /// Three nodes' clocks jump one after another. The first node has regained its vote by the time the third clock jumps,
 /// so the jumps never form a quorum, and the holder must not take them for a pause of its own.
 #[test]
-fn staggered_clock_jumps_are_not_a_pause() {
+fn staggered_node_clock_jumps_are_not_mistaken_for_a_vm_pause() {
     let world = world(5);
     let me = process(&world, TTL);
     let guard = acquire(&world, &me);
@@ -166,7 +166,7 @@ fn staggered_clock_jumps_are_not_a_pause() {
 /// No local clock counts a pause of the virtual machine, so the client sees the pause as a jump of all servers' clocks.
 /// Even the first extension must detect the jump, by comparing with the time that the grant reported.
 #[test]
-fn pause_before_first_extension_is_a_loss() {
+fn vm_pause_before_the_first_extension_loses_the_lock() {
     let world = world(5);
     let me = process(&world, TTL);
     let guard = acquire(&world, &me);
@@ -179,7 +179,7 @@ fn pause_before_first_extension_is_a_loss() {
 }
 
 #[test]
-fn pause_before_acquire_is_not_a_loss() {
+fn vm_pause_before_acquire_does_not_lose_the_lock() {
     let world = world(5);
     let me = process(&world, TTL);
     drop(acquire(&world, &me));

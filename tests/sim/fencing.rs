@@ -84,7 +84,7 @@ fn token_increases_although_a_node_missed_the_last_grant() {
 /// A client's request to raise its fencing token is delayed until its keys are gone and another client has acquired the
 /// lock. The delayed acquire must fail.
 #[test]
-fn delayed_token_raise_fails_once_a_rival_holds_the_lock() {
+fn delayed_fencing_counter_update_fails_once_another_client_has_the_lock() {
     let world = world(3);
     let rival = warm(&world);
     drop(once(&world, &rival));

@@ -34,7 +34,7 @@ fn waiter(world: &World, who: &(ProcessId, Client)) -> Task<Guard> {
 }
 
 #[test]
-fn handover_sends_no_request_and_raises_token() {
+fn handover_within_a_client_sends_no_request_and_increases_the_token() {
     let world = world(5);
     let me = cohort(&world, 8, TTL);
     let first = acquire(&world, &me);

@@ -121,7 +121,7 @@ fn job_is_repeated_only_if_runner_dies_before_finish() {
 }
 
 #[test]
-fn mark_first_job_is_not_repeated_after_failure() {
+fn job_recorded_as_done_before_it_runs_is_not_retried_after_failure() {
     let world = world(3);
     let host = process(&world, TTL);
     let failing = tick(&host).mark_first().run(async |_held| Err::<(), _>(()));
@@ -136,7 +136,7 @@ fn mark_first_job_is_not_repeated_after_failure() {
 }
 
 #[test]
-fn runner_that_lost_its_lock_stores_no_mark() {
+fn job_that_lost_its_lock_is_not_recorded_as_done() {
     let world = world(3);
     let (runner, next) = (process(&world, TTL), process(&world, TTL));
     let nodes = world.clone();
@@ -152,7 +152,7 @@ fn runner_that_lost_its_lock_stores_no_mark() {
 /// The second host calls the job just after the first, and waits for two periods while the first host works. It must
 /// skip the job, because that run has covered its call, although a new period has begun by the time it gets the lock.
 #[test]
-fn host_waiting_through_a_long_run_skips_the_tick() {
+fn host_that_waited_through_another_hosts_long_run_skips_the_job() {
     let world = world(3);
     let (runner, late) = (process(&world, TTL), process(&world, TTL));
     let work = world.sleep(PERIOD * 2);
@@ -168,7 +168,7 @@ fn host_waiting_through_a_long_run_skips_the_tick() {
 }
 
 #[test]
-fn host_that_skips_a_job_restores_lost_done_marks() {
+fn host_that_skips_a_job_restores_lost_completion_records() {
     let world = world(3);
     let host = process(&world, TTL);
     let daily = || host.1.lock(JOB).once_per(PERIOD * 8_640);
@@ -205,7 +205,7 @@ fn label_survives_expiry_and_node_restarts() {
 }
 
 #[test]
-fn at_least_survives_release_drop_and_death() {
+fn minimum_hold_time_applies_after_release_drop_or_holder_crash() {
     for minimum in [ms(400), ms(3_000)] {
         for ending in ["release", "drop", "death"] {
             let world = world(3);
@@ -242,7 +242,7 @@ fn at_least_survives_release_drop_and_death() {
 /// The holder is cut off from the nodes during `keep_at_least`, or only during the release. In both cases the next
 /// client must not get the lock before the minimum time is over.
 #[test]
-fn keep_at_least_survives_outage_at_start_or_release() {
+fn minimum_hold_time_survives_a_partition_when_set_or_at_release() {
     const MINIMUM: Duration = ms(50_000);
     for outage in ["start", "release"] {
         let world = world(3);
@@ -316,7 +316,7 @@ fn failed_fill_is_taken_over_by_one_caller() {
 /// In one client, a caller of `acquire` and a caller of `wait_until_free` share a subscription. If either is cancelled,
 /// the other must still be notified of the release.
 #[test]
-fn waiter_and_observer_share_a_subscription() {
+fn cancelling_one_waiter_keeps_the_subscription_shared_with_another() {
     const LONG: Duration = ms(30_000);
     for leaves in ["waiter", "observer"] {
         let world = world(3);

@@ -27,7 +27,7 @@ fn unused() -> World {
 /// once. But node 1 shows that the set was in use before the other two restarted, so the client must not get the held
 /// lock.
 #[test]
-fn young_set_with_data_loss_is_not_taken_as_new() {
+fn recent_deployment_that_lost_data_is_not_mistaken_for_an_unused_one() {
     let world = unused();
     let me = process(&world, TTL);
     drop(acquire(&world, &me));
@@ -45,7 +45,7 @@ fn young_set_with_data_loss_is_not_taken_as_new() {
     assert!(second.is_err(), "two hold {JOB}");
 }
 
-/// Like `young_set_with_data_loss_is_not_taken_as_new`, but with persistence: one node restarts with all its data, and
+/// Like `recent_deployment_that_lost_data_is_not_mistaken_for_an_unused_one`, but with persistence: one node restarts with all its data, and
 /// one without its latest writes. A new client must not get the held lock.
 #[test]
 fn new_node_that_lost_writes_has_no_vote() {
@@ -69,7 +69,7 @@ fn new_node_that_lost_writes_has_no_vote() {
 
 /// The nodes of a new set need not all be up at the same time.
 #[test]
-fn new_set_grants_although_its_nodes_start_apart() {
+fn new_deployment_grants_locks_although_nodes_start_at_different_times() {
     let world = unused();
     world.server(2).kill();
     let early = process(&world, TTL);
@@ -109,13 +109,13 @@ fn clock_setback_delays_new_clients_only_once() {
 /// Four of five nodes have lost their data, and a new client hears from them first. The fifth still has the lease, and
 /// its late reply must keep the client from taking the set for new and getting the lock.
 #[test]
-fn late_node_proves_that_the_set_is_not_new() {
+fn late_reply_from_the_only_node_with_data_prevents_a_second_holder() {
     assert_late_node_prevents_second_holder(&world(5));
 }
 
-/// Like `late_node_proves_that_the_set_is_not_new`, but the whole set is younger than `restart_delay`.
+/// Like `late_reply_from_the_only_node_with_data_prevents_a_second_holder`, but the whole set is younger than `restart_delay`.
 #[test]
-fn late_node_proves_that_a_young_set_is_not_new() {
+fn late_reply_with_data_prevents_a_second_holder_in_a_recent_deployment() {
     let world = world(5);
     (0..5).for_each(|node| world.server(node).restart_empty());
     let early = process(&world, TTL);

@@ -20,7 +20,7 @@ fn unused(nodes: usize) -> World {
 }
 
 #[test]
-fn new_set_tolerates_two_failures_at_once() {
+fn new_deployment_tolerates_two_node_failures_right_after_first_lock() {
     for (one, other) in (0..5).flat_map(|one| (0..one).map(move |other| (one, other))) {
         let world = unused(5);
         drop(acquire(&world, &process(&world, TTL)));
@@ -33,7 +33,7 @@ fn new_set_tolerates_two_failures_at_once() {
 }
 
 #[test]
-fn empty_restart_in_new_set_gives_no_second_holder() {
+fn empty_restart_in_a_new_deployment_allows_no_second_holder() {
     let world = unused(3);
     let first = process(&world, TTL);
     world.link(first.0, 2).silence();
@@ -46,7 +46,7 @@ fn empty_restart_in_new_set_gives_no_second_holder() {
 }
 
 #[test]
-fn late_node_joins_the_founding_record() {
+fn node_that_starts_late_in_a_new_deployment_votes_without_delay() {
     let world = unused(5);
     world.server(4).kill();
     let first = process(&world, TTL);
@@ -61,7 +61,7 @@ fn late_node_joins_the_founding_record() {
 }
 
 #[test]
-fn incomplete_new_set_error_mentions_no_restart() {
+fn error_in_a_new_deployment_blames_missing_nodes_and_not_a_restart() {
     let world = unused(5);
     world.server(3).kill();
     world.server(4).kill();
@@ -77,7 +77,7 @@ fn incomplete_new_set_error_mentions_no_restart() {
 }
 
 #[test]
-fn strict_client_ignores_the_founding_record() {
+fn strict_restart_guard_delays_locks_even_in_a_new_deployment() {
     let world = unused(3);
     drop(acquire(&world, &process(&world, TTL)));
     let strict = settings(&world, TTL).restart_guard(RestartGuard::Strict);

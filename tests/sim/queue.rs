@@ -138,7 +138,7 @@ fn busy_client_goes_to_the_back_after_its_turn() {
 }
 
 #[test]
-fn holder_that_asks_again_at_once_goes_to_the_back() {
+fn holder_that_reacquires_at_once_goes_to_the_back_of_the_queue() {
     let world = world(5);
     let (holder, other) = (process(&world, TTL), process(&world, TTL));
     let guard = acquire(&world, &holder);
@@ -281,7 +281,7 @@ fn order_survives_the_loss_of_a_minority() {
 }
 
 #[test]
-fn waiter_that_missed_its_turn_asks_on_reconnect() {
+fn waiter_that_missed_its_notification_acquires_after_reconnecting() {
     let world = world(3);
     let (guard, clients, tasks) = line_up(&world, 1);
     world.freeze(clients[0].0, ms(50));
@@ -448,7 +448,7 @@ fn distant_reader_is_not_overtaken_by_a_writer() {
 }
 
 #[test]
-fn paused_distant_waiter_delays_queue_by_one_reservation() {
+fn paused_high_latency_waiter_delays_the_queue_by_only_one_turn() {
     let (world, rtt) = (world(3), ms(250));
     let (holder, near) = (process(&world, TTL), process(&world, TTL));
     let (guard, distant) = (acquire(&world, &holder), distant_client(&world, rtt));
@@ -462,7 +462,7 @@ fn paused_distant_waiter_delays_queue_by_one_reservation() {
 /// A release has reserved the lock for a paused waiter. Errors and `status` must report the reservation, and not a
 /// shared hold, an ordinary free lock, or a failure of the nodes.
 #[test]
-fn reserved_lock_is_reported_as_reserved() {
+fn errors_and_status_show_a_lock_reserved_for_the_next_waiter() {
     for nodes in [1, 3] {
         let world = world(nodes);
         let (process, client) = process(&world, TTL);
@@ -490,7 +490,7 @@ fn reserved_lock_is_reported_as_reserved() {
 /// The holder releases before its `at_least` time is over, which shortens the keys' expiry to that time. The waiter
 /// must wake when the keys expire, and not only at its periodic check.
 #[test]
-fn waiter_takes_the_lock_when_its_minimum_time_ends() {
+fn waiter_acquires_as_soon_as_the_holders_minimum_hold_time_ends() {
     let minimum = ms(1_000);
     for (holder_queues, waiter_queues) in [(true, true), (true, false), (false, true)] {
         let world = world(3);

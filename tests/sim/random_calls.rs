@@ -32,7 +32,7 @@ const WAIT: Duration = ms(400);
 const LIMIT: Duration = ms(15_000);
 
 #[test]
-fn random_programs_leave_no_key() {
+fn random_programs_of_api_calls_leave_no_lock_key_behind() {
     let seeds = count(45, 20_000);
     let tally = all_pass("random_calls::random_programs", seeds, make, |world| {
         let outcome = drive(world);

@@ -130,7 +130,7 @@ fn expired_permit_goes_to_the_next_waiter() {
 }
 
 #[test]
-fn different_permit_counts_share_the_same_locks() {
+fn clients_with_different_permit_counts_compete_for_the_same_permits() {
     let world = world(3);
     let (few, many) = (process(&world, TTL), process(&world, TTL));
     let guards: Vec<Guard> = std::iter::from_fn(|| take(&world, &many, 5).ok()).collect();

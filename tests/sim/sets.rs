@@ -252,7 +252,7 @@ fn loss_of_one_lock_releases_the_whole_set() {
 }
 
 #[test]
-fn closing_one_client_releases_a_two_client_set() {
+fn lock_set_spanning_two_clients_is_released_when_either_closes() {
     let world = world(3);
     let (one, two) = (process(&world, TTL), process(&world, TTL));
     let both = Lock::all([one.1.lock("a"), two.1.lock("b")]);
@@ -375,7 +375,7 @@ fn invalid_set_is_refused_before_any_request() {
 /// Without `auto_extend`, a set that had to wait is extended once when it is complete. The process is paused past the
 /// TTL at each moment around that time. `acquire` must return a valid guard or `TooSlow`, and never an expired guard.
 #[test]
-fn set_that_expired_before_delivery_is_an_error() {
+fn acquire_never_returns_a_lock_set_that_has_already_expired() {
     let mut late = 0;
     for moment in 0..30 {
         let world = world(3);

@@ -220,7 +220,7 @@ fn waiting_readers_are_admitted_together() {
 }
 
 #[test]
-fn upgrade_attempt_reports_shared_holders() {
+fn exclusive_acquire_by_a_reader_fails_and_reports_shared_holders() {
     let world = world(3);
     let me = process(&world, TTL);
     let _shared = share(&world, &me);
@@ -395,7 +395,7 @@ fn simultaneous_timeouts_all_report_contention() {
 /// A writer is refused because of its own client's reader, whose hold then ends. The client reads the notification of
 /// that release together with the earlier refusal, and must retry at once instead of waiting for another notification.
 #[test]
-fn refusal_during_own_release_is_retried_at_once() {
+fn writer_retries_at_once_when_a_reader_of_the_same_client_releases() {
     let world = world(3);
     let me = process(&world, TTL);
     let lock = me.1.lock(JOB).shared().max_hold(ms(20));
@@ -414,7 +414,7 @@ fn refusal_during_own_release_is_retried_at_once() {
 /// Readers keep the lock busy, and one writer repeatedly gives up after a short wait. Each waiting writer blocks new
 /// readers with an intent of its own, so the writer that gives up must not cancel the patient writer's intent.
 #[test]
-fn impatient_writer_does_not_starve_another() {
+fn writer_that_keeps_timing_out_does_not_starve_a_waiting_writer() {
     const HOLD: Duration = ms(300);
     let world = world(5);
     let who = processes(&world, 7);

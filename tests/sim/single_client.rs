@@ -26,7 +26,7 @@ const NODE_TIMEOUT: Duration = ms(100);
 const SOON: Duration = ms(2_700);
 
 #[test]
-fn only_client_is_never_refused_and_leaves_nothing() {
+fn only_client_never_sees_contention_and_leaves_no_key_under_faults() {
     let test = "single_client::only_client";
     let seeds = count(30, 10_000);
     let tally = all_pass(test, seeds, make, |world| {

@@ -73,19 +73,19 @@ fn loses(lose: impl Fn(&Node)) {
 }
 
 #[test]
-fn restored_key_does_not_count_after_a_restart() {
+fn grant_lost_in_a_node_restart_does_not_allow_a_second_holder() {
     loses(Node::restart_empty);
 }
 
 #[test]
-fn restored_key_does_not_count_after_a_flush() {
+fn grant_lost_in_a_node_flush_does_not_allow_a_second_holder() {
     loses(Node::wipe);
 }
 
 /// The rival receives a grant from a restarted node, whose grants do not count yet. The rival is then paused until that
 /// node's restart delay is over. It must not count the old grant afterwards.
 #[test]
-fn grant_received_during_restart_delay_never_counts() {
+fn grant_received_during_restart_delay_never_counts_toward_a_quorum() {
     const LONG: Duration = ms(10_000);
     let world = world(3);
     let config = || settings(&world, LONG).max_ttl(LONG);

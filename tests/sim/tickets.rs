@@ -21,7 +21,7 @@ fn detached(world: &World) -> LeaseTicket {
 /// The attach is cancelled just after the nodes have confirmed it. The lease must not be released, so the same ticket
 /// can be attached again.
 #[test]
-fn cancelled_attach_leaves_the_lease_to_the_tickets_owner() {
+fn cancelled_attach_keeps_the_lease_so_that_attach_can_be_retried() {
     let world = world(3);
     let (ticket, me) = (detached(&world), process(&world, TTL));
     let (client, same, moment) = (me.1.clone(), ticket.clone(), world.sleep(ms(1)));

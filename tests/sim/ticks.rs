@@ -73,7 +73,7 @@ fn late_retry_of_a_failed_job_skips_no_later_run() {
 /// One node's clock is wrong by 50 periods. Some hosts hear from that node first and others last, and the node is
 /// killed before the last two periods. The job must run exactly once in each period.
 #[test]
-fn one_wrong_clock_neither_repeats_nor_skips_a_tick() {
+fn periodic_job_runs_once_per_period_despite_one_wrong_node_clock() {
     for (nodes, is_ahead) in [(3, true), (3, false), (5, true), (5, false)] {
         let world = world(nodes);
         match is_ahead {
@@ -153,7 +153,7 @@ fn skipped_job_reports_last_run_and_next_due_time() {
 }
 
 #[test]
-fn future_job_mark_is_reported_and_forget_needs_all_nodes() {
+fn future_dated_job_record_is_reported_and_deleting_it_needs_all_nodes() {
     let world = world(3);
     let host = process(&world, TTL);
     let year_2100 = SystemTime::UNIX_EPOCH + Duration::from_secs(4_102_444_800);
@@ -181,7 +181,7 @@ fn future_job_mark_is_reported_and_forget_needs_all_nodes() {
 }
 
 #[test]
-fn job_mark_expires_only_with_expire_after() {
+fn job_completion_record_expires_only_if_an_expiry_is_set() {
     let world = world(3);
     let host = process(&world, TTL);
     let job = |name| host.1.lock(name).once_per(10 * PERIOD);
@@ -204,7 +204,7 @@ fn job_mark_expires_only_with_expire_after() {
 }
 
 #[test]
-fn check_reports_many_marks_that_never_expire() {
+fn check_reports_many_job_completion_records_that_never_expire() {
     let world = World::new(1, 1, false);
     let host = process(&world, TTL);
     for (users, is_reported) in [(0..10, false), (10..500, true)] {

@@ -59,7 +59,7 @@ fn assert_limit(hang: Hang, wait: Duration, limit: Duration) {
 }
 
 #[test]
-fn wait_keeps_its_limit_while_servers_hang() {
+fn acquire_returns_within_its_wait_limit_while_servers_hang() {
     let late = Hang::AfterSlowConnect(ms(1_400));
     for hang in [Hang::BeforeConnecting, Hang::AfterConnecting, late] {
         assert_limit(hang, ms(1_000), ms(1_000) + NODE_TIMEOUT);
@@ -67,7 +67,7 @@ fn wait_keeps_its_limit_while_servers_hang() {
 }
 
 #[test]
-fn try_keeps_its_limit_while_servers_hang() {
+fn try_acquire_returns_within_its_timeout_while_servers_hang() {
     assert_limit(Hang::AfterConnecting, Duration::ZERO, NODE_TIMEOUT);
     for hang in [Hang::BeforeConnecting, Hang::AfterSlowConnect(ms(1_900))] {
         assert_limit(hang, Duration::ZERO, CONNECT_LIMIT);

@@ -14,7 +14,7 @@ use crate::common::{
 const TTL: Duration = ms(2_000);
 
 #[test]
-fn own_holder_is_reported_as_held_here() {
+fn contention_error_says_when_the_same_client_holds_the_lock() {
     let world = world(5);
     let me = process(&world, TTL);
     let outer = acquire(&world, &me);
@@ -33,7 +33,7 @@ fn own_holder_is_reported_as_held_here() {
 }
 
 #[test]
-fn other_holder_is_not_reported_as_held_here() {
+fn contention_error_does_not_blame_own_client_for_another_clients_lock() {
     let world = world(5);
     let (me, other) = (process(&world, TTL), process(&world, TTL));
     let _outer = acquire(&world, &me);
@@ -44,7 +44,7 @@ fn other_holder_is_not_reported_as_held_here() {
 }
 
 #[test]
-fn local_waiter_acquires_at_the_release() {
+fn waiter_in_the_holders_client_acquires_immediately_on_release() {
     let world = world(5);
     let me = process(&world, TTL);
     let outer = acquire(&world, &me);
@@ -104,7 +104,7 @@ fn cancelled_waiter_passes_its_place_on() {
 /// Another client holds the lock, and only this client's first waiter sends requests. When that waiter is cancelled,
 /// the second must take over and get the lock.
 #[test]
-fn second_waiter_takes_over_requests_from_cancelled_first() {
+fn second_waiter_of_a_client_acquires_after_the_first_is_cancelled() {
     let world = world(3);
     let (rival, me) = (process(&world, TTL), process(&world, TTL));
     let theirs = acquire(&world, &rival);

@@ -153,7 +153,7 @@ mod tests {
     };
 
     #[test]
-    fn basic_done_mark_keeps_the_published_storage_format() {
+    fn job_completion_record_keeps_the_published_storage_format() {
         let stored = "0000000000000100 0000000000000105 110 101";
         assert_eq!(DONE.to_record().encode(), stored);
         let record = Record::decode(stored.as_bytes()).unwrap();

@@ -75,7 +75,7 @@ fn batches_run_one_at_a_time_with_one_request_per_lock() {
 /// A program may exit as soon as `has_sent` is true. With 60 releases, `has_sent` must stay false after they are
 /// written, and become true once the server has answered most of them.
 #[test]
-fn release_burst_counts_as_sent_once_most_are_answered() {
+fn burst_of_releases_is_reported_as_flushed_once_most_are_answered() {
     let mut bench = Bench::ready();
     for id in 0..60 {
         bench.ask(id, release_of(&format!("{id}"), bench.now));
@@ -88,7 +88,7 @@ fn release_burst_counts_as_sent_once_most_are_answered() {
 }
 
 #[test]
-fn pending_release_does_not_count_as_sent() {
+fn release_queued_while_disconnected_is_not_reported_as_flushed() {
     let mut bench = Bench::ready();
     bench.wait(2 * TIMEOUT);
     bench.hang_up();

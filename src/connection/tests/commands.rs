@@ -26,7 +26,7 @@ const PROPOSAL: Option<u64> = Some(1280);
 const WRAPPED: &str = "-ERR Error running script (call to f_1): @user_script:2: WRONGTYPE x\r\n";
 
 #[test]
-fn pipelined_grant_checks_the_owner_after_the_register() {
+fn pipelined_grant_checks_the_owner_after_updating_the_fencing_counter() {
     let mut bench = Bench::ready();
     bench.ask(1, grant_with(PROPOSAL, false));
     bench.ask(2, grant());
@@ -144,7 +144,7 @@ fn replies_to_grant_by_script_are_parsed() {
 /// A fencing register can hold values outside the range of tokens, because Redis accepts `ZADD … inf`. The request must
 /// then fail with a fault that names the register's key.
 #[test]
-fn out_of_range_register_is_named_in_the_fault() {
+fn out_of_range_fencing_counter_gives_an_error_naming_its_key() {
     let raise = Op::Raise {
         key: key("job"),
         owner: owner(1),

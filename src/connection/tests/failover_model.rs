@@ -508,17 +508,17 @@ fn failover_and_migration_keep_mutual_exclusion() {
 }
 
 #[test]
-fn believing_one_witness_allows_two_holders() {
+fn trusting_a_single_sentinel_about_the_primary_allows_two_holders() {
     assert_two_holders(Rule::OneWitness, Change::Failover);
 }
 
 #[test]
-fn extending_during_switchover_allows_two_holders() {
+fn extending_on_a_just_promoted_primary_allows_two_holders() {
     assert_two_holders(Rule::NoSwitchover, Change::Failover);
 }
 
 #[test]
-fn restart_delay_without_switchover_allows_two_holders() {
+fn restart_delay_without_a_failover_margin_allows_two_holders() {
     assert_two_holders(Rule::DelayWithoutSwitchover, Change::Failover);
 }
 
@@ -541,6 +541,6 @@ fn treating_promoted_replica_as_new_allows_two_holders() {
 /// correct rules, because on the source a key that has moved away looks like a released key. This is a documented
 /// exception to mutual exclusion.
 #[test]
-fn abandoned_migration_allows_two_holders() {
+fn cancelled_cluster_slot_migration_allows_two_holders() {
     assert_two_holders(Rule::Right, Change::AbandonedMigration);
 }

@@ -47,7 +47,7 @@ fn data_loss_is_reported_before_affected_replies() {
 /// The server answers the requests, but the read of the marker key that follows them fails. The grant and the extension
 /// must then fail, because the server may have lost its data before it answered them.
 #[test]
-fn grant_counts_only_after_the_marker_check() {
+fn grant_fails_if_the_following_data_loss_check_fails() {
     for end in [None, Some("-BUSY x\r\n")] {
         let mut bench = Bench::ready();
         bench.ask(1, grant());
@@ -323,7 +323,7 @@ fn moved_error_replaces_the_connection() {
 }
 
 #[test]
-fn silent_node_gets_only_releases() {
+fn unresponsive_node_is_sent_only_release_requests() {
     let mut bench = Bench::ready();
     bench.ask(1, grant());
     bench.commands();
@@ -342,7 +342,7 @@ fn silent_node_gets_only_releases() {
 }
 
 #[test]
-fn silent_connection_closes_sooner_if_peers_answer() {
+fn unresponsive_connection_is_closed_sooner_if_other_nodes_answer() {
     let mut bench = Bench::ready();
     bench.keep_busy(2 * TIMEOUT);
     bench.ask(1, grant());
@@ -546,7 +546,7 @@ fn process_pause_does_not_inflate_the_timeout() {
 /// The server sends push messages but no replies. The connection must be closed, because otherwise releases would pile
 /// up, and `close` would wait for them forever.
 #[test]
-fn pushes_without_replies_close_the_connection() {
+fn connection_is_closed_if_server_sends_push_messages_but_no_replies() {
     let talks = |bench: &mut Bench, seconds| {
         for _ in 0..4 * seconds {
             bench.wait(250 * MS);

@@ -37,7 +37,7 @@ fn release_on_dead_idle_connection_is_resent() {
 }
 
 #[test]
-fn reply_after_idle_restores_the_usual_timeout() {
+fn first_reply_on_an_idle_connection_restores_the_normal_timeout() {
     let mut bench = after_idling(grant());
     bench.says(TIME);
     bench.wait(TIMEOUT - MS);
@@ -45,7 +45,7 @@ fn reply_after_idle_restores_the_usual_timeout() {
 }
 
 #[test]
-fn only_every_second_silent_attempt_is_restarted() {
+fn hanging_connection_attempts_alternate_short_and_full_timeouts() {
     let mut bench = Bench::ready();
     bench.wait(1000 * MS);
     bench.hang_up();

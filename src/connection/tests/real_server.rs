@@ -243,7 +243,7 @@ fn grant_works_by_commands_and_by_script() {
 }
 
 #[test]
-fn only_the_owner_raises_extends_and_releases() {
+fn only_the_owner_can_extend_release_or_advance_the_fencing_counter() {
     let mut live = Live::start(&[]);
     let raise = |byte, to, past| {
         let (key, owner) = (key("job"), owner(byte));

@@ -65,7 +65,7 @@ fn grant_does_not_overtake_a_release_batch() {
 }
 
 #[test]
-fn refused_probe_disables_release_batches() {
+fn releases_are_sent_singly_if_the_server_refuses_a_trial_batch() {
     let mut bench = probed("-CROSSSLOT Keys in request don't hash to the same slot\r\n");
     release_as(&mut bench, 3, "c");
     release_as(&mut bench, 4, "d");

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn one_useless_witness_answer_causes_no_redial() {
+    fn sentinel_naming_a_different_primary_once_causes_no_reconnect() {
         let redial = &mut Redial::default();
         assert_eq!(redials(redial, 0..1, &[named(1)], 0, true), [0; 0]);
         assert_eq!(redials(redial, 1..99, &[named(1)], 1, true), [0; 0]);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn redials_back_off_until_the_answers_change() {
+    fn reconnects_to_a_stale_cluster_member_back_off_until_its_answers_change() {
         let redial = &mut Redial::default();
         let one_shard_down = redials(redial, 0..60, &[named(1), named(2)], 1, true);
         assert_eq!(one_shard_down, [1, 3, 7, 14, 27, 43, 59]);
@@ -118,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn useless_witness_is_redialled_without_backoff_while_locked() {
+    fn sentinel_naming_no_primary_is_redialled_without_backoff_while_lock_is_held() {
         let redial = &mut Redial::default();
         assert_eq!(redials(redial, 0..5, &[None], 0, true), [1, 2, 3, 4]);
     }
 
     #[test]
-    fn witness_is_not_redialled_soon_after_a_rejection() {
+    fn reconnect_to_a_sentinel_is_postponed_after_it_rejects_the_client() {
         let redial = &mut Redial::default();
         redial.postpone(at(60));
         assert_eq!(redials(redial, 0..61, &[None], 0, true), [60]);

@@ -157,7 +157,7 @@ fn try_fails_once_two_of_three_nodes_report_a_restart() {
 }
 
 #[test]
-fn try_without_connections_leaves_no_record() {
+fn try_acquire_that_fails_to_connect_leaves_no_client_state() {
     let mut scene = Scene::unconnected();
     let mut outcome = scene.acquire(Wait::For(ms(0)));
     (0..2).for_each(|node| scene.event(node, Event::Down(refused())));
@@ -178,7 +178,7 @@ fn failed_tries_leave_no_state() {
 }
 
 #[test]
-fn close_counts_a_refusing_node_as_confirming_a_rollback() {
+fn close_needs_no_rollback_reply_from_a_node_that_refused_the_lock() {
     let mut scene = Scene::new();
     let _outcome = scene.acquire(Wait::Forever);
     let requests = scene.requests();

@@ -53,7 +53,7 @@ fn pause_is_detected_across_node_restarts() {
 }
 
 #[test]
-fn pause_during_a_round_restarts_it() {
+fn client_pause_during_an_acquire_round_restarts_the_round() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::Forever);
     let round = scene.requests();

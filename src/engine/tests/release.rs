@@ -20,7 +20,7 @@ fn admin_query_follows_earlier_releases() {
 }
 
 #[test]
-fn dropped_claim_releases_and_leaves_no_state() {
+fn dropping_a_held_lock_releases_it_and_leaves_no_client_state() {
     let mut scene = Scene::new();
     drop(scene.held());
     scene.turn();
@@ -34,7 +34,7 @@ fn dropped_claim_releases_and_leaves_no_state() {
 }
 
 #[test]
-fn handover_needs_no_request_and_raises_the_token() {
+fn in_process_handover_sends_no_request_and_increases_the_fencing_token() {
     let mut scene = Scene::new();
     let first = scene.held();
     let mut next = scene.acquire(Wait::Forever);
@@ -132,7 +132,7 @@ fn lease_renewed_after_expiry_is_not_handed_over() {
 }
 
 #[test]
-fn handovers_stop_at_the_end_of_the_token_block() {
+fn in_process_handovers_stop_when_reserved_fencing_tokens_run_out() {
     let mut scene = Scene::new();
     let generous = || {
         let mut terms = terms();

@@ -13,7 +13,7 @@ fn join(scene: &mut Scene, won: Acquired, more: u64) -> oneshot::Receiver<Claim>
 }
 
 #[test]
-fn set_join_completes_once_a_quorum_stores_the_token() {
+fn lock_adopts_multi_lock_fencing_token_once_a_quorum_stores_it() {
     let mut scene = Scene::new();
     let won = scene.held();
     let last = u64::from(won.claim.token) + BLOCK - 1;
@@ -41,7 +41,7 @@ fn set_join_completes_once_a_quorum_stores_the_token() {
 }
 
 #[test]
-fn set_join_within_the_token_block_sends_no_request() {
+fn adopting_a_multi_lock_token_within_the_reserved_range_sends_no_request() {
     let mut scene = Scene::new();
     let won = scene.held();
     let token = u64::from(won.claim.token);
@@ -51,7 +51,7 @@ fn set_join_within_the_token_block_sends_no_request() {
 }
 
 #[test]
-fn set_join_without_a_quorum_releases_the_lock() {
+fn lock_is_released_if_no_quorum_stores_the_multi_lock_fencing_token() {
     let mut scene = Scene::new();
     let won = scene.held();
     let mut joined = join(&mut scene, won, BLOCK);
@@ -65,7 +65,7 @@ fn set_join_without_a_quorum_releases_the_lock() {
 }
 
 #[test]
-fn cancelled_set_join_releases_the_lock() {
+fn cancel_while_storing_the_multi_lock_fencing_token_releases_the_lock() {
     let mut scene = Scene::new();
     let won = scene.held();
     drop(join(&mut scene, won, BLOCK));
@@ -76,7 +76,7 @@ fn cancelled_set_join_releases_the_lock() {
 }
 
 #[test]
-fn set_join_fails_when_the_lease_expires() {
+fn storing_the_multi_lock_fencing_token_fails_when_the_lease_expires() {
     let mut scene = Scene::new();
     let won = scene.held();
     let mut joined = join(&mut scene, won, BLOCK);
@@ -91,7 +91,7 @@ fn set_join_fails_when_the_lease_expires() {
 /// The set's token is 31 seconds ahead of the nodes' clocks. Storing it could make tokens go backwards after a node
 /// loses its data (P9), so the join must fail and release the lock.
 #[test]
-fn set_join_fails_if_the_token_is_far_ahead_of_node_time() {
+fn multi_lock_fencing_token_far_ahead_of_node_clocks_is_refused() {
     let mut scene = Scene::new();
     let won = scene.held();
     let mut joined = join(&mut scene, won, 31 * crate::quorum::SECOND);

@@ -65,7 +65,7 @@ fn only_one_of_several_refused_readers_retries() {
 }
 
 #[test]
-fn queued_reader_acquires_by_a_round_before_a_later_writer() {
+fn queued_reader_acquires_before_a_writer_that_arrived_later() {
     let mut scene = Scene::new();
     let alone = scene.held();
     let mut shared = scene.share(Wait::Forever);
@@ -83,7 +83,7 @@ fn queued_reader_acquires_by_a_round_before_a_later_writer() {
 }
 
 #[test]
-fn writer_intent_is_cleared_on_grant_or_timeout() {
+fn waiting_writer_stops_blocking_readers_on_grant_or_timeout() {
     let mut scene = Scene::new();
     let waits = |scene: &mut Scene, wait| {
         let outcome = scene.acquire(wait);
@@ -158,7 +158,7 @@ fn contention_error_names_shared_holders() {
 }
 
 #[test]
-fn downgrade_admits_readers_and_keeps_token_block() {
+fn downgrade_admits_readers_and_keeps_its_reserved_fencing_token_range() {
     let mut scene = Scene::new();
     let mut alone = scene.held();
     let first = alone.claim.token;
@@ -240,7 +240,7 @@ fn simultaneous_shared_tries_get_independent_results() {
 }
 
 #[test]
-fn shared_try_succeeds_behind_a_refused_writer() {
+fn read_lock_try_succeeds_when_queued_behind_a_refused_writer() {
     let mut scene = Scene::new();
     let mut alone = scene.acquire(Wait::For(ms(0)));
     let round = scene.requests();
@@ -285,7 +285,7 @@ fn shared_try_during_a_round_gets_no_stale_refusal() {
 }
 
 #[test]
-fn writer_intent_is_cleared_if_the_writer_leaves_mid_round() {
+fn writer_that_gives_up_mid_round_stops_blocking_new_readers() {
     for cancelled in [true, false] {
         let mut scene = Scene::new();
         let (id, _outcome) = scene.acquire_on(terms(), Wait::For(ms(900)));
@@ -315,7 +315,7 @@ fn writer_intent_is_cleared_if_the_writer_leaves_mid_round() {
 }
 
 #[test]
-fn attaching_a_reader_ticket_keeps_the_writer_intent() {
+fn resuming_a_read_lock_by_ticket_keeps_new_readers_blocked_for_a_writer() {
     let mut scene = Scene::new();
     let _alone = scene.acquire(Wait::Forever);
     let subscribes = until(&mut scene, shared_by_others, 'S');
@@ -336,7 +336,7 @@ fn attaching_a_reader_ticket_keeps_the_writer_intent() {
 }
 
 #[test]
-fn writer_intent_is_cleared_on_cancel_after_a_long_backoff() {
+fn writer_cancelled_during_a_long_backoff_stops_blocking_new_readers() {
     let mut scene = Scene::new();
     drop(scene.held());
     scene.turn();
@@ -358,7 +358,7 @@ fn writer_intent_is_cleared_on_cancel_after_a_long_backoff() {
 /// A reader's round fails, and the reader is queued again behind a writer that has blocked new readers with an intent.
 /// When the writer is cancelled, the intent must be cleared before the reader's next round.
 #[test]
-fn cancelled_writer_clears_its_intent_for_a_requeued_reader() {
+fn cancelled_writer_stops_blocking_a_requeued_reader() {
     let mut scene = Scene::new();
     let (_first, _second) = (scene.share(Wait::Forever), scene.share(Wait::Forever));
     scene.turn();
@@ -472,7 +472,7 @@ fn subscription_expires_despite_concurrent_release() {
 /// The lock's main record is kept for as long as other clients are subscribed. Shared tries that have been answered
 /// must not accumulate in its `overdue` list meanwhile.
 #[test]
-fn answered_shared_tries_leave_no_overdue_entries() {
+fn finished_read_lock_tries_do_not_accumulate_in_client_state() {
     let mut scene = Scene::new();
     let (patient, _) = scene.enter_for("job", true, terms(), Wait::Forever, None);
     scene.turn();

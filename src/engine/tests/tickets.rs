@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn caller_overtaken_by_ticket_fails_at_its_deadline() {
+fn acquire_times_out_if_another_caller_resumes_the_lease_by_ticket() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(100)));
     let round = scene.requests();
@@ -20,7 +20,7 @@ fn caller_overtaken_by_ticket_fails_at_its_deadline() {
 }
 
 #[test]
-fn try_overtaken_by_ticket_fails_at_once() {
+fn try_fails_at_once_if_another_caller_resumes_the_lease_by_ticket() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(0)));
     let round = scene.requests();
@@ -34,7 +34,7 @@ fn try_overtaken_by_ticket_fails_at_once() {
 }
 
 #[test]
-fn waiter_overtaken_by_ticket_keeps_waiting() {
+fn waiter_keeps_waiting_if_another_caller_resumes_the_lease_by_ticket() {
     let mut scene = Scene::new();
     let mut counting = terms();
     counting.retry.attempts = std::num::NonZeroU32::new(5);
@@ -55,7 +55,7 @@ fn waiter_overtaken_by_ticket_keeps_waiting() {
 }
 
 #[test]
-fn try_queued_behind_a_failed_ticket_is_answered_at_once() {
+fn try_queued_behind_a_failed_lease_resumption_is_answered_at_once() {
     let mut scene = Scene::new();
     scene.crowd();
     let (_, _patient) = scene.enter(terms(), Wait::Forever, None);
@@ -96,7 +96,7 @@ fn expired_ticket_does_not_fail_other_callers() {
 }
 
 #[test]
-fn ticket_attaches_only_its_own_lease() {
+fn resuming_by_ticket_never_yields_the_lease_of_a_different_ticket() {
     let mut scene = Scene::new();
     let (first, _outcome) = scene.enter(terms(), Wait::Forever, secret(77));
     scene.turn();
@@ -114,7 +114,7 @@ fn ticket_attaches_only_its_own_lease() {
 }
 
 #[test]
-fn abandoned_lease_can_be_attached_again_at_once() {
+fn lease_can_be_resumed_by_ticket_right_after_a_cancelled_attempt() {
     for shared in [false, true] {
         let mut scene = Scene::new();
         let owner = OwnerToken::new([77; 20]);
@@ -145,7 +145,7 @@ fn abandoned_lease_can_be_attached_again_at_once() {
 }
 
 #[test]
-fn close_leaves_an_abandoned_ticket_lease_alone() {
+fn close_does_not_release_a_lease_whose_resumption_was_cancelled() {
     let mut scene = Scene::new();
     let (_, given_up) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
     scene.turn();
@@ -160,7 +160,7 @@ fn close_leaves_an_abandoned_ticket_lease_alone() {
 }
 
 #[test]
-fn ticket_is_not_refused_by_another_callers_round() {
+fn resuming_a_lease_is_not_failed_by_another_callers_refused_acquire() {
     let mut scene = Scene::new();
     let mut other = scene.acquire(Wait::Forever);
     let round = scene.requests();
@@ -189,7 +189,7 @@ fn ticket_is_not_refused_by_another_callers_round() {
 }
 
 #[test]
-fn ticket_whose_round_never_starts_fails_as_unavailable() {
+fn resuming_a_lease_fails_as_unavailable_if_no_request_is_sent_in_time() {
     let mut scene = Scene::new();
     let _waits = scene.acquire(Wait::Forever);
     scene.wait_for_the_holder();
@@ -207,7 +207,7 @@ fn ticket_whose_round_never_starts_fails_as_unavailable() {
 }
 
 #[test]
-fn ticket_is_accepted_only_if_a_register_reached_its_token() {
+fn lease_ticket_is_accepted_only_if_a_fencing_counter_reached_its_token() {
     let silent = || Reply::Failed(FaultKind::Timeout.into());
     let at = |register| Reply::Raised(Some(register));
     for (registers, is_accepted) in [

@@ -53,7 +53,7 @@ fn timeouts_behind_local_holder_send_no_requests() {
 }
 
 #[test]
-fn yielding_ends_at_the_callers_deadline() {
+fn caller_stops_yielding_to_other_clients_at_its_deadline() {
     let mut scene = Scene::new();
     scene.engine.parts.random.jitter = Box::new(|| u64::MAX);
     scene.crowd();
@@ -99,7 +99,7 @@ fn waiter_timing_out_just_after_a_release_gets_a_last_round() {
 /// Another client is known to wait. A try with `Wait::InTurn`, whose caller can queue later, must be refused without a
 /// request. A plain single try must still start a round.
 #[test]
-fn in_turn_try_sends_no_request_while_other_clients_wait() {
+fn fair_try_is_refused_without_a_request_while_other_clients_wait() {
     let mut scene = Scene::new();
     scene.crowd();
     let mut outcome = scene.acquire(Wait::InTurn);
@@ -113,7 +113,7 @@ fn in_turn_try_sends_no_request_while_other_clients_wait() {
 /// A `Wait::InTurn` caller is refused without any request to the nodes. That refusal says nothing about the lock, so
 /// the next caller must still get a round at its deadline.
 #[test]
-fn refused_in_turn_try_does_not_fail_the_next_caller() {
+fn locally_refused_fair_try_does_not_fail_the_next_caller() {
     let mut scene = Scene::new();
     scene.crowd();
     scene.engine.parts.rtt.record(ms(80));
@@ -126,7 +126,7 @@ fn refused_in_turn_try_does_not_fail_the_next_caller() {
 /// Another client is known to wait. A caller with limited `retry.attempts` must also delay its first round, since
 /// yielding does not count as an attempt.
 #[test]
-fn caller_with_limited_attempts_still_yields() {
+fn caller_with_limited_attempts_still_yields_to_waiting_clients() {
     let mut scene = Scene::new();
     scene.crowd();
     let mut limited = terms();

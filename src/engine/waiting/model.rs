@@ -556,7 +556,7 @@ fn free_lock_is_taken_at_the_next_check_after_a_lost_message() {
 }
 
 #[test]
-fn waiting_model_finds_each_planted_missed_wake_up() {
+fn model_checker_finds_each_injected_lost_wakeup_bug() {
     for (bug, sound) in [
         (
             Bug::ReconnectWithoutCheck,

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contention_window_grows_with_rivals_and_shrinks_with_losses() {
+    fn backoff_window_grows_with_waiting_clients_and_shrinks_with_lost_races() {
         let rtt = Duration::from_millis(1);
         let turns = |others, losses| contention_window(others, losses, rtt).as_millis();
         assert_eq!((turns(0, 0), turns(1, 0), turns(7, 0)), (2, 2, 8));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn window_is_bounded_for_any_number_of_listeners() {
+    fn backoff_window_is_bounded_for_any_number_of_waiting_clients() {
         let rtt = Duration::from_millis(1);
         assert_eq!(contention_window(u32::MAX, 0, rtt), Duration::from_secs(2));
         // With slow rounds the bound grows, so that many contenders still get a slot each.

@@ -147,7 +147,7 @@ fn round_on_four_nodes_needs_three_grants() {
 }
 
 #[test]
-fn two_refusals_of_four_decide_at_once() {
+fn round_fails_at_once_when_two_of_four_nodes_refuse() {
     let (mut round, all) = round(4);
     round.vote(0, Vote::Refused);
     round.vote(1, Vote::Refused);
@@ -180,7 +180,7 @@ fn quorum_counts_all_configured_nodes() {
 }
 
 #[test]
-fn two_refusals_and_one_failure_are_contention() {
+fn two_refusals_and_one_node_failure_of_five_are_reported_as_contention() {
     let (mut round, all) = round(5);
     round.vote(0, Vote::Refused);
     round.vote(1, Vote::Refused);
@@ -191,7 +191,7 @@ fn two_refusals_and_one_failure_are_contention() {
 }
 
 #[test]
-fn three_rejections_of_five_fail_as_rejected() {
+fn permanent_errors_on_three_of_five_nodes_fail_the_round_permanently() {
     let (mut round, all) = round(5);
     for node in 0..3 {
         round.vote(node, Vote::Rejected);
@@ -203,7 +203,7 @@ fn three_rejections_of_five_fail_as_rejected() {
 /// One node refuses and two nodes reject the client permanently. The round must stay open, so that a third rejection
 /// gives `Rejected` instead of `Contended`.
 #[test]
-fn refusal_does_not_hide_three_rejections() {
+fn contention_on_one_node_does_not_hide_permanent_errors_on_three() {
     let (mut round, all) = round(5);
     round.vote(3, Vote::Refused);
     round.vote(0, Vote::Rejected);
@@ -224,7 +224,7 @@ fn refusal_does_not_hide_three_rejections() {
 }
 
 #[test]
-fn single_rejection_does_not_delay_the_verdict() {
+fn permanent_error_on_one_node_does_not_delay_reporting_contention() {
     let (mut round, all) = round(5);
     round.vote(0, Vote::Rejected);
     (1..4).for_each(|node| round.vote(node, Vote::Refused));
@@ -335,7 +335,7 @@ fn node_first_asked_in_a_retry_needs_rollback() {
 }
 
 #[test]
-fn revoked_grant_fails_and_needs_rollback() {
+fn revoked_grant_does_not_count_toward_quorum_and_needs_rollback() {
     let (mut round, all) = round(3);
     round.vote(0, Vote::Granted);
     round.vote(1, Vote::Refused);

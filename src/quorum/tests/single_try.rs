@@ -188,6 +188,6 @@ fn simultaneous_tries_never_all_fail() {
 }
 
 #[test]
-fn without_ranks_simultaneous_tries_can_all_fail() {
+fn without_a_tie_break_simultaneous_tries_can_all_fail() {
     assert!(explore(2, 2, false).fault.is_some());
 }

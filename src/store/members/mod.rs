@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn race_picks_the_address_that_can_serve() {
+    async fn parallel_connect_picks_the_member_that_can_serve_requests() {
         let outcomes = [None, Some(Err(FaultKind::NotServing)), Some(Ok("a"))];
         assert_eq!(race(&outcomes).await, Ok(2));
     }
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn second_cluster_with_slower_login_is_noticed() {
+    async fn addresses_in_two_clusters_are_refused_even_if_one_login_is_slower() {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let members = Members {
             all: vec![Endpoint::plain(address(0)).member],

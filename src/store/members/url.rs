@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_files_are_parameters() {
+    fn tls_file_paths_are_read_from_url_query_parameters() {
         let mut parsed = parse("etcds://a?cacert=/a+b%26c&cert_file=c&key=k").unwrap();
         let expected = TlsOptions {
             ca: Some("/a+b&c".into()),

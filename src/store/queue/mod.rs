@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turn_timer_restarts_when_the_first_entry_changes() {
+    fn timeout_of_the_first_waiter_restarts_when_the_queue_head_changes() {
         let (start, turn) = (Instant::now(), Duration::from_millis(300));
         let mut timer = TurnTimer::default();
         assert_eq!(timer.observe('a', turn, start), turn);

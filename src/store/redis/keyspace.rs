@@ -190,7 +190,7 @@ mod tests {
     use crate::proto::{register_key, slot_of};
 
     #[test]
-    fn slot_node_keeps_keys_and_registers_in_its_slot() {
+    fn lock_keys_and_fencing_counters_hash_to_the_configured_cluster_slot() {
         for (prefix, slot) in [("q:", 0), ("", 8192), ("q:", 16_383)] {
             let keyspace = Keyspace::new(prefix.as_bytes().into(), 0);
             let keyspace = keyspace.located_by(Locator::Slot(slot));

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_map_without_host_means_the_asked_member() {
+    fn cluster_slots_reply_without_a_host_refers_to_the_queried_member() {
         let map = reply("*1\r\n*3\r\n:0\r\n:99\r\n*3\r\n$-1\r\n:7000\r\n$2\r\nid\r\n");
         let owner = read_slots(&map, 99, "asked").unwrap();
         assert_eq!(owner.address.to_string(), "asked:7000");

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn budget_recount_keeps_charges_made_while_it_ran() {
+    fn recount_of_session_bytes_includes_bytes_added_during_the_recount() {
         let start = now();
         let mut budget = Budget::new(start);
         budget.charge(SESSION_BYTES - 100).unwrap();
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn full_session_is_counted_once_per_interval() {
+    fn session_at_its_byte_limit_is_recounted_at_most_once_per_interval() {
         let start = now();
         let mut budget = Budget::new(start);
         budget.charge(SESSION_BYTES).unwrap();

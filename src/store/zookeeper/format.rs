@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entry_name_round_trips_and_overflow_is_noticed() {
+    fn queue_znode_name_round_trips_and_sequence_overflow_is_detected() {
         // Servers with an id above 127 give out negative session ids.
         let (session, turn) = (i64::MIN + 5, Duration::from_millis(306));
         let name = Entry::name_before_sequence(b"a", session, turn);

@@ -59,7 +59,7 @@ async fn truncated_reply_is_a_protocol_error() {
 }
 
 #[tokio::test]
-async fn sync_is_shared_only_until_it_is_sent() {
+async fn concurrent_syncs_share_one_request_only_until_it_is_sent() {
     let (session, syncs) = mock(0).await;
     let (first, second) = (session.sync(), session.sync());
     // Replies come in order, so once this request is answered, the `sync` has been sent although nobody has awaited it.

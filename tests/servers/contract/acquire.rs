@@ -139,7 +139,7 @@ pub fn arbitrary_byte_names_are_distinct_locks(fixture: &Fixture) {
 
 /// Tasks of several clients increment a counter under the lock. The read and the write are separate steps, so
 /// overlapping holders would lose an update.
-pub fn counter_loses_no_update_and_tokens_grow(fixture: &Fixture) {
+pub fn increments_under_the_lock_are_never_lost_and_fencing_tokens_grow(fixture: &Fixture) {
     const CLIENTS: usize = 4;
     const TASKS: usize = 3;
     const TURNS: usize = 10;

@@ -143,7 +143,7 @@ fn followers_hang_in_turn(url: &str, hosts: &[String], leader: usize, signal: im
 
 #[cfg(feature = "etcd")]
 #[test]
-fn host_name_skips_a_hung_etcd_member() {
+fn client_skips_a_hung_etcd_member_among_the_addresses_of_a_host() {
     let etcd = super::fixture::etcd(3, &[]);
     let leader = etcd.leader().expect("a leader");
     followers_hang_in_turn("etcd://HOST", &etcd.hosts(), leader, |member, signal| {
@@ -153,7 +153,7 @@ fn host_name_skips_a_hung_etcd_member() {
 
 #[cfg(feature = "zookeeper")]
 #[test]
-fn host_name_skips_a_hung_zookeeper_server() {
+fn client_skips_a_hung_zookeeper_server_among_the_addresses_of_a_host() {
     let ensemble = super::fixture::Ensemble::any();
     let (hosts, leader) = (ensemble.hosts(), ensemble.leader().expect("a leader"));
     followers_hang_in_turn("zookeeper://HOST", &hosts, leader, |member, signal| {
@@ -163,7 +163,7 @@ fn host_name_skips_a_hung_zookeeper_server() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn host_name_skips_a_postgres_standby() {
+fn client_skips_a_postgres_standby_among_the_addresses_of_a_host() {
     let primary = support::Postgres::start();
     primary.psql(&format!(
         "SET synchronous_commit = on; {}",

@@ -25,7 +25,7 @@ pub fn guard_is_extended_beyond_its_ttl(fixture: &Fixture) {
     });
 }
 
-pub fn ticket_moves_a_lease_to_another_client(fixture: &Fixture) {
+pub fn detached_lock_can_be_attached_by_another_client(fixture: &Fixture) {
     let (here, there) = (fixture.client(), fixture.client());
     block_on(async {
         let guard = take(&here, "seat").await;
@@ -45,7 +45,7 @@ pub fn ticket_moves_a_lease_to_another_client(fixture: &Fixture) {
     });
 }
 
-pub fn ticket_with_a_forged_token_is_refused(fixture: &Fixture) {
+pub fn attaching_a_lock_with_a_forged_fencing_token_is_refused(fixture: &Fixture) {
     let (here, there) = (fixture.steady_client(), fixture.steady_client());
     block_on(async {
         let mut guard = take(&here, "seat").await;
@@ -153,7 +153,7 @@ pub fn status_and_list_show_the_holders(fixture: &Fixture) {
     });
 }
 
-pub fn leave_keeps_the_lock_for_the_given_time(fixture: &Fixture) {
+pub fn lock_left_to_expire_stays_held_for_the_given_time(fixture: &Fixture) {
     let (here, there) = (fixture.steady_client(), fixture.client());
     block_on(async {
         let guard = take(&here, "hourly").await;

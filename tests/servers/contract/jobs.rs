@@ -55,7 +55,7 @@ pub fn job_runs_once_and_another_host_retries_a_failed_run(fixture: &Fixture) {
     });
 }
 
-pub fn job_marks_can_be_listed_forgotten_and_expired(fixture: &Fixture) {
+pub fn job_completion_records_can_be_listed_deleted_and_expired(fixture: &Fixture) {
     let client = fixture.steady_client();
     let runs =
         async |job: Job| job.run(async |_held| Ok::<_, ()>(())).await.unwrap() == Ok(Some(()));
@@ -110,7 +110,7 @@ async fn next(watcher: &Mutex<Watcher>) -> Leadership {
     change.expect("a pushed change").expect("an open client")
 }
 
-pub fn watcher_sees_leaders_values_and_resignations(fixture: &Fixture) {
+pub fn election_watcher_sees_each_leaders_value_and_resignation(fixture: &Fixture) {
     let (candidate, other) = (observer(fixture), observer(fixture));
     block_on(async {
         let watcher = Mutex::new(other.watch("primary").unwrap());

@@ -59,23 +59,23 @@ suite! {
         cancelled_waiter_leaves_nothing_behind
         abandoned_lock_expires_with_its_lease
         arbitrary_byte_names_are_distinct_locks
-        counter_loses_no_update_and_tokens_grow;
+        increments_under_the_lock_are_never_lost_and_fencing_tokens_grow;
     hold:
         guard_is_extended_beyond_its_ttl
-        ticket_moves_a_lease_to_another_client
-        ticket_with_a_forged_token_is_refused
+        detached_lock_can_be_attached_by_another_client
+        attaching_a_lock_with_a_forged_fencing_token_is_refused
         forced_release_is_noticed_by_the_holder
         close_releases_all_locks
         status_and_list_show_the_holders
-        leave_keeps_the_lock_for_the_given_time;
+        lock_left_to_expire_stays_held_for_the_given_time;
     sets:
-        set_token_exceeds_all_earlier_tokens
-        simultaneous_tries_have_one_winner
+        fencing_token_of_a_lock_set_exceeds_earlier_tokens_of_its_locks
+        simultaneous_try_acquires_have_exactly_one_winner
         semaphore_admits_one_holder_per_permit;
     jobs:
         job_runs_once_and_another_host_retries_a_failed_run
-        job_marks_can_be_listed_forgotten_and_expired
-        watcher_sees_leaders_values_and_resignations
+        job_completion_records_can_be_listed_deleted_and_expired
+        election_watcher_sees_each_leaders_value_and_resignation
         fill_once_and_wait_until_free_work_across_clients;
     outages:
         hung_store_is_reported_in_time

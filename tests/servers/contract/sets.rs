@@ -10,7 +10,7 @@ use support::helpers::*;
 /// A generous limit for waits that should end much sooner.
 const PLENTY: Duration = Duration::from_secs(20);
 
-pub fn set_token_exceeds_all_earlier_tokens(fixture: &Fixture) {
+pub fn fencing_token_of_a_lock_set_exceeds_earlier_tokens_of_its_locks(fixture: &Fixture) {
     let (here, there) = (fixture.client(), fixture.steady_client());
     block_on(async {
         let before = take(&there, "b").await;
@@ -57,7 +57,7 @@ pub fn semaphore_admits_one_holder_per_permit(fixture: &Fixture) {
     });
 }
 
-pub fn simultaneous_tries_have_one_winner(fixture: &Fixture) {
+pub fn simultaneous_try_acquires_have_exactly_one_winner(fixture: &Fixture) {
     // Competing tries resolve a split vote within one node timeout. That timeout is long here, so that a busy machine
     // does not use it up.
     let client =

@@ -315,7 +315,7 @@ fn password_change_keeps_held_locks() {
 /// The auth token of an idle client expires, and its next `try_acquire` must still succeed. By default etcd expires a
 /// token five minutes after its last use; here it does so after one second.
 #[test]
-fn expired_auth_token_does_not_fail_a_try() {
+fn try_acquire_succeeds_after_the_auth_token_has_expired() {
     let etcd = with_auth(&["--auth-token-ttl", "1"]);
     let (here, there) = (client(&etcd, ODD), client(&etcd, ODD));
     block_on(async {
@@ -432,7 +432,7 @@ fn member_urls_form_one_node_and_cannot_mix_with_redis() {
 /// A lock's auxiliary keys, such as its label, share its etcd lease. Extending to a longer TTL needs a new lease, and
 /// all those keys must move to it.
 #[test]
-fn auxiliary_keys_move_to_the_new_lease() {
+fn extending_to_a_longer_ttl_moves_all_keys_to_the_new_etcd_lease() {
     let etcd = etcd(1, &[]);
     let url = format!("etcd://{}", etcd.hosts()[0]);
     let client = || open(patient([url.clone()], 30 * TTL).max_ttl(60 * TTL));

@@ -54,12 +54,12 @@ fn assert_abandoned_grant_is_released(before: impl Fn(&Postgres)) {
 }
 
 #[test]
-fn first_grant_abandoned_in_commit_is_released() {
+fn first_grant_that_commits_after_the_caller_gave_up_is_released() {
     assert_abandoned_grant_is_released(|_| {});
 }
 
 #[test]
-fn later_grant_abandoned_in_commit_is_released() {
+fn repeat_grant_that_commits_after_the_caller_gave_up_is_released() {
     assert_abandoned_grant_is_released(|server| {
         let client = open(patient([server.url("postgres")], LONG));
         block_on(async { take(&client, "job").await.release().await }).expect("in time");
@@ -282,7 +282,7 @@ fn release_works_while_notify_is_blocked() {
 /// A waiter sets the row's `wanted` column to request a notification of the release. If the column stayed set after the
 /// last waiter has left, the holder would notify only itself, and yield its turn to a waiter that no longer exists.
 #[test]
-fn wanted_mark_clears_after_the_last_waiter_leaves() {
+fn waiter_flag_of_the_lock_row_clears_after_the_last_waiter_leaves() {
     let server = server();
     let client = || open(patient([server.url("postgres")], LONG));
     block_on(async {

@@ -128,7 +128,7 @@ async fn rollback_keeps_the_previous_highest_token() {
 /// A check blocks while the transaction of a check with a larger token is open. The blocked check fails if that
 /// transaction commits, and passes if it rolls back.
 #[tokio::test]
-async fn check_waits_for_an_open_transaction() {
+async fn token_check_waits_for_an_open_transaction_with_a_larger_token() {
     let database = Database::new().await;
     let (mut first, mut second) = (database.connect().await, database.connect().await);
     write(&mut first, "seat", 1, End::Commit).await.unwrap();
@@ -162,7 +162,7 @@ async fn check_waits_for_an_open_transaction() {
 
 /// Demonstrates a misuse: the check commits on its own, so a stale write can still follow it.
 #[tokio::test]
-async fn check_in_a_separate_transaction_protects_nothing() {
+async fn token_check_in_a_separate_transaction_lets_a_stale_write_through() {
     let database = Database::new().await;
     let (mut paused, mut current) = (database.connect().await, database.connect().await);
     let transaction = paused.transaction().await.unwrap();
@@ -229,7 +229,7 @@ async fn no_stale_write_commits_under_concurrency() {
 }
 
 #[tokio::test]
-async fn readers_write_concurrently_but_not_after_a_later_writer() {
+async fn shared_lock_tokens_are_accepted_until_a_later_exclusive_token() {
     let database = Database::new().await;
     let mut client = database.connect().await;
     for (number, accepted) in SHARED {

@@ -43,7 +43,7 @@ fn locks_leave_no_session_state_in_a_transaction_pooler() {
 }
 
 #[test]
-fn holder_ignores_leaked_settings_in_a_pooler() {
+fn lock_works_despite_session_settings_leaked_through_a_pooler() {
     let server = server();
     let pooler = PgBouncer::start(&server, "transaction", 1);
     block_on(async {

@@ -113,7 +113,7 @@ fn seat_booking_example_works_with_postgres_alone() {
 }
 
 #[test]
-fn migration_example_excludes_shared_holders() {
+fn migration_example_runs_while_no_worker_holds_the_shared_lock() {
     let told = run("migration", &Cluster::start(5), None);
     assert!(told.contains("is alone, 0 workers"), "{told}");
     println!("{told}");

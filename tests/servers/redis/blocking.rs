@@ -215,7 +215,7 @@ fn guard_auto_extends_while_its_thread_blocks() {
 
 /// With three of five nodes paused, `run` fails in time with `Unavailable`, not `Contended`, and does not run the work.
 #[test]
-fn outage_is_reported_in_time_and_nothing_runs() {
+fn run_fails_in_time_without_a_quorum_and_does_not_start_the_work() {
     let cluster = Cluster::start(5);
     let client = client(&cluster);
     let guard = client.lock("held").acquire().unwrap();

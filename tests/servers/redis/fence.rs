@@ -54,7 +54,7 @@ async fn stale_write_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn none_token_is_refused_even_on_a_new_key() {
+async fn write_without_a_fencing_token_is_refused_even_on_a_new_key() {
     let server = Server::start();
     let mut connection = connect(&server).await;
     for outcome in [
@@ -68,7 +68,7 @@ async fn none_token_is_refused_even_on_a_new_key() {
 }
 
 #[tokio::test]
-async fn same_token_rewrites_binary_values() {
+async fn same_fencing_token_can_overwrite_a_binary_value_repeatedly() {
     let server = Server::start();
     let mut connection = connect(&server).await;
     for value in [&b""[..], b"\0\xff\r\n", b"last"] {
@@ -81,7 +81,7 @@ async fn same_token_rewrites_binary_values() {
 }
 
 #[tokio::test]
-async fn check_keeps_value_and_fences_older_writers() {
+async fn token_check_keeps_the_value_and_refuses_later_stale_writes() {
     let server = Server::start();
     let mut connection = connect(&server).await;
     check(&mut connection, "new", token(1)).await.unwrap();
@@ -135,7 +135,7 @@ async fn tokens_beyond_lua_precision_are_compared_exactly() {
 }
 
 #[tokio::test]
-async fn readers_write_concurrently_but_not_after_a_later_writer() {
+async fn shared_lock_tokens_are_accepted_until_a_later_exclusive_token() {
     let server = Server::start();
     let mut connection = connect(&server).await;
     let memory = Highest::new();

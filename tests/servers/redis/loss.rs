@@ -46,7 +46,7 @@ where
 }
 
 #[test]
-fn run_cancels_work_on_loss_after_a_dropped_lost_future() {
+fn run_cancels_work_on_lock_loss_even_if_a_loss_listener_was_dropped() {
     let cluster = Cluster::start(3);
     let (holder, admin) = clients(&cluster);
     block_on(async {
@@ -74,7 +74,7 @@ fn run_cancels_work_on_loss_after_a_dropped_lost_future() {
 }
 
 #[test]
-fn dropping_one_lost_future_still_wakes_the_others() {
+fn lock_loss_wakes_remaining_listeners_after_one_is_dropped() {
     freed_by_force(async |held: Held| {
         let other = held.clone();
         let waits = held.lost();
@@ -91,7 +91,7 @@ fn dropping_one_lost_future_still_wakes_the_others() {
 }
 
 #[test]
-fn moving_one_lost_future_still_wakes_the_others() {
+fn lock_loss_wakes_all_listeners_after_one_moves_to_another_task() {
     freed_by_force(async |held: Held| {
         let (stays, mut moves) = (held.lost(), held.lost());
         let mut other = None;

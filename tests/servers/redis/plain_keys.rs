@@ -15,7 +15,7 @@ fn plain(nodes: &Cluster) -> Client {
 }
 
 #[tokio::test]
-async fn only_the_lock_key_has_the_bare_name() {
+async fn only_the_lock_key_is_stored_without_the_key_prefix() {
     let nodes = Cluster::start(1);
     let (client, mut probe) = (plain(&nodes), nodes[0].probe());
     let mut foreign_keys = || {
@@ -54,7 +54,7 @@ async fn only_the_lock_key_has_the_bare_name() {
 }
 
 #[tokio::test]
-async fn expiring_foreign_string_counts_as_a_holder() {
+async fn expiring_key_of_another_library_is_treated_as_a_held_lock() {
     let nodes = Cluster::start(3);
     for value in [&b"c2VjcmV0"[..], b"\xff\x00binary", &[b'x'; 200]] {
         for fencing in [true, false] {

@@ -186,7 +186,7 @@ async fn missing_sentinel_password_names_its_setting() {
 /// there would be seven attempts in ten seconds. A busy machine can only lower the count.
 #[tokio::test]
 #[ignore = "runs in scripts/test --full"]
-async fn slow_witness_login_failures_back_off() {
+async fn slow_client_backs_off_when_a_sentinel_rejects_its_password() {
     let witness = Server::builder().args(["--requirepass", "right"]).start();
     let proxy = support::Proxy::in_front_of(witness.port());
     let url = format!("redis+sentinel://127.0.0.1:{}/main", proxy.port());
@@ -248,7 +248,7 @@ async fn assert_waits_for_its_first_vote(client: &Client) {
 }
 
 #[tokio::test]
-async fn promoted_replica_without_marker_has_no_vote() {
+async fn promoted_replica_without_a_restart_marker_has_no_vote() {
     let service = service();
     service.await_healthy();
     cut_replication(&service.servers[0], &service.servers[1]);
@@ -465,7 +465,7 @@ mod tls {
 /// The primary becomes a replica and is promoted again while no client is connected, so only its replication id shows
 /// what happened. A later client must treat it as restarted.
 #[tokio::test]
-async fn repromoted_primary_has_no_vote() {
+async fn primary_that_was_demoted_and_promoted_again_has_no_vote() {
     let service = service();
     let first = default_client(&service.url());
     drop(first.lock("warm").acquire().await.expect("a new set"));
@@ -615,7 +615,7 @@ async fn cluster_primary_crash_does_not_interrupt_locking() {
 }
 
 #[tokio::test]
-async fn holder_follows_its_address_to_the_new_primary() {
+async fn holder_reconnects_when_its_endpoint_points_to_a_new_primary() {
     let [old, new] = primary_and_replica();
     assert_holder_follows_its_address(&old, &new, || {}).await;
 }

@@ -42,7 +42,7 @@ fn primary_ports(cluster: &ShardedCluster) -> Vec<u16> {
 /// `redis-cli --cluster del-node` resets a member but leaves its process running, so the client's connection to the
 /// member stays open. The client must still dial its endpoint again to reach another member.
 #[tokio::test]
-async fn endpoint_is_dialled_again_when_its_member_is_removed() {
+async fn client_redials_its_seed_address_when_that_cluster_member_is_removed() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
     let removed = &cluster.servers[3];
     let endpoint = Proxy::in_front_of(removed.port());
@@ -64,7 +64,7 @@ async fn endpoint_is_dialled_again_when_its_member_is_removed() {
 /// The client must dial its endpoint again to reach another sentinel.
 #[tokio::test]
 #[ignore = "waits for a Sentinel election"]
-async fn slow_endpoint_of_isolated_sentinel_is_redialled() {
+async fn slow_client_redials_its_seed_address_when_that_sentinel_is_isolated() {
     let service = SentinelService::start(&Server::builder(), NEVER);
     let endpoint = Proxy::in_front_of(service.sentinels[0].port());
     let client = client(format!(
@@ -84,7 +84,7 @@ async fn slow_endpoint_of_isolated_sentinel_is_redialled() {
 /// client must keep its old connection, which it needs to confirm the primaries of the other two slots.
 #[tokio::test]
 #[ignore = "waits for several redials"]
-async fn slow_witness_connection_survives_refused_redials() {
+async fn slow_client_keeps_its_cluster_seed_connection_if_redials_are_refused() {
     let server = Server::builder().args(["--cluster-require-full-coverage", "no"]);
     let cluster = ShardedCluster::start(&server, false, NEVER);
     let endpoint = Proxy::in_front_of(cluster.servers[0].port());
@@ -100,7 +100,7 @@ async fn slow_witness_connection_survives_refused_redials() {
 }
 
 #[tokio::test]
-async fn member_with_stale_own_address_is_reachable() {
+async fn cluster_member_that_announces_a_stale_address_is_still_reached() {
     let cluster = ShardedCluster::start(&Server::builder(), false, NEVER);
     cluster.restart_with_stale_own_address(0);
     let ports = primary_ports(&cluster);

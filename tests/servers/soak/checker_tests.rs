@@ -63,7 +63,7 @@ fn overlap_of_one_nanosecond_is_detected() {
 }
 
 #[test]
-fn grant_after_an_endless_hold_is_rejected() {
+fn second_grant_without_a_release_is_detected_as_two_holders() {
     let ops = [grant(A, 1, 0, 10), grant(B, 2, 1_000, 2_000)];
     let found = judged(&ops, Promise::Lock);
     assert!(matches!(found, Err(Violation::TwoHolders(..))), "{found:?}");
@@ -168,7 +168,7 @@ fn checker_agrees_with_exhaustive_search() {
 }
 
 #[test]
-fn local_handover_counts_as_the_original_grant() {
+fn token_order_check_merges_in_process_handovers_into_one_lease() {
     // Process 1 is granted token 10, and process 2 then gets token 90. Afterwards process 1 hands its lease to another
     // of its callers with token 11, which is later than 90 but smaller.
     let text = "\ngrant 1 10 5 9 .\n\nheld 1 10 10 00100 .\n\ngrant 2 90 20 30 .\n\n\

@@ -45,7 +45,7 @@ fn through(proxies: &[Proxy]) -> Vec<String> {
 /// The holder loses its session because it is paused or cut off. Its guard's validity must end before a rival gets the
 /// lock. Each fault is injected twice, or 30 times in the full tier.
 #[test]
-fn validity_ends_before_a_rival_gets_the_lock() {
+fn holders_validity_ends_before_another_client_gets_the_lock() {
     let ensemble = Ensemble::any();
     let links = proxies(&ensemble);
     let rival = client(&ensemble, urls(&ensemble.hosts()), TTL);

@@ -32,7 +32,7 @@ fn locks_work_on_a_follower_at_its_connection_limit() {
 }
 
 #[test]
-fn leave_needs_no_new_connection() {
+fn leaving_a_lock_to_expire_needs_no_new_connection() {
     let ensemble = Ensemble::any();
     let proxy = &proxies(&ensemble)[..1];
     let here = client(&ensemble, through(proxy), 40 * TTL);
@@ -129,7 +129,7 @@ fn unextended_lock_expires_while_its_session_lives() {
 }
 
 #[test]
-fn ticket_issuer_does_not_expire_the_attached_lock() {
+fn client_that_detached_a_lock_does_not_expire_it_for_the_new_holder() {
     let ensemble = Ensemble::any();
     let client = || client(&ensemble, urls(&ensemble.hosts()), 2 * TTL);
     let (issuer, heir) = (client(), client());

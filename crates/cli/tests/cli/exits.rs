@@ -116,7 +116,7 @@ fn missing_quorum_exits_69_even_with_skip() {
 /// One node is down, one has a stale key from a dead client, and one is free. No client holds the lock, so
 /// `--if-held skip` must fail with 69 instead of skipping silently.
 #[test]
-fn if_held_skip_exits_69_when_blocked_by_a_minority_key() {
+fn stale_key_on_a_minority_exits_69_even_with_if_held_skip() {
     let site = Site::start(3);
     site.cluster[0].kill();
     let mut node = site.cluster[1].probe();

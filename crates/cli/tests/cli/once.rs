@@ -27,7 +27,7 @@ fn one_host_runs_the_job_and_four_skip_silently() {
 }
 
 #[test]
-fn failed_scheduled_job_is_retried_except_with_mark_first() {
+fn failed_scheduled_job_is_retried_unless_mark_first_flag_is_set() {
     for (flags, expected) in [(&[][..], "failed\nran\n"), (&["--mark-first"], "failed\n")] {
         let site = Site::start(1);
         assert_eq!(
@@ -136,7 +136,7 @@ fn schedule_with_time_zone_ignores_each_hosts_local_zone() {
 }
 
 #[test]
-fn future_dated_job_mark_is_reported_and_can_be_deleted() {
+fn last_run_record_dated_in_the_future_is_reported_and_deletable() {
     let site = Site::start(3);
     let operator = |args: &[&str]| site.spawn_patient(args).finish();
     for keys in [&[][..], &["--plain"]] {

@@ -64,7 +64,7 @@ fn check_warns_of_min_replicas_without_a_spare_replica() {
 /// Their starts are staggered, so that the outage begins just before one job's extension.
 #[test]
 #[ignore = "waits for an outage and a TTL"]
-fn slow_jobs_survive_an_outage_within_the_limit_from_check() {
+fn slow_jobs_survive_a_primary_outage_that_check_calls_tolerable() {
     let site = Site::start();
     let (_, text) = site.finding("under `run`");
     let figure = text

@@ -188,7 +188,7 @@ mod tests {
     /// the extension, 500 ms to reconnect, 2022 ms of switchover and 250 ms until the retry. A grace period is
     /// subtracted too.
     #[test]
-    fn tolerated_outage_allows_for_recovery_and_grace() {
+    fn reported_tolerable_outage_excludes_recovery_time_and_grace_period() {
         let says = |config, grace_ms, words| {
             let findings = found(config, grace_ms, |_| {});
             assert!(severity_of(&findings, words).is_some(), "{findings:#?}");

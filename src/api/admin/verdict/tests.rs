@@ -38,7 +38,7 @@ fn judged(text: &str) -> LockState {
 }
 
 #[test]
-fn lock_is_reserved_only_if_no_quorum_is_free() {
+fn status_shows_reserved_for_a_waiter_only_if_no_quorum_is_free() {
     for (text, reserved) in [("r", true), ("rr0", true), ("rr1", true), ("r00", false)] {
         assert_eq!(judged(text), LockState::Free, "{text}");
         assert_eq!(is_reserved(keys(text).iter()), reserved, "{text}");

@@ -105,7 +105,7 @@ fn freshly_deployed_server_is_treated_as_new() {
 }
 
 #[test]
-fn missing_expected_marker_counts_as_a_fresh_data_loss() {
+fn vanished_restart_marker_is_treated_as_data_loss_just_now() {
     let Eligibility::Primary(decision) = decide(&primary(900), &sentinels(800, 0), true) else {
         panic!("a primary");
     };
@@ -116,7 +116,7 @@ fn missing_expected_marker_counts_as_a_fresh_data_loss() {
 }
 
 #[test]
-fn marker_from_the_future_is_renewed() {
+fn restart_marker_dated_in_the_future_is_reset_to_the_current_time() {
     let mut facts = with_marker_of("b", primary(900));
     assert!(decision(&facts, &Location::Fixed).is_stored(&facts.stored));
     facts.now = 4_000;
@@ -124,7 +124,7 @@ fn marker_from_the_future_is_renewed() {
 }
 
 #[test]
-fn marker_without_run_id_is_kept_if_the_process_is_older() {
+fn restart_marker_without_run_id_is_kept_if_the_server_started_before_it() {
     let facts = with_marker_of("", primary(999));
     assert!(decision(&facts, &Location::Fixed).is_stored(&facts.stored));
     assert_eq!(
@@ -134,7 +134,7 @@ fn marker_without_run_id_is_kept_if_the_process_is_older() {
 }
 
 #[test]
-fn backlog_change_updates_epoch_and_keeps_marker() {
+fn new_replication_id_without_a_promotion_keeps_the_restart_marker() {
     let mut facts = with_marker_of("b", promoted(900));
     facts.stored.epoch = Some(Epoch::Promoted("1".into()));
     facts.stored.origin = decision(&facts, &sentinels(800, 1)).origin;

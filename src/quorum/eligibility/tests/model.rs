@@ -557,7 +557,7 @@ fn vote_eligibility_is_safe_alongside_version_0_1_1_clients() {
 }
 
 #[test]
-fn each_wrong_rule_has_a_counterexample() {
+fn model_checker_refutes_each_weakened_vote_eligibility_rule() {
     let cases = [
         (Rule::AnyProcess, Setup::Fixed, INFO, "two holders"),
         (Rule::RunIdAlone, Setup::Cluster, INFO, "two holders"),

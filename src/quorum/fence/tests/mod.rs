@@ -24,13 +24,13 @@ fn decide(fence: &mut Fence, awaited: &[usize]) -> Agreement {
 }
 
 #[test]
-fn proposal_stored_by_a_quorum_is_the_token() {
+fn proposed_fencing_token_is_accepted_once_a_quorum_stores_it() {
     let mut fence = fence(&[Some(1280), Some(1280)]);
     assert_eq!(decide(&mut fence, &[2]), Agreement::Token(1280));
 }
 
 #[test]
-fn register_above_proposal_is_raised_to_a_new_value() {
+fn fencing_counter_above_the_proposed_token_forces_a_higher_token() {
     let mut fence = fence(&[Some(1280), None]);
     let raise = Agreement::Raise {
         to: 1280,
@@ -53,7 +53,7 @@ fn register_above_proposal_is_raised_to_a_new_value() {
 }
 
 #[test]
-fn late_grant_decides_the_token_while_a_raise_is_pending() {
+fn late_grant_decides_the_token_while_a_fencing_counter_update_is_pending() {
     let mut fence = fence(&[Some(1280), None]);
     decide(&mut fence, &[2]);
     fence.granted(2, Some(1280));
@@ -61,7 +61,7 @@ fn late_grant_decides_the_token_while_a_raise_is_pending() {
 }
 
 #[test]
-fn node_that_lost_the_key_does_not_count() {
+fn node_that_lost_the_lock_key_cannot_confirm_the_fencing_token() {
     let mut fence = fence(&[Some(1280), None, None]);
     decide(&mut fence, &[]);
     fence.raised(1, None);
@@ -71,14 +71,14 @@ fn node_that_lost_the_key_does_not_count() {
 }
 
 #[test]
-fn grant_without_a_vote_yields_no_token() {
+fn grant_from_a_non_voting_node_cannot_confirm_the_fencing_token() {
     let mut fence = fence(&[Some(1280), Some(1280)]);
     assert_eq!(fence.decide(set(&[0, 2]), set(&[1, 2])), Agreement::Open);
     assert_eq!(fence.decide(set(&[0, 2]), set(&[])), Agreement::Impossible);
 }
 
 #[test]
-fn registers_are_not_raised_to_a_far_ahead_outlier() {
+fn fencing_counter_far_ahead_on_one_node_is_not_copied_to_the_others() {
     let far = 1280 + 2 * REACH;
     let mut fence = fence(&[Some(1280), Some(far)]);
     assert_eq!(decide(&mut fence, &[2]), Agreement::Open);
@@ -87,7 +87,7 @@ fn registers_are_not_raised_to_a_far_ahead_outlier() {
 }
 
 #[test]
-fn unanswered_raise_does_not_fail_the_round() {
+fn unanswered_fencing_counter_update_on_one_node_does_not_fail_acquire() {
     let mut fence = fence(&[Some(1280), None, Some(1280)]);
     decide(&mut fence, &[]);
     fence.unraised(1);

@@ -529,7 +529,7 @@ fn tokens_grow_from_holder_to_holder() {
 }
 
 #[test]
-fn tokens_grow_although_nodes_lose_their_registers() {
+fn fencing_tokens_increase_although_nodes_lose_their_counters() {
     let (top, trips) = if full() { (5, 1) } else { (3, 0) };
     sound(Rule::Right, top, trips, true);
 }
@@ -537,12 +537,12 @@ fn tokens_grow_although_nodes_lose_their_registers() {
 /// The holder of a lock set uses the largest token of its locks for all of them (P16). Tokens must still grow from
 /// holder to holder on each lock.
 #[test]
-fn tokens_grow_when_lock_sets_adopt_larger_ones() {
+fn fencing_tokens_increase_when_a_multi_lock_shares_its_largest_token() {
     sound(Rule::Joins, if full() { 5 } else { 4 }, 0, false);
 }
 
 #[test]
-fn each_wrong_token_rule_has_a_counterexample() {
+fn model_checker_refutes_each_weakened_fencing_token_rule() {
     for rule in [
         Rule::NoLook,
         Rule::LookBeforeRegister,
@@ -561,7 +561,7 @@ fn each_wrong_token_rule_has_a_counterexample() {
 }
 
 #[test]
-fn each_wrong_recovery_rule_has_a_counterexample() {
+fn model_checker_refutes_each_weakened_rule_for_lost_fencing_counters() {
     for rule in [Rule::NoGuard, Rule::BareKey, Rule::InsideBlock] {
         broken(rule, 0, true);
     }

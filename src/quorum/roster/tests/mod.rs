@@ -122,7 +122,7 @@ fn new_client_gives_no_vote_to_an_emptied_node() {
 }
 
 #[test]
-fn new_set_votes_once_all_nodes_have_answered() {
+fn new_deployment_skips_restart_delay_once_all_nodes_have_answered() {
     let mut roster = roster(RestartGuard::Auto);
     roster.read(0, reading("a", 0), at(0));
     roster.read(1, reading("b", 0), at(0));
@@ -141,7 +141,7 @@ fn new_set_votes_once_all_nodes_have_answered() {
 /// majority that has forgotten its grants, and the client cannot know that they were in use before. So only the nodes
 /// that are about as old as the oldest node may vote.
 #[test]
-fn new_client_excludes_emptied_node_of_young_set() {
+fn new_client_gives_no_vote_to_a_wiped_node_of_a_recent_deployment() {
     for (ages, votes) in [
         ([30, 0, 0], &[0][..]),
         ([30, 30, 0], &[0, 1]),
@@ -157,7 +157,7 @@ fn new_client_excludes_emptied_node_of_young_set() {
 }
 
 #[test]
-fn strict_makes_no_exception_for_a_new_set() {
+fn strict_restart_guard_delays_votes_even_in_a_new_deployment() {
     let mut roster = roster(RestartGuard::Strict);
     for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
         roster.read(node, reading(id, 0), at(0));
@@ -167,7 +167,7 @@ fn strict_makes_no_exception_for_a_new_set() {
 }
 
 #[test]
-fn set_restarted_with_its_data_is_not_new() {
+fn nodes_restarted_with_their_data_are_not_taken_for_a_new_deployment() {
     let mut roster = roster(RestartGuard::Auto);
     for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
         roster.read(node, restarted(id, 1, 3600), at(0));
@@ -176,7 +176,7 @@ fn set_restarted_with_its_data_is_not_new() {
 }
 
 #[test]
-fn nodes_that_restart_one_after_another_are_not_a_new_set() {
+fn rolling_restart_is_not_mistaken_for_a_new_deployment() {
     let mut roster = settled(RestartGuard::Auto);
     for (node, id) in ["d", "e", "f"].into_iter().enumerate() {
         roster.read(node, reading(id, 0), at(10 + node as u64));
@@ -186,7 +186,7 @@ fn nodes_that_restart_one_after_another_are_not_a_new_set() {
 }
 
 #[test]
-fn set_that_lost_all_data_is_not_new() {
+fn data_loss_on_all_nodes_is_not_mistaken_for_a_new_deployment() {
     let mut roster = settled(RestartGuard::Auto);
     for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
         roster.read(node, reading(id, 0), at(10));
@@ -201,7 +201,7 @@ fn set_that_lost_all_data_is_not_new() {
 }
 
 #[test]
-fn node_that_restarts_in_a_new_set_loses_its_vote() {
+fn node_that_restarts_in_a_new_deployment_loses_its_vote() {
     let mut roster = roster(RestartGuard::Auto);
     for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
         roster.read(node, reading(id, 0), at(0));
@@ -211,7 +211,7 @@ fn node_that_restarts_in_a_new_set_loses_its_vote() {
 }
 
 #[test]
-fn guard_off_lets_restarted_node_vote() {
+fn restarted_node_votes_at_once_if_the_restart_guard_is_off() {
     let mut roster = settled(RestartGuard::Off);
     roster.read(2, reading("d", 0), at(1));
     assert_eq!(counted(&mut roster, at(1)), [0, 1, 2]);
@@ -243,7 +243,7 @@ fn data_age_decides_the_vote_when_info_is_forbidden() {
 }
 
 #[test]
-fn suspension_survives_a_reconnect() {
+fn node_that_lost_data_does_not_regain_its_vote_by_a_reconnect() {
     let mut roster = settled(RestartGuard::Auto);
     roster.suspend(1, Reason::LostData, at(5));
     // The client reconnects, for example after an idle timeout, and finds the same server with the same data.
@@ -263,7 +263,7 @@ fn node_with_replaced_data_waits_despite_its_age() {
 }
 
 #[test]
-fn one_silent_node_does_not_delay_a_new_set_of_five() {
+fn one_unresponsive_node_of_five_does_not_delay_a_new_deployment() {
     let mut roster = Roster::new(Quorum::of(5), RestartGuard::Auto, DELAY);
     for (node, id) in ["a", "b", "c"].into_iter().enumerate() {
         roster.read(node, reading(id, 0), at(0));
@@ -296,7 +296,7 @@ fn restarted_single_node_waits_unless_guard_is_off() {
 /// (`SPARE`) apart, because they go stale. In a longer gap, another client could have got a lease from one of those two
 /// nodes and the third, which then lost it in the restart.
 #[test]
-fn unmarked_node_votes_only_if_read_with_an_unused_quorum() {
+fn node_restarted_before_first_use_votes_only_if_a_quorum_is_seen_unused() {
     use FirstSight::{Marked, Unmarked, Unused};
     let votes = |sights: [FirstSight; 3], third_at| {
         let mut roster = roster(RestartGuard::Auto);

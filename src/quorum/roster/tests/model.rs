@@ -200,7 +200,7 @@ fn assert_fault(found: &Found<Step>, what: &str) {
 }
 
 #[test]
-fn later_client_counts_original_nodes_but_not_emptied_ones() {
+fn later_client_gives_votes_to_original_nodes_but_not_to_wiped_ones() {
     for (nodes, losses, sparse) in [(3, 2, false), (3, 1, true), (5, 2, false), (5, 1, true)] {
         let found = run(Rule::Right, nodes, losses, sparse);
         assert!(found.complete && found.fault.is_none(), "{nodes}: {found}");
@@ -208,17 +208,17 @@ fn later_client_counts_original_nodes_but_not_emptied_ones() {
 }
 
 #[test]
-fn no_founding_record_delays_votes_or_allows_two_holders() {
+fn not_recording_the_initial_nodes_delays_votes_or_allows_two_holders() {
     assert_fault(&run(Rule::NoRecord, 5, 0, false), "has no vote");
     assert_fault(&run(Rule::NoRecord, 3, 1, true), "two holders");
 }
 
 #[test]
-fn record_without_markers_allows_two_holders() {
+fn recording_initial_nodes_without_restart_markers_allows_two_holders() {
     assert_fault(&run(Rule::RecordWithoutMarkers, 3, 1, false), "two holders");
 }
 
 #[test]
-fn ignoring_other_nodes_founding_records_allows_two_holders() {
+fn ignoring_other_nodes_lists_of_initial_members_allows_two_holders() {
     assert_fault(&run(Rule::OwnRecordOnly, 3, 1, false), "two holders");
 }

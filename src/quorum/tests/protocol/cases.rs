@@ -91,7 +91,7 @@ fn late_replies_keep_mutual_exclusion() {
 }
 
 #[test]
-fn second_rounds_keep_mutual_exclusion() {
+fn retried_acquire_rounds_keep_mutual_exclusion() {
     sound(&Scenario {
         rounds: 2,
         late: sized(0, 1),
@@ -183,7 +183,7 @@ fn tokens_grow_from_holder_to_holder() {
 }
 
 #[test]
-fn tokens_grow_although_a_node_loses_its_register() {
+fn fencing_tokens_increase_although_one_node_loses_its_counter() {
     for loss in [Loss::Empty, Loss::WithoutLastWrite, Loss::Flushed] {
         sound(&Scenario {
             fencing: true,
@@ -266,7 +266,7 @@ fn restart_delay_below_ttl_allows_two_holders() {
 }
 
 #[test]
-fn trusting_marker_after_restart_allows_two_holders() {
+fn trusting_restart_marker_of_an_earlier_server_run_allows_two_holders() {
     let restarted = |rule| Scenario {
         rule,
         cold: true,
@@ -280,7 +280,7 @@ fn trusting_marker_after_restart_allows_two_holders() {
 }
 
 #[test]
-fn flush_without_marker_check_allows_two_holders() {
+fn not_checking_for_a_flushed_node_allows_two_holders() {
     let flushed = |rule| Scenario {
         rule,
         losses: 1,

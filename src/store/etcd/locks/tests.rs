@@ -178,7 +178,7 @@ async fn grant_arriving_after_its_release_has_no_effect() {
 
 /// A longer TTL needs a new lease, to which the label and the waiter mark must move.
 #[tokio::test]
-async fn replaced_lease_keeps_label_and_waiter_mark() {
+async fn holder_label_and_has_waiters_key_move_to_a_replacement_lease() {
     let server = Server::start();
     let mut store = server.connect().await;
     let (key, owner) = (key(1), token(1, 1));
@@ -249,7 +249,7 @@ async fn late_extension_does_not_replace_a_newer_lease() {
 
 /// A waiter mark shares the lock's lease, so beside a key without a lease it would stay forever.
 #[tokio::test]
-async fn key_without_a_lease_gets_no_waiter_mark() {
+async fn has_waiters_key_is_not_written_for_a_foreign_key_without_a_lease() {
     let server = Server::start();
     let mut store = server.connect().await;
     let foreign = Txn::new().put(&key(1), b"theirs", NO_LEASE);
@@ -262,7 +262,7 @@ async fn key_without_a_lease_gets_no_waiter_mark() {
 
 /// Each holder's fencing token exceeds the previous holder's, even if the proposed token is lower.
 #[tokio::test]
-async fn too_low_fencing_token_proposal_is_raised() {
+async fn fencing_token_increases_even_if_the_client_proposes_a_lower_one() {
     let server = Server::start();
     let mut store = server.connect().await;
     let mut last = 0;

@@ -21,7 +21,7 @@ fn error(text: &str, variables: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn name_has_servers_and_database_and_no_secret() {
+fn node_name_shows_hosts_and_database_but_no_password() {
     for (text, name) in [
         ("postgres://h/app", "h:5432/app"),
         ("postgresql://ada:secret@h:7000/app", "h:7000/app"),
@@ -174,7 +174,7 @@ fn string_overrides_service_file_which_overrides_environment() {
 }
 
 #[test]
-fn error_names_the_parameter() {
+fn connection_string_error_names_the_invalid_parameter() {
     for (text, named) in [
         ("postgres://h?colour=blue", "`colour`"),
         ("postgres://h?sslmod=require", "write `sslmode`"),

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marker_origin_and_epoch_round_trip() {
+    fn restart_and_failover_records_round_trip_through_text() {
         for text in ["1 abc 2000 1000", "1  2000 1999"] {
             assert_eq!(format_marker(&parse_marker(text).unwrap(), None), text);
         }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_marker_or_origin_parses_as_missing() {
+    fn damaged_restart_or_failover_record_parses_as_missing() {
         for text in ["", "1 abc 2000", "2 abc 1 1", "1 a@c 1 1", "1 abc -1 1"] {
             assert_eq!(parse_marker(text), None, "{text}");
             assert_eq!(parse_origin(text), None, "{text}");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn marker_write_time_is_formatted_as_a_placeholder() {
+    fn restart_marker_is_formatted_with_a_placeholder_for_its_write_time() {
         let marker = parse_marker("1 abc 2000 1999").unwrap();
         assert_eq!(format_marker(&marker, Some(2000)), "1 abc @ <");
         assert_eq!(format_marker(&marker, Some(3000)), "1 abc 2000 1999");

@@ -96,7 +96,7 @@ fn client_never_overestimates_session_expiry() {
 }
 
 #[test]
-fn renewal_rule_without_any_one_step_overestimates_expiry() {
+fn omitting_any_step_of_session_renewal_overestimates_session_expiry() {
     for rule in [Rule::NoWaitForPing, Rule::OneRoundTrip, Rule::AssumedTick] {
         assert!((0..100).any(|seed| overestimates(rule, seed)), "{rule:?}");
     }

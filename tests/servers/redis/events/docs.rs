@@ -75,7 +75,7 @@ fn all_cells() -> impl Iterator<Item = (Setup, Event, Expected)> {
 }
 
 #[test]
-fn redis_page_opens_with_the_table_of_the_matrix() {
+fn failover_table_in_redis_docs_matches_the_tested_outcomes() {
     let headings = COLUMNS.map(|(heading, _)| heading).join(" | ");
     let mut table = format!(
         "| set-up | {headings} |\n|{}\n",
@@ -99,7 +99,7 @@ fn redis_page_opens_with_the_table_of_the_matrix() {
 }
 
 #[test]
-fn docs_table_covers_every_unsafe_matrix_cell() {
+fn redis_docs_list_every_tested_event_that_allows_two_holders() {
     for (setup, event, cell) in all_cells() {
         let has_row = ROWS.iter().any(|(_, setups)| setups.contains(&setup));
         let has_column = COLUMNS.iter().any(|(_, shown)| *shown == event);
@@ -111,7 +111,7 @@ fn docs_table_covers_every_unsafe_matrix_cell() {
 /// The exceptions to mutual exclusion in `docs/guarantees.md` that cite this matrix must be exactly the exceptions that
 /// its cells expect.
 #[test]
-fn documented_exceptions_match_the_event_matrix() {
+fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
     let opening = |exception| match exception {
         Exception::OnlyAddressForgets => "| The only Redis address in `nodes`",
         Exception::KeysDeleted => "| The keys are deleted",
@@ -137,7 +137,7 @@ fn documented_exceptions_match_the_event_matrix() {
 }
 
 #[test]
-fn sentinel_and_cluster_cells_all_expect_a_single_holder() {
+fn no_sentinel_or_cluster_scenario_is_expected_to_allow_two_holders() {
     for (setup, event, cell) in all_cells() {
         if matches!(
             setup,

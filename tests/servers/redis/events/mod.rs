@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! cargo test --all-features --test servers -- --ignored --nocapture events::slow_            # all cells
-//! cargo test --all-features --test servers -- --ignored --nocapture events::slow_sentinel_handles_all_events_as_expected    # one set-up
+//! cargo test --all-features --test servers -- --ignored --nocapture events::slow_sentinel_has_expected_outcomes_of_faults_and_admin_actions    # one set-up
 //! QUORUMLOCK_EVENT=Crash,FlushAll cargo test ...                                             # some events
 //! ```
 
@@ -103,11 +103,11 @@ macro_rules! rows {
 }
 
 rows! {
-    slow_one_server_handles_all_events_as_expected: OneServer,
-    slow_three_servers_handle_all_events_as_expected: ThreeServers,
-    slow_five_servers_handle_all_events_as_expected: FiveServers,
-    slow_one_address_handles_all_events_as_expected: OneAddress,
-    slow_sentinel_handles_all_events_as_expected: Sentinel,
-    slow_one_shard_handles_all_events_as_expected: OneShard,
-    slow_three_shards_handle_all_events_as_expected: ThreeShards,
+    slow_single_server_has_expected_outcomes_of_faults_and_admin_actions: OneServer,
+    slow_three_servers_have_expected_outcomes_of_faults_and_admin_actions: ThreeServers,
+    slow_five_servers_have_expected_outcomes_of_faults_and_admin_actions: FiveServers,
+    slow_failover_endpoint_has_expected_outcomes_of_faults_and_admin_actions: OneAddress,
+    slow_sentinel_has_expected_outcomes_of_faults_and_admin_actions: Sentinel,
+    slow_one_shard_cluster_has_expected_outcomes_of_faults_and_admin_actions: OneShard,
+    slow_three_shard_cluster_has_expected_outcomes_of_faults_and_admin_actions: ThreeShards,
 }

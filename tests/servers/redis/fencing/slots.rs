@@ -25,7 +25,7 @@ fn slotted() -> Server {
 }
 
 #[tokio::test]
-async fn lock_and_register_share_a_slot_for_any_name() {
+async fn lock_key_and_fencing_counter_share_a_hash_slot_for_any_name() {
     let servers: Vec<Server> = (0..3).map(|_| slotted()).collect();
     for prefix in ["", "p:", "{p}", "}{"] {
         let config = Config::new(servers.iter().map(Server::url)).prefix(prefix);
@@ -57,7 +57,7 @@ async fn lock_and_register_share_a_slot_for_any_name() {
 }
 
 #[tokio::test]
-async fn register_count_is_bounded_by_slot_count() {
+async fn number_of_fencing_counters_is_bounded_by_number_of_hash_slots() {
     let cluster = Cluster::start(3);
     let client = open(Config::new(cluster.urls()));
     let names = pick(20_000, 1_000_000);

@@ -38,7 +38,7 @@ async fn token_grows_per_grant_and_survives_extension() {
 }
 
 #[tokio::test]
-async fn each_reader_has_its_own_token_bound_to_its_ticket() {
+async fn each_reader_keeps_its_own_fencing_token_across_detach_and_attach() {
     let cluster = Cluster::start(3);
     let config = Config::new(cluster.urls()).node_timeout(3 * TTL);
     let client = Client::with_config(config).unwrap();
@@ -61,7 +61,7 @@ async fn each_reader_has_its_own_token_bound_to_its_ticket() {
 }
 
 #[tokio::test]
-async fn forged_ticket_token_is_refused_without_a_ticket_record() {
+async fn attach_refuses_a_forged_token_even_if_the_detach_record_is_deleted() {
     let cluster = Cluster::start(1);
     let config = Config::new(cluster.urls()).node_timeout(3 * TTL);
     let client = Client::with_config(config).unwrap();
@@ -80,7 +80,7 @@ async fn forged_ticket_token_is_refused_without_a_ticket_record() {
 }
 
 #[tokio::test]
-async fn ticket_keeps_its_fencing_token() {
+async fn lock_keeps_its_fencing_token_across_detach_and_attach() {
     let cluster = Cluster::start(3);
     let client = client(&cluster);
     let guard = client.lock("seat").acquire().await.unwrap();
@@ -95,7 +95,7 @@ async fn ticket_keeps_its_fencing_token() {
 }
 
 #[tokio::test]
-async fn corrupt_register_never_breaks_token_order() {
+async fn corrupt_fencing_counter_never_breaks_token_order() {
     const REGISTER: &str = "quorumlock:{43681}:t";
     let of_another_type = ["SET", REGISTER, "text"];
     let years_ahead = ["ZADD", REGISTER, "4503599627370496", "t"];

@@ -15,7 +15,7 @@ fn label_keys(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn label_belongs_to_one_hold_only() {
+async fn lock_label_does_not_carry_over_to_the_next_holder() {
     let cluster = Cluster::start(5);
     let client = client(&cluster, TTL);
     let guard = take(&client, "job").await;
@@ -53,7 +53,7 @@ async fn label_belongs_to_one_hold_only() {
 }
 
 #[tokio::test]
-async fn leave_sets_the_remaining_time() {
+async fn lock_left_to_expire_gets_the_requested_remaining_time() {
     let cluster = Cluster::start(5);
     let client = client(&cluster, TTL);
     for (name, left) in [
@@ -77,7 +77,7 @@ async fn leave_sets_the_remaining_time() {
 }
 
 #[tokio::test]
-async fn leave_accepts_less_than_min_validity() {
+async fn lock_can_be_left_to_expire_in_less_than_min_validity() {
     let cluster = Cluster::start(3);
     let client = open(settings(cluster.urls(), TTL).min_validity(TTL * 9 / 10));
     let guard = take(&client, "job").await;
@@ -89,7 +89,7 @@ async fn leave_accepts_less_than_min_validity() {
 }
 
 #[tokio::test]
-async fn leave_rejects_more_than_max_ttl() {
+async fn lock_cannot_be_left_to_expire_later_than_max_ttl() {
     let cluster = Cluster::start(3);
     let client = client(&cluster, TTL);
     let guard = take(&client, "job").await;

@@ -45,7 +45,7 @@ async fn work(cells: Arc<Mutex<Vec<Cell>>>) -> (usize, Vec<(Cell, String)>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 12)]
-async fn every_cell_has_its_expected_outcome() {
+async fn each_node_fault_in_each_lock_phase_has_its_expected_outcome() {
     let mut cells = cells();
     // Cells are popped from the end, so this starts the slowest ones first.
     cells.sort_by_key(|cell| cell.fault == Fault::Blackholed);

@@ -50,7 +50,7 @@ async fn extended(held: &Guard) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn minority_clock_jump_suspends_those_nodes_and_keeps_lock() {
+async fn clock_jump_on_a_minority_suspends_their_votes_and_keeps_the_lock() {
     let Some(site) = site().await else { return };
     let holder = client(&site, Duration::from_millis(300));
     let rival = client(&site, Duration::from_millis(300));

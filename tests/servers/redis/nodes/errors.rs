@@ -35,7 +35,7 @@ fn tokens(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn lock_held_by_a_rival_is_contended() {
+async fn lock_held_by_another_client_is_reported_as_contended() {
     let cluster = Cluster::start(5);
     let held = client_of(&cluster).lock("job").acquire().await;
     let held = held.expect("a free lock");
@@ -98,7 +98,7 @@ async fn lock_is_unavailable_without_a_quorum() {
 }
 
 #[tokio::test]
-async fn error_lists_mixed_votes_per_node() {
+async fn acquire_error_lists_the_reply_or_fault_of_each_node() {
     let cluster = Cluster::start(5);
     let_rival_hold(&cluster, &[0, 1], "job");
     cluster[2].kill();

@@ -91,7 +91,7 @@ async fn work_never_runs_with_a_faulty_majority() {
 }
 
 #[tokio::test]
-async fn work_never_runs_while_a_rival_has_a_majority() {
+async fn work_never_runs_while_another_client_holds_a_majority() {
     let cluster = Cluster::start(5);
     let_rival_hold(&cluster, &[0, 2, 4], "foreign");
     let lock = acquainted_client_of(&cluster).await.lock("foreign");

@@ -54,10 +54,10 @@ async fn special_password_works_from_url_setter_and_file() {
 /// The test reruns itself in a child process with the password in the environment, because a multi-threaded process
 /// must not change its own environment.
 #[tokio::test]
-async fn password_is_exact_from_environment() {
+async fn password_from_an_environment_variable_is_used_unchanged() {
     if std::env::var_os(VARIABLE).is_none() {
         let program = std::env::current_exe().expect("this program");
-        let name = "redis::nodes::login::password_is_exact_from_environment";
+        let name = "redis::nodes::login::password_from_an_environment_variable_is_used_unchanged";
         let output = std::process::Command::new(program)
             .args(["--exact", name])
             .env(VARIABLE, PASSWORD)

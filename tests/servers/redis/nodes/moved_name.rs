@@ -26,8 +26,8 @@ fn inside() {
 /// If a DNS lookup outlasts one connection attempt, the next attempt must use its result. Lookups take 5 s, for
 /// example, when the first of several name servers is down.
 #[test]
-fn delayed_dns_answer_serves_the_next_attempt() {
-    let name = "redis::nodes::moved_name::delayed_dns_answer_serves_the_next_attempt";
+fn late_dns_answer_is_used_by_the_next_connection_attempt() {
+    let name = "redis::nodes::moved_name::late_dns_answer_is_used_by_the_next_connection_attempt";
     in_a_network_of_its_own(name, || {
         serve_names(Arc::new(Mutex::new(Ipv4Addr::LOCALHOST)), 3000 * MS);
         let node = Server::start();

@@ -27,7 +27,7 @@ fn is_unharmed(probe: &mut Probe, key: &str, hash: bool) -> bool {
 }
 
 #[tokio::test]
-async fn foreign_data_rejects_the_lock_and_is_kept() {
+async fn non_lock_data_at_the_lock_key_fails_acquire_and_is_kept() {
     for hash in [false, true] {
         let cluster = Cluster::start(5);
         put_foreign(&cluster, "{app}", hash);

@@ -26,7 +26,7 @@ fn restricted(cluster: &Cluster, count: usize, forbidden: &str) -> Client {
 }
 
 #[tokio::test]
-async fn denied_command_rejects_lock_only_on_a_majority() {
+async fn acl_denial_fails_acquire_only_if_it_affects_a_majority() {
     for forbidden in ["-eval", "-set"] {
         let cluster = Cluster::start(5);
         let two = restricted(&cluster, 2, forbidden);

@@ -218,7 +218,7 @@ async fn former_replica_cannot_grant_during_restart_delay() {
 }
 
 #[tokio::test]
-async fn new_set_tolerates_two_dead_nodes_with_minimal_acl() {
+async fn new_deployment_tolerates_two_dead_nodes_with_minimal_acl() {
     let cluster = Cluster::start(5);
     let rules = "ACL SETUSER locker on >pw ~quorumlock:* -@all +eval +evalsha +set +getrange +del \
                  +pttl +pexpire +time +zadd +zscore";

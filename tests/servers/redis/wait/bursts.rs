@@ -66,12 +66,12 @@ async fn serve(tasks: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mass_timeouts_report_contention_with_local_holder() {
+async fn mass_timeouts_report_contention_if_the_same_client_holds_the_lock() {
     time_out_together(|_, client| client.clone()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mass_timeouts_report_contention_with_remote_holder() {
+async fn mass_timeouts_report_contention_if_another_client_holds_the_lock() {
     time_out_together(|cluster, _| client(cluster, TTL)).await;
 }
 

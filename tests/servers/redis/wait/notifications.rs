@@ -84,7 +84,7 @@ fn waiter(client: &Client, name: &str) -> tokio::task::JoinHandle<(quorumlock::G
 }
 
 #[tokio::test]
-async fn waiter_is_silent_until_notified() {
+async fn waiter_sends_no_requests_until_notified_of_the_release() {
     let cluster = Cluster::start(5);
     for (fencing, queue) in [(true, true), (false, false)] {
         let config = patient(cluster.urls(), TTL).fencing(fencing).queue(queue);
@@ -227,7 +227,7 @@ async fn documented_permissions_allow_fifo_order() {
 /// An operator deletes the key by hand, which sends no notification. The waiter's periodic check must find the lock
 /// free.
 #[tokio::test]
-async fn periodic_check_finds_a_silently_freed_lock() {
+async fn waiter_polls_and_acquires_a_lock_freed_without_notification() {
     let cluster = Cluster::start(5);
     let ttl = Duration::from_secs(6);
     for server in cluster.iter() {

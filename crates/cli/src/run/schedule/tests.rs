@@ -68,7 +68,7 @@ fn schedule_handles_daylight_saving_changes_like_cron() {
 }
 
 #[test]
-fn run_counts_for_last_scheduled_time_unless_slightly_early() {
+fn run_belongs_to_previous_cron_time_unless_just_before_the_next() {
     for (expression, now, tick, is_late) in [
         ("0 3 * * *", "05T02:58:59.9", "04T03:00", true),
         ("0 3 * * *", "05T02:59:00", "05T03:00", false),
