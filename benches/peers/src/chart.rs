@@ -22,12 +22,12 @@ const GROUPS: [(Scenario, &str, &str); 3] = [
     (
         Scenario::Tasks(1_000),
         "hand_overs",
-        "Hand-overs per second between 8 tasks of one process, 1 ms of work",
+        "Handovers per second between 8 tasks of one process, 1 ms of work",
     ),
     (
         Scenario::Processes,
         "hand_overs",
-        "Hand-overs per second between 8 processes, 1 ms of work",
+        "Handovers per second between 8 processes, 1 ms of work",
     ),
 ];
 

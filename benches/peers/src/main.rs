@@ -4,7 +4,7 @@
 //! main.rs      arguments
 //! bench.rs     rounds, in which all contenders take turns in a shuffled order
 //! slices.rs    one turn: starts workers, injects a fault, collects their reports
-//! figures.rs   hand-overs, gaps and waits from the workers' measurements
+//! figures.rs   handovers, gaps and waits from the workers' measurements
 //! process.rs   a worker as a child process with lines of JSON on its pipes
 //! nodes.rs     command counts of the servers; proxy.rs adds latency
 //! scenario.rs  the workloads, and the columns shown for each

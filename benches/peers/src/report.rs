@@ -147,31 +147,30 @@ anything of the figures.**
 const NOTES: &str = "
 ## How to read it
 
-Figures are medians over the rounds. A ratio is to quorumlock: the median of the ratios within each
-round, which holds better than a figure on a machine that does other things too. The load is that
-of the machine, this run included. Pairs on fresh keys get seven times as many rounds as the rest.
+Figures are medians over the rounds. A ratio in parentheses is to quorumlock, and is the median of the
+ratios within each round. The load average includes this run. The tables of fresh keys have seven times
+as many rounds as the others.
 
-- Each contender is at its defaults: quorumlock gives out fencing tokens and extends what it holds,
-  distributed-lock-redis extends, the others do neither. The TTL is 10 s where there is no default.
-- Each turn has processes of its own, which connect, warm up and begin together. A caller asks again
-  at once when it has let go.
-- *Hand-overs* go to another task, or to another process. *Lies free* is the share of the time in
-  which no task was in its critical section. *Refused* counts the calls that ended without the lock,
-  or a release that failed: a caller then asks again. distributed-lock-redis never waits, so a
-  random pause of up to 200 ms goes before the next try, as rslock and pottery make it themselves.
-- *Longest wait* counts the waits that the end of a turn cut off: it is at least that.
-- *Gap* is the time from one holder's end to the next one's beginning, at hand-overs alone: who hands
-  over seldom may still do it quickly. *Per task* and *per process* are acquisitions in a turn.
-- *Two holders* counts grants that came before the last holder had left its critical section.
-- *Calls* are by `INFO commandstats` and count those inside scripts, too; *sent* is what MONITOR on
-  one node shows of clients, in a turn of its own, since that makes the node slower.
-- The bad node is beside four good ones; the healthy figure is of the same process before, for the
-  slow node over the same proxy. *By healthy* is the figure divided by the healthy one: below 1 where
-  the servers share their cores, since four are less work than five.
-- Why some hardly hand over, by their sources: node-redlock keeps what a split vote gave it until its
-  ten retries are used up, and takes its own key for somebody else's meanwhile.
-  distributed-lock-redis takes nothing back after a failed try, and releases only where a grant was
-  counted; the rest runs out after its 30 s.
+- Each library has its default settings. quorumlock issues fencing tokens and extends its locks,
+  distributed-lock-redis extends its locks, and the others do neither. The TTL is 10 s where there is no default.
+- Each measurement starts new processes, which connect, warm up and begin together. A caller requests
+  the lock again as soon as it has released it.
+- A *handover* passes the lock to another task or process. *Lies free* is the share of the time in
+  which no task was in its critical section.
+- *Refused* counts the calls that ended without the lock, and failed releases. The caller then tries again.
+  distributed-lock-redis never waits, so its caller first pauses for up to 200 ms, as rslock and pottery do.
+- *Longest wait* is a lower bound, because it includes waits that the end of the measurement cut off.
+- *Gap* is the time from the end of one critical section to the start of the next, at handovers only.
+  *Per task* and *per process* count acquisitions in one measurement.
+- *Two holders* counts grants that came before the previous holder had left its critical section.
+- *Calls* come from `INFO commandstats` and include the commands inside scripts. *Sent* counts the clients'
+  commands in `MONITOR` on one node, in a separate measurement, because `MONITOR` slows the node down.
+- One slow or hung node runs beside four healthy ones. *By healthy* divides the figure by that of the same
+  process before the fault. It can be below 1, because four servers need less of the shared cores than five.
+- Two libraries rarely hand the lock over, for reasons that their sources show. After a split vote,
+  node-redlock keeps its keys until its ten retries are used up, and meanwhile treats them as another client's.
+  distributed-lock-redis does not roll back a failed try, and releases only on the nodes whose grant it
+  counted. Its other keys expire after 30 s.
 ";
 
 fn show(value: Option<f64>, decimals: usize) -> String {

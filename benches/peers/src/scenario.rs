@@ -42,7 +42,7 @@ const PAIRS: &[Column] = &[
 ];
 
 const TASKS: &[Column] = &[
-    ("hand_overs", "hand-overs/s", 1, true),
+    ("hand_overs", "handovers/s", 1, true),
     ("free", "lies free %", 0, false),
     ("min", "per task min", 0, false),
     ("max", "max", 0, false),
@@ -54,7 +54,7 @@ const TASKS: &[Column] = &[
 /// The columns for an empty critical section. The share of time for which the lock is free is omitted, because it is
 /// always 100 %.
 const EMPTY: &[Column] = &[
-    ("hand_overs", "hand-overs/s", 1, true),
+    ("hand_overs", "handovers/s", 1, true),
     ("holds", "acquisitions/s", 0, true),
     ("min", "per task min", 0, false),
     ("max", "max", 0, false),
@@ -63,18 +63,18 @@ const EMPTY: &[Column] = &[
 ];
 
 const PROCESSES: &[Column] = &[
-    ("hand_overs", "hand-overs/s", 1, true),
+    ("hand_overs", "handovers/s", 1, true),
     ("gap", "gap p50 µs", 0, true),
     ("min", "per process min", 0, false),
     ("max", "max", 0, false),
     ("longest", "longest wait ms", 0, true),
-    ("calls", "calls per hand-over and node", 1, true),
+    ("calls", "calls per handover and node", 1, true),
     ("failed", "refused", 0, false),
     ("overlaps", "two holders", 0, false),
 ];
 
 const MONITORED: &[Column] = &[
-    ("sent", "sent per hand-over and node", 1, true),
+    ("sent", "sent per handover and node", 1, true),
     ("sent_hold", "sent per acquisition and node", 1, true),
 ];
 
