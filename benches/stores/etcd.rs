@@ -1,5 +1,5 @@
-//! Three etcd members: `etcdctl lock` and `quorumlock run`, which start a process for each lock, and the
-//! library.
+//! Compares the library with `etcdctl lock` and `quorumlock run` on three etcd members. Both commands start a process
+//! for each lock.
 
 use std::ffi::OsString;
 use std::process::{Command, Stdio};

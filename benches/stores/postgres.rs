@@ -1,4 +1,4 @@
-//! One PostgreSQL server: session-level advisory locks, and the library.
+//! Compares the library with session-level advisory locks on one PostgreSQL server.
 //!
 //! An advisory lock lives in the server's memory and ends with its connection, so it needs no commit and
 //! one connection for each holder. A lease is a row that is committed to disk.

@@ -1,5 +1,5 @@
-//! Three ZooKeeper servers: kazoo's `Lock`, in a Python process with a thread for each task, and the
-//! library.
+//! Compares the library with kazoo's `Lock` on three ZooKeeper servers. kazoo runs in a Python process, with a thread
+//! for each task.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};

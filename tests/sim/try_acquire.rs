@@ -58,7 +58,7 @@ fn try_on_held_lock_does_not_wait_for_hung_node() {
 /// Some nodes reject the client, and one hangs. The hung node's answer could decide whether the error is `Rejected`, so
 /// the first try waits for it. Later tries must not wait again while the node is known to hang.
 #[test]
-fn only_first_try_acquire_waits_for_a_hung_node_when_others_reject_it() {
+fn only_first_try_waits_for_a_hung_node_if_other_nodes_deny_permission() {
     for (nodes, rejecting) in [(3, 1), (5, 2)] {
         let world = world(nodes);
         let (rival, me) = (process(&world, TTL), process(&world, TTL));

@@ -193,9 +193,10 @@ impl Case<'_> {
     /// primary that is demoted and promoted again gets its own marker back by replication.
     fn is_same_term(&self, marker: &Marker, process: &Process) -> bool {
         if let Some(term) = self.term_of(marker) {
-            // Creating or freeing the replication backlog also changes the replication id, and it clears the second id,
-            // which could hide a promotion. A promotion would still show in the statistics, so a new id is harmless if
-            // the replica activity is unchanged.
+            // A promotion changes the replication id, and leaves the old one in `master_replid2`. Creating or freeing
+            // the replication backlog also changes the id, but clears `master_replid2`, which could hide a promotion.
+            // A server that has been a replica still shows that in `replica_activity`. So a new id is harmless if
+            // `master_replid2` is empty and that value is unchanged.
             let activity = process.history.map(|it| it.replica_activity);
             let only_backlog = !process.promoted && activity == term.replica_activity;
             return term.replication_id == process.replication_id || only_backlog;

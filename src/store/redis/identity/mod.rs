@@ -115,8 +115,9 @@ impl Identification {
             0 => self.first_sight = decision.first_sight,
             _ => decision.first_sight = self.first_sight,
         }
-        // After the first write, only the marker has to be stored, and a failure to write the origin is tolerated.
-        // Otherwise a server that is out of memory would never get the releases that free memory.
+        // After one attempt to write, the handshake goes on as soon as the restart marker is stored, even if the other
+        // values of the decision are not. No request is sent before the handshake ends, so a server that is out of
+        // memory would otherwise never get the releases that free its memory.
         let is_settled = match self.writes {
             0 => decision.is_stored(&facts.stored),
             _ => decision.marker_is_stored(&facts.stored),
