@@ -32,6 +32,7 @@ macro_rules! on_stores {
                 in_order_of_arrival(&fixture);
                 past_a_stopped_waiter(&fixture, libc::SIGSTOP);
                 past_a_stopped_waiter(&fixture, libc::SIGKILL);
+                new_caller_waits_for_the_first_waiters_turn(&fixture);
             }
 
             #[test]
@@ -166,15 +167,10 @@ fn expect_order(expected: &[usize], attempt: impl AsyncFn(&str) -> Vec<usize>) {
 /// The first of two waiters is a separate process, which is stopped or killed by `signal`. The second waiter must still
 /// get the lock soon after its release.
 fn past_a_stopped_waiter(fixture: &Fixture, signal: i32) {
-    let (name, urls) = (format!("stopped-{signal}"), fixture.urls().join(" "));
+    let name = format!("stopped-{signal}");
     let (holder, behind) = (client(fixture), client(fixture));
     let guard = block_on(take(&holder, &name));
-    let told = [
-        ("WORKER_URLS", &*urls),
-        ("WORKER_PREFIX", prefix(fixture)),
-        ("WORKER_LOCK", &name),
-    ];
-    let mut worker = Worker::start("order::child_process_waits_for_the_lock", &told);
+    let mut worker = start_waiter(fixture, &name);
     block_on(async {
         await_waiters(&holder, &name, 1).await;
         let served = Turns::default().spawn(1, &behind, &name);
@@ -195,6 +191,36 @@ fn past_a_stopped_waiter(fixture: &Fixture, signal: i32) {
         worker.signal(libc::SIGCONT);
         worker.hear("served", LONG);
     }
+}
+
+/// The lock is free, but a paused process is first in its queue. A client that has never waited must not overtake it.
+fn new_caller_waits_for_the_first_waiters_turn(fixture: &Fixture) {
+    let (holder, newcomer) = (client(fixture), client(fixture));
+    let guard = block_on(take(&holder, "newcomer"));
+    let worker = start_waiter(fixture, "newcomer");
+    block_on(async {
+        // This also connects the new caller's client.
+        await_waiters(&newcomer, "newcomer", 1).await;
+        worker.signal(libc::SIGSTOP);
+        soon(async || support::state_of(worker.pid()) == Some('T')).await;
+        let releasing = Instant::now();
+        guard.release().await.expect("in time");
+        let guard = newcomer.lock("newcomer").wait(LONG).acquire().await;
+        // The shortest turn is 100 ms, and Redis counts it in whole milliseconds.
+        assert!(releasing.elapsed() >= 99 * MS, "{:?}", releasing.elapsed());
+        guard.expect("its turn").release().await.expect("in time");
+    });
+}
+
+/// Starts a process that waits for the lock `name`.
+fn start_waiter(fixture: &Fixture, name: &str) -> Worker {
+    let urls = fixture.urls().join(" ");
+    let settings = [
+        ("WORKER_URLS", &*urls),
+        ("WORKER_PREFIX", prefix(fixture)),
+        ("WORKER_LOCK", name),
+    ];
+    Worker::start("order::child_process_waits_for_the_lock", &settings)
 }
 
 #[test]

@@ -42,7 +42,8 @@ static FORCE_RELEASE: Sql = Sql::new(
         SELECT id, owner, until, label FROM quorumlock_lease
         WHERE id = sha256($1) AND until > clock_timestamp() FOR UPDATE
     ), freed AS (
-        UPDATE quorumlock_lease AS lease SET until = 'epoch', wanted = false
+        -- As in `release.sql` for a lease with waiters, so that a new caller reads the queue.
+        UPDATE quorumlock_lease AS lease SET until = '1970-01-01 00:00:01Z', wanted = false
         FROM held WHERE lease.id = held.id
     )
     SELECT left(owner, 41), CASE WHEN isfinite(until)

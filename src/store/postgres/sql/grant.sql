@@ -1,9 +1,12 @@
 -- Takes each lease that is free.
 --
 -- $1 keys    $2 owners    $3 TTLs in milliseconds    $4 proposed tokens, or 0 for the server's time
--- $5 0 to ignore the lock's queue; otherwise it must be empty or begin with this client
+-- $5 0 to ignore the lock's queue, 1 for a new caller, or a waiting client; the queue must be empty or begin with it
 -- Returns  the token, or NULL; then the owner that was in the way, and its remaining milliseconds;
---          then whether the queue forbids the grant
+--          then whether the queue may have refused the grant
+--
+-- A lock that nobody waits for must not pay for the queue. So a new caller reads the queue only if the lease has
+-- a row, and its last release did not record that nobody waited (see `release.sql`).
 --
 -- All clients lock rows in the order of their ids, so they cannot deadlock. A refusal writes
 -- nothing. The commit waits for the disk and for synchronous standbys, whatever the server, the
@@ -12,15 +15,16 @@ WITH request AS MATERIALIZED (
     SELECT place, name, sha256(name) AS id, owner, ttl * interval '1 ms' AS ttl,
            CASE token WHEN 0 THEN floor(extract(epoch FROM clock_timestamp()) * 8192)::bigint * 128
                       ELSE token END AS token,
-           CASE client WHEN 0 THEN false
-                ELSE coalesce((SELECT NOT starts_with(queue.label, client || ':') FROM quorumlock_lease AS queue
-                               WHERE queue.id = sha256(request.name || ':queue')), false) END AS must_wait
+           client
     FROM unnest($1::bytea[], $2::text[], $3::bigint[], $4::bigint[], $5::bigint[])
          WITH ORDINALITY AS request (name, owner, ttl, token, client, place)
 ), free AS MATERIALIZED (
     SELECT id, request.owner, request.ttl, request.token
     FROM request JOIN quorumlock_lease AS lease USING (id)
-    WHERE lease.until <= clock_timestamp() AND NOT must_wait
+    WHERE lease.until <= clock_timestamp()
+          AND (client = 0 OR client = 1 AND lease.until = 'epoch'
+               OR (SELECT starts_with(queue.label, client || ':') FROM quorumlock_lease AS queue
+                   WHERE queue.id = sha256(request.name || ':queue')) IS NOT false)
     ORDER BY id FOR UPDATE OF lease
 ), taken AS (
     UPDATE quorumlock_lease AS lease
@@ -40,7 +44,7 @@ SELECT coalesce(taken.token, added.token), left(lease.owner, 41),
        -- Infinite times cannot be subtracted.
        (extract(epoch FROM greatest('epoch', least(lease.until, clock_timestamp() + interval '100 years'))
                            - clock_timestamp()) * 1000)::bigint,
-       must_wait,
+       client <> 0 AND lease.id IS NOT NULL,
        set_config('synchronous_commit', 'on', true)
 FROM request
      LEFT JOIN taken USING (id)

@@ -19,8 +19,9 @@ WITH request AS MATERIALIZED (
     WHERE held.owner = request.owner AND held.until > clock_timestamp()
 ), freed AS (
     -- 1970 stays in the past if the server's clock is set back, and unlike -infinity it can be
-    -- subtracted.
-    UPDATE quorumlock_lease AS lease SET until = 'epoch', wanted = false
+    -- subtracted. One second more tells `grant.sql` that a client waited, and that there may be a queue.
+    UPDATE quorumlock_lease AS lease
+    SET until = CASE WHEN ours.wanted THEN timestamptz '1970-01-01 00:00:01Z' ELSE 'epoch' END, wanted = false
     FROM ours WHERE lease.id = ours.id
     RETURNING lease.id, ours.wanted
 ), late AS (
