@@ -28,7 +28,7 @@ use crate::quorum::FencingToken;
 /// ```
 /// use quorumlock::{FencingToken, fence::Highest};
 ///
-/// Restore the token that was stored beside the file.
+/// // Restore the token that was stored beside the file.
 /// let highest = Highest::starting_at(FencingToken::from_u64(34));
 /// assert!(highest.check(FencingToken::from_u64(33)).is_err());
 /// assert!(highest.check(FencingToken::from_u64(35)).is_ok());

@@ -27,7 +27,7 @@ impl Lock {
     /// # futures::executor::block_on(async {
     /// use quorumlock::{Client, Lock};
     ///
-    /// During a migration to new nodes, exclude the clients of both the old and the new nodes.
+    /// // During a migration to new nodes, exclude the clients of both the old and the new nodes.
     /// let (old, new) = (Client::in_memory(3), Client::in_memory(5));
     /// let guard = Lock::all([old.lock("ledger"), new.lock("ledger")]).acquire().await?;
     /// assert!(old.lock("ledger").try_acquire().await.is_err());
