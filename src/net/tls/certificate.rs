@@ -168,7 +168,9 @@ impl Certificate {
                     |it| matches!(it, GeneralName::DirectoryName(name) if name != self.issuer()),
                 )
         };
-        self.body.subject() == child.issuer() && child.authority_id.as_ref().is_none_or(fits)
+        // OpenSSL compares names without regard to ASCII case.
+        let (subject, named) = (self.body.subject().to_string(), child.issuer().to_string());
+        subject.eq_ignore_ascii_case(&named) && child.authority_id.as_ref().is_none_or(fits)
     }
 
     fn dns_names(&self) -> impl Iterator<Item = &str> {

@@ -109,6 +109,7 @@ pub const RARE: &[Case] = &[
     ("expired copy of the intermediate in the file", Refused("authority expired"), |it| it.trusted.push(ExpiredLower)),
     ("gap in the file", NeedsCaFile("psql would not"), |it| { two_intermediates(it); it.trusted.push(Lower) }),
     ("server has its issuer's name", NeedsCaFile("psql would not"), |it| it.lower.common_name = "localhost"),
+    ("issuer's name in capitals", NeedsCaFile("psql would not"), |it| it.lower.common_name = "LOCALHOST"),
     ("key identifiers fit", Accepted, |it| {
         it.lower.set(KEY_ID, tagged(4, b"one"));
         it.server.set(AUTHORITY_ID, sequence(&[tagged(0x80, b"one")]));
