@@ -139,7 +139,9 @@ async fn clear(world: World, client: Client, tickets: Tickets) -> Result<(), Str
         let _ = guard.release().await;
     }
     for name in NAMES {
-        let guard = client.lock(name).wait(WAIT).acquire().await;
+        // A client stays in a queue if the node refused its request to leave, and then delays the next caller by
+        // up to one check of 2 s and its own turn (P32). This wait outlasts that, but no key that was left behind.
+        let guard = client.lock(name).wait(ms(5_000)).acquire().await;
         drop(guard.map_err(|error| format!("not free: {error}"))?);
     }
     Ok(())
