@@ -3,8 +3,9 @@
 use super::Seen;
 
 /// The limit on bytes in flight. It allows for four workers, each with a round, manual and automatic extensions, a
-/// writer intent and pending releases, sent as scripts of up to five kilobytes.
-const MOST_BYTES: usize = 240 << 10;
+/// writer intent and pending releases, sent as scripts. The limit scales with the largest script, the queue's grant,
+/// which has 5.3 kB. It is meant to find unbounded growth.
+const MOST_BYTES: usize = 320 << 10;
 
 /// The limit on tasks. It allows for four workers, one task per hold that waits for the loss, and the tasks that end
 /// transient faults.
