@@ -69,11 +69,17 @@ fn votes(world: &World, me: &(ProcessId, Client)) -> usize {
 
 /// Fencing tokens are derived from the nodes' clocks. A new client hears from a node with a correct clock and from one
 /// that is hours ahead, long before the third node answers. It must not use the wrong clock: after a later loss of
-/// data, new tokens would be smaller than that token.
+/// data, new tokens would be smaller than that token. Nor may it propose such a token, because no majority accepts the
+/// proposal and the attempt fails.
 #[test]
 fn one_clock_that_is_ahead_does_not_move_the_fencing_token() {
     let world = world(3);
-    let token = |who| u64::from(acquire(&world, &who).fencing_token());
+    let token = |who: (ProcessId, Client)| {
+        let lock = who.1.lock(JOB);
+        let task = world.spawn(who.0, async move { lock.try_acquire().await });
+        let guard = finish(&world, &task, ms(10_000)).expect("a single attempt suffices");
+        u64::from(guard.fencing_token())
+    };
     let before = token(process(&world, TTL));
     run(&world, ms(100));
     world.server(0).step_forward(ms(3 * 3_600_000));
