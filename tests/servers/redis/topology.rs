@@ -221,6 +221,7 @@ async fn sentinel_failover_keeps_locks_and_pauses_grants() {
         default_client(&service.url()),
     );
     let held = holder.lock("job").acquire().await.expect("a new set");
+    service.await_replication();
     service.fail_over();
 
     // The holder has switched to the new primary once it has extended the key there.

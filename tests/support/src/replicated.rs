@@ -241,6 +241,20 @@ impl SentinelService {
         self.named_by(0)
     }
 
+    /// Waits until the replica has all writes so far. Its link being up does not show that: after a diskless sync the
+    /// primary holds writes back until the replica's first acknowledgement, which can take a second.
+    pub fn await_replication(&self) {
+        let primary = self.await_healthy();
+        let offset = |server: usize| -> u64 {
+            let info = self.servers[server].patient_probe().info("replication");
+            info["master_repl_offset"].parse().expect("an offset")
+        };
+        let written = offset(primary);
+        wait_until("the replica has caught up", || {
+            offset(1 - primary) >= written
+        });
+    }
+
     /// Fails over with `SENTINEL FAILOVER`. Returns while the old primary still accepts writes.
     pub fn fail_over(&self) {
         self.fail_over_from(self.await_healthy());

@@ -213,6 +213,8 @@ fn slow_subcommands_report_the_delay_after_a_failover() {
     configure(&site, &[service.url()]);
     let first = site.run(&["run", "job", "true"]);
     assert_eq!(first.code(), 0, "{first:?}");
+    // A replica that never received the marker key is reported as a first use instead.
+    service.await_replication();
     service.fail_over();
     let status = site.run(OTHERS[0]).out;
     for text in [first_line(&site, WAIT), first_line(&site, WATCH), status] {
