@@ -17,6 +17,7 @@ use futures::future::join_all;
 use support::bench::{Contender, Plan, interleave, is_measured, patient_client, setting};
 
 mod etcd;
+mod etcd_bare;
 mod postgres;
 mod postgres_bare;
 mod queues;
