@@ -29,6 +29,7 @@ use self::finish::RunLabel;
 use self::plan::Plan;
 use self::signals::Signals;
 use self::terminal::Interrupt;
+use self::watchdog::Standby;
 use super::args::{Common, Run};
 use super::causes::explained;
 use super::exit::{self, Failure};
@@ -44,7 +45,11 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
     let runtime = runtime()?;
     let end = runtime.block_on(async {
         let signals = Signals::waiting()?;
-        Ok::<_, Failure>(under_lock(&plan, signals, out).await)
+        // If the watchdog cannot start now, it is tried again once the lock is held, and a failure is reported then.
+        let mut standby = Standby::start().ok();
+        let end = under_lock(&plan, signals, &mut standby, out).await;
+        drop(standby.map(Standby::dismiss));
+        Ok::<_, Failure>(end)
     })?;
     // The remaining tasks only write the lock's label, so the command does not wait for them.
     runtime.shutdown_background();
@@ -58,7 +63,12 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
 }
 
 /// Acquires the lock and runs the child. Returns the exit status, or the interrupt that ended the run.
-async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u8, Interrupt> {
+async fn under_lock(
+    plan: &Plan<'_>,
+    mut signals: Signals,
+    standby: &mut Option<Standby>,
+    out: Out,
+) -> Result<u8, Interrupt> {
     let begun = Instant::now();
     let (guard, job_run) = match wait_for_lock(plan, &mut signals, out).await {
         Outcome::Held(guard, job_run) => (guard, job_run),
@@ -83,7 +93,7 @@ async fn under_lock(plan: &Plan<'_>, mut signals: Signals, out: Out) -> Result<u
         out.report("taken", text);
     }
     let signalled = signals.all().map_err(Failure::from);
-    let child = match signalled.and_then(|()| Child::start(plan, &guard)) {
+    let child = match signalled.and_then(|()| Child::start(plan, &guard, standby.take())) {
         Ok(child) => child,
         Err(failure) => {
             // The command never ran, so the lock is released even with --at-least.

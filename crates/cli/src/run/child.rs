@@ -17,7 +17,7 @@ use super::super::exit::{self, Failure};
 use super::descendants;
 use super::plan::Plan;
 use super::token;
-use super::watchdog::Watchdog;
+use super::watchdog::{Standby, Watchdog};
 
 /// The environment variables that are set for the child.
 const RESOURCE: &str = "QUORUMLOCK_RESOURCE";
@@ -40,9 +40,18 @@ pub(super) struct Child {
 }
 
 impl Child {
+    /// Starts the job under the watchdog `standby`, or under a new one if that is missing or has ended.
+    ///
     /// # Errors
     /// The program or its watchdog cannot be started. The failure carries the matching exit status.
-    pub(super) fn start(plan: &Plan<'_>, guard: &Guard) -> Result<Self, Failure> {
+    pub(super) fn start(
+        plan: &Plan<'_>,
+        guard: &Guard,
+        standby: Option<Standby>,
+    ) -> Result<Self, Failure> {
+        let unguarded = |error| Failure::new(exit::INTERNAL, format!("no watchdog: {error}"));
+        let standby = standby.and_then(Standby::if_alive);
+        let standby = standby.map_or_else(Standby::start, Ok).map_err(unguarded)?;
         let mut foreign_groups = descendants::foreign_groups();
         adopt_orphans();
         let words = plan.args.command();
@@ -60,14 +69,18 @@ impl Child {
             // The child must not inherit the token of an enclosing `quorumlock run`.
             None => command.env_remove(TOKEN),
         };
-        let unguarded = |error| Failure::new(exit::INTERNAL, format!("no watchdog: {error}"));
-        let watchdog = Watchdog::of(&mut command, &foreign_groups).map_err(unguarded)?;
-        foreign_groups.insert(watchdog.pid);
+        let watchdog = standby
+            .arm(&mut command, &foreign_groups)
+            .map_err(unguarded)?;
+        foreign_groups.insert(watchdog.pid());
         watchdog.allow(guard.remaining().saturating_sub(plan.kill_margin));
-        let child = command.process_group(0).spawn().map_err(|error| {
-            watchdog.dismiss();
-            spawn_failure(program, &error)
-        })?;
+        let child = match command.process_group(0).spawn() {
+            Ok(child) => child,
+            Err(error) => {
+                watchdog.dismiss();
+                return Err(spawn_failure(program, &error));
+            }
+        };
         Ok(Child {
             // The handle is not kept, because `stopped` reaps all children with `wait`.
             leader: Pid::from_raw(child.id().cast_signed()),

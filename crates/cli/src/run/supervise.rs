@@ -42,6 +42,8 @@ pub(super) struct End {
     pub(super) loss: Option<Loss>,
     /// Set if an interrupt killed the child.
     pub(super) interrupt: Option<Interrupt>,
+    /// Reaped when the outcome is dropped, after the release.
+    _watchdog: watchdog::Dismissed,
 }
 
 enum Phase {
@@ -109,7 +111,6 @@ pub(super) async fn supervise(
         out.report("alive", text);
     }
     let of_child = supervisor.terminal.take_back();
-    supervisor.child.watchdog.dismiss();
     let code = supervisor.child.code().unwrap_or(exit::INTERNAL);
     // Once the child has been told to terminate, the run counts as lost, even if a later extension succeeded.
     let ended = !matches!(supervisor.phase, Phase::Running);
@@ -119,6 +120,7 @@ pub(super) async fn supervise(
         code,
         loss,
         interrupt: interrupted.then_some(Interrupt { of_child }),
+        _watchdog: supervisor.child.watchdog.dismiss(),
     }
 }
 

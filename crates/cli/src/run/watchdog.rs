@@ -11,7 +11,6 @@
 
 use std::collections::BTreeSet;
 use std::env;
-use std::fs::File;
 use std::io::{self, PipeWriter, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
@@ -21,75 +20,127 @@ use std::thread;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::time::{ClockId, clock_gettime};
-use nix::unistd::{Pid, getpgrp, getpid, getppid};
+use nix::unistd::{Pid, getpid};
 
-use super::descendants;
+mod process;
+
+pub(crate) use process::{is_requested, watch};
 
 /// The `argv[0]` that makes this program run as a watchdog. It differs from `quorumlock`, so that killing the command
 /// by name does not kill the watchdog.
 const NAME: &str = "lock-watchdog";
 
-/// The message types. `GROUP` carries the child's process group, or zero once that is empty. `UNTIL` carries a deadline
-/// in nanoseconds. `OVER` says that the job has finished.
+/// The message types. `FOREIGN` carries a process group that does not belong to the job, and `ARM` follows the last of
+/// these. Then `GROUP` carries the child's process group, or zero once that is empty, and `UNTIL` carries a deadline in
+/// nanoseconds. `OVER` says that the job has finished, or will not start.
 const GROUP: u64 = 0;
 const UNTIL: u64 = 1;
 const OVER: u64 = 2;
+const FOREIGN: u64 = 3;
+const ARM: u64 = 4;
 
 /// The longest interval between the watchdog's clock checks, and between updates of its deadline.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
-/// The byte that the watchdog writes to its standard output once it is ready. It must do so within `START_TIMEOUT`.
+/// The byte that the watchdog writes to its standard output in answer to `ARM`. It must do so within `START_TIMEOUT`.
 const READY: u8 = 6;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Writes one message for [`read`]. It allocates nothing, because the child calls it between fork and exec.
+/// Writes one message to the watchdog. It allocates nothing, because the child calls it between fork and exec.
 fn send(mut pipe: &PipeWriter, what: u64, value: u64) -> io::Result<()> {
     pipe.write_all([what, value].map(u64::to_ne_bytes).as_flattened())
 }
 
-pub(super) struct Watchdog {
-    pipe: PipeWriter,
-    pub(super) pid: Pid,
+/// A watchdog process that guards no job yet. It is started before the wait for the lock, so that its start does not
+/// add to the time for which the lock is held.
+pub(super) struct Standby {
+    watchdog: Watchdog,
+    process: Child,
+    program: PathBuf,
 }
 
-impl Watchdog {
-    /// Starts a watchdog for the process group that `command` will lead, and for all other descendants of this process
-    /// except those in `foreign_groups`.
+impl Standby {
+    /// Starts the process, and does not wait for it to become ready.
     ///
     /// # Errors
-    /// The watchdog cannot be started, or does not become ready.
-    pub(super) fn of(command: &mut Command, foreign_groups: &BTreeSet<Pid>) -> io::Result<Self> {
-        let (reader, writer) = io::pipe()?;
+    /// The process cannot be started.
+    pub(super) fn start() -> io::Result<Self> {
+        let (reader, pipe) = io::pipe()?;
         // This path works even after the executable has been replaced on disk.
         let running = Path::new("/proc/self/exe");
         let program = match running.exists() {
             true => PathBuf::from(running),
             false => env::current_exe()?,
         };
-        let mut watchdog = Command::new(&program);
+        let mut command = Command::new(&program);
         // The watchdog gets its own process group, so that signals to our group do not reach it.
-        watchdog.arg0(NAME).process_group(0).stdin(reader);
-        watchdog.arg(getpid().to_string());
-        watchdog.args(foreign_groups.iter().map(Pid::to_string));
-        let mut watchdog = watchdog
+        command.arg0(NAME).process_group(0).stdin(reader);
+        command.arg(getpid().to_string());
+        let process = command
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()?;
-        await_ready(&mut watchdog, &program)?;
-        let pipe = writer.try_clone()?;
+        let pid = Pid::from_raw(process.id().cast_signed());
+        Ok(Standby {
+            watchdog: Watchdog { pipe, pid },
+            process,
+            program,
+        })
+    }
+
+    /// Returns `self` unless the process has ended, for example because someone killed it during a long wait.
+    pub(super) fn if_alive(mut self) -> Option<Self> {
+        // Somebody may also have stopped it. It must run to become ready.
+        let is_alive = matches!(self.process.try_wait(), Ok(None))
+            && kill(self.watchdog.pid, Signal::SIGCONT).is_ok();
+        is_alive.then_some(self)
+    }
+
+    /// Makes the watchdog guard the process group that `command` will lead, and all other descendants of this process
+    /// except those in `foreign_groups`.
+    ///
+    /// # Errors
+    /// The watchdog does not become ready.
+    pub(super) fn arm(
+        mut self,
+        command: &mut Command,
+        foreign_groups: &BTreeSet<Pid>,
+    ) -> io::Result<Watchdog> {
+        let pipe = &self.watchdog.pipe;
+        // A write fails only if the process has ended, which `await_ready` reports.
+        for group in foreign_groups {
+            let _ = send(pipe, FOREIGN, group.as_raw().unsigned_abs().into());
+        }
+        let _ = send(pipe, ARM, 0);
+        await_ready(&mut self.process, &self.program)?;
+        let pipe = pipe.try_clone()?;
         let send_group = move || send(&pipe, GROUP, std::process::id().into());
         // SAFETY: between fork and exec the closure makes two system calls, and allocates nothing.
         #[allow(unsafe_code)]
         unsafe {
             command.pre_exec(send_group)
         };
-        Ok(Watchdog {
-            pipe: writer,
-            pid: Pid::from_raw(watchdog.id().cast_signed()),
-        })
+        Ok(self.watchdog)
+    }
+
+    /// Ends a watchdog that is not needed, because no job will start.
+    pub(super) fn dismiss(self) -> Dismissed {
+        self.watchdog.dismiss()
+    }
+}
+
+/// A watchdog that guards a job. If this is dropped without [`Watchdog::dismiss`], the job is killed.
+pub(super) struct Watchdog {
+    pipe: PipeWriter,
+    pid: Pid,
+}
+
+impl Watchdog {
+    pub(super) fn pid(&self) -> Pid {
+        self.pid
     }
 
     /// Sets the deadline to `left` from now.
@@ -109,14 +160,22 @@ impl Watchdog {
         let _ = send(&self.pipe, GROUP, 0);
     }
 
-    /// Ends the watchdog after the job has exited.
-    ///
-    /// Waits briefly to reap the watchdog, which would otherwise stay a zombie in a container whose init process reaps
-    /// only its own children. The wait is bounded, because the watchdog may be stopped.
-    pub(super) fn dismiss(&self) {
+    /// Tells the watchdog to end, after the job has exited.
+    pub(super) fn dismiss(self) -> Dismissed {
         let _ = send(&self.pipe, OVER, 0);
+        Dismissed(self.pid)
+    }
+}
+
+/// A watchdog that has been told to end. Dropping this waits briefly to reap it, since it would otherwise stay a zombie
+/// in a container whose init process reaps only its own children. So drop this after the lock has been released.
+pub(super) struct Dismissed(Pid);
+
+impl Drop for Dismissed {
+    fn drop(&mut self) {
+        // The wait is bounded, because the watchdog may be stopped.
         for _ in 0..250 {
-            if waitpid(self.pid, Some(WaitPidFlag::WNOHANG)) != Ok(WaitStatus::StillAlive) {
+            if waitpid(self.0, Some(WaitPidFlag::WNOHANG)) != Ok(WaitStatus::StillAlive) {
                 return;
             }
             thread::sleep(Duration::from_micros(200));
@@ -161,107 +220,11 @@ fn now() -> Duration {
     clock_gettime(clock).map_or(Duration::ZERO, Duration::from)
 }
 
-/// Whether this process was started as a watchdog.
-pub(crate) fn is_requested() -> bool {
-    env::args_os().next().is_some_and(|name| name == NAME)
-}
-
-/// The watchdog's main loop. It kills the job when the deadline passes or the pipe closes, unless it is dismissed
-/// first.
-pub(crate) fn watch() {
-    // Block all signals, so that a signal meant to shut the command down gracefully does not kill the watchdog first.
-    let _ = SigSet::all().thread_block();
-    let Ok(pipe) = io::stdin().as_fd().try_clone_to_owned() else {
-        return;
-    };
-    let (mut pipe, mut until) = (File::from(pipe), Duration::MAX);
-    let Some(mut job) = Job::given() else {
-        return;
-    };
-    // The write fails only if the command is dead. The loop below then sees the closed pipe.
-    let _ = io::stdout()
-        .write_all(&[READY])
-        .and_then(|()| io::stdout().flush());
-    loop {
-        // Read pending messages first: after a pause they may contain a later deadline.
-        if is_readable(&pipe, Duration::ZERO) {
-            match read(&mut pipe) {
-                Some((OVER, _)) => return,
-                Some((GROUP, 0)) => job.leader = None,
-                Some((GROUP, pid)) => job.leader = Some(Pid::from_raw(pid as i32)),
-                Some((_, moment)) => until = Duration::from_nanos(moment),
-                None => break,
-            }
-        } else if until <= now() {
-            break;
-        } else {
-            job.scan();
-            // The timeout of `poll` does not advance during a system suspend, so check the clock at every tick.
-            is_readable(&pipe, until.saturating_sub(now()).min(TICK));
-        }
-    }
-    job.kill();
-}
-
 /// Waits up to `within` for data or the end of the file.
 fn is_readable(pipe: &impl AsFd, within: Duration) -> bool {
     let pause = within.as_nanos().div_ceil(1_000_000) as u16;
     let mut told = [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)];
     poll(&mut told, PollTimeout::from(pause)) == Ok(1)
-}
-
-/// Reads the next message. Returns `None` when the pipe is closed, which means that the command is dead.
-fn read(pipe: &mut File) -> Option<(u64, u64)> {
-    let mut words = [[0; 8]; 2];
-    pipe.read_exact(words.as_flattened_mut()).ok()?;
-    let [what, value] = words.map(u64::from_ne_bytes);
-    Some((what, value))
-}
-
-/// The processes to kill.
-struct Job {
-    /// The `quorumlock run` process, which is the watchdog's parent.
-    main: Pid,
-    /// The child's process id, which is also its group's id. `None` before the child starts and once the group is
-    /// empty.
-    leader: Option<Pid>,
-    /// All descendants of the main process, as of the last scan.
-    members: Vec<Pid>,
-    foreign_groups: BTreeSet<Pid>,
-}
-
-impl Job {
-    /// Builds the job from the command-line arguments that [`Watchdog::of`] has passed.
-    fn given() -> Option<Self> {
-        let numbers = env::args().skip(1).filter_map(|number| number.parse().ok());
-        let mut numbers = numbers.map(Pid::from_raw);
-        Some(Job {
-            main: numbers.next()?,
-            leader: None,
-            members: Vec::new(),
-            foreign_groups: numbers.chain([getpgrp()]).collect(),
-        })
-    }
-
-    fn scan(&mut self) {
-        let members = descendants::members(descendants::children(self.main), &self.foreign_groups);
-        // Discard the scan if the main process has died, because its children have then been reparented.
-        if getppid() == self.main {
-            self.members = members.into_keys().collect();
-        }
-    }
-
-    fn kill(mut self) {
-        self.scan();
-        // Walk the process tree again from the known members. This finds their current process groups, and any
-        // descendants that started after the last scan.
-        self.members.extend(self.leader);
-        let members = descendants::members(self.members, &self.foreign_groups);
-        let groups: BTreeSet<_> = members.into_values().chain(self.leader).collect();
-        for group in groups {
-            let _ = killpg(group, Signal::SIGKILL);
-        }
-    }
 }
 
 #[cfg(test)]

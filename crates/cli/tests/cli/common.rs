@@ -205,6 +205,10 @@ impl Running {
 
     /// Returns the process id of the watchdog, which kills the child if the command cannot.
     pub fn watchdog(&self) -> u32 {
+        self.find_watchdog().expect("a watchdog")
+    }
+
+    pub fn find_watchdog(&self) -> Option<u32> {
         let pid = self.pid();
         let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
         let children = children.expect("a list of children");
@@ -213,7 +217,7 @@ impl Running {
             line.is_ok_and(|line| line.starts_with("lock-watchdog"))
         };
         let mut pids = children.split(' ').filter_map(|pid| pid.parse().ok());
-        pids.find(is_watchdog).expect("a watchdog")
+        pids.find(is_watchdog)
     }
 
     pub fn has_ended(&mut self) -> bool {

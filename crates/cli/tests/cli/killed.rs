@@ -129,6 +129,53 @@ fn children_inherited_by_exec_are_not_killed() {
     }
 }
 
+/// Starts `run` on a lock that another owner holds, and returns once it waits for that lock.
+fn start_waiting(site: &Site, shell: &str) -> Running {
+    site.occupy("job", 6 * LIMIT);
+    let ours = env!("CARGO_BIN_EXE_quorumlock");
+    let script = format!("{shell} exec {ours} run job -- sh -c \"$0\"");
+    let run = Running::start(program("bash", site.dir.path(), &["-c", &script, FAMILY]));
+    assert!(eventually(LIMIT, || run.find_watchdog().is_some()));
+    run
+}
+
+/// The watchdog starts before the lock is granted. If it is killed or stopped during the wait, the job must still get
+/// a working watchdog.
+#[test]
+fn job_is_guarded_although_the_watchdog_was_signalled_during_the_wait() {
+    let site = Site::with(3, Duration::from_secs(10));
+    for signal in [libc::SIGKILL, libc::SIGSTOP] {
+        let run = start_waiting(&site, "");
+        let watchdog = run.watchdog();
+        send_signal(watchdog, signal).expect("it is alive");
+        if signal == libc::SIGKILL {
+            assert!(eventually(LIMIT, || !is_alive(watchdog)));
+        }
+        site.vacate("job");
+        assert!(eventually(LIMIT, || living(&site) == 2), "signal {signal}");
+        run.signal(libc::SIGKILL);
+        assert!(eventually(LIMIT, || living(&site) == 0), "signal {signal}");
+        site.vacate("job");
+    }
+}
+
+#[test]
+fn watchdog_of_a_waiting_command_ends_with_it_and_kills_nothing() {
+    let site = Site::with(3, Duration::from_secs(10));
+    for signal in [libc::SIGTERM, libc::SIGKILL] {
+        let run = start_waiting(
+            &site,
+            "set -m; sleep 60 > /dev/null 2>&1 & echo $! > helper;",
+        );
+        let helper = site.read("helper").trim().parse().expect("a number");
+        let watchdog = run.watchdog();
+        run.signal(signal);
+        assert!(eventually(LIMIT, || !is_alive(watchdog)), "signal {signal}");
+        assert!(is_alive(helper), "killed after signal {signal}");
+        send_signal(helper, libc::SIGKILL).expect("it is alive");
+    }
+}
+
 /// The watchdog is stopped past its deadline, as in a system suspend, while the lock is still extended. When it
 /// resumes, it must read the newer deadlines from its pipe instead of killing the child.
 #[test]
