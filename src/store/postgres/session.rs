@@ -39,9 +39,10 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;\
     SET LOCAL idle_in_transaction_session_timeout = 5000;\
     SET LOCAL lock_timeout = ";
 
-/// The server's time in seconds, its start in microseconds, the process that answers, and the table.
+/// The server's time in seconds, its start, the process that answers, and the table. This is planned anew for each
+/// batch, so the start is only encoded: converting it to a number would add a tenth to the time that this takes.
 const IDENTIFY: &str = "SELECT extract(epoch FROM clock_timestamp()), \
-    floor(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, pg_backend_pid(), \
+    encode(timestamptz_send(pg_postmaster_start_time()), 'hex'), pg_backend_pid(), \
     to_regclass('quorumlock_lease')::oid";
 
 /// Keeps an idle connection open. The setting exists since PostgreSQL 14.
@@ -55,8 +56,8 @@ pub(crate) struct Session {
     client: Client,
     carrier: Carrier,
     table: Table,
-    /// When the server started, in microseconds since 1970.
-    started: i64,
+    /// When the server started, as [`IDENTIFY`] encodes it.
+    encoded_start: String,
     /// `None` behind a pooler.
     direct: Option<Direct>,
     pub(super) places: Places,
@@ -136,7 +137,7 @@ impl Session {
             client,
             carrier,
             table,
-            started,
+            encoded_start: row.try_get("encoded_start").map_err(fault)?,
             direct,
             places: Places::default(),
         };
@@ -317,16 +318,11 @@ impl Session {
             let column = |index: usize| row.try_get(index).ok().flatten();
             let time = Duration::try_from_secs_f64(column(0)?.parse().ok()?).ok()?;
             let table = column(3).and_then(|oid| oid.parse().ok());
-            Some((
-                time,
-                column(1)?.parse().ok()?,
-                column(2)?.parse().ok()?,
-                table,
-            ))
+            Some((time, column(1)?, column(2)?.parse().ok()?, table))
         });
-        let (time, started, pid, table): (_, i64, i32, Option<u32>) =
+        let (time, started, pid, table): (_, &str, i32, Option<u32>) =
             identity.ok_or_else(errors::unreadable)?;
-        if started != self.started || self.direct.as_ref().is_some_and(|it| it.pid != pid) {
+        if started != self.encoded_start || self.direct.as_ref().is_some_and(|it| it.pid != pid) {
             let detail = "the connection now leads to another server";
             return Err(Fault::new(FaultKind::ConnectionLost, detail));
         }

@@ -3,6 +3,7 @@
 SELECT pg_is_in_recovery() AS is_standby,
        current_setting('transaction_read_only')::boolean AS is_read_only,
        floor(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint AS started,
+       encode(timestamptz_send(pg_postmaster_start_time()), 'hex') AS encoded_start,
        floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint AS now,
        pg_backend_pid() AS pid,
        current_database()::text AS database,

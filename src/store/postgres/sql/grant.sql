@@ -41,9 +41,11 @@ WITH request AS MATERIALIZED (
     RETURNING id, token
 )
 SELECT coalesce(taken.token, added.token), left(lease.owner, 41),
-       -- Infinite times cannot be subtracted.
-       (extract(epoch FROM greatest('epoch', least(lease.until, clock_timestamp() + interval '100 years'))
-                           - clock_timestamp()) * 1000)::bigint,
+       -- Infinite times cannot be subtracted. The arithmetic is slow, so only a refusal pays for it.
+       CASE WHEN lease.id IS NOT NULL AND taken.id IS NULL THEN
+           (extract(epoch FROM greatest('epoch', least(lease.until, clock_timestamp() + interval '100 years'))
+                               - clock_timestamp()) * 1000)::bigint
+       END,
        client <> 0 AND lease.id IS NOT NULL,
        set_config('synchronous_commit', 'on', true)
 FROM request

@@ -10,13 +10,11 @@ WITH request AS MATERIALIZED (
     FROM unnest($1::bytea[], $2::text[]) WITH ORDINALITY AS request (name, owner, place)
 ), held AS MATERIALIZED (
     -- Rows of any owner are locked, because a grant of ours is invisible until its commit ends.
-    SELECT id, lease.owner, lease.until, lease.wanted
+    SELECT id, request.owner AS releaser, lease.owner, lease.until, lease.wanted
     FROM request JOIN quorumlock_lease AS lease USING (id)
     ORDER BY id FOR UPDATE OF lease
 ), ours AS MATERIALIZED (
-    SELECT id, held.wanted
-    FROM request JOIN held USING (id)
-    WHERE held.owner = request.owner AND held.until > clock_timestamp()
+    SELECT id, wanted FROM held WHERE owner = releaser AND until > clock_timestamp()
 ), freed AS (
     -- 1970 stays in the past if the server's clock is set back, and unlike -infinity it can be
     -- subtracted. One second more tells `grant.sql` that a client waited, and that there may be a queue.
