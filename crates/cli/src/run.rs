@@ -48,7 +48,9 @@ pub(crate) fn run(common: &Common, args: &Run, out: Out) -> Result<u8, Failure> 
         // If the watchdog cannot start now, it is tried again once the lock is held, and a failure is reported then.
         let mut standby = Standby::start().ok();
         let end = under_lock(&plan, signals, &mut standby, out).await;
-        drop(standby.map(Standby::dismiss));
+        if let Some(unused) = standby {
+            unused.discard();
+        }
         Ok::<_, Failure>(end)
     })?;
     // The remaining tasks only write the lock's label, so the command does not wait for them.

@@ -35,7 +35,7 @@ const NAME: &str = "lock-watchdog";
 
 /// The message types. `FOREIGN` carries a process group that does not belong to the job, and `ARM` follows the last of
 /// these. Then `GROUP` carries the child's process group, or zero once that is empty, and `UNTIL` carries a deadline in
-/// nanoseconds. `OVER` says that the job has finished, or will not start.
+/// nanoseconds. `OVER` says that the job has finished.
 const GROUP: u64 = 0;
 const UNTIL: u64 = 1;
 const OVER: u64 = 2;
@@ -126,9 +126,13 @@ impl Standby {
         Ok(self.watchdog)
     }
 
-    /// Ends a watchdog that is not needed, because no job will start.
-    pub(super) fn dismiss(self) -> Dismissed {
-        self.watchdog.dismiss()
+    /// Kills and reaps a watchdog that is not needed, because no job will start. It may be stopped or still starting,
+    /// and would then not read a message in time.
+    pub(super) fn discard(self) {
+        if let Some(mut standby) = self.if_alive() {
+            let _ = standby.process.kill();
+            let _ = standby.process.wait();
+        }
     }
 }
 
@@ -168,7 +172,8 @@ impl Watchdog {
 }
 
 /// A watchdog that has been told to end. Dropping this waits briefly to reap it, since it would otherwise stay a zombie
-/// in a container whose init process reaps only its own children. So drop this after the lock has been released.
+/// in a container whose init process reaps only its own children. After a job, this is dropped only once the lock has
+/// been released.
 pub(super) struct Dismissed(Pid);
 
 impl Drop for Dismissed {
