@@ -18,6 +18,10 @@ use support::*;
 const PROCESSES: usize = 8;
 const PERMITS: usize = 3;
 
+/// How long a permit's queue outlasts a killed waiter: twice the longest interval between checks, which is 2 s for each
+/// permit. No other key of this test lasts as long.
+const SEMAPHORE_QUEUE_TTL: Duration = Duration::from_secs(2 * 2 * PERMITS as u64);
+
 /// The number of tasks in each process. With several tasks, locks are also handed over within a client.
 const TASKS: usize = 3;
 
@@ -124,7 +128,9 @@ fn sets_and_permits_are_linearizable_under_faults() {
     scene.over();
     heals(&scene);
     let probe = scene.cluster.probe();
-    let gone = eventually(TTL + 10 * SLACK, || lock_keys(&probe).is_empty());
+    let gone = eventually(SEMAPHORE_QUEUE_TTL + 10 * SLACK, || {
+        lock_keys(&probe).is_empty()
+    });
     assert!(gone, "left behind: {:?}", lock_keys(&probe));
     judge(&book.path());
     let holds = holds_by_kind(&book.path());

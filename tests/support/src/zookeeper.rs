@@ -164,10 +164,25 @@ impl Zookeeper {
         }
     }
 
-    /// Deletes all data of quorumlock. It retries, because `deleteall` fails if an ephemeral node of an earlier test's
-    /// session expires meanwhile.
+    /// Deletes all data of quorumlock. It retries, because `deleteall` fails if a znode is created or removed between
+    /// its listing and its deletion, for example by a waiter that enters a queue. It does not reliably report that,
+    /// so the root is checked: it must be gone, or have been created again by a client.
     pub fn delete_all(&self) {
-        let deleted = |_| self.try_command(&["deleteall", "/quorumlock"]).is_ok();
+        let deleted = |_| {
+            let stat = "stat /quorumlock";
+            let output = self.script(&[stat, "deleteall /quorumlock", stat]);
+            let creations: Vec<_> = output
+                .lines()
+                .filter(|line| line.contains("cZxid"))
+                .collect();
+            match creations[..] {
+                [before, after] => before != after,
+                [_] => output
+                    .lines()
+                    .any(|line| line.ends_with("Node does not exist: /quorumlock")),
+                _ => false,
+            }
+        };
         assert!((0..10).any(deleted), "something is still there");
     }
 
