@@ -19,6 +19,7 @@ use futures::FutureExt;
 
 mod address;
 mod advice;
+mod arguments;
 mod check;
 #[cfg(feature = "serde")]
 mod document;

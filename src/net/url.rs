@@ -1,8 +1,8 @@
 //! The syntax of node URLs: where the scheme, the login, the hosts, the path and the parameters begin and end.
 //!
-//! The library splits URLs only through this module. The meaning of the parts, and all error messages, belong to the
-//! callers in `config` and `store`. Any part may contain a piece of a password in which a delimiter was not
-//! percent-encoded, so a caller must validate a part before it shows that part in a message.
+//! The library and the command split URLs only through this module. The meaning of the parts, and all error messages,
+//! belong to the callers in `config` and `store`. Any part may contain a piece of a password in which a delimiter was
+//! not percent-encoded, so a caller must validate a part before it shows that part in a message.
 
 use percent_encoding::percent_decode_str;
 use url::{ParseError, Url};
@@ -27,6 +27,8 @@ pub(crate) enum LoginEnd {
     Standard,
     /// The first `@` before the first `/`, as in libpq. A password may contain `?`.
     Libpq,
+    /// The last `@` before the first `/`. This reveals a password with an unencoded `@` and `?`.
+    LastBeforePath,
     /// The last `@` before the first `?`. This reveals a password with an unencoded `/`.
     LastBeforeQuery,
     /// The last `@` of the URL. This reveals a password with any unencoded delimiter.
@@ -40,6 +42,7 @@ impl LoginEnd {
         match self {
             LoginEnd::Standard => before(&['/', '?']).rfind('@'),
             LoginEnd::Libpq => before(&['/']).find('@'),
+            LoginEnd::LastBeforePath => before(&['/']).rfind('@'),
             LoginEnd::LastBeforeQuery => before(&['?']).rfind('@'),
             LoginEnd::Last => rest.rfind('@'),
         }
@@ -60,17 +63,27 @@ impl<'a> UrlParts<'a> {
     /// Splits `text` with the given rule for the login. Returns `None` if `text` contains no `://`.
     pub(crate) fn split(text: &'a str, login_end: LoginEnd) -> Option<Self> {
         let (scheme, rest) = split_scheme(text)?;
+        Some(UrlParts::after_scheme(scheme, rest, login_end))
+    }
+
+    fn after_scheme(scheme: &'a str, rest: &'a str, login_end: LoginEnd) -> Self {
         let at = login_end.find(rest);
         let (login, rest) = at.map_or((None, rest), |at| (Some(&rest[..at]), &rest[at + 1..]));
         let (rest, query) = split_query(rest);
         let (hosts, path) = split_path(rest);
-        Some(UrlParts {
+        UrlParts {
             scheme,
             login,
             hosts,
             path,
             query,
-        })
+        }
+    }
+
+    /// Splits the text after each `://` in `list`, up to the next one. The schemes are left empty.
+    pub(crate) fn all(list: &'a str, login_end: LoginEnd) -> impl Iterator<Item = Self> {
+        let rests = list.split("://").skip(1);
+        rests.map(move |rest| UrlParts::after_scheme("", rest, login_end))
     }
 
     pub(crate) fn is_postgres(&self) -> bool {

@@ -33,7 +33,11 @@ pub(crate) fn find(
     };
     config = config.with_env()?;
     if !common.node.is_empty() {
-        if common.node.iter().any(|text| has_password(text)) {
+        if common
+            .node
+            .iter()
+            .any(|text| Config::contains_password(text))
+        {
             let text = "--node: a password on the command line can be read by other users of \
                         this machine; put it into the configuration file, or into QUORUMLOCK_NODES";
             return Err(Failure::new(exit::USAGE, text));
@@ -73,10 +77,7 @@ fn join(values: &[String]) -> Result<String, Failure> {
     for (index, value) in values.iter().enumerate() {
         // A PostgreSQL URL can list several hosts. Until its path or query begins, a value without a scheme is accepted
         // as one more host.
-        let hosts = list
-            .split_once("://")
-            .filter(|it| it.0.starts_with("postgres"));
-        let is_host = hosts.is_some_and(|(_, hosts)| !hosts.contains(['/', '?']));
+        let is_host = Config::ends_in_postgres_hosts(&list);
         let problem = if value.trim().is_empty() {
             "is empty; check for an unset variable"
         } else if values.len() > 1 && !is_host && !value.contains(":/") && !value.contains("unix:")
@@ -133,18 +134,6 @@ fn places() -> Vec<PathBuf> {
     places
 }
 
-/// Whether a list of connection strings contains a password, in any supported syntax.
-fn has_password(text: &str) -> bool {
-    let in_user_info = text.split("://").skip(1).any(|rest| {
-        let authority = rest.split('/').next().unwrap_or(rest);
-        let user = authority.rsplit_once('@').map_or("", |(user, _)| user);
-        user.split_once(':')
-            .is_some_and(|(_, password)| !password.is_empty())
-    });
-    let keys = text.to_ascii_lowercase().replace(char::is_whitespace, "");
-    in_user_info || keys.contains("pass=") || keys.contains("password=")
-}
-
 /// Hides every argument that may contain a password in the usage error `message`. Returns `None` if the message quotes
 /// no such argument.
 pub(crate) fn redact(message: &str, arguments: impl Iterator<Item = OsString>) -> Option<String> {
@@ -155,7 +144,7 @@ pub(crate) fn redact(message: &str, arguments: impl Iterator<Item = OsString>) -
             .split_once('=')
             .filter(|_| argument.starts_with('-'));
         let value = flag.map_or(&*argument, |(_, value)| value);
-        if has_password(value) || value.contains("://") && value.contains('@') {
+        if Config::contains_password(value) || value.contains("://") && value.contains('@') {
             redacted = redacted.replace(value, "[hidden]");
         }
     }
@@ -180,35 +169,4 @@ pub(crate) fn with_plain_keys(config: Config, plain: bool) -> Result<Config, Fai
         true => config.with_flag("--plain", "plain_keys", "true")?,
         false => config,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn password_is_detected_in_every_url_syntax() {
-        for url in [
-            "redis://:s@h",
-            "redis://u:s@h:1/2",
-            "rediss://u:a@b@h",
-            "unix:///p?user=a&pass=s",
-            "postgres://u:s@a:5432,b:5432/db",
-            "redis://a redis://:s,t@b",
-            "redis://a?PASSWORD=s",
-            "host=a password = s",
-            "postgres://a,b/db?sslmode=require&password=s",
-        ] {
-            assert!(has_password(url), "{url}");
-        }
-        for url in [
-            "redis://h:6379/3",
-            "redis://u@h:1",
-            "unix:///p?db=3",
-            "h:1",
-            "postgres://u@a:1,b:2/db",
-        ] {
-            assert!(!has_password(url), "{url}");
-        }
-    }
 }
