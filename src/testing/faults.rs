@@ -4,6 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::data::{Data, Entry, Millis, Value};
+use super::name::MachineId;
 use super::network::{Direction, Item, Path};
 use super::redis::ConnId;
 use super::server::{ClientId, Server};
@@ -65,7 +66,16 @@ impl Server {
         self.fault(now);
         self.refusing = true;
         self.hung = false;
-        let ids: Vec<ConnId> = self.conns.keys().copied().collect();
+        self.end_all(self.name.current, now);
+    }
+
+    /// Closes all connections to a machine.
+    pub(super) fn end_all(&mut self, machine: MachineId, now: Instant) {
+        let conns = self
+            .conns
+            .iter()
+            .filter(|(_, conn)| conn.machine == machine);
+        let ids: Vec<ConnId> = conns.map(|(id, _)| *id).collect();
         ids.into_iter().for_each(|id| self.end_at_once(id, now));
     }
 

@@ -31,6 +31,7 @@ mod faults;
 #[doc(hidden)]
 pub mod fuzz;
 mod journal;
+mod name;
 mod network;
 mod node;
 mod pipe;

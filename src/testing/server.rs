@@ -17,6 +17,7 @@ use std::time::Duration;
 use super::audit::Audit;
 use super::data::Data;
 use super::journal::Journal;
+use super::name::{Dial, MachineId, Name};
 use super::network::{Direction, Item, Latency, Path};
 use super::redis::{ConnId, Redis, Session};
 use super::resp::{self, Reply};
@@ -31,6 +32,7 @@ pub(crate) type ClientId = usize;
 #[derive(Debug)]
 pub(super) struct Conn {
     pub(super) client: ClientId,
+    pub(super) machine: MachineId,
     session: Session,
     pub(super) to_server: Direction,
     pub(super) to_client: Direction,
@@ -46,6 +48,7 @@ pub(super) struct Conn {
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(super) index: usize,
+    pub(super) name: Name,
     pub(super) redis: Redis,
     /// The server's last snapshot on disk.
     pub(super) saved: Data,
@@ -80,6 +83,7 @@ impl Server {
         let mut rng = Rng::new(seed);
         Server {
             index,
+            name: Name::default(),
             redis: Redis::new(format!("{:016x}", rng.draw()), now),
             saved: Data::default(),
             lost_data: false,
@@ -107,16 +111,23 @@ impl Server {
         let id = self.order;
         let conn = Conn {
             client,
+            machine: self.name.resolve(),
             session: Session::new(id),
             to_server: Direction::default(),
             to_client: Direction::default(),
-            silent: false,
+            silent: self.name.dial == Dial::Dropped,
             server_left: false,
             client_left: false,
             waker: None,
         };
         self.conns.insert(id, conn);
-        self.put(id, Item::Open, now, true);
+        match self.name.dial {
+            Dial::SlowLookup(span) => self.put(id, Item::Open, now.after(span), true),
+            Dial::FailedLookup(span) => {
+                self.put(id, Item::End(FaultKind::Unresolved), now.after(span), false);
+            }
+            _ => self.put(id, Item::Open, now, true),
+        }
         id
     }
 
@@ -198,7 +209,7 @@ impl Server {
             let due = match first.item {
                 // The kernel accepts connections even if the process is paused or busy.
                 Item::Open => first.arrives,
-                _ if self.hung => return None,
+                _ if self.hung && conn.machine == self.name.current => return None,
                 _ => first.arrives.max(self.busy_until),
             };
             Some((due, first.order, *id))
@@ -234,7 +245,12 @@ impl Server {
                 self.put(id, Item::End(FaultKind::ConnectionRefused), at, false);
             }
             Item::Open => self.put(id, Item::Open, at, false),
-            Item::Bytes(bytes) => count = self.serve(id, &bytes, packet.order, at, most),
+            Item::Bytes(bytes) => {
+                let machine = conn.machine;
+                count = self.on_machine(machine, |server| {
+                    server.serve(id, &bytes, packet.order, at, most)
+                });
+            }
             Item::End(_) => self.end(id, at),
         }
         self.sweep(id);
@@ -330,6 +346,9 @@ impl Server {
             |conn: &Conn| conn.client_left && (conn.server_left || conn.to_server.is_empty());
         if self.conns.get(&id).is_some_and(over) {
             self.conns.remove(&id);
+            for former in self.name.former.values_mut() {
+                former.forget(id);
+            }
             self.redis.forget(id);
         }
     }

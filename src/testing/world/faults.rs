@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::super::faults::{Reset, Restart};
 use super::super::{Node, server};
-use super::{ProcessId, World};
+use super::{Dial, ProcessId, World};
 use crate::clock::Instant;
 use crate::proto::key;
 use crate::proto::side_keys::queue_key;
@@ -58,6 +58,38 @@ impl Server {
     pub fn copy_data_of(&self, other: &Server) {
         let data = other.act("", |server, _| server.redis.data.clone());
         self.act("has another's data", |server, now| server.copy(data, now));
+    }
+
+    /// Sets how new connections fare from now on.
+    pub fn dial(&self, dial: Dial) {
+        self.act(&format!("is dialled: {dial:?}"), |server, _| {
+            server.name.dial = dial
+        });
+    }
+
+    /// How many connections clients have tried to open.
+    #[must_use]
+    pub fn dials(&self) -> usize {
+        self.act("", |server, _| server.name.lookups())
+    }
+
+    /// Points the node's name at a new, empty server. The old one keeps its connections until [`Server::stop_former`].
+    pub fn move_name(&self) {
+        self.act("is replaced under its name", server::Server::move_name);
+    }
+
+    /// Stops the servers that have lost the node's name.
+    pub fn stop_former(&self) {
+        self.act(
+            "has its former servers stopped",
+            server::Server::stop_former,
+        );
+    }
+
+    /// The value of the key of `resource`.
+    #[must_use]
+    pub fn owner_of(&self, resource: &str) -> Option<Vec<u8>> {
+        self.owner(resource.as_bytes())
     }
 
     /// Empties the script cache, like `SCRIPT FLUSH`.

@@ -43,6 +43,7 @@ pub use faults::{Link, Server};
 use process::Process;
 
 pub use super::faults::{Reset, Restart};
+pub use super::name::Dial;
 
 /// Identifies a process of the world. Processes are numbered in the order of their creation.
 pub type ProcessId = usize;
