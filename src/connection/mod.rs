@@ -105,6 +105,8 @@ pub(crate) struct Connection {
     down: bool,
     /// Whether the client has been asked for a lock. A client that only inspects locks writes nothing.
     takes_locks: bool,
+    /// Whether this client has seen a marker on any server of the node. A missing marker is then a loss of data.
+    has_seen_marker: bool,
     backoff: Backoff,
     liveness: Liveness,
     witnesses: Option<Witnesses>,
@@ -145,6 +147,7 @@ impl Connection {
             last_fault: Fault::not_connected_yet(),
             down: false,
             takes_locks: false,
+            has_seen_marker: false,
             backoff: Backoff::new(settings.seed, now),
             liveness: Liveness::new(settings.node_timeout),
             witnesses: (settings.witnesses.as_ref())
@@ -222,6 +225,7 @@ impl Connection {
     /// Handles the identity that the store has reported. If this completes the handshake, the queued releases,
     /// subscriptions and admin requests are sent.
     fn on_identity(&mut self, identity: NodeIdentity, now: Instant) {
+        self.has_seen_marker |= !identity.is_provisional;
         match &mut self.witnesses {
             Some(_) if identity.is_provisional => {}
             Some(witnesses) => witnesses.on_identity(&identity.marker, now),

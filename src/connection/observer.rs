@@ -44,11 +44,7 @@ impl Connection {
             .is_some_and(|it| it.is_strict);
         Observer {
             takes_locks: self.takes_locks,
-            expects_marker: is_strict
-                || self
-                    .witnesses
-                    .as_ref()
-                    .is_some_and(|it| it.has_met_primary()),
+            expects_marker: is_strict || self.has_seen_marker,
             location,
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct Witnesses {
     witnesses: Vec<Witness>,
     /// The server of the present connection or attempt.
     chosen: Option<HostPort>,
+    /// The sentinels' count of failovers when that server was chosen.
+    chosen_after: u64,
     /// The length of the switchover: [`CONFIRMED_FOR`] plus the drift of clocks over that time.
     switchover: Duration,
     /// The marker of the last primary. The marker identifies a server's current data, so a new marker means a failover
@@ -51,6 +53,7 @@ impl Witnesses {
         Witnesses {
             witnesses: names.iter().map(witness).collect(),
             chosen: None,
+            chosen_after: 0,
             switchover,
             marker: None,
             switchover_until: Instant::from_nanos(0),
@@ -92,6 +95,7 @@ impl Witnesses {
     /// Chooses the server for the next connection. Returns whether there is one.
     pub(super) fn choose(&mut self, now: Instant) -> bool {
         self.chosen = self.primary(now).cloned();
+        self.chosen_after = self.failovers();
         self.chosen.is_some()
     }
 
@@ -120,9 +124,13 @@ impl Witnesses {
         }
     }
 
-    /// Whether this client has seen a marker key on any primary of this node.
-    pub(super) fn has_met_primary(&self) -> bool {
-        self.marker.is_some()
+    /// The highest count of failovers among the sentinels that name the chosen server.
+    fn failovers(&self) -> u64 {
+        let count = |witness: &Witness| {
+            let (server, _) = witness.named.as_ref()?;
+            (Some(server) == self.chosen()).then_some(witness.report.as_ref()?.failovers)
+        };
+        self.witnesses.iter().filter_map(count).max().unwrap_or(0)
     }
 
     /// Whether a majority of the witnesses reports a primary other than the chosen server.
@@ -136,6 +144,11 @@ impl Witnesses {
     /// A majority of the witnesses reports another primary, or no majority agrees on a primary.
     pub(super) fn confirm(&self, now: Instant) -> Result<(), Fault> {
         match self.primary(now) {
+            // A client that was paused may have missed a failover and the failback. It must identify the server again.
+            Some(_) if self.failovers() > self.chosen_after => Err(Fault::new(
+                FaultKind::NotServing,
+                "the sentinels have counted a failover",
+            )),
             Some(primary) if Some(primary) == self.chosen() => Ok(()),
             Some(primary) => {
                 let detail = format!("the primary is now {primary}");
