@@ -89,8 +89,7 @@ impl Settings {
         let rows = values.rows();
         let shared = rows.iter().filter(|row| SHARED.contains(&row.name()));
         lines.extend(shared.map(|row| format!("{} = {}", row.name(), row.value())));
-        // redis-rs has the only SHA-1 among the dependencies.
-        let digest = redis::Script::new(&lines.join("\n"));
-        digest.get_hash().chars().take(8).collect()
+        let digest = sha1_smol::Sha1::from(lines.join("\n")).digest();
+        digest.to_string().chars().take(8).collect()
     }
 }

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use futures::future::{join_all, join3};
+use sha1_smol::Sha1;
 
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
@@ -208,7 +209,7 @@ impl Client {
         let namespace = self.core().settings().store().and_then(|it| it.namespace());
         let mut names: Vec<_> = names.map(str::to_owned).chain(namespace).collect();
         names.sort_unstable();
-        let script = redis::Script::new(&(names.join("\n") + "\n"));
-        script.get_hash().chars().take(8).collect()
+        let digest = Sha1::from(names.join("\n") + "\n").digest();
+        digest.to_string().chars().take(8).collect()
     }
 }

@@ -45,8 +45,8 @@ fn adopt(key: &mut [Value]) {
         *value = b"no expiry".to_vec();
     } else if *left >= 0 && OwnerToken::parse(value).is_none() {
         // A SHA-1 has the form of an owner token, and is the same for one holder on all nodes.
-        let digest = redis::Script::new(&value.escape_ascii().to_string());
-        *value = digest.get_hash().into();
+        let digest = sha1_smol::Sha1::from(value.escape_ascii().to_string()).digest();
+        *value = digest.to_string().into();
     }
 }
 
