@@ -120,6 +120,23 @@ impl fmt::Display for FaultKind {
     }
 }
 
+/// What caused a fault, where code must know more than its kind. The detail is for people, and is free to change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A Redis ACL rule refused a command of a lock.
+    AclDenied,
+    /// Redis runs in protected mode, and refuses other machines (`DENIED`).
+    ProtectedMode,
+    /// The Redis server does not know a command that locks can do without.
+    UnknownCommand,
+    /// The server is a replica of the primary at this address.
+    ReplicaOf(String),
+    /// The key's cluster slot is being migrated.
+    SlotMigrating,
+    /// PostgreSQL's commits wait for a synchronous standby that does not confirm them.
+    NoStandby,
+}
+
 /// One node's failure: its kind, and what the server or the system said.
 ///
 /// ```
@@ -146,6 +163,8 @@ impl fmt::Display for FaultKind {
 pub struct Fault {
     kind: FaultKind,
     detail: Option<Arc<str>>,
+    /// Behind a pointer because few faults have one, and every reply has room for a fault.
+    cause: Option<Arc<Cause>>,
     /// Whether the fault is transient although its kind is permanent.
     passes: bool,
     /// Whether the fault hit the first request after an idle period. The old connection may just have gone stale, so a
@@ -161,6 +180,7 @@ impl Fault {
         Fault {
             kind,
             detail: (!short.is_empty()).then(|| short.into()),
+            cause: None,
             passes: false,
             after_idle: false,
         }
@@ -175,11 +195,26 @@ impl Fault {
     /// it.
     pub(crate) fn during(self, step: &str) -> Self {
         match (self.kind, &self.detail) {
-            (FaultKind::ServerError, Some(detail)) => {
-                Fault::new(self.kind, format!("{step}: {detail}"))
-            }
+            (FaultKind::ServerError, Some(detail)) => Fault {
+                cause: self.cause,
+                ..Fault::new(self.kind, format!("{step}: {detail}"))
+            },
             _ => self,
         }
+    }
+
+    pub(crate) fn caused_by(self, cause: Cause) -> Self {
+        let cause = Some(Arc::new(cause));
+        Fault { cause, ..self }
+    }
+
+    pub(crate) fn known_cause(&self) -> Option<&Cause> {
+        self.cause.as_deref()
+    }
+
+    /// Changes the kind, and keeps the detail and the cause.
+    pub(crate) fn with_kind(self, kind: FaultKind) -> Self {
+        Fault { kind, ..self }
     }
 
     /// Marks the fault as transient, even if its kind is permanent.

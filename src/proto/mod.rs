@@ -36,6 +36,7 @@ pub(crate) mod topology;
 mod work;
 
 pub(crate) use admin::{AdminOp, AdminReply, ServerInfo, printable};
+pub(crate) use fault::Cause;
 pub use fault::{Fault, FaultKind};
 pub use finding::Severity;
 pub(crate) use finding::StoreFinding;

@@ -11,12 +11,6 @@ use crate::clock::Instant;
 /// was sent (P28).
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 
-/// The suffix of the fault's detail for a slot that is being migrated.
-pub(crate) const MIGRATING: &str = "is being migrated";
-
-/// The prefix of the fault's detail for a replica that reports its primary.
-pub(crate) const REPLICA_OF: &str = "a replica of ";
-
 /// Identifies the primary that a node's sentinels or cluster members are asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Locator {

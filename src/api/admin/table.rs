@@ -1,11 +1,10 @@
 //! The `Display` forms of the reports. The command formats its own tables for statuses and listings.
 
 use std::fmt;
-use std::time::Duration;
 
-use super::check::{NodeReport, Report};
+use super::check::report::{NodeReport, Report};
 use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
-use crate::api::admin::text::{cut, tail};
+use crate::api::admin::text::{cut, short, tail};
 use crate::error::Printable;
 
 /// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left`
@@ -240,19 +239,6 @@ fn on_nodes(nodes: usize) -> String {
 fn count(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
-}
-
-/// Formats a duration in a unit that suits its size.
-pub(super) fn short(span: Duration) -> String {
-    let seconds = span.as_secs_f64();
-    match span.as_secs() {
-        0 if span.as_millis() < 10 => format!("{:.2} ms", seconds * 1e3),
-        0 => format!("{} ms", span.as_millis()),
-        1..100 => format!("{seconds:.1} s"),
-        100..7_200 => format!("{:.0} min", seconds / 60.0),
-        7_200..172_800 => format!("{:.0} h", seconds / 3_600.0),
-        _ => format!("{:.0} days", seconds / 86_400.0),
-    }
 }
 
 #[cfg(test)]

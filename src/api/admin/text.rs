@@ -1,4 +1,6 @@
-//! Shortens text to fit a table column.
+//! Shortens texts and durations to fit a table column.
+
+use std::time::Duration;
 
 /// Shortens a text to at most `most` characters, keeping its beginning.
 pub(crate) fn cut(text: &str, most: usize) -> String {
@@ -21,6 +23,19 @@ pub(crate) fn tail(name: &str, most: usize) -> String {
             .chain(name.chars().skip(long + 1 - most))
             .collect(),
         false => name.to_owned(),
+    }
+}
+
+/// Formats a duration in a unit that suits its size.
+pub(super) fn short(span: Duration) -> String {
+    let seconds = span.as_secs_f64();
+    match span.as_secs() {
+        0 if span.as_millis() < 10 => format!("{:.2} ms", seconds * 1e3),
+        0 => format!("{} ms", span.as_millis()),
+        1..100 => format!("{seconds:.1} s"),
+        100..7_200 => format!("{:.0} min", seconds / 60.0),
+        7_200..172_800 => format!("{:.0} h", seconds / 3_600.0),
+        _ => format!("{:.0} days", seconds / 86_400.0),
     }
 }
 

@@ -7,7 +7,7 @@ use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, SqlState};
 
 use crate::net::dial::socket_fault;
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 
 /// Prefixes of SQLSTATE codes. The first match decides.
 const CODES: [(&str, FaultKind); 13] = [
@@ -46,7 +46,7 @@ pub(super) fn read_only() -> Fault {
 
 /// Commits wait for a synchronous standby that does not confirm them.
 pub(super) fn no_standby(detail: impl Into<String>) -> Fault {
-    Fault::new(FaultKind::Misconfigured, detail)
+    Fault::new(FaultKind::Misconfigured, detail).caused_by(Cause::NoStandby)
 }
 
 pub(super) fn no_table() -> Fault {

@@ -4,8 +4,7 @@
 use redis::{ServerError, Value};
 
 use super::redaction::quote;
-use crate::proto::topology::MIGRATING;
-use crate::proto::{Fault, FaultKind, Locator};
+use crate::proto::{Cause, Fault, FaultKind, Locator};
 
 const CODES: [(&str, FaultKind); 18] = [
     ("NOAUTH", FaultKind::Auth),
@@ -38,20 +37,20 @@ const WORDINGS: [(&str, FaultKind); 6] = [
     ("DB index is out of range", FaultKind::ServerError),
 ];
 
-/// The permissions that locks need. `INFO` is useful but optional.
-const NEEDED: &str = "+eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore +publish, \
-                      ~PREFIX* &PREFIX*; for shared locks +zrem +zrange +zremrangebyscore";
+/// The fault that lists the permissions that locks need, with these key and channel patterns. `INFO` is useful but
+/// optional.
+fn denied(patterns: &str) -> Fault {
+    let detail = format!(
+        "needed: +eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore +publish, \
+         {patterns}; for shared locks +zrem +zrange +zremrangebyscore"
+    );
+    Fault::new(FaultKind::Permission, detail).caused_by(Cause::AclDenied)
+}
 
 /// If `fault` lists the required permissions, adds those for plain keys, whose names lie outside the prefix (P39).
 pub(super) fn for_plain_keys(fault: Fault) -> Fault {
-    match (fault.kind(), fault.detail()) {
-        (FaultKind::Permission, Some(detail)) if detail.ends_with(NEEDED) => {
-            let detail = detail.replace(
-                "~PREFIX* &PREFIX*",
-                "~PREFIX*, and for each plain key ~NAME &NAME",
-            );
-            Fault::new(fault.kind(), detail)
-        }
+    match fault.known_cause() {
+        Some(Cause::AclDenied) => denied("~PREFIX*, and for each plain key ~NAME &NAME"),
         _ => fault,
     }
 }
@@ -79,15 +78,17 @@ pub(super) fn redirect(replies: &[Value], locator: &Locator) -> Option<Redirect>
         let Value::ServerError(error) = reply else {
             return None;
         };
-        match (server_fault(error).detail()?, locator) {
+        match (classify(error)?.0, locator) {
             (code @ ("MOVED" | "READONLY"), _) => {
                 let detail =
                     format!("the server that the witnesses name is not the primary: {code}");
                 Some(Redirect::Moved(not_serving(detail)))
             }
             ("ASK" | "TRYAGAIN", Locator::Slot(slot)) => {
-                let detail = format!("slot {slot} {MIGRATING}");
-                Some(Redirect::Migrating(not_serving(detail)))
+                let detail = format!("slot {slot} is being migrated");
+                Some(Redirect::Migrating(
+                    not_serving(detail).caused_by(Cause::SlotMigrating),
+                ))
             }
             _ => None,
         }
@@ -137,16 +138,25 @@ fn known_fault(error: &ServerError) -> Option<Fault> {
         let detail = format!("locks need {command}, which this server does not offer");
         return Some(Fault::new(FaultKind::NotSetUp, detail));
     }
+    Some(match classify(error)? {
+        (_, FaultKind::Permission) => denied("~PREFIX* &PREFIX*"),
+        (words @ "DENIED", kind) => Fault::new(kind, words).caused_by(Cause::ProtectedMode),
+        (words @ "unknown command", kind) => {
+            Fault::new(kind, words).caused_by(Cause::UnknownCommand)
+        }
+        (words, kind) => Fault::new(kind, words),
+    })
+}
+
+/// The row of `CODES` or `WORDINGS` that matches the error.
+fn classify(error: &ServerError) -> Option<(&'static str, FaultKind)> {
+    let text = error.details().unwrap_or_default();
     let coded = |word: &str| CODES.into_iter().find(|(code, _)| *code == word);
-    let (words, kind) = coded(code_of(error))
+    coded(code_of(error))
         // An error about the script itself is wrapped too: `ERR Error running script …: -READONLY …`.
         .or_else(|| {
             text.split(' ')
                 .find_map(|word| coded(word.strip_prefix('-')?))
         })
-        .or_else(|| WORDINGS.into_iter().find(|(words, _)| text.contains(words)))?;
-    Some(match kind {
-        FaultKind::Permission => Fault::new(kind, format!("needed: {NEEDED}")),
-        _ => Fault::new(kind, words),
-    })
+        .or_else(|| WORDINGS.into_iter().find(|(words, _)| text.contains(words)))
 }

@@ -107,10 +107,7 @@ impl Login {
             Step::Hello if code(reply) != "WRONGPASS" => self.authenticate(Step::Auth, to, now),
             Step::Auth if code(reply) == "ERR" => self.authenticate(Step::LegacyAuth, to, now),
             Step::Select => return Err(refused),
-            _ => {
-                let detail = refused.detail().unwrap_or_default();
-                return Err(Fault::new(FaultKind::Auth, detail));
-            }
+            _ => return Err(refused.with_kind(FaultKind::Auth)),
         }
         Ok(false)
     }

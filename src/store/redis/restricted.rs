@@ -7,7 +7,7 @@ use redis::Value;
 use super::errors::{code, fault};
 use super::pipeline::Pipeline;
 use super::requests::read_time;
-use crate::proto::{FaultKind, ServerInfo, Severity, StoreFinding};
+use crate::proto::{Cause, FaultKind, ServerInfo, Severity, StoreFinding};
 
 /// The expiry of the clock key, in milliseconds since 1970. It lies in the year 2255.
 const FAR: u64 = 9_000_000_000_000;
@@ -104,9 +104,7 @@ pub(super) fn optional_commands(
     }
     // `SUBSCRIBE` without a channel fails on every server, but the error says "unknown command" only if the command is
     // disabled.
-    let cannot_subscribe = fault(subscribe)
-        .detail()
-        .is_some_and(|it| it.contains("unknown command"));
+    let cannot_subscribe = fault(subscribe).known_cause() == Some(&Cause::UnknownCommand);
     if is_refused(publish) || cannot_subscribe {
         let remedy = "allow SUBSCRIBE, UNSUBSCRIBE and PUBLISH on the channels of the prefix";
         findings.push(StoreFinding::new(

@@ -12,7 +12,7 @@ use super::encoding::Words;
 use super::errors::{code, fault};
 use super::identity::{is_word, marker_key};
 use crate::proto::topology::SentinelReport;
-use crate::proto::{Credentials, Fault, FaultKind, HostPort, printable};
+use crate::proto::{Cause, Credentials, Fault, FaultKind, HostPort, printable};
 
 fn command(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -68,7 +68,7 @@ pub(crate) fn read_sentinel(reply: &Value, service: &str) -> Result<HostPort, Fa
             FaultKind::Permission,
             "needed: +sentinel|get-master-addr-by-name".into(),
         ),
-        _ if why.detail() == Some("unknown command") => (
+        _ if why.known_cause() == Some(&Cause::UnknownCommand) => (
             FaultKind::NotSetUp,
             "it is not a sentinel; list the sentinels, or write redis://".into(),
         ),

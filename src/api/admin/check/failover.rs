@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::report::{Finding, NodeReport, Severity};
 use super::topology::locator;
-use super::{Finding, NodeReport, Severity};
-use crate::api::admin::table::short;
+use crate::api::admin::text::short;
 use crate::config::Settings;
 use crate::proto::Locator;
 use crate::quorum::{Quorum, RestartGuard};

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::measure::Measurement;
-use super::{ClockReading, Finding, NodeReport, Report, Severity, failover, stores, topology};
-use crate::api::admin::table::short;
+use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
+use super::{failover, stores, topology};
+use crate::api::admin::text::short;
 use crate::config::{Settings, show};
-use crate::proto::topology::REPLICA_OF;
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 use crate::quorum::{Quorum, RestartGuard};
 
 /// The inputs of the checks below, and their findings so far.
@@ -93,11 +93,14 @@ fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration
         // The percentile by the nearest-rank method.
         let rank = |percent: usize| trips.get((trips.len() * percent).div_ceil(100).max(1) - 1);
         // A server that turns out to be a replica during the handshake is not inspected, so its primary's address is
-        // available only in the fault's detail.
-        let detail = measurement.report.fault.as_ref().and_then(Fault::detail);
-        let follows = detail.and_then(|it| it.strip_prefix(REPLICA_OF));
+        // available only in the fault.
+        let fault = measurement.report.fault.as_ref();
+        let follows = match fault.and_then(Fault::known_cause) {
+            Some(Cause::ReplicaOf(primary)) => Some(primary.clone()),
+            _ => measurement.report.follows,
+        };
         NodeReport {
-            follows: follows.map(str::to_owned).or(measurement.report.follows),
+            follows,
             round_trips: trips.len(),
             p50: rank(50).copied(),
             p99: rank(99).copied(),
@@ -249,7 +252,7 @@ impl Case<'_> {
             }
             FaultKind::ConnectionRefused => "start the server, or correct its address in nodes",
             FaultKind::Unresolved => "correct the host name in nodes, or the name service",
-            FaultKind::Auth if fault.detail() == Some("DENIED") => {
+            FaultKind::Auth if fault.known_cause() == Some(&Cause::ProtectedMode) => {
                 "give its user default a password (ACL SETUSER): until then it refuses other machines"
             }
             FaultKind::Auth => "correct the user name or the password of this node",

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Finding, NodeReport};
+use super::report::{Finding, NodeReport};
 use crate::api::client::Client;
 use crate::clock::Instant;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, ServerInfo, key};

@@ -1,6 +1,6 @@
 //! What `check` advises for PostgreSQL, etcd and ZooKeeper, in each store's own terms.
 
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 use crate::store::StoreKind::{self, Etcd, Postgres, Zookeeper};
 
 /// Returns the advice to the operator for a fault of this store.
@@ -30,7 +30,7 @@ pub(super) fn remedy(store: StoreKind, fault: &Fault) -> String {
             "let the transaction that locks quorumlock_lease finish, or end it (pg_locks, \
              pg_terminate_backend)"
         }
-        (FaultKind::Misconfigured, Postgres) if fault.to_string().contains("standby") => {
+        (FaultKind::Misconfigured, Postgres) if fault.known_cause() == Some(&Cause::NoStandby) => {
             "start or repair a standby, or clear synchronous_standby_names"
         }
         (FaultKind::Misconfigured, Postgres) => "free space on the disk of the table",
@@ -57,6 +57,14 @@ pub(super) fn remedy(store: StoreKind, fault: &Fault) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_disk_is_not_taken_for_a_missing_standby() {
+        let fault = Fault::new(FaultKind::Misconfigured, "could not extend /standby/1");
+        assert!(remedy(Postgres, &fault).starts_with("free space"));
+        let fault = fault.caused_by(Cause::NoStandby);
+        assert!(remedy(Postgres, &fault).contains("synchronous_standby_names"));
+    }
 
     #[test]
     fn remedies_for_other_stores_do_not_mention_redis() {

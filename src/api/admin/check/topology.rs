@@ -1,11 +1,10 @@
 //! Findings about nodes whose primary can change: their replicas, their cluster slots, and their witnesses (the
 //! sentinels or cluster members that report the primary's address).
 
-use super::{Finding, NodeReport, Severity};
-use crate::api::admin::table::short;
+use super::report::{Finding, NodeReport, Severity};
+use crate::api::admin::text::short;
 use crate::config::Settings;
-use crate::proto::topology::MIGRATING;
-use crate::proto::{Fault, FaultKind, Locator};
+use crate::proto::{Cause, Fault, FaultKind, Locator};
 use crate::quorum::RestartGuard;
 
 /// The Sentinel service or cluster slot whose primary serves this node. `None` for a node at a fixed address.
@@ -16,7 +15,7 @@ pub(super) fn locator<'a>(settings: &'a Settings, node: &NodeReport) -> Option<&
 
 /// The remedy for a fault of a Sentinel or cluster node, if it differs from the remedy for a node at a fixed address.
 pub(super) fn remedy(fault: &Fault) -> Option<&'static str> {
-    let migrating = fault.detail().is_some_and(|it| it.ends_with(MIGRATING));
+    let migrating = fault.known_cause() == Some(&Cause::SlotMigrating);
     match fault.kind() {
         FaultKind::NotServing if migrating => {
             Some("wait for the migration, or finish it with redis-cli --cluster fix")

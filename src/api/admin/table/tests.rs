@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::super::verdict::{self, tests::keys};
 use super::*;

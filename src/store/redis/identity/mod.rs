@@ -21,8 +21,7 @@ use self::observation::{Info, Observation};
 use super::Keyspace;
 use super::errors::fault;
 use super::pipeline::Pipeline;
-use crate::proto::topology::REPLICA_OF;
-use crate::proto::{Fault, FaultKind, Locator, NodeIdentity};
+use crate::proto::{Cause, Fault, FaultKind, Locator, NodeIdentity};
 use crate::quorum::eligibility::{Decision, Eligibility, FirstSight, Location, decide};
 
 mod marker;
@@ -158,10 +157,11 @@ fn replica(keyspace: &Keyspace, follows: Option<String>) -> Fault {
             FaultKind::NotServing,
             "the server that the witnesses name is a replica",
         ),
-        None => {
-            let detail = follows.map(|primary| format!("{REPLICA_OF}{primary}"));
-            Fault::new(FaultKind::ReadOnly, detail.unwrap_or_default())
-        }
+        None => match follows {
+            Some(primary) => Fault::new(FaultKind::ReadOnly, format!("a replica of {primary}"))
+                .caused_by(Cause::ReplicaOf(primary.to_owned())),
+            None => FaultKind::ReadOnly.into(),
+        },
     }
 }
 
