@@ -108,12 +108,12 @@ fn redis_docs_list_every_tested_event_that_allows_two_holders() {
     }
 }
 
-/// The exceptions to mutual exclusion in `docs/guarantees.md` that cite this matrix must be exactly the exceptions that
-/// its cells expect.
+/// The exceptions to mutual exclusion for which `docs/evidence.md` cites this matrix must be exactly those that its
+/// cells expect, and `docs/guarantees.md` must list them.
 #[test]
 fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
     let opening = |exception| match exception {
-        Exception::OnlyAddressForgets => "| The only Redis address in `nodes`",
+        Exception::OnlyAddressForgets => "| The only Redis address",
         Exception::KeysDeleted => "| The keys are deleted",
     };
     let needed = all_cells().filter_map(|(_, _, cell)| match cell {
@@ -121,11 +121,14 @@ fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
         Expected::Safe(..) => None,
     });
     let needed: BTreeSet<_> = needed.collect();
+    let evidence = page("evidence.md");
+    let (_, shown) = evidence.split_once("| exception | shown by |\n").unwrap();
     let page = page("guarantees.md");
     let section = page
         .split("\n## ")
         .find(|it| it.starts_with("Exceptions to mutual exclusion"));
-    let rows = section.expect("the list of exceptions").lines();
+    let section = section.expect("the list of exceptions");
+    let rows = shown.lines().take_while(|row| !row.is_empty());
     let citing: Vec<_> = rows
         .filter(|row| row.contains("`tests/servers/redis/events/"))
         .collect();
@@ -133,6 +136,7 @@ fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
     for exception in needed {
         let is_listed = citing.iter().any(|row| row.starts_with(opening(exception)));
         assert!(is_listed, "{exception:?} is missing from {citing:#?}");
+        assert!(section.contains(opening(exception)), "{exception:?}");
     }
 }
 
