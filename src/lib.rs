@@ -204,7 +204,7 @@ pub use api::ticket::LeaseTicket;
 pub use config::{AsConnectionInfo, Config, Effective, Node};
 pub use error::{
     AcquireError, AttachError, Attempt, ConfigError, DetachError, ExtendError, JobError, Loss,
-    NodeVote, Origin, PublishError, ReleaseError, RunError, Vote,
+    NodeVote, Origin, PublishError, ReleaseError, RunError, Vote, WaitLimit,
 };
 pub use net::hook::{Connected, Credentials};
 pub use net::tls::TlsVerify;

@@ -113,6 +113,7 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
         rounds: 1,
         waited: nodes.now().since(started),
         held_here: false,
+        limit: None,
     });
     Err(match headline {
         Headline::Rejected => AcquireError::Rejected(attempt),

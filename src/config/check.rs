@@ -46,12 +46,7 @@ impl Config {
             node_timeout: given.node_timeout,
             drift,
             min_validity: given.min_validity,
-            retry: Retry {
-                delay: given.retry_delay,
-                max_delay: given.retry_max_delay,
-                jitter: given.retry_jitter,
-                attempts: given.retry_attempts.and_then(NonZeroU32::new),
-            },
+            retry: given.retry(),
             auto_extend: given.auto_extend,
             extend_every: given.extend_every,
             max_hold: given.max_hold.0,
@@ -158,7 +153,8 @@ impl Values {
                 "write 1 for no retry, or \"unlimited\"",
             );
         }
-        if self.retry_delay > self.retry_max_delay {
+        let retry = self.retry();
+        if retry.delay > retry.max_delay {
             let problem = "retry.delay is longer than retry.max_delay";
             return wrong("retry.delay retry.max_delay", problem, "change one of them");
         }
@@ -178,6 +174,22 @@ impl Values {
                     "write 0.01 or \"1%\" for one percent",
                 )
             }
+        }
+    }
+
+    /// The retry settings. If only one of the two delays is given, the default of the other makes room for it.
+    fn retry(&self) -> Retry {
+        let (mut delay, mut max_delay) = (self.retry_delay, self.retry_max_delay);
+        if self.origin("retry.max_delay") == Origin::Default {
+            max_delay = max_delay.max(delay);
+        } else if self.origin("retry.delay") == Origin::Default {
+            delay = delay.min(max_delay);
+        }
+        Retry {
+            delay,
+            max_delay,
+            jitter: self.retry_jitter,
+            attempts: self.retry_attempts.and_then(NonZeroU32::new),
         }
     }
 

@@ -59,6 +59,7 @@ pub(crate) use duration::show;
 pub use node::Node;
 pub use redis_rs::AsConnectionInfo;
 pub(crate) use settings::Settings;
+pub(crate) use value::whole_millis;
 
 /// Settings that only apply to Redis and Valkey.
 const REDIS_ONLY: [&str; 2] = ["restart_guard", "restart_delay"];

@@ -163,6 +163,8 @@ impl Settings {
         let (timing, every) = self.terms(None, self.auto_extend)?;
         let mut values = self.given.clone();
         values.ttl = self.ttl;
+        values.retry_delay = self.retry.delay;
+        values.retry_max_delay = self.retry.max_delay;
         values.node_timeout = Some(timing.node_timeout());
         let every = every.or(self.extend_every).unwrap_or(self.ttl / 3);
         // A derived interval may have a fraction of a millisecond, which a config file cannot express.

@@ -42,7 +42,7 @@ macro_rules! settings {
             $(
                 $(#[$doc])*
                 pub fn $field(mut self, $field: $arg) -> Self {
-                    self.values.$field = $field.into();
+                    self.values.$field = <$type>::rounded($field.into(), Range::$range);
                     self.values.origins.insert($name, Origin::Code);
                     self
                 }
@@ -111,7 +111,7 @@ settings! {
     /// is used unchanged, and is reported by [`Config::warnings`].
     "prefix" prefix(impl Into<String>): String = "quorumlock:".to_owned(), OrZero, ["key_prefix", "namespace"];
 
-    /// How long a lease lasts unless it is extended: whole milliseconds, up to `max_ttl`. A holder
+    /// How long a lease lasts unless it is extended, up to `max_ttl`. It is rounded up to whole milliseconds. A holder
     /// that dies blocks its lock for this long. Default: 10 s, or `max_ttl` if that is shorter.
     "ttl" ttl(Duration): Duration = ms(10_000), Stored, [
         "lock_ttl", "default_ttl", "expiry", "expire", "lease", "lease_ttl", "lease_time", "lease_duration"
@@ -142,21 +142,37 @@ settings! {
     /// The minimum validity of a new lease. A lock granted with less validity is released again. Default: 0.
     "min_validity" min_validity(Duration): Duration = ms(0), OrZero, [];
 
-    /// The first delay between two rounds, before jitter; it doubles with each round. Default: 20 ms.
+    /// The first delay between two rounds, before jitter; it doubles with each round, up to `retry.max_delay`.
+    /// Default: 20 ms, or `retry.max_delay` if that is shorter.
     "retry.delay" retry_delay(Duration): Duration = ms(20), Positive, [
         "retry_interval", "retry_min_delay", "backoff"
     ];
 
-    /// The longest delay between two rounds. Default: 500 ms.
+    /// The longest delay between two rounds. Default: 500 ms, or `retry.delay` if that is longer.
     "retry.max_delay" retry_max_delay(Duration): Duration = ms(500), Positive, [];
 
     /// How much of a delay is random. Default: [`Jitter::Full`].
     "retry.jitter" retry_jitter(Jitter): Jitter = Jitter::Full, OrZero, [];
 
-    /// The maximum number of rounds in one acquire, including the first: 1 for no retry. Default: as many as `wait`
+    /// The maximum number of attempts in one acquire, including the first: 1 for no retry. Default: as many as `wait`
     /// allows, `"unlimited"` in files.
     ///
-    /// A call fails when its attempts are used up, even if most of `wait` is left.
+    /// A call fails when its attempts are used up, even if most of `wait` is left. A lock can override the limit with
+    /// [`Lock::retry_attempts`](crate::Lock::retry_attempts). Scheduled jobs, elections and cache fills ignore it.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorumlock::{Config, Jitter};
+    ///
+    /// // Three tries, 200 ms apart.
+    /// let delay = Duration::from_millis(200);
+    /// let config = Config::new(["redis://a", "redis://b", "redis://c"])
+    ///     .retry_attempts(3)
+    ///     .retry_delay(delay)
+    ///     .retry_max_delay(delay)
+    ///     .retry_jitter(Jitter::None);
+    /// assert!(config.validate().is_ok());
+    /// ```
     "retry.attempts" retry_attempts(u32): Option<u32> = None, OrZero, [
         "retry_count", "retries", "max_attempts", "max_retries"
     ];

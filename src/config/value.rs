@@ -30,6 +30,11 @@ pub(super) trait Value: Sized {
     fn duration(&self) -> Option<Duration> {
         None
     }
+
+    /// Rounds a value that was set in code, and may have been computed, to the precision of `range`.
+    fn rounded(self, _range: Range) -> Self {
+        self
+    }
 }
 
 /// The range of durations that a setting accepts. No range exceeds ten years.
@@ -65,6 +70,12 @@ fn is_one_of(text: &str, words: &str) -> bool {
     words.split(' ').any(|word| word.eq_ignore_ascii_case(text))
 }
 
+/// Rounds up to whole milliseconds, the nodes' unit, so that a lock never lasts less than was requested.
+pub(crate) fn whole_millis(span: Duration) -> Duration {
+    let millis = u64::try_from(span.as_nanos().div_ceil(1_000_000));
+    Duration::from_millis(millis.unwrap_or(u64::MAX))
+}
+
 fn is_whole_millis(duration: Duration) -> bool {
     duration.subsec_nanos().is_multiple_of(1_000_000)
 }
@@ -94,6 +105,13 @@ impl Value for Duration {
 
     fn duration(&self) -> Option<Duration> {
         Some(*self)
+    }
+
+    fn rounded(self, range: Range) -> Self {
+        match range {
+            Range::Stored => whole_millis(self),
+            Range::OrZero | Range::Positive => self,
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use super::command::{Acquire, AcquireKind, AcquireReply, WeakHandle};
 use super::id::{LockId, WaiterId};
 use super::spec::{EngineConfig, Spec};
 use crate::clock::Instant;
+use crate::error::WaitLimit;
 use crate::hash::FastMap;
 use crate::proto::OwnerToken;
 use crate::quorum::{Acquisition, Failed, Next, Wait};
@@ -25,6 +26,8 @@ pub(crate) struct Waiter {
     /// The latest time at which the caller is answered, even if no round has ended by then.
     pub(super) answer_by: Instant,
     acquisition: Acquisition,
+    /// Whether a timer is set for the caller's next attempt.
+    has_attempt_timer: bool,
     pub(super) handle: WeakHandle,
     pub(super) reply: AcquireReply,
 }
@@ -55,6 +58,7 @@ impl Waiter {
             },
             answer_by: now.after(answer_within),
             acquisition: Acquisition::default(),
+            has_attempt_timer: false,
             handle: acquire.handle,
             reply: acquire.reply,
         }
@@ -101,11 +105,54 @@ impl Waiter {
 
     /// Counts a failed round, and decides what the caller does next.
     pub(super) fn on_round_failed(&mut self, failed: &Failed, jitter: u64, now: Instant) -> Next {
+        self.has_attempt_timer &= !self.is_attempt_due(now);
         let (retry, ttl) = (&self.spec.terms.retry, self.spec.terms.timing.ttl());
         let next = self.acquisition.failed(now, failed, retry, ttl, jitter);
         match now < self.deadline {
             true => next,
             false => Next::GiveUp,
+        }
+    }
+}
+
+/// The attempts of a caller that limits `retry.attempts`.
+impl Waiter {
+    /// When the next attempt is due. Returns `None` if attempts are unlimited, or if the caller's wait ends first.
+    pub(super) fn next_attempt(&self) -> Option<Instant> {
+        self.spec.terms.retry.attempts?;
+        Some(self.acquisition.next_attempt()).filter(|at| *at < self.deadline)
+    }
+
+    pub(super) fn is_attempt_due(&self, now: Instant) -> bool {
+        self.next_attempt().is_some_and(|at| at <= now) && now < self.deadline
+    }
+
+    /// Returns the time for the timer of the next attempt, once for each attempt.
+    pub(super) fn take_attempt_timer(&mut self) -> Option<Instant> {
+        let at = self.next_attempt()?;
+        (!std::mem::replace(&mut self.has_attempt_timer, true)).then_some(at)
+    }
+
+    /// Counts the attempt that is due as failed, without a round.
+    pub(super) fn fail_attempt(&mut self, jitter: u64, now: Instant) -> Next {
+        self.has_attempt_timer = false;
+        let retry = &self.spec.terms.retry;
+        self.acquisition.fail_attempt(now, retry, jitter)
+    }
+
+    /// Ends the caller's wait, and leaves it the time that a single try may take.
+    pub(super) fn become_single_try(&mut self, config: &EngineConfig, now: Instant) {
+        let round = self.spec.terms.timing.node_timeout();
+        self.deadline = now;
+        self.answer_by = self.answer_by.min(now.after(config.patience.max(round)));
+    }
+
+    /// The limit that the caller has reached, if any.
+    pub(super) fn reached_limit(&self, now: Instant) -> Option<WaitLimit> {
+        let (retry, wait) = (&self.spec.terms.retry, self.deadline.since(self.entered));
+        match retry.attempts {
+            Some(most) if self.acquisition.is_spent(retry) => Some(WaitLimit::Attempts(most.get())),
+            _ => (now >= self.deadline && !wait.is_zero()).then_some(WaitLimit::Time(wait)),
         }
     }
 }

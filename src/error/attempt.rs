@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::WaitLimit;
 use crate::proto::{Fault, FaultKind};
 
 /// Details of a failed acquisition, including each node's answer in the last round.
@@ -34,6 +35,7 @@ pub struct Attempt {
     pub(crate) rounds: u32,
     pub(crate) waited: Duration,
     pub(crate) held_here: bool,
+    pub(crate) limit: Option<WaitLimit>,
 }
 
 /// The kind of failure, which selects the beginning of the error message.
@@ -67,7 +69,7 @@ impl Attempt {
         self.needed
     }
 
-    /// The total number of rounds.
+    /// The total number of rounds. An attempt behind another caller of the same client needs none.
     #[must_use]
     pub fn rounds(&self) -> u32 {
         self.rounds
@@ -83,6 +85,12 @@ impl Attempt {
     #[must_use]
     pub fn is_held_here(&self) -> bool {
         self.held_here
+    }
+
+    /// The limit that ended the call. It is `None` if the call reached none, or had no time to wait at all.
+    #[must_use]
+    pub fn limit(&self) -> Option<WaitLimit> {
+        self.limit
     }
 
     /// How many nodes granted.
@@ -182,9 +190,12 @@ impl fmt::Display for Attempt {
         let plural = if self.rounds == 1 { "" } else { "s" };
         write!(f, "; {} round{plural}", self.rounds)?;
         // The duration is zero if no request could be sent, and is then omitted.
-        match self.waited.is_zero() {
-            true => Ok(()),
-            false => write!(f, " in {:.1?}", self.waited),
+        if !self.waited.is_zero() {
+            write!(f, " in {:.1?}", self.waited)?;
+        }
+        match self.limit {
+            Some(limit) => write!(f, " (limit: {limit})"),
+            None => Ok(()),
         }
     }
 }
@@ -311,6 +322,7 @@ mod tests {
             rounds: 4,
             waited: Duration::from_millis(2012),
             held_here: false,
+            limit: None,
         }
     }
 

@@ -7,11 +7,13 @@ use std::sync::Arc;
 mod attempt;
 mod config;
 mod jobs;
+mod limit;
 
 pub use attempt::{Attempt, NodeVote, Vote};
 pub(crate) use attempt::{Headline, Printable};
 pub use config::{ConfigError, Origin};
 pub use jobs::{JobError, PublishError};
+pub use limit::WaitLimit;
 
 /// Why a lock was not acquired.
 ///

@@ -58,13 +58,27 @@ pub(crate) enum Next {
 }
 
 /// The state of one acquisition between its rounds.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Acquisition {
     rounds: u32,
-    /// How many backoff delays from the `retry.*` settings have been used. Each one doubles the next.
+    /// How many backoff delays from the `retry.*` settings have been used. Each one doubles the next. Under
+    /// `retry.attempts` this is also the number of attempts that have failed.
     delays: u32,
     /// The number of split votes (rounds in which no contender had a quorum) since the lock was last seen held.
     splits: u32,
+    /// Under `retry.attempts`, when the next attempt is due.
+    next_attempt: Instant,
+}
+
+impl Default for Acquisition {
+    fn default() -> Self {
+        Acquisition {
+            rounds: 0,
+            delays: 0,
+            splits: 0,
+            next_attempt: Instant::from_nanos(0),
+        }
+    }
 }
 
 /// Notifications can be lost, so a waiter checks again after this long, or after a third of the TTL if that is
@@ -80,6 +94,31 @@ impl Acquisition {
         self.rounds
     }
 
+    /// When the next attempt is due, if `retry.attempts` is limited.
+    pub(crate) fn next_attempt(&self) -> Instant {
+        self.next_attempt
+    }
+
+    /// Whether all of `retry.attempts` have failed.
+    pub(crate) fn is_spent(&self, retry: &Retry) -> bool {
+        retry.attempts.is_some_and(|most| self.delays >= most.get())
+    }
+
+    /// Counts one of `retry.attempts` as failed, if one is due. The callers of a client share its rounds, and a round
+    /// that was started for another caller must not use up an attempt early.
+    pub(crate) fn fail_attempt(&mut self, now: Instant, retry: &Retry, random: u64) -> Next {
+        if now >= self.next_attempt {
+            // Even with full jitter, two attempts are never due at the same instant.
+            let delay = retry.backoff(self.delays, random);
+            self.next_attempt = now.after(delay.max(Duration::from_nanos(1)));
+            self.delays = self.delays.saturating_add(1);
+        }
+        if self.is_spent(retry) {
+            return Next::GiveUp;
+        }
+        Next::RetryAt(self.next_attempt)
+    }
+
     /// Decides the next step after a failed round. `random` is one uniform draw over all of `u64`.
     ///
     /// If `retry.attempts` limits the number of rounds, the next round always follows after a backoff delay, and does
@@ -93,13 +132,15 @@ impl Acquisition {
         random: u64,
     ) -> Next {
         self.rounds = self.rounds.saturating_add(1);
-        let spent = retry.attempts.is_some_and(|most| self.rounds >= most.get());
-        if spent || failed.why == Shortfall::Rejected {
+        if failed.why == Shortfall::Rejected {
             return Next::GiveUp;
+        }
+        if retry.attempts.is_some() {
+            return self.fail_attempt(now, retry, random);
         }
         let contest = failed
             .contest
-            .filter(|_| retry.attempts.is_none() && failed.why == Shortfall::Contended);
+            .filter(|_| failed.why == Shortfall::Contended);
         match contest {
             Some(Contested::Split { rivals, .. }) => {
                 let delay = self.after_split(rivals, failed.rtt, random);
@@ -216,11 +257,12 @@ mod tests {
     #[test]
     fn acquisition_gives_up_after_the_configured_attempts() {
         let mut after = acquisition(retry(4));
-        for expected in [20, 40, 80] {
-            let next = after(at(0), &failed(Shortfall::Contended));
+        // The round at 30 ms belongs to another caller, and does not count.
+        for (now, expected) in [(0, 20), (20, 60), (30, 60), (60, 140)] {
+            let next = after(at(now), &failed(Shortfall::Contended));
             assert_eq!(next, Next::RetryAt(at(expected)));
         }
-        let next = after(at(0), &failed(Shortfall::Contended));
+        let next = after(at(140), &failed(Shortfall::Contended));
         assert_eq!(next, Next::GiveUp);
     }
 
@@ -325,7 +367,7 @@ mod tests {
             first: false,
         };
         assert_eq!(after(at(0), &held), Next::RetryAt(at(20)));
-        let next = after(at(0), &contended(split, true));
-        assert_eq!(next, Next::RetryAt(at(40)));
+        let next = after(at(20), &contended(split, true));
+        assert_eq!(next, Next::RetryAt(at(60)));
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Retry {
     pub(crate) max_delay: Duration,
     /// How much of a delay is random.
     pub(crate) jitter: Jitter,
-    /// The number of rounds, the first included; `None` for as many as `wait` allows.
+    /// The number of attempts, the first included; `None` for as many as `wait` allows.
     pub(crate) attempts: Option<NonZeroU32>,
 }
 
@@ -40,6 +40,17 @@ impl Retry {
             Jitter::Full => fraction(whole, random),
             Jitter::Equal => whole / 2 + fraction(whole / 2, random),
         }
+    }
+
+    /// Draws the sum of the delays between the first attempt and the last, or returns `None` if there is no last one.
+    pub(crate) fn total_delay(&self, mut random: impl FnMut() -> u64) -> Option<Duration> {
+        // Later delays no longer grow, and count with their mean, so that a huge limit takes no time to add up.
+        const DRAWN: u32 = 32;
+        let delays = self.attempts?.get() - 1;
+        let mean = self.backoff(DRAWN, u64::MAX / 2);
+        let rest = mean.saturating_mul(delays.saturating_sub(DRAWN));
+        let drawn = (0..delays.min(DRAWN)).map(|earlier| self.backoff(earlier, random()));
+        Some(drawn.fold(rest, Duration::saturating_add))
     }
 }
 
@@ -70,6 +81,16 @@ mod tests {
         let retry = retry(ms(20), ms(100), Jitter::None);
         let delays: Vec<_> = (0..5).map(|earlier| retry.backoff(earlier, 0)).collect();
         assert_eq!(delays, [ms(20), ms(40), ms(80), ms(100), ms(100)]);
+    }
+
+    #[test]
+    fn total_delay_has_one_delay_less_than_attempts() {
+        let ms = Duration::from_millis;
+        let mut retry = retry(ms(20), ms(100), Jitter::None);
+        for (attempts, total) in [(0, None), (1, Some(0)), (3, Some(60)), (104, Some(10_140))] {
+            retry.attempts = NonZeroU32::new(attempts);
+            assert_eq!(retry.total_delay(|| 0), total.map(ms));
+        }
     }
 
     proptest! {

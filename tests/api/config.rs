@@ -74,8 +74,11 @@ fn invalid_settings_from_code_are_refused() {
         ("drift.factor", config().drift_factor(f64::NAN)),
         ("drift.factor", config().drift_factor(-0.01)),
         ("drift.margin", config().drift_margin(ms(10_000))),
-        ("retry.delay", config().retry_delay(ms(600))),
-        ("retry.max_delay", config().retry_max_delay(ms(1))),
+        (
+            "retry.delay",
+            config().retry_delay(ms(600)).retry_max_delay(ms(500)),
+        ),
+        ("retry.max_delay", config().retry_max_delay(ms(0))),
         ("retry.attempts", config().retry_attempts(0)),
         ("cohort.max_handoffs", config().cohort_max_handoffs(128)),
         ("prefix", config().prefix("x".repeat(1025))),

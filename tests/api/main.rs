@@ -15,5 +15,6 @@ mod fuzz;
 mod in_memory;
 mod jobs;
 mod ready;
+mod retry;
 mod tokio_clock;
 mod types;

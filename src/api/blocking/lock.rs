@@ -95,7 +95,7 @@ impl Lock {
         self.lock.wait(limit).into()
     }
 
-    /// Makes [`Lock::acquire`] block until it has the lock, or until the client is closed.
+    /// Makes [`Lock::acquire`] block without a time limit: see [`Lock::wait_forever`](crate::Lock::wait_forever).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -110,6 +110,25 @@ impl Lock {
     /// ```
     pub fn wait_forever(self) -> Self {
         self.lock.wait_forever().into()
+    }
+
+    /// Sets how many attempts [`Lock::acquire`] makes: see [`Lock::retry_attempts`](crate::Lock::retry_attempts).
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// let lock = quorumlock::blocking::Client::in_memory(3).lock("job").retry_attempts(3);
+    /// let guard = lock.acquire().unwrap();
+    /// assert!(lock.acquire().unwrap_err().is_contended());
+    /// # drop(guard);
+    /// # }
+    /// ```
+    pub fn retry_attempts(self, attempts: u32) -> Self {
+        self.lock.retry_attempts(attempts).into()
+    }
+
+    /// Lifts the client's `retry.attempts` for this lock, so that only [`Lock::wait`] limits [`Lock::acquire`].
+    pub fn unlimited_attempts(self) -> Self {
+        self.lock.unlimited_attempts().into()
     }
 
     /// Whether the guard extends itself: [`Lock::auto_extend`](crate::Lock::auto_extend).

@@ -5,16 +5,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{Guard, HeldPart};
-use crate::config::check_shared;
+use crate::config::{check_shared, whole_millis};
 use crate::engine::Command;
 use crate::error::{ConfigError, ExtendError, Loss, Origin};
 use crate::quorum::Timing;
-
-/// Rounds up to whole milliseconds, the nodes' unit, so that a lock never lasts less than was requested.
-pub(crate) fn whole_millis(span: Duration) -> Duration {
-    let millis = u64::try_from(span.as_nanos().div_ceil(1_000_000));
-    Duration::from_millis(millis.unwrap_or(u64::MAX))
-}
 
 impl Guard {
     /// Extends the lock to a full TTL from now. Not needed while the guard extends the lock automatically.

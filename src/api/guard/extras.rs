@@ -3,9 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::Guard;
 use super::label::{Await, Label, LabelWriter};
-use super::{Guard, whole_millis};
 use crate::clock::Instant;
+use crate::config::whole_millis;
 use crate::engine::Command;
 use crate::error::{ExtendError, Loss, ReleaseError};
 use crate::proto::OwnerToken;

@@ -24,7 +24,6 @@ mod link;
 mod lost;
 mod release;
 
-pub(crate) use extend::whole_millis;
 use extras::Extras;
 pub use held::Held;
 pub use label::Label;

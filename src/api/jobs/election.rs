@@ -11,7 +11,7 @@ use crate::api::lock::Lock;
 use crate::error::{AcquireError, ConfigError, Origin, Printable, PublishError, ReleaseError};
 use crate::quorum::FencingToken;
 
-/// The pause before the next acquisition after one has failed, for example because it used up `retry.attempts`.
+/// The pause before the next acquisition after one has failed.
 const CAMPAIGN_DELAY: Duration = Duration::from_millis(250);
 
 /// The current term, as [`Lock::lead`] passes it to the work. It dereferences to [`Held`], for
@@ -111,7 +111,11 @@ impl Lock {
         W: Future<Output = T>,
     {
         let checked = check_value(value).and_then(|()| self.single("lead"));
-        let lock = self.clone().label(value).wait_forever();
+        let lock = self
+            .clone()
+            .label(value)
+            .wait_forever()
+            .unlimited_attempts();
         async move {
             let resource = checked?;
             if !resource.core.settings().fencing {

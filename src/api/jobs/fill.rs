@@ -233,6 +233,7 @@ fn not_free(
             rounds: 0,
             waited,
             held_here: false,
+            limit: None,
         })
     };
     match observation.state {

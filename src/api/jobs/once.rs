@@ -105,7 +105,8 @@ impl Lock {
 /// # What is not promised
 /// - The work is repeated if its runner dies or loses the lock before the mark is stored. Make it
 ///   idempotent, or use [`Job::mark_first`] and accept that a run can be lost instead.
-/// - A failed run is taken over only by hosts that are still waiting ([`Lock::wait`]) or call later.
+/// - A failed run is taken over only by hosts that are still waiting ([`Lock::wait`]) or call later. The client's
+///   `retry.attempts` does not end that wait, but [`Lock::retry_attempts`] does.
 /// - A tick at which no host called is not run later.
 /// - If every node that has the mark loses its data or is unreachable, the tick can run again.
 /// - A period is measured on the store's clock, but on the hosts' clocks with etcd and ZooKeeper. If that clock is far
@@ -139,7 +140,8 @@ impl Job {
             })
         });
         Job {
-            lock: lock.clone(),
+            // A host that gave up after a few attempts could not take a failed run over.
+            lock: lock.clone().without_client_attempts(),
             tick,
             mark_first: false,
         }

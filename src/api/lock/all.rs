@@ -42,13 +42,14 @@ pub(super) async fn acquire(
 ) -> Result<Guard, AcquireError> {
     let members = parts
         .iter()
-        .map(|part| Member::new(part, &part.overrides_or(overrides)));
+        .map(|part| Member::new(part, &part.overrides_or(&overrides.for_members())));
     let mut members: Vec<Member<'_>> = members.collect::<Result<_, _>>()?;
-    let limit = Deadline::new(parts, wait);
+    let mut limit = Deadline::new(parts, overrides, wait);
     let set = AcquireKind::All(Arc::default());
     let (mut uncontended, mut tries) = (true, 0);
     loop {
-        uncontended &= gather(&mut members, &limit, &set).await?;
+        let gathered = gather(&mut members, &mut limit, &set).await;
+        uncontended &= gathered.map_err(|error| limit.explain(error))?;
         join(&mut members).await;
         let Some(lost) = members.iter().find(|member| !member.is_held()) else {
             break;
@@ -76,7 +77,7 @@ pub(super) async fn acquire(
 /// Acquires the locks that are not held yet. Returns `true` if all of them were granted at the first attempt.
 async fn gather(
     members: &mut [Member<'_>],
-    limit: &Deadline,
+    limit: &mut Deadline,
     set: &AcquireKind,
 ) -> Result<bool, AcquireError> {
     let mut uncontended = true;
@@ -101,7 +102,12 @@ async fn gather(
             return Err(error);
         };
         behind.for_each(|member| member.claim = None);
-        member.acquire(limit, set).await?;
+        limit.start_retrying();
+        match member.acquire(limit, set).await {
+            // The next iteration is the last attempt. A client that polls may have missed a release until now.
+            Err(AcquireError::Contended(_)) if limit.is_last_attempt() => {}
+            outcome => outcome?,
+        }
     }
 }
 

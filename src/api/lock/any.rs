@@ -48,14 +48,15 @@ pub(super) async fn acquire(
     overrides: &Overrides,
     wait: Wait,
 ) -> Result<Guard, AcquireError> {
+    let mut limit = Deadline::new(&pool.parts, overrides, wait);
+    let overrides = &overrides.for_members();
     pool.validate(overrides)?;
-    let limit = Deadline::new(&pool.parts, wait);
     let engine = pool.parts[0].core.engine()?;
     let search = Search::of(pool, overrides, &engine);
     let (index, won) = search
-        .find(&limit, &engine)
+        .find(&mut limit, &engine)
         .await
-        .map_err(|error| with_wait(error, limit.elapsed()))?;
+        .map_err(|error| limit.explain(error))?;
     search.request.pool.record_grant(index, &won.claim.hold);
     Ok(Guard::new(
         pool.parts[index].held(won.claim),
@@ -145,7 +146,7 @@ impl Search {
         }
     }
 
-    async fn find(&self, limit: &Deadline, engine: &Handle) -> Outcome {
+    async fn find(&self, limit: &mut Deadline, engine: &Handle) -> Outcome {
         // If callers of this client already wait, join the queue without a try, so as not to overtake them.
         if limit.has_passed() || !self.has_waiters() {
             match self.try_all(limit).await {
@@ -153,6 +154,7 @@ impl Search {
                 outcome => return outcome,
             }
         }
+        limit.start_retrying();
         let waiting = self.queue(engine).join();
         let Some(at) = limit.deadline() else {
             return waiting.await;
@@ -161,6 +163,13 @@ impl Search {
             Either::Left((outcome, _)) => return outcome,
             Either::Right((_, waiting)) => waiting,
         };
+        if limit.is_last_attempt() {
+            // A client that polls may have missed a release. The caller leaves the queue, so that its try asks the nodes.
+            if let Some(outcome) = waiting.now_or_never() {
+                return outcome;
+            }
+            return self.try_all(limit).await;
+        }
         // The deadline has passed. The queue has been waiting for every lock, so one last try is enough to obtain the
         // error that explains why none was granted.
         match select(waiting, pin!(self.try_all(limit))).await {
@@ -298,18 +307,6 @@ impl Refusal {
     fn into_error(self) -> AcquireError {
         self.0.unwrap_or(AcquireError::Closed)
     }
-}
-
-/// Sets the waiting time in `error` to the duration of the whole call, instead of that of its last request.
-fn with_wait(mut error: AcquireError, waited: Duration) -> AcquireError {
-    if let AcquireError::Contended(attempt)
-    | AcquireError::Unavailable(attempt)
-    | AcquireError::Rejected(attempt)
-    | AcquireError::TooSlow(attempt) = &mut error
-    {
-        attempt.waited = waited;
-    }
-    error
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tokio::sync::oneshot;
 
 use super::part::{Overrides, Part};
@@ -14,7 +16,7 @@ use crate::clock::{Clock, Instant};
 use crate::engine::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, Spec, WaiterId,
 };
-use crate::error::{AcquireError, Attempt, Headline};
+use crate::error::{AcquireError, Attempt, Headline, WaitLimit};
 use crate::quorum::Wait;
 
 impl Part {
@@ -93,26 +95,68 @@ pub(super) fn send_all(
 }
 
 /// The time limit of one caller. All requests that the caller makes for a set or a pool share this limit.
+///
+/// Such a call waits for different locks in turn, or for many at once, so it has no rounds of its own to count. Under
+/// `retry.attempts` it waits from its first refusal for as long as the delays between its attempts would take, and then
+/// makes the last attempt.
 pub(super) struct Deadline {
     clock: Clock,
     started: Instant,
     until: Instant,
+    /// The setting that `until` comes from.
+    limit: Option<WaitLimit>,
+    /// The limit on attempts and the sum of their delays, until the first refusal.
+    attempts: Option<(WaitLimit, Duration)>,
 }
 
 impl Deadline {
-    pub(super) fn new(parts: &[Part], wait: Wait) -> Self {
+    pub(super) fn new(parts: &[Part], overrides: &Overrides, wait: Wait) -> Self {
         let first = parts.first().map(|part| part.core.source().clock.clone());
         let clock = first.unwrap_or(Clock::Boot);
         let started = clock.now();
-        let until = match wait {
-            Wait::For(limit) => started.after(limit),
-            Wait::Forever | Wait::InTurn => Instant::FAR,
+        let wait = match wait {
+            Wait::For(limit) => Some(limit),
+            Wait::Forever | Wait::InTurn => None,
         };
-        Deadline {
+        let attempts = parts.first().and_then(|part| {
+            let retry = part.retry(overrides);
+            let limit = WaitLimit::Attempts(retry.attempts?.get());
+            let mut random = SmallRng::seed_from_u64(part.core.next_seed());
+            Some((limit, retry.total_delay(|| random.next_u64())?))
+        });
+        let mut deadline = Deadline {
             clock,
             started,
-            until,
+            until: wait.map_or(Instant::FAR, |wait| started.after(wait)),
+            limit: wait.filter(|wait| !wait.is_zero()).map(WaitLimit::Time),
+            attempts,
+        };
+        // The only attempt is also the last one.
+        if let Some((WaitLimit::Attempts(1), _)) = attempts {
+            deadline.start_retrying();
         }
+        deadline
+    }
+
+    /// Starts the time that `retry.attempts` allows. Only the first call has an effect.
+    pub(super) fn start_retrying(&mut self) {
+        if let Some((limit, delays)) = self.attempts.take() {
+            let last_attempt = self.now().after(delays);
+            if last_attempt < self.until {
+                (self.until, self.limit) = (last_attempt, Some(limit));
+            }
+        }
+    }
+
+    /// Whether the deadline is the time of the last attempt, and not the end of `wait`.
+    pub(super) fn is_last_attempt(&self) -> bool {
+        matches!(self.limit, Some(WaitLimit::Attempts(_)))
+    }
+
+    /// Makes the error of one request describe the whole call.
+    pub(super) fn explain(&self, error: AcquireError) -> AcquireError {
+        let reached = self.limit.filter(|_| self.has_passed());
+        error.ended_by(reached, self.now().since(self.started))
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -121,10 +165,6 @@ impl Deadline {
 
     pub(super) fn now(&self) -> Instant {
         self.clock.now()
-    }
-
-    pub(super) fn elapsed(&self) -> Duration {
-        self.clock.now().since(self.started)
     }
 
     pub(super) fn has_passed(&self) -> bool {
@@ -173,6 +213,7 @@ pub(super) fn unfinished(resource: &Arc<[u8]>, headline: Headline) -> AcquireErr
         rounds: 1,
         waited: Duration::ZERO,
         held_here: false,
+        limit: None,
     }))
 }
 

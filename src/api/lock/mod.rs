@@ -10,6 +10,7 @@ use tracing::{Instrument, warn};
 
 use crate::api::core::Core;
 use crate::api::guard::{Guard, Held};
+use crate::config::whole_millis;
 use crate::engine::Secret;
 use crate::error::{AcquireError, ConfigError, Printable, ReleaseError, RunError};
 use crate::quorum::Wait;
@@ -17,6 +18,7 @@ use crate::quorum::Wait;
 mod acquire;
 mod all;
 mod any;
+mod attempts;
 mod call;
 mod options;
 mod part;
@@ -107,11 +109,11 @@ impl Lock {
         }
     }
 
-    /// Sets how long the lock lasts unless it is extended, overriding the client's `ttl`. The value must be whole
-    /// milliseconds, and at most `max_ttl`.
+    /// Sets how long the lock lasts unless it is extended, overriding the client's `ttl`. The value is rounded up to
+    /// whole milliseconds, and must be at most `max_ttl`.
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.overrides.ttl = Some(ttl);
+        self.overrides.ttl = Some(whole_millis(ttl));
         self
     }
 
@@ -127,7 +129,8 @@ impl Lock {
         self
     }
 
-    /// Makes [`Lock::acquire`] wait for the lock without a time limit.
+    /// Makes [`Lock::acquire`] wait for the lock without a time limit. If the client sets `retry.attempts`, that still
+    /// ends the call, unless the lock has [`Lock::unlimited_attempts`].
     pub fn wait_forever(mut self) -> Self {
         self.overrides.wait = Some(Wait::Forever);
         self
@@ -240,7 +243,8 @@ impl Lock {
     }
 
     /// Waits for the lock and returns the guard that holds it. The wait is limited by [`Lock::wait`] or the setting
-    /// `wait`, 30 seconds by default. Tasks of one client are served in order of arrival, and so are clients that
+    /// `wait`, 30 seconds by default, and by [`Lock::retry_attempts`] or the setting `retry.attempts`, if one is given.
+    /// Tasks of one client are served in order of arrival, and so are clients that
     /// wait in the store's queue. The lock is not reentrant: a task that acquires a lock it already holds waits for
     /// itself.
     ///

@@ -1,5 +1,6 @@
 //! One resource of one client, and the client settings that a lock overrides.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,17 +8,35 @@ use crate::api::core::{Core, terms};
 use crate::config::{check_resource, check_shared};
 use crate::engine::{Spec, Terms};
 use crate::error::{ConfigError, Origin};
-use crate::quorum::Wait;
+use crate::quorum::{Retry, Wait};
 
 /// The settings that a lock overrides. The others come from its client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Overrides {
     pub(super) ttl: Option<Duration>,
     pub(super) wait: Option<Wait>,
+    pub(super) attempts: Option<Attempts>,
     pub(super) auto_extend: Option<bool>,
     pub(super) max_hold: Option<Duration>,
     /// Whether the lock is acquired in shared mode.
     pub(super) shared: bool,
+}
+
+/// A lock's own value of `retry.attempts`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Attempts {
+    AtMost(NonZeroU32),
+    Unlimited,
+}
+
+impl Overrides {
+    /// The overrides for the locks of a set or a pool. The call as a whole has the limit on attempts, and they have none.
+    pub(super) fn for_members(self) -> Self {
+        Overrides {
+            attempts: Some(Attempts::Unlimited),
+            ..self
+        }
+    }
 }
 
 /// One resource of one client.
@@ -38,6 +57,7 @@ impl Part {
         Overrides {
             ttl: overrides.ttl.or(set.ttl),
             wait: overrides.wait.or(set.wait),
+            attempts: set.attempts,
             auto_extend: overrides.auto_extend.or(set.auto_extend),
             max_hold: overrides.max_hold.or(set.max_hold),
             shared: overrides.shared || set.shared,
@@ -64,6 +84,17 @@ impl Part {
         ))
     }
 
+    /// The client's retry settings, with the attempts of `overrides`.
+    pub(super) fn retry(&self, overrides: &Overrides) -> Retry {
+        let retry = self.core.settings().retry;
+        let attempts = match overrides.attempts {
+            Some(Attempts::AtMost(most)) => Some(most),
+            Some(Attempts::Unlimited) => None,
+            None => retry.attempts,
+        };
+        Retry { attempts, ..retry }
+    }
+
     /// Applies `overrides` to the client's settings, and checks that the resulting settings are consistent.
     pub(super) fn terms(&self, overrides: &Overrides) -> Result<Arc<Terms>, ConfigError> {
         if overrides.max_hold == Some(Duration::ZERO) {
@@ -71,15 +102,16 @@ impl Part {
             let error = ConfigError::new("must be longer than zero", remedy);
             return Err(error.of("max_hold", "0s", &Origin::Code));
         }
-        if (overrides.ttl, overrides.auto_extend, overrides.max_hold) == (None, None, None) {
-            return self.core.terms();
+        let mut terms = match (overrides.ttl, overrides.auto_extend, overrides.max_hold) {
+            (None, None, None) => self.core.terms()?,
+            (ttl, auto_extend, max_hold) => {
+                terms(self.core.settings(), ttl, auto_extend, max_hold)?
+            }
+        };
+        let retry = self.retry(overrides);
+        if terms.retry != retry {
+            Arc::make_mut(&mut terms).retry = retry;
         }
-        let settings = self.core.settings();
-        terms(
-            settings,
-            overrides.ttl,
-            overrides.auto_extend,
-            overrides.max_hold,
-        )
+        Ok(terms)
     }
 }

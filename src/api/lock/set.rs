@@ -20,7 +20,7 @@ impl Lock {
     ///
     /// The locks may belong to different clients. For resources of one client, see
     /// [`Client::lock_all`](crate::Client::lock_all). A setting of the set, such as [`Lock::ttl`], applies to each lock
-    /// that does not override it. [`Lock::wait`] and [`Lock::wait_forever`] take effect only on the set.
+    /// that does not override it. The limits on the wait and on the number of attempts take effect only on the set.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

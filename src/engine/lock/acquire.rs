@@ -56,7 +56,7 @@ impl LockContext<'_> {
             State::Free => self.serve_next(now),
             State::Waiting(_) if skips_wait => self.schedule_round(now),
             _ if now >= deadline => self.on_deadline(id, now),
-            _ => {}
+            _ => self.attempt_if_due(id, now),
         }
     }
 
@@ -76,6 +76,9 @@ impl LockContext<'_> {
     }
 
     pub(super) fn enqueue(&mut self, waiter: Unqueued, position: Position) {
+        if matches!(position, Position::Front) {
+            self.on_first_overtaken();
+        }
         (self.record.queue).insert(waiter, position, self.id, &mut self.parts.waiters);
     }
 

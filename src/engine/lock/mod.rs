@@ -18,7 +18,8 @@
 //! | [`hold`] | the grant | extensions, or a loss |
 //! | [`release`] | the end of a hold | a handover, or the deletion of the keys |
 //!
-//! [`shared`] and [`ticket`] add the special cases of readers and of leases that move between guards.
+//! [`shared`] and [`ticket`] add the special cases of readers and of leases that move between guards, and
+//! [`attempts`] that of callers with a limited number of attempts.
 
 use super::broken;
 use super::command::HoldId;
@@ -33,6 +34,7 @@ use crate::clock::Instant;
 use crate::proto::{Reply, RequestId};
 
 mod acquire;
+mod attempts;
 mod hold;
 mod queue;
 mod release;

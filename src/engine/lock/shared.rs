@@ -146,8 +146,9 @@ impl LockContext<'_> {
         let jitter = self.parts.jitter();
         let reader = self.parts.waiters.get_mut(id);
         if reader.is_none_or(|it| it.on_round_failed(&failed, jitter, now) == Next::GiveUp) {
-            self.give_up(id, now);
+            return self.give_up(id, now);
         }
+        self.set_attempt_timer(id);
     }
 
     /// Downgrades the holder to a reader, and sends an extension to inform the nodes. The holder is a reader from this

@@ -88,6 +88,7 @@ impl LockContext<'_> {
                 return self.schedule_round(now);
             }
             if let Some(step) = self.next_step(first, refused, now) {
+                self.set_attempt_timer(first);
                 self.answer_overdue(now);
                 return self.take_step(step, now);
             }
@@ -144,10 +145,15 @@ impl LockContext<'_> {
 impl LockContext<'_> {
     /// Handles a caller whose deadline has passed. The caller is refused at once if the client knows why the lock is
     /// unavailable. If that knowledge is missing or stale, the caller gets the result of one more round.
+    ///
+    /// A caller's timer that fires before the deadline is that of an attempt.
     pub(in crate::engine) fn on_deadline(&mut self, id: WaiterId, now: Instant) {
         let Some(waiter) = self.parts.waiters.get(id) else {
             return broken("only a pending waiter has a deadline");
         };
+        if now < waiter.deadline {
+            return self.attempt_if_due(id, now);
+        }
         let config = &self.parts.config;
         let limit = waiter.answer_by;
         let was_released = self

@@ -101,6 +101,7 @@ impl Refusal {
             rounds: waiter.rounds(),
             waited: now.since(waiter.entered),
             held_here,
+            limit: waiter.reached_limit(now),
         }))
     }
 }

@@ -98,26 +98,22 @@ impl Queue {
     }
 
     fn send_missing(&self, state: &mut State) {
-        let (indices, sent_before) = (std::mem::take(&mut state.unsent), state.next_position);
+        let indices = std::mem::take(&mut state.unsent);
         let kind = AcquireKind::Any(Arc::clone(&self.demand));
         match self.request.send(&indices, Wait::Forever, None, &kind) {
             Ok(calls) => {
-                let standing = |(index, call)| Standing {
-                    index,
-                    sent_before,
-                    call,
-                };
+                let standing = |(index, call)| Standing { index, call };
                 let calls = indices.into_iter().zip(calls);
                 state.standing.extend(calls.map(standing));
             }
             Err(error) => {
                 state.unsent = indices;
-                self.fail_callers(state, Position::MAX, &error);
+                self.fail_callers(state, &error);
             }
         }
     }
 
-    fn on_answer(&self, state: &mut State, (index, sent_before, result): Answer) {
+    fn on_answer(&self, state: &mut State, (index, result): Answer) {
         match result {
             Ok(won) => {
                 state.unsent.push(index);
@@ -129,15 +125,13 @@ impl Queue {
             Err(error @ AcquireError::Rejected(_)) => {
                 state.rejected.push(index);
                 if state.rejected.len() == self.request.pool.parts.len() {
-                    self.fail_callers(state, Position::MAX, &error);
+                    self.fail_callers(state, &error);
                 }
             }
             Err(error) => {
                 state.unsent.push(index);
                 if !error.is_retryable() {
-                    self.fail_callers(state, Position::MAX, &error);
-                } else if self.used_all_attempts(index, &error) {
-                    self.fail_callers(state, sent_before, &error);
+                    self.fail_callers(state, &error);
                 }
                 // In the remaining case, the engine dropped the request while no caller needed it. No caller fails, and
                 // the request is sent again.
@@ -145,16 +139,9 @@ impl Queue {
         }
     }
 
-    fn used_all_attempts(&self, index: usize, error: &AcquireError) -> bool {
-        let retry = &self.request.pool.parts[index].core.settings().retry;
-        let rounds = error.attempt().map_or(0, |attempt| attempt.rounds());
-        retry.attempts.is_some_and(|most| rounds >= most.get())
-    }
-
-    /// Fails every waiting caller whose position is less than `before` with `error`.
-    fn fail_callers(&self, state: &mut State, before: Position, error: &AcquireError) {
-        while let Some(first) = state.waiting.first_entry().filter(|it| *it.key() < before) {
-            let (position, waker) = first.remove_entry();
+    /// Fails every waiting caller with `error`.
+    fn fail_callers(&self, state: &mut State, error: &AcquireError) {
+        while let Some((position, waker)) = state.waiting.pop_first() {
             self.demand.remove();
             state.answered.insert(position, Err(error.clone()));
             waker.wake();
@@ -214,19 +201,17 @@ impl Wake for Front {
 /// The queue's pending request for one lock of the pool.
 struct Standing {
     index: usize,
-    /// Callers with a smaller position than this were already waiting when the request was sent.
-    sent_before: Position,
     call: Call,
 }
 
-/// The index and `sent_before` of a standing request, and the engine's answer to it.
-type Answer = (usize, Position, Result<Acquired, AcquireError>);
+/// The index of a standing request, and the engine's answer to it.
+type Answer = (usize, Result<Acquired, AcquireError>);
 
 impl Future for Standing {
     type Output = Answer;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
         let result = Pin::new(&mut self.call).poll(context);
-        result.map(|result| (self.index, self.sent_before, result))
+        result.map(|result| (self.index, result))
     }
 }
