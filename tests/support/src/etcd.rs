@@ -29,9 +29,11 @@ impl Deref for Etcd {
 
 impl Etcd {
     /// Starts `members` instances of `program` with `options`, and waits until they have a leader.
+    /// `QUORUMLOCK_ETCD` names another program to run instead.
     pub fn start(program: &Path, members: usize, options: &[&str]) -> Etcd {
+        let chosen = std::env::var_os("QUORUMLOCK_ETCD").filter(|value| !value.is_empty());
         let etcd = Etcd {
-            program: program.to_owned(),
+            program: chosen.map_or_else(|| program.to_owned(), PathBuf::from),
             options: options.iter().map(|&option| option.to_owned()).collect(),
             members: Members::new(members),
         };
