@@ -225,7 +225,7 @@ impl Values {
             _ if single_store => RestartGuard::Off,
             // A single server loses its locks in a restart, and `Auto` accepts that. The guard stays on for Sentinel,
             // where a promoted replica can wait for the old leases to expire.
-            RestartGuard::Auto if matches!(nodes, [only] if only.topology.is_none()) => {
+            RestartGuard::Auto | RestartGuard::TrustAof if matches!(nodes, [only] if only.topology.is_none()) => {
                 RestartGuard::Off
             }
             guard => guard,

@@ -180,8 +180,8 @@ impl Connection {
         let again = match &reply {
             // If the release found no key, its grant may still be in flight on an abandoned connection. So the release
             // is sent once more.
-            Reply::Released { deleted, .. } => {
-                !deleted && !mem::replace(&mut release.found_nothing, true)
+            Reply::Released { deleted: false, .. } | Reply::Superseded => {
+                !mem::replace(&mut release.found_nothing, true)
             }
             Reply::Failed(fault) => ends_connection(fault) || !fault.kind().is_permanent(),
             _ => false,

@@ -81,6 +81,10 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
         LogEvent::ClockSet { node } => {
             warn!(node = %names[node], "the node's clock was set forward: no vote for now");
         }
+        LogEvent::AwaitingVotes { node, why, left } => {
+            let left = format!("{left:.1?}");
+            warn!(%left, node = %names[node], %why, "waiting until enough nodes have a vote");
+        }
         LogEvent::SameServer { node, other } => {
             let (node, same_as) = (&names[node], &names[other]);
             warn!(%node, %same_as, "two configured nodes are one server, and have one vote");

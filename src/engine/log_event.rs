@@ -17,6 +17,12 @@ pub(crate) enum LogEvent {
     NodeLostData { node: usize },
     /// A node's clock was set forward, so its grants do not count until the restart delay has passed.
     ClockSet { node: usize },
+    /// Callers wait until enough nodes have a vote. `node` is the one that will complete the quorum.
+    AwaitingVotes {
+        node: usize,
+        why: Arc<str>,
+        left: Duration,
+    },
     /// Two configured nodes are the same server, which counts only once towards a quorum.
     SameServer { node: usize, other: usize },
     /// The node's age cannot be read, since `INFO` is forbidden.

@@ -215,6 +215,9 @@ impl Engine {
                 self.parts.scheduler.skipped();
             }
         }
+        if self.parts.waiters.len() > 0 {
+            self.parts.nodes.report_wait(&mut self.parts.outbox, now);
+        }
         self.parts.outbox.has_requests()
     }
 
@@ -533,7 +536,7 @@ impl Engine {
         let received = self.parts.latest(now);
         let Parts { nodes, outbox, .. } = &mut self.parts;
         if nodes.on_connected(node, identity, outbox, now, received) {
-            (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node));
+            (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.parts));
             self.parts.proposals.forget(node);
         }
         self.evaluate_rounds(now);
@@ -546,7 +549,7 @@ impl Engine {
         self.parts.nodes.availability(now);
         let received = self.parts.latest(now);
         self.parts.nodes.suspend(node, received);
-        (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node));
+        (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.parts));
         self.parts.outbox.log(LogEvent::NodeLostData { node });
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct Nodes {
     starting_since: Option<Instant>,
     /// The time at which the start-up stops waiting for the slower nodes. It is set when a quorum has connected.
     starting_until: Option<Instant>,
+    /// The end of the last wait for votes that was logged.
+    wait_logged_until: Instant,
 }
 
 struct Node {
@@ -91,6 +93,8 @@ pub(super) struct Capability {
     /// Enough nodes answer. An extension does not need their votes, because a key that has been ours without a gap also
     /// counts on a node without a vote (P7).
     pub(super) extend: bool,
+    /// Too few nodes have a vote for a grant, but a ticket can be attached, since all nodes answer with their own data.
+    pub(super) attach: bool,
 }
 
 /// The conclusion from a node's clock that has advanced further than this client's clock.
@@ -150,6 +154,7 @@ impl Nodes {
             ),
             starting_since: Some(now),
             starting_until: None,
+            wait_logged_until: now,
         }
     }
 
@@ -244,9 +249,44 @@ impl Nodes {
     }
 
     pub(super) fn capability(&mut self, now: Instant) -> Capability {
+        let grant = self.availability(now) == Availability::Available;
         Capability {
-            grant: self.availability(now) == Availability::Available,
+            grant,
             extend: self.quorum_answers(),
+            attach: !grant && self.all_have_their_data(now),
+        }
+    }
+
+    /// Whether every node answers, and has a vote or has restarted with its own data. A ticket whose key is on all of
+    /// them needs no votes (P7).
+    pub(super) fn all_have_their_data(&mut self, now: Instant) -> bool {
+        self.ready().and(self.roster.with_own_data(now)) == self.quorum.all()
+    }
+
+    /// Whether [`Nodes::all_have_their_data`] holds, or may hold when the connections that are being made are ready.
+    pub(super) fn may_attach(&mut self, now: Instant) -> bool {
+        let connecting = self.select(|node| matches!(node.link, ConnectionState::Connecting(_)));
+        self.ready()
+            .and(self.roster.with_own_data(now))
+            .or(connecting)
+            == self.quorum.all()
+    }
+
+    /// Logs that callers wait for nothing but votes, once for each such period.
+    pub(super) fn report_wait(&mut self, outbox: &mut Outbox, now: Instant) {
+        let has_young_node = self.roster.next_change() < Instant::FAR;
+        if !has_young_node || now < self.wait_logged_until || !self.is_unavailable(now) {
+            return;
+        }
+        let from = |node| Some((self.roster.counts_from(node)?, node));
+        let mut votes: Vec<_> = self.usable(now).iter().filter_map(from).collect();
+        votes.sort_unstable();
+        if let Some(&(until, node)) = votes.get(self.quorum.needed() - 1)
+            && let Some(PendingVote { why, .. }) = self.pending_vote(node, now)
+        {
+            self.wait_logged_until = until;
+            let left = until.since(now);
+            outbox.log(LogEvent::AwaitingVotes { node, why, left });
         }
     }
 
@@ -394,6 +434,8 @@ impl Nodes {
             reason: identity.reason,
             first_sight: identity.first_sight,
             is_provisional: identity.is_provisional,
+            reload: identity.reload,
+            listed_as: identity.listed_as,
         };
         let lost_data = self.roster.read(index, reading, received);
         let node = &mut self.nodes[index];
@@ -460,7 +502,7 @@ impl Nodes {
             // These replies do not clear the node's error: either the request also succeeds on a node that would refuse
             // a grant, or it was never sent.
             Reply::Renewed | Reply::Absent if node.is_out_of_memory(now) => {}
-            Reply::Released { .. } | Reply::Raised(_) | Reply::Admin(_) => {}
+            Reply::Released { .. } | Reply::Superseded | Reply::Raised(_) | Reply::Admin(_) => {}
             Reply::NotSent(_) | Reply::Done => {}
             _ => node.error = None,
         }
@@ -481,6 +523,7 @@ impl Nodes {
         sent: Instant,
         received: Instant,
     ) -> bool {
+        self.roster.heard(node, sent);
         self.pace.is_ahead(node, time, sent, received)
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Scheduler {
     extensions: BinaryHeap<Reverse<(Instant, LockId)>>,
     releases: VecDeque<LockId>,
     rounds: VecDeque<LockId>,
+    /// The locks in `rounds` whose caller has a ticket. Such a round may start while too few nodes have a vote.
+    attachments: VecDeque<LockId>,
     /// The number of jobs in flight.
     in_flight: usize,
     /// The limit of jobs in flight. It grows while replies are quick, and shrinks while they are slow.
@@ -46,6 +48,7 @@ impl Default for Scheduler {
             extensions: BinaryHeap::new(),
             releases: VecDeque::new(),
             rounds: VecDeque::new(),
+            attachments: VecDeque::new(),
             in_flight: 0,
             window: 2.0 * MIN_WINDOW,
         }
@@ -70,6 +73,19 @@ impl Scheduler {
         self.rounds.push_back(lock);
     }
 
+    pub(super) fn push_attachment(&mut self, lock: LockId) {
+        self.attachments.push_back(lock);
+    }
+
+    /// Takes the next round, if the nodes can decide it.
+    fn next_round(&mut self, can: Capability) -> Option<LockId> {
+        if can.grant {
+            self.attachments.clear();
+            return self.rounds.pop_front();
+        }
+        can.attach.then(|| self.attachments.pop_front()).flatten()
+    }
+
     /// Takes the next job. It is in flight until [`Scheduler::finished`] or [`Scheduler::skipped`] is called.
     pub(super) fn next(&mut self, can: Capability) -> Option<Job> {
         if self.in_flight as f32 >= self.window {
@@ -77,11 +93,10 @@ impl Scheduler {
         }
         // Without a quorum extensions and rounds are not worth sending.
         let extension = can.extend.then(|| self.extensions.pop()).flatten();
-        let round = |rounds: &mut VecDeque<LockId>| can.grant.then(|| rounds.pop_front());
         let job = extension
             .map(|Reverse((_, lock))| Job::Extension(lock))
             .or_else(|| self.releases.pop_front().map(Job::Release))
-            .or_else(|| round(&mut self.rounds).flatten().map(Job::Round));
+            .or_else(|| self.next_round(can).map(Job::Round));
         self.in_flight += usize::from(job.is_some());
         job
     }
@@ -102,6 +117,7 @@ impl Scheduler {
         if self.rounds.len() > PRUNE_SLACK + 2 * locks {
             let mut seen = FastSet::default();
             self.rounds.retain(|&lock| ready(lock) && seen.insert(lock));
+            self.attachments.retain(|lock| seen.remove(lock));
         }
     }
 
@@ -142,6 +158,7 @@ mod tests {
     const ALL: Capability = Capability {
         grant: true,
         extend: true,
+        attach: false,
     };
 
     #[test]

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::quorum::eligibility::{FirstSight, Reason};
+use crate::quorum::eligibility::{FirstSight, Reason, Reload};
 
 mod admin;
 mod fault;
@@ -224,6 +224,8 @@ pub(crate) enum Reply {
     /// The key no longer belongs to this client. `deleted` says whether this release deleted it, as opposed to finding
     /// it absent or owned by another client. `listeners` is the number of connections that are subscribed to the lock.
     Released { deleted: bool, listeners: u32 },
+    /// A release has found another owner's key, and has deleted nothing. Only Redis tells this from an absent key.
+    Superseded,
     /// The reply to an operation that has no result, such as a subscription.
     Done,
     /// The reply to an operator. A fault here concerns this request alone, not the node.
@@ -337,6 +339,10 @@ pub(crate) struct NodeIdentity {
     /// Why the node may have missed a lease before `since`.
     pub(crate) reason: Reason,
     pub(crate) first_sight: FirstSight,
+    /// Set if the server has restarted with its own data.
+    pub(crate) reload: Option<Reload>,
+    /// The entry of `founders` that stands for this node's data, from before it was reloaded.
+    pub(crate) listed_as: Option<Arc<str>>,
     /// The markers of the nodes that were accepted together as a new set, as listed in this node's founding
     /// record (P27).
     pub(crate) founders: Vec<Arc<str>>,

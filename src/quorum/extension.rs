@@ -14,6 +14,9 @@ pub(crate) enum Renewal {
     /// The key is set, but the reply does not count: the node has no vote, and the key has not been ours there
     /// continuously (P10). Another client may hold a grant from before that node lost its data.
     Uncounted,
+    /// The key of an attached lease is set on a node without a vote. Only the previous holder knew whether it counts
+    /// there, so it counts only if all nodes have the key.
+    Inherited,
     /// The key holds another owner's token.
     Taken,
     /// The key holds another owner's token, on a node that has no vote. Usually the token is from a failed round and
@@ -50,6 +53,7 @@ pub(crate) struct Extension {
     renewed: NodeSet,
     /// The nodes in `renewed` on which the key had been missing.
     restored: NodeSet,
+    inherited: NodeSet,
     taken: NodeSet,
     /// The nodes that have another owner's token, with or without a vote.
     foreign: NodeSet,
@@ -66,6 +70,7 @@ impl Extension {
             started: now,
             renewed: NodeSet::EMPTY,
             restored: NodeSet::EMPTY,
+            inherited: NodeSet::EMPTY,
             taken: NodeSet::EMPTY,
             foreign: NodeSet::EMPTY,
             deleted: NodeSet::EMPTY,
@@ -89,6 +94,7 @@ impl Extension {
                 self.renewed.insert(node);
                 self.restored.insert(node);
             }
+            Renewal::Inherited => self.inherited.insert(node),
             Renewal::Taken => {
                 self.taken.insert(node);
                 self.foreign.insert(node);
@@ -106,7 +112,7 @@ impl Extension {
 
     /// The nodes that have answered.
     pub(crate) fn answered(&self) -> NodeSet {
-        let present = self.renewed.or(self.foreign);
+        let present = self.renewed.or(self.inherited).or(self.foreign);
         present.or(self.deleted).or(self.failed)
     }
 
@@ -118,12 +124,15 @@ impl Extension {
         if now >= present {
             return Outcome::Unknown;
         }
-        if self.quorum.reached_by(self.renewed) {
+        let suffice = |nodes: NodeSet| {
+            self.quorum.reached_by(nodes) || nodes.or(self.inherited) == self.quorum.all()
+        };
+        if suffice(self.renewed) {
             let deadline = self.timing.deadline(self.started).max(present);
             return Outcome::Renewed { deadline };
         }
         let waiting = self.quorum.all().minus(self.answered());
-        let reachable = self.quorum.reached_by(self.renewed.or(waiting));
+        let reachable = suffice(self.renewed.or(waiting));
         // A deletion may have overlapped the previous extension, so that some keys were missing then and the
         // others are missing now.
         let gone = self.deleted.or(self.restored);

@@ -10,6 +10,9 @@
 //! A key that is restored on a node that lost its data counts for an extension only if the key was continuously ours
 //! there until the loss. Otherwise the node may have granted the lock to another client before it restarted. That grant
 //! still counts in the other client's open round, which wins as soon as one of our other keys expires.
+//!
+//! A client that attaches a ticket does not know on which quorum the key has been continuously ours. If it finds the key
+//! on every node, that quorum is among them, whichever it is. So such a lease is also extended when all nodes renew it.
 
 use smallvec::SmallVec;
 
@@ -31,6 +34,8 @@ pub(crate) struct Presence {
     /// For each node, the time until which the key is known to be continuously ours, starting from a reply that the
     /// node sent while it had a vote.
     ours_until: SmallVec<[Instant; 5]>,
+    /// For a lease that was attached on all nodes, those on which the key has not been deleted or taken since.
+    inherited: NodeSet,
 }
 
 /// Earlier than any deadline. It marks a node on which the key is not known to be ours.
@@ -58,8 +63,19 @@ impl Presence {
             missing: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
             touched: acknowledged,
+            inherited: NodeSet::EMPTY,
             ours_until: (0..quorum.nodes()).map(until).collect(),
         }
+    }
+
+    /// Records that a ticket has found the previous holder's key on every node.
+    pub(crate) fn inherit(&mut self, quorum: Quorum) {
+        self.inherited = quorum.all();
+    }
+
+    /// Whether the key on `node` is still the one that [`Presence::inherit`] has recorded.
+    pub(crate) fn is_inherited(&self, node: usize) -> bool {
+        self.inherited.contains(node)
     }
 
     /// Records that an extension request was sent to `node`.
@@ -128,6 +144,7 @@ impl Presence {
     }
 
     fn interrupted(&mut self, node: usize) {
+        self.inherited.remove(node);
         if let Some(ours) = self.ours_until.get_mut(node) {
             *ours = NEVER;
         }

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::eligibility::{FirstSight, Reason};
+use super::eligibility::{FirstSight, Reason, Reload};
 use super::{NodeSet, Quorum};
 use crate::clock::Instant;
 
@@ -33,6 +33,19 @@ pub enum RestartGuard {
     Strict,
     /// A node votes at once. A node that restarted without its data may then grant a lock that is still held.
     Off,
+    /// As [`RestartGuard::Auto`], but an independent node that restarts with its append-only file keeps its vote, so
+    /// that clean restarts stop no locks. A node that comes back empty or from a snapshot still waits.
+    ///
+    /// A file may lack its last writes after a power failure, or be a restored backup. If a held lock is thereby
+    /// missing on a majority of the nodes, it can be granted again. In a config file, write `"trust-aof"`.
+    TrustAof,
+}
+
+impl RestartGuard {
+    /// Whether evidence shortens a node's wait: that its set is new, or that it has restarted with its own data.
+    pub(crate) fn accepts_evidence(self) -> bool {
+        matches!(self, RestartGuard::Auto | RestartGuard::TrustAof)
+    }
 }
 
 /// The identity that a node reports on a new connection.
@@ -57,6 +70,17 @@ pub(crate) struct Reading {
     pub(crate) first_sight: FirstSight,
     /// Whether the marker has yet to be written. The next reading may then differ although nothing was lost.
     pub(crate) is_provisional: bool,
+    /// Set if the server has restarted with its own data.
+    pub(crate) reload: Option<Reload>,
+    /// The marker under which the node's own founding record lists this data, from before it was reloaded.
+    pub(crate) listed_as: Option<Arc<str>>,
+}
+
+impl Reading {
+    /// When the node's data got its first marker, by the node's clock. Restarts that keep the data do not change it.
+    fn founded_at(&self) -> Duration {
+        (self.since.saturating_add(self.data_age)).saturating_sub(self.founded)
+    }
 }
 
 /// A founding record that the client must write. It lists the markers of the nodes that were accepted as a new set, so
@@ -108,13 +132,20 @@ pub(crate) enum Standing {
 struct Entry {
     run_id: Option<Arc<str>>,
     since: Duration,
+    founded_at: Duration,
+    /// When this client last identified the data.
+    read_at: Instant,
+    /// When this client sent the last request that the process is known to have answered.
+    heard_at: Instant,
+    /// Whether the wait is dated by a restart with the node's own data, instead of by its marker.
+    is_reloaded: bool,
     /// The time by which every lease that the node may have forgotten has ended.
     safe_from: Instant,
     /// Since when the node has had a vote despite `safe_from`, because it belongs to a new set.
     new_from: Option<Instant>,
     /// `restart_delay` after the set was founded, according to this node's data.
     new_until: Instant,
-    /// This client has seen the node restart, or seen its data lost or replaced.
+    /// This client has seen the node's data lost or replaced, or has seen a restart that it does not trust.
     changed: bool,
     /// The node's data is as old as its set, so the node has forgotten nothing.
     whole: bool,
@@ -128,6 +159,27 @@ struct Entry {
 }
 
 impl Entry {
+    /// How much of `age`, the age of the data that has replaced this entry's, counts towards the wait.
+    ///
+    /// A client that notices a change late believes the age as a new client does, so that all agree on the end of the
+    /// wait. But if the new data is older than this client's last use of the old, the two have existed side by side, and
+    /// the old may have granted leases until now.
+    fn credible_age(&self, age: Duration, is_same_process: bool, now: Instant) -> Duration {
+        // A process goes on answering after it has lost its data.
+        let absence = now.since(if is_same_process {
+            self.read_at
+        } else {
+            self.heard_at
+        });
+        // The two times are measured by different clocks, so a slight excess is no contradiction.
+        let is_consistent = age <= absence + absence / 50;
+        if is_consistent && !(self.reason == Reason::ClockSet && now < self.safe_from) {
+            age.min(absence)
+        } else {
+            Duration::ZERO
+        }
+    }
+
     fn counts_from(&self) -> Instant {
         self.new_from
             .map_or(self.safe_from, |new| new.min(self.safe_from))
@@ -137,9 +189,10 @@ impl Entry {
 /// The margin by which `restart_delay` is assumed to exceed the longest lease.
 const SPARE: Duration = Duration::from_secs(1);
 
-/// The nodes of a new set start, and are first contacted, one after another. They may be this far apart, or a sixth of
-/// `restart_delay` if that is longer.
-const FOUNDING: Duration = Duration::from_secs(2);
+/// The nodes of a new set start, and are first contacted, one after another. They may be a sixth of `restart_delay`
+/// apart, within these bounds. The upper bound keeps nodes that are emptied in turn from passing for a new set.
+const MIN_FOUNDING: Duration = Duration::from_secs(2);
+const MAX_FOUNDING: Duration = Duration::from_secs(10);
 
 /// Tracks which of a client's nodes have a vote.
 #[derive(Clone, Debug)]
@@ -173,36 +226,9 @@ impl Roster {
     pub(crate) fn read(&mut self, node: usize, reading: Reading, now: Instant) -> bool {
         self.forget_provisional(node, now);
         let known = self.entries.get(node).and_then(Option::as_ref);
-        let same = |entry: &&Entry| entry.run_id == reading.run_id && entry.since == reading.since;
-        let changed = known.is_some_and(|entry| !same(&entry));
-        let age = match changed {
-            true => Duration::ZERO,
-            false => reading.data_age,
-        };
-        let young_until = now.after(self.delay.saturating_sub(age));
-        let entry = Entry {
-            // If the process and its data are unchanged, keep the earlier decision, even if the node's clock has been
-            // changed since.
-            safe_from: known
-                .filter(same)
-                .map_or(young_until, |entry| entry.safe_from),
-            new_from: known.filter(same).and_then(|entry| entry.new_from),
-            new_until: now.after(self.delay.saturating_sub(reading.founded)),
-            changed: changed || known.is_some_and(|entry| entry.changed),
-            whole: reading.data_age >= reading.founded,
-            reason: match (known.filter(same), reading.reason) {
-                (Some(entry), _) => entry.reason,
-                (None, Reason::NoData | Reason::Emptied) if changed => Reason::LostData,
-                (None, reason) => reason,
-            },
-            is_provisional: reading.is_provisional,
-            unmarked: (reading.first_sight != FirstSight::Marked)
-                .then_some((reading.first_sight, now)),
-            run_id: reading.run_id,
-            since: reading.since,
-            marker: reading.marker,
-            founders: reading.founders,
-        };
+        let changed = known
+            .is_some_and(|entry| entry.run_id != reading.run_id || entry.since != reading.since);
+        let entry = self.entry(known, changed, reading, now);
         let first_meeting = known.is_none();
         if let Some(slot) = self.entries.get_mut(node) {
             *slot = Some(entry);
@@ -210,13 +236,71 @@ impl Roster {
         if first_meeting {
             self.withdraw_disproved_votes(node, now);
         }
-        if self.mode == RestartGuard::Auto {
+        if self.mode.accepts_evidence() {
             self.accept_founders(now);
             self.accept_new_set(now);
             self.accept_unused_set(now);
         }
         self.recount(now);
         changed
+    }
+
+    /// The entry that follows `known`. `changed` says whether `reading` shows another process or marker.
+    fn entry(&self, known: Option<&Entry>, changed: bool, reading: Reading, now: Instant) -> Entry {
+        let reload = reading.reload.filter(|_| self.mode.accepts_evidence());
+        let is_trusted =
+            self.mode == RestartGuard::TrustAof && reload.is_some_and(|reload| reload.from_aof);
+        let age = match reload {
+            // Restarts have lost nothing, but the data itself may have begun with a loss.
+            Some(_) if is_trusted => reading.founded,
+            Some(reload) => reload.uptime.max(reading.data_age),
+            None => reading.data_age,
+        };
+        let is_same_process =
+            |entry: &Entry| entry.run_id.is_some() && entry.run_id == reading.run_id;
+        // If nothing was lost, the earlier decision stands, even if the node's clock has been changed since.
+        let kept = known.filter(|entry| {
+            let is_same_data = reload.is_some() && entry.founded_at == reading.founded_at();
+            let is_only_marked = entry.is_provisional && is_same_process(entry);
+            !changed || is_same_data && (is_trusted || is_only_marked)
+        });
+        let has_lost_data = known.is_some() && kept.is_none();
+        let age = known.map_or(age, |old| old.credible_age(age, is_same_process(old), now));
+        let young_until = now.after(self.delay.saturating_sub(age));
+        Entry {
+            safe_from: kept.map_or(young_until, |entry| entry.safe_from),
+            new_from: kept.and_then(|entry| entry.new_from),
+            new_until: now.after(self.delay.saturating_sub(reading.founded)),
+            changed: has_lost_data || known.is_some_and(|entry| entry.changed),
+            whole: reading.data_age >= reading.founded,
+            reason: match (kept, reading.reason) {
+                (Some(entry), _) => entry.reason,
+                (None, Reason::NoData | Reason::Emptied) if changed => Reason::LostData,
+                (None, _) if is_trusted => Reason::NoData,
+                (None, reason) => reason,
+            },
+            is_provisional: reading.is_provisional,
+            is_reloaded: reload.is_some(),
+            unmarked: (reading.first_sight != FirstSight::Marked)
+                .then_some((reading.first_sight, now)),
+            founded_at: reading.founded_at(),
+            read_at: now,
+            heard_at: now,
+            run_id: reading.run_id,
+            since: reading.since,
+            marker: reading
+                .listed_as
+                .filter(|_| is_trusted)
+                .unwrap_or(reading.marker),
+            founders: reading.founders,
+        }
+    }
+
+    /// Records that the process of `node` has answered a request that was sent at `sent`.
+    pub(crate) fn heard(&mut self, node: usize, sent: Instant) {
+        if let Some(Some(entry)) = self.entries.get_mut(node) {
+            entry.heard_at = entry.heard_at.max(sent);
+        }
     }
 
     /// Forgets the reading of `node` if it was taken before the marker was written, because the next reading may differ
@@ -237,6 +321,7 @@ impl Roster {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
             entry.safe_from = entry.safe_from.max(now.after(self.delay));
             (entry.new_from, entry.changed, entry.reason) = (None, true, reason);
+            entry.is_reloaded = false;
         }
         self.recount(now);
     }
@@ -258,6 +343,14 @@ impl Roster {
         let began =
             |node: &usize| self.mode == RestartGuard::Off || self.counts_from(*node) <= latest;
         counted.filter(began).collect()
+    }
+
+    /// The nodes that have a vote, or lack it only because they have restarted with their own data.
+    pub(crate) fn with_own_data(&mut self, now: Instant) -> NodeSet {
+        let is_young = |node: &usize| matches!(self.standing(*node, now), Standing::Young { .. });
+        let reloaded = self.select(|entry| entry.is_reloaded).iter();
+        let waiting: NodeSet = reloaded.filter(is_young).collect();
+        self.counted(now).or(waiting)
     }
 
     /// The next time at which a waiting node gains its vote.
@@ -294,9 +387,9 @@ impl Roster {
         )
     }
 
-    /// Whether `node` still lacks its marker. Its `restart_delay` starts only when a client writes the marker.
+    /// Whether the `restart_delay` of `node` starts only when a client writes its marker.
     pub(crate) fn awaits_marker(&self, node: usize) -> bool {
-        matches!(self.entries.get(node), Some(Some(entry)) if entry.is_provisional)
+        matches!(self.entries.get(node), Some(Some(entry)) if entry.is_provisional && !entry.is_reloaded)
     }
 
     /// Why `node` has no vote although it and its whole set look new. `None` if the node may have lost data.
@@ -306,7 +399,7 @@ impl Roster {
             return None;
         }
         Some(match self.mode {
-            RestartGuard::Auto => NewSet::Unconfirmed {
+            RestartGuard::Auto | RestartGuard::TrustAof => NewSet::Unconfirmed {
                 answered: self.known().count(),
                 needed: self.needed_to_found(),
             },
@@ -428,10 +521,12 @@ impl Roster {
         self.quorum.nodes() - usize::from(self.quorum.nodes() >= 5)
     }
 
-    /// Whether every node that has answered dates the set's first use to less than `restart_delay` ago, and this client
-    /// has seen none of them with different data.
+    /// Whether every node that has answered dates the set's first use to less than `restart_delay` ago, and no client
+    /// has seen one of them with different data.
     fn looks_new(&self, now: Instant) -> bool {
-        (self.known()).all(|entry| now < entry.new_until && !entry.changed)
+        (self.known()).all(|entry| {
+            now < entry.new_until && !entry.changed && entry.reason != Reason::LostData
+        })
     }
 
     /// Whether a node can have been in its set from the start. A node that was founded later may have restarted empty
@@ -472,7 +567,7 @@ impl Roster {
 
     /// The latest founding time of a node that belongs to the same new set as a node founded at `first`.
     fn founding(&self, first: Instant) -> Instant {
-        first.after(FOUNDING.max(self.delay / 6))
+        first.after((self.delay / 6).clamp(MIN_FOUNDING, MAX_FOUNDING))
     }
 
     fn recount(&mut self, now: Instant) {

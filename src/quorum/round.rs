@@ -8,7 +8,8 @@
 //!
 //! A round is decided as soon as its result is certain: when a quorum of voting nodes has granted, or when the grants
 //! can no longer reach a quorum. If some nodes reject the client permanently, the round continues until it is clear
-//! whether so many do that a retry is pointless. In no other case does a round wait for a slow or dead node.
+//! whether so many do that a retry is pointless. Likewise, if some nodes refuse writes, it continues until it is clear
+//! whether they leave a quorum. In no other case does a round wait for a slow or dead node.
 
 use super::nodes::{NodeSet, Quorum};
 use super::timing::Timing;
@@ -24,6 +25,8 @@ pub(crate) enum Vote {
     Refused,
     /// A transient failure: the node hangs, is down, is loading or restarts.
     Failed,
+    /// A transient failure of a node that answers but refuses writes, as when its memory or its disk is full.
+    Unwritable,
     /// A permanent failure, such as wrong credentials, a missing permission, or a key that is not a lock.
     Rejected,
 }
@@ -65,6 +68,8 @@ pub(crate) struct Round {
     /// The nodes that have refused at some point, and were asked again.
     asked_again: NodeSet,
     failed: NodeSet,
+    /// The nodes in `failed` that refuse writes.
+    unwritable: NodeSet,
     rejected: NodeSet,
 }
 
@@ -81,6 +86,7 @@ impl Round {
             refused: NodeSet::EMPTY,
             asked_again: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
+            unwritable: NodeSet::EMPTY,
             rejected: NodeSet::EMPTY,
         }
     }
@@ -109,6 +115,10 @@ impl Round {
             Vote::Granted => self.granted.insert(node),
             Vote::Refused => self.refused.insert(node),
             Vote::Failed => self.failed.insert(node),
+            Vote::Unwritable => {
+                self.failed.insert(node);
+                self.unwritable.insert(node);
+            }
             Vote::Rejected => self.rejected.insert(node),
         }
     }
@@ -176,7 +186,7 @@ impl Round {
         }
         let waiting = self.quorum.all().minus(self.answered());
         let reachable = self.quorum.reached_by(self.granted.or(waiting));
-        let open = reachable || self.may_be_rejected(waiting);
+        let open = reachable || self.may_be_rejected(waiting) || self.may_be_unwritable(waiting);
         if open && !waiting.is_empty() && now < self.expires() {
             return Verdict::Open;
         }
@@ -195,6 +205,13 @@ impl Round {
         let spare = self.quorum.spare();
         let certain = self.rejected.len() > spare;
         !self.rejected.is_empty() && !certain && self.rejected.or(waiting).len() > spare
+    }
+
+    /// Whether some nodes refuse writes, and the nodes in `waiting` decide whether a quorum is left. Such a fault tends
+    /// to hit all nodes alike, and a caller that mistook it for contention would skip its work without an alarm.
+    fn may_be_unwritable(&self, waiting: NodeSet) -> bool {
+        let (failed, spare) = (self.failed.or(self.rejected), self.quorum.spare());
+        !self.unwritable.is_empty() && failed.len() <= spare && failed.or(waiting).len() > spare
     }
 
     /// Why the grants do not suffice, with `silent` counted as failed.

@@ -107,6 +107,17 @@ impl Timing {
         })
     }
 
+    /// The timing of an extension that sets keys for the `validity` that a lease has left, and does not lengthen it.
+    pub(crate) fn with_validity(self, validity: Duration, drift: Drift) -> Self {
+        let millis = (validity + drift.allowance(validity)).as_millis();
+        let ttl = Duration::from_millis(millis.max(1) as u64);
+        Timing {
+            ttl,
+            allowance: drift.allowance(ttl),
+            ..self
+        }
+    }
+
     /// How long the key lives on a node. This is the `PX` argument of the request.
     pub(crate) fn ttl(&self) -> Duration {
         self.ttl

@@ -92,13 +92,14 @@ impl Server {
         self.refusing = false;
         self.redis.run_id = format!("{:016x}", self.rng.draw());
         self.redis.scripts.clear();
+        self.redis.has_run.clear();
         self.redis.started_at = self.redis.wall_clock.at(now) / 1_000_000_000;
         self.busy_until = now;
     }
 
     /// Deletes all data, like `FLUSHALL`.
     pub(crate) fn wipe(&mut self, now: Instant) {
-        self.copy(Data::default(), now);
+        self.replace_data(Data::default(), "flushall", now);
     }
 
     /// Saves a snapshot of the current data.
@@ -109,7 +110,12 @@ impl Server {
 
     /// Replaces the data with another server's, like `REPLICAOF` followed by `REPLICAOF NO ONE`.
     pub(crate) fn copy(&mut self, data: Data, now: Instant) {
+        self.replace_data(data, "replicaof", now);
+    }
+
+    fn replace_data(&mut self, data: Data, command: &'static str, now: Instant) {
         self.fault(now);
+        self.redis.has_run.insert(command);
         self.redis.data = data;
         self.lost_data = true;
     }

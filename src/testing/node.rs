@@ -105,9 +105,17 @@ impl Node {
         self.restart(Restart::Empty);
     }
 
-    /// Restarts the node with its data. The restart delay applies as with [`Node::restart_empty`].
+    /// Restarts the node with its data. The restart delay applies as with [`Node::restart_empty`], unless the node is
+    /// [append-only](Node::append_only) and clients trust that.
     pub fn restart_with_data(&self) {
         self.restart(Restart::WithData);
+    }
+
+    /// Sets whether the node reports an append-only file, which it does not at first. With
+    /// [`RestartGuard::TrustAof`](crate::RestartGuard::TrustAof), such a node keeps its vote over
+    /// [`Node::restart_with_data`].
+    pub fn append_only(&self, enabled: bool) {
+        self.act("", |server, _| server.redis.append_only = enabled);
     }
 
     pub(super) fn restart(&self, how: Restart) {

@@ -45,6 +45,10 @@ pub(super) struct Redis {
     /// When the process started, in seconds since 1970 by its own wall clock.
     pub(super) started_at: u64,
     pub(super) version: String,
+    /// Whether the server reports that it keeps an append-only file.
+    pub(super) append_only: bool,
+    /// The commands that the statistics of this process show, besides `INFO`.
+    pub(super) has_run: BTreeSet<&'static str>,
     /// Whether the server refuses subscriptions.
     pub(super) mute: bool,
     /// The injected fault, and how many more commands it affects.
@@ -75,6 +79,8 @@ impl Redis {
             wall_clock,
             run_id,
             version: String::from("7.0.15"),
+            append_only: false,
+            has_run: BTreeSet::new(),
             mute: false,
             injected_fault: None,
             scripts: BTreeSet::new(),
@@ -289,12 +295,15 @@ impl Redis {
     fn info(&self) -> String {
         let (version, run_id) = (&self.version, &self.run_id);
         let uptime = (self.now / 1_000_000_000) as i64 - self.started_at as i64;
+        let aof = u8::from(self.append_only);
+        let calls = |command| format!("cmdstat_{command}:calls=1\r\n");
+        let commands: String = self.has_run.iter().chain(&["info"]).map(calls).collect();
         format!(
             "# Server\r\nredis_version:{version}\r\nrun_id:{run_id}\r\n\
              uptime_in_seconds:{uptime}\r\n# Memory\r\nmaxmemory:0\r\n\
-             maxmemory_policy:noeviction\r\n# Persistence\r\naof_enabled:0\r\n\
+             maxmemory_policy:noeviction\r\n# Persistence\r\naof_enabled:{aof}\r\n\
              # Replication\r\nrole:master\r\nmaster_replid:{run_id}\r\n\
-             # Cluster\r\ncluster_enabled:0\r\n"
+             # Cluster\r\ncluster_enabled:0\r\n# Commandstats\r\n{commands}"
         )
     }
 

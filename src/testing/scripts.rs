@@ -141,7 +141,7 @@ pub(super) fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> 
         }
         script.call(&[b"DEL", key, readers])?;
     } else if !owner.is_empty() {
-        return Ok(Reply::Int(0));
+        return Ok(Reply::Int(-2));
     }
     let mut listeners = 0;
     if let Ok(Reply::Int(heard @ 1..)) = script.call(&[b"PUBLISH", key, b"1 freed"]) {
@@ -294,7 +294,14 @@ fn observe(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
     let now = script.millis()? as i64;
     let info = script.call(&[b"INFO"]).map(text);
     let info = String::from_utf8(info.unwrap_or_default()).unwrap_or_default();
-    let names = ["run_id", "uptime_in_seconds", "role", "master_replid"];
+    let names = [
+        "run_id",
+        "uptime_in_seconds",
+        "role",
+        "master_replid",
+        "aof_enabled",
+        "cmdstat_",
+    ];
     let is_reported = |line: &&str| names.iter().any(|name| line.starts_with(name));
     let info = info
         .lines()

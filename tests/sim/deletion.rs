@@ -281,6 +281,8 @@ fn status_is_unknown_after_a_majority_loses_its_data() {
     for restart in [true, false] {
         let (world, guard, _) = held();
         let (operator, client) = process(&world, TTL);
+        // Pause the holder, which would otherwise restore its keys before the operator looks.
+        world.freeze(0, ms(200));
         for server in (0..3).map(|node| world.server(node)) {
             match restart {
                 true => server.restart_empty(),

@@ -54,6 +54,7 @@ mod queue;
 mod random_calls;
 mod release;
 mod replay;
+mod restarts;
 mod rounds;
 mod seeds;
 mod semaphores;

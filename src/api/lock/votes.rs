@@ -21,7 +21,7 @@ impl Lock {
     /// no vote). If the acquisition fails for that reason, and enough nodes regain their votes within `limit`, it waits
     /// until then and starts once more. This is independent of [`Lock::wait`], and also applies to a single try.
     ///
-    /// The option is meant for short-lived processes. A node's restart delay may begin only when a client first
+    /// The option is meant for short-lived processes. An empty node's restart delay may begin only when a client first
     /// connects, so the first job after a restart would otherwise fail although all nodes are healthy. The call does
     /// not wait if another client could have had a quorum without the restarted nodes.
     pub fn wait_for_votes(mut self, limit: Duration) -> Self {
@@ -46,7 +46,10 @@ impl Lock {
         let statuses = statuses.await.unwrap_or_default();
         let states: Vec<_> = statuses.into_iter().map(|it| it.state).collect();
         match time_to_quorum(&states, nodes.quorum()) {
-            Some(left) if left <= limit => nodes.sleep(left + MARGIN).await.is_ok(),
+            Some(left) if left <= limit => {
+                tracing::warn!(left = %format!("{left:.1?}"), "trying again when enough nodes have a vote");
+                nodes.sleep(left + MARGIN).await.is_ok()
+            }
             _ => false,
         }
     }

@@ -214,6 +214,7 @@ impl World {
             now: time,
             is_replica: false,
             process: Some(Process {
+                append_only: false,
                 run_id: index.to_string().into(),
                 uptime_secs: Some(time / 1000),
                 replication_id: promotions.to_string().into(),

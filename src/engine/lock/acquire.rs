@@ -122,6 +122,7 @@ impl LockContext<'_> {
     pub(super) fn schedule_round(&mut self, now: Instant) {
         self.record.state = State::Ready;
         self.parts.scheduler.push_round(self.id);
+        self.schedule_attachment(now);
         if self.parts.nodes.is_unavailable(now) {
             self.fail_impatient(now);
         }

@@ -112,8 +112,11 @@ impl LockContext<'_> {
         let Some(index) = releases.iter().position(|it| it.id() == Some(id)) else {
             return;
         };
-        let found_no_key =
-            releases[index].ends_lease() && matches!(reply, Reply::Released { deleted: false, .. });
+        let found_no_key = releases[index].ends_lease()
+            && matches!(
+                reply,
+                Reply::Released { deleted: false, .. } | Reply::Superseded
+            );
         if releases[index].on_reply(node, reply, has_vote, self.parts, now) {
             releases.remove(index);
             if releases.is_empty() {

@@ -12,7 +12,7 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::Secret;
-use crate::engine::record::{Lease, Refusal};
+use crate::engine::record::{Lease, Refusal, State};
 use crate::engine::waiters::{Position, Unqueued};
 use crate::engine::wake::{answer, drop_reply};
 use crate::error::Loss;
@@ -69,6 +69,22 @@ impl LockContext<'_> {
             self.record.overdue.extend(self.record.queue.first());
         }
         self.enqueue(waiter, Position::Front);
+        if matches!(self.record.state, State::Ready) {
+            self.schedule_attachment(now);
+        }
+    }
+
+    /// Whether the first caller has a ticket whose round may succeed although too few nodes have a vote.
+    pub(super) fn may_attach(&mut self, now: Instant) -> bool {
+        self.first_waiter().is_some_and(|first| first.has_ticket())
+            && self.parts.nodes.may_attach(now)
+    }
+
+    /// Lets the scheduled round start without a quorum of votes, if it is for a ticket.
+    pub(super) fn schedule_attachment(&mut self, now: Instant) {
+        if self.may_attach(now) {
+            self.parts.scheduler.push_attachment(self.id);
+        }
     }
 
     /// Refuses the callers whose ticket names the lease of `owner`, which could not be attached. The other callers keep

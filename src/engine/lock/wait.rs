@@ -51,7 +51,7 @@ impl LockContext<'_> {
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to
     /// return.
     pub(in crate::engine) fn fail_impatient(&mut self, now: Instant) {
-        if !matches!(self.record.state, State::Ready) {
+        if !matches!(self.record.state, State::Ready) || self.may_attach(now) {
             return;
         }
         if self
@@ -148,6 +148,7 @@ impl LockContext<'_> {
     ///
     /// A caller's timer that fires before the deadline is that of an attempt.
     pub(in crate::engine) fn on_deadline(&mut self, id: WaiterId, now: Instant) {
+        let may_attach = self.may_attach(now);
         let Some(waiter) = self.parts.waiters.get(id) else {
             return broken("only a pending waiter has a deadline");
         };
@@ -181,7 +182,9 @@ impl LockContext<'_> {
                 self.schedule_round(now);
             }
             // The round has not started because connections are being made, or the scheduler is busy.
-            State::Ready if now < limit && !self.parts.nodes.is_unavailable(now) => {
+            State::Ready
+                if now < limit && (may_attach || !self.parts.nodes.is_unavailable(now)) =>
+            {
                 self.record.overdue.push(id);
                 self.parts.timers.set(limit, Due::Waiter(id));
             }

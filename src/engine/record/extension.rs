@@ -63,6 +63,7 @@ impl PendingExtension {
             Reply::Renewed | Reply::Restored => {
                 let was_missing = presence.is_missing(node);
                 match presence.stands(node, self.until, has_vote, now) {
+                    false if presence.is_inherited(node) => Renewal::Inherited,
                     false => Renewal::Uncounted,
                     true if was_missing && *reply == Reply::Restored => Renewal::Restored,
                     true => Renewal::Renewed,
@@ -82,7 +83,9 @@ impl PendingExtension {
             _ => presence.heard(node),
         }
         match renewal {
-            Renewal::Renewed | Renewal::Restored | Renewal::Uncounted => presence.found(node),
+            Renewal::Renewed | Renewal::Restored | Renewal::Uncounted | Renewal::Inherited => {
+                presence.found(node)
+            }
             Renewal::Deleted => presence.missed(node, has_vote),
             Renewal::Taken => presence.taken(node),
             Renewal::TakenWithoutVote | Renewal::Failed => {}

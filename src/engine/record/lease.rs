@@ -60,12 +60,23 @@ pub(crate) struct Lease {
     /// are unused, so it cannot hand the lease over.
     attached: bool,
     extension: Option<Box<PendingExtension>>,
+    repair: Repair,
     /// The extensions that the holder has requested and that have not started, each with an optional TTL. The queue is
     /// boxed because most leases have no such requests.
     requested: Option<Box<RequestedExtensions>>,
     /// Callers to wake when the validity falls to a threshold, sorted by threshold.
     warnings: ThinVec<(Duration, oneshot::Sender<()>)>,
     join: Option<Box<PendingJoin>>,
+}
+
+/// The progress of restoring the key on nodes that may have lost it (P7).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repair {
+    Done,
+    /// No extension has begun since the loss.
+    Due,
+    /// An extension has begun since the loss, but none has reached a quorum.
+    Begun,
 }
 
 /// The requests whose replies go to a lease.
@@ -108,6 +119,9 @@ impl Lease {
         let (token, keys_expire) = if round.attaches() {
             // The previous holder may have reached other nodes, and extended the lease by up to `max_ttl`.
             presence.may_be_on(quorum.all());
+            if !quorum.reached_by(tally.granted().and(voters)) {
+                presence.inherit(quorum);
+            }
             let longest = parts.config.max_ttl;
             (
                 token,
@@ -133,6 +147,7 @@ impl Lease {
             silent: quorum.all().minus(tally.answered()),
             attached: round.attaches(),
             extension: None,
+            repair: Repair::Done,
             requested: None,
             warnings: ThinVec::new(),
             join: None,
@@ -313,6 +328,13 @@ impl Lease {
         } else if is_requested && !self.schedule.extending() {
             self.schedule_extension(parts);
         }
+        self.schedule_repair(parts);
+    }
+
+    fn schedule_repair(&mut self, parts: &mut Parts) {
+        if self.repair == Repair::Due && !self.schedule.extending() {
+            self.schedule_extension(parts);
+        }
     }
 
     fn fail_requested(&mut self, error: ExtendError) {
@@ -339,7 +361,15 @@ impl Lease {
         // With automatic extension, a requested TTL below the lock's own TTL is ignored, because it could run out
         // before the next automatic extension.
         let lasts = |it: &Timing| terms.extend_every.is_none() || it.ttl() >= terms.timing.ttl();
-        let timing = timing.flatten().filter(lasts).unwrap_or(terms.timing);
+        let mut timing = timing.flatten().filter(lasts).unwrap_or(terms.timing);
+        if self.repair != Repair::Done {
+            self.repair = Repair::Begun;
+            // A restored key must last until the deadline, but must not lengthen a lease that only its holder extends.
+            let left = self.schedule.deadline().since(now);
+            if reply.is_none() && (terms.extend_every.is_none() || left > timing.whole()) {
+                timing = timing.with_validity(left, parts.config.drift);
+            }
+        }
         let (id, quorum) = (parts.outbox.new_id(LockId::of(self.grant)), parts.quorum);
         let (usable, confirmed) = (parts.nodes.usable(now), self.presence.known(quorum));
         for node in usable.iter() {
@@ -396,12 +426,16 @@ impl Lease {
         let renewed = match outcome {
             Outcome::Open => return None,
             Outcome::Renewed { deadline } => {
+                if self.repair == Repair::Begun {
+                    self.repair = Repair::Done;
+                }
                 self.schedule
                     .renewed(now, started, deadline, terms.extend_every)
                     && self.hold.extend(self.schedule.deadline())
             }
             Outcome::Deleted | Outcome::Taken | Outcome::Unknown => {
-                let delay = (terms.extend_every).map(|_| retry_delay(&terms.timing, jitter));
+                let retries = terms.extend_every.is_some() || self.repair != Repair::Done;
+                let delay = retries.then(|| retry_delay(&terms.timing, jitter));
                 self.schedule.unknown(now, delay);
                 false
             }
@@ -446,12 +480,15 @@ impl Lease {
         self.presence.heard(node);
     }
 
-    /// Forgets that `node` has confirmed the key, because the node has lost its data or has restarted.
-    pub(crate) fn on_data_loss(&mut self, node: usize) {
+    /// Forgets that `node` has confirmed the key, because the node has lost its data or has restarted. The key is
+    /// restored at once: until then, only the restart guard of the other clients protects the lease on that node.
+    pub(crate) fn on_data_loss(&mut self, node: usize, parts: &mut Parts) {
         self.presence.forget(node);
         if let Some(extension) = &mut self.extension {
             extension.on_data_loss(node);
         }
+        self.repair = Repair::Due;
+        self.schedule_repair(parts);
     }
 
     /// Fails the requested extensions, which cannot start while no quorum answers. If an extension is in flight, they

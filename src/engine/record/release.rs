@@ -27,6 +27,9 @@ pub(crate) struct PendingRelease {
     /// The nodes in `absent` that lacked the key while the lease was valid and while their grants counted (P10). They
     /// could have granted the lock to another client.
     lost_on: NodeSet,
+    /// The nodes in `absent` that had another owner's key while the lease was valid. Their votes do not matter, since
+    /// the other client may count them.
+    taken: NodeSet,
     failed: NodeSet,
     /// When the release began to occupy a slot of the scheduler. It is `None` once the outcome is decided, and for a
     /// rollback, which takes no slot.
@@ -48,6 +51,7 @@ impl PendingRelease {
             deleted: NodeSet::EMPTY,
             absent: NodeSet::EMPTY,
             lost_on: NodeSet::EMPTY,
+            taken: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
             job: None,
             reply: None,
@@ -117,8 +121,11 @@ impl PendingRelease {
         let (quorum, is_valid) = (parts.quorum, now < self.valid_until);
         match reply {
             Reply::Released { deleted: true, .. } => self.deleted.insert(node),
-            Reply::Released { .. } => {
+            Reply::Released { .. } | Reply::Superseded => {
                 self.absent.insert(node);
+                if is_valid && *reply == Reply::Superseded {
+                    self.taken.insert(node);
+                }
                 // After the end of validity a missing key has simply expired.
                 if has_vote && is_valid {
                     self.lost_on.insert(node);
@@ -136,6 +143,7 @@ impl PendingRelease {
         // lock had already been lost; or so many nodes have failed that no quorum can confirm the release.
         let is_certain = quorum.reached_by(released)
             || self.lost_on.len() > quorum.spare()
+            || quorum.reached_by(self.taken)
             || self.failed.len() > quorum.spare()
             || is_complete;
         if is_certain {
@@ -163,6 +171,9 @@ impl PendingRelease {
         }
         if self.lost_on.len() > quorum.spare() {
             return Err(ReleaseError::Lost(Loss::Deleted));
+        }
+        if quorum.reached_by(self.taken) {
+            return Err(ReleaseError::Lost(Loss::Taken));
         }
         match quorum.reached_by(self.confirmed()) {
             true => Ok(()),

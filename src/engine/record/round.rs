@@ -259,9 +259,12 @@ impl PendingRound {
 
     /// Counts a reply as a vote, and keeps it for the caller's error.
     fn count(&mut self, node: usize, reply: Reply, parts: &Parts) {
-        let failure = |fault| match parts.nodes.rejects_permanently(node, fault) {
-            true => Vote::Rejected,
-            false => Vote::Failed,
+        let failure = |fault: &Fault| match fault.kind() {
+            _ if parts.nodes.rejects_permanently(node, fault) => Vote::Rejected,
+            FaultKind::OutOfMemory | FaultKind::Misconfigured | FaultKind::ReadOnly => {
+                Vote::Unwritable
+            }
+            _ => Vote::Failed,
         };
         let (vote, reported) = match reply {
             Reply::Granted { stored } => {
@@ -330,7 +333,13 @@ impl PendingRound {
 
     /// Evaluates the votes so far, and sends further requests if the result depends on them.
     pub(crate) fn decide(&mut self, parts: &mut Parts, now: Instant) -> Decision {
-        let voters = parts.nodes.voters_since(self.started(), now);
+        // A key that is on all nodes is also on the quorum that the previous holder relied on (P7).
+        let is_everywhere = self.attaches && self.tally.granted() == parts.quorum.all();
+        let voters = if is_everywhere && parts.nodes.all_have_their_data(now) {
+            parts.quorum.all()
+        } else {
+            parts.nodes.voters_since(self.started(), now)
+        };
         match self.tally.verdict(now, voters) {
             Verdict::Open => Decision::Pending,
             Verdict::Granted { deadline } => self.agree_on_token(voters, deadline, parts, now),

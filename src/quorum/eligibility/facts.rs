@@ -33,6 +33,8 @@ pub(crate) struct Process {
     /// replication backlog clears it.
     pub(crate) promoted: bool,
     pub(crate) has_replicas: bool,
+    /// Whether the server keeps an append-only file. Such a server loads that file when it starts, and no snapshot.
+    pub(crate) append_only: bool,
     /// `None` if the server has no command statistics.
     pub(crate) history: Option<History>,
 }
@@ -130,6 +132,13 @@ pub(crate) struct SentinelReports {
     pub(crate) failovers: Option<u64>,
     /// The `run_id` that the sentinels last saw at the address, if they agree. It can be ten seconds out of date.
     pub(crate) run_id: Option<Arc<str>>,
+}
+
+impl Marker {
+    /// Whether this marker has replaced an earlier one. The times of a first marker are at most a millisecond apart.
+    pub(super) fn is_renewed(&self) -> bool {
+        self.founded.saturating_add(1) < self.since
+    }
 }
 
 impl Process {

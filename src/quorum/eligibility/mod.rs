@@ -15,6 +15,7 @@
 //! | continuity | [`Case::is_continuous`] | the stored marker's `since` |
 //! | tenure | [`Case::dated_by_sentinels`] | when the sentinels began to name the server, or when it started |
 //! | uptime | [`Case::dated_by_uptime`] | when the server started |
+//! | own data | [`Case::reload`] | when the server started. This is derived by each client, and not stored |
 //! | first use | [`Case::is_first_use`] | no lease exists, if the other nodes are new too (P27) |
 //!
 //! When the marker changes, every connected client takes the node's vote away. So a marker is never rewritten while it
@@ -36,7 +37,7 @@ pub(crate) enum Reason {
     /// The server had no marker key: it is new, or has lost its data.
     #[default]
     NoData,
-    /// This client has seen the server before, with different data.
+    /// A client has seen the server before, with different data.
     LostData,
     /// The server had no marker key, although its process has been running for a long time.
     Emptied,
@@ -81,6 +82,15 @@ pub(crate) enum FirstSight {
     Unused,
 }
 
+/// Evidence that an independent server has restarted in place, and has loaded its earlier data from its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Reload {
+    /// A lower bound on the age of the process. Any writes that the disk missed are older.
+    pub(crate) uptime: Duration,
+    /// Whether the data came from an append-only file, as opposed to a snapshot.
+    pub(crate) from_aof: bool,
+}
+
 /// Whether a server can have a vote, and from when.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Eligibility {
@@ -100,6 +110,7 @@ pub(crate) struct Decision {
     /// for its vote like a server that lost its data.
     pub(crate) is_falsely_new: bool,
     pub(crate) first_sight: FirstSight,
+    pub(crate) reload: Option<Reload>,
     /// The reason to report while the server waits for its vote, which it does while `marker.since` is recent.
     pub(crate) reason: Reason,
 }
@@ -140,6 +151,7 @@ pub(crate) fn decide(facts: &Facts, location: &Location, expects_marker: bool) -
         },
         is_falsely_new: case.is_falsely_new(&marker),
         reason: case.reason(&marker),
+        reload: case.reload(&marker),
         marker,
     })
 }
@@ -162,6 +174,11 @@ impl Case<'_> {
     fn is_continuous(&self, marker: &Marker) -> bool {
         // The clock was set back, or the marker is from a server whose clock is ahead.
         if marker.since > self.facts.now || marker.founded > self.facts.now {
+            return false;
+        }
+        // The sentinels may have failed over and back before they could demote this server. Nothing on the server
+        // shows that another primary has granted leases in between.
+        if self.origin_of(marker).is_some() && self.has_failed_over() {
             return false;
         }
         match &self.facts.process {
@@ -296,8 +313,9 @@ impl Case<'_> {
         let since = dated.filter(|_| is_datable).map_or(now, |it| it.min(now));
         let (since, founded) = match self.location {
             // At a fixed address, a first start looks the same as a restart without data. The roster decides between
-            // the two by comparing this marker with those of the other nodes (P27).
-            Location::Fixed => (now, now),
+            // the two by comparing this marker with those of the other nodes (P27). A client that knew the earlier
+            // marker can tell them apart, and records that for later clients.
+            Location::Fixed if !expects_marker => (now, now),
             _ if is_datable && self.is_first_use() => (since.min(now.saturating_sub(1)), now),
             _ => (since, since.saturating_sub(1)),
         };
@@ -327,6 +345,28 @@ impl Case<'_> {
         let process = self.facts.process.as_ref()?;
         let started = process.started(self.facts.now)?.1;
         (*self.location != Location::Fixed && process.was_never_a_replica()).then_some(started)
+    }
+
+    /// Recognises an independent server that has restarted with its own data: the data is older than the process, and
+    /// the process has not received it from a primary. Any trace of replication rules this out, since the address may
+    /// then have led to another server with the same data a moment ago.
+    ///
+    /// A renewal keeps the marker's `founded`, so the result does not depend on whether a client has renewed the marker
+    /// yet, or on that client's version.
+    fn reload(&self, marker: &Marker) -> Option<Reload> {
+        let process = self.facts.process.as_ref()?;
+        let (_, started) = process.started(self.facts.now)?;
+        let is_independent = *self.location == Location::Fixed
+            && self.facts.stored.origin.is_none()
+            && !self.facts.is_replicated()
+            && process.was_never_a_replica();
+        let is_inherited = marker.is_renewed()
+            && marker.founded < started
+            && process.history.is_some_and(|history| !history.flushed);
+        (is_independent && is_inherited).then(|| Reload {
+            uptime: Duration::from_millis(self.facts.now.saturating_sub(started)),
+            from_aof: process.append_only,
+        })
     }
 
     /// Whether the marker claims without evidence that the server is new. Version 0.1.1 treats every server without a
@@ -416,11 +456,12 @@ impl Case<'_> {
         };
         let started = process.and_then(|it| it.started(self.facts.now));
         let ran_long_before = started.is_some_and(|it| it.1 + RECENT_START < marker.since);
-        let had_a_marker = marker.founded.saturating_add(1) < marker.since;
-        match (had_a_marker, may_have_taken_over) {
+        let was_seen_before = *self.location == Location::Fixed && marker.founded < marker.since;
+        match (marker.is_renewed(), may_have_taken_over) {
             (true, true) => Reason::NewPrimary,
             (true, false) => Reason::Restarted,
             (false, true) => Reason::PromotedWithoutData,
+            (false, false) if was_seen_before => Reason::LostData,
             (false, false) if ran_long_before => Reason::Emptied,
             (false, false) => Reason::NoData,
         }

@@ -658,7 +658,7 @@ impl RedisChannel {
             if let (Some(why), Event::Reply { reply, .. }) = (doubt, &mut event)
                 && !matches!(
                     reply,
-                    Held { .. } | Queued { .. } | Released { .. } | Failed(_)
+                    Held { .. } | Queued { .. } | Released { .. } | Reply::Superseded | Failed(_)
                 )
             {
                 *reply = Failed(why.clone());

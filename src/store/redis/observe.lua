@@ -8,10 +8,17 @@
 --          now is this server's TIME in milliseconds, and a missing key is '';
 --          gt is 1 where ZADD knows GT (Redis 6.2), else 0;
 --          info has the lines of INFO that matter, and is '' where INFO is forbidden
-local call, pcall = redis.call, redis.pcall
--- Without one of these, a lock could not be taken, extended or released. A call without arguments does nothing.
-for _, name in ipairs({ 'SET', 'DEL', 'PTTL', 'PEXPIRE' }) do
-  if string.find(pcall(name).err, 'Unknown') then
+local protected, call, pcall = pcall, redis.call, redis.pcall
+-- Since Redis 7.0 a script can look a command up. Older servers are probed with invalid calls, which do nothing, but
+-- which newer ones would count in their error statistics.
+local function is_allowed(...)
+  local is_known, allowed = protected(redis.acl_check_cmd, ...)
+  return is_known and allowed
+end
+-- Without one of these, a lock could not be taken, extended or released.
+for _, command in ipairs({ { 'SET', '' }, { 'DEL' }, { 'PTTL' }, { 'PEXPIRE', '1' } }) do
+  local name = command[1]
+  if not is_allowed(name, KEYS[1], unpack(command, 2)) and string.find(pcall(name).err, 'Unknown') then
     return { err = 'ERR unknown command ' .. name }
   end
 end
@@ -23,6 +30,7 @@ local lines = {}
 for _, section in ipairs({
   { 'server', 'run_id', 'uptime_in_seconds' },
   { 'replication', 'role', 'master_host', 'master_port', 'connected_slaves', 'master_replid' },
+  { 'persistence', 'aof_enabled' },
   { 'stats', 'total_net_repl_input_bytes' },
   { 'commandstats', 'cmdstat_info', 'cmdstat_slaveof', 'cmdstat_replicaof', 'cmdstat_failover',
     'cmdstat_cluster', 'cmdstat_flush', 'cmdstat_swapdb' },
@@ -34,14 +42,15 @@ for _, section in ipairs({
     end
   end
 end
--- Every server refuses this command, but only one that knows GT says that it conflicts with NX.
-local gt = string.find(pcall('ZADD', KEYS[1], 'GT', 'NX', 1, 't').err, 'compatible') and 1 or 0
+-- Every server refuses the second call, but only one that knows GT says that it conflicts with NX.
+local gt = is_allowed('ZADD', KEYS[1], '1', 't')
+  or string.find(pcall('ZADD', KEYS[1], 'GT', 'NX', 1, 't').err, 'compatible')
 return {
   time[1] * 1000 + math.floor(time[2] / 1000),
   call('GETRANGE', KEYS[1], '0', '200'),
   text(pcall('GETRANGE', KEYS[2], '0', '511')),
   text(pcall('GETRANGE', KEYS[3], '0', '511')),
   text(pcall('GETRANGE', KEYS[4], '0', '9999')),
-  gt,
+  gt and 1 or 0,
   table.concat(lines, '\n'),
 }

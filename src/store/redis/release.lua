@@ -3,7 +3,8 @@
 -- KEYS[1]  the lock's key, which is also the channel of its notifications
 -- KEYS[2]  the set of readers, if the owner is a reader (P18). The last reader to leave deletes the key
 -- ARGV[1]  owner token
--- Returns  1 if our key was deleted and 0 if not, plus 2 for each subscriber that was notified.
+-- Returns  1 if our key was deleted and 0 if not, plus 2 for each subscriber that was notified; or -2 if another
+--          owner has the key.
 --          A single number is the cheapest reply, and there are usually no subscribers.
 --
 -- The delete comes first, because a node that is out of memory refuses commands that may allocate but allows deletes.
@@ -34,7 +35,7 @@ elseif KEYS[2] and owner == string.rep('0', 40) then
   end
   redis.call('DEL', KEYS[1], KEYS[2])
 elseif owner ~= '' then
-  return 0
+  return -2
 end
 local listeners = 0
 local heard = redis.pcall('PUBLISH', KEYS[1], '1 freed')

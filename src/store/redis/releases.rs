@@ -165,7 +165,7 @@ impl Releases {
             return None;
         }
         let reply = requests::read_release(reply);
-        if let Reply::Released { .. } = reply {
+        if let Reply::Released { .. } | Reply::Superseded = reply {
             self.single_ran = Some((requests::release_script(&release.owner), now));
         }
         Some(reply)

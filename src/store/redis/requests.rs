@@ -291,6 +291,7 @@ pub(super) fn read_release(reply: &Value) -> Reply {
         listeners: u32::try_from(number / 2).unwrap_or(0),
     };
     match reply {
+        Value::Int(-2) => Reply::Superseded,
         Value::Int(number) => released(*number),
         // The key now holds a value of another type, so ours is gone.
         error if code(error) == "WRONGTYPE" => released(0),

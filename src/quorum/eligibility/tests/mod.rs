@@ -76,7 +76,7 @@ fn restart_delay_counts_from_failover_reported_by_sentinels() {
 }
 
 #[test]
-fn uptime_shortens_the_wait_only_with_sentinel_or_cluster() {
+fn uptime_dates_the_stored_marker_only_with_sentinel_or_cluster() {
     assert_eq!(credit(&primary(31), &sentinels(300, 0)), (30, false));
     assert_eq!(
         credit(&primary(31), &Location::Slot("db:1".into())),

@@ -51,6 +51,8 @@ enum Rule {
     NeverPromotedIsNew,
     /// Wrongly treats a server as new if it is as old as the sentinels' report of it, although they have failed over.
     FailoversIgnored,
+    /// Wrongly trusts the marker of a process that was never demoted, although the sentinels have failed over.
+    FailbackIgnored,
     /// Wrongly treats a server as new because a client of version 0.1.1 has marked it as new.
     ReleasedFounderTrusted,
     /// A replica that accepts writes may vote.
@@ -65,6 +67,8 @@ enum Setup {
     Cluster,
     /// One address, with `restart_guard = "strict"`.
     Fixed,
+    /// One of several independent nodes, whose uptime dates a restart. The other nodes show that it is not new.
+    Independent,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,6 +173,8 @@ enum Step {
     Save,
     Restart(Kept),
     Failover(Kept),
+    /// Another primary has granted the lock, and the sentinels return to this one without having demoted it.
+    Failback,
     /// The primary is made a replica by hand, and goes on accepting writes.
     Demote(Kept),
     /// The demoted server is promoted again, without the sentinels or cluster members noticing.
@@ -196,6 +202,7 @@ impl World {
             replication_id: server.replication_id.to_string().into(),
             promoted: server.promoted,
             has_replicas: true,
+            append_only: false,
             history: Some(server.history),
         };
         Facts {
@@ -219,15 +226,19 @@ impl World {
             Setup::Sentinel => Location::Service(address, reports),
             Setup::SilentSentinel => Location::Service(address, SentinelReports::default()),
             Setup::Cluster => Location::Slot(address),
-            Setup::Fixed => Location::Fixed,
+            Setup::Fixed | Setup::Independent => Location::Fixed,
         }
     }
 
     /// A client of this version connects. Returns whether the server has a vote.
     fn connect(&mut self, has_info: bool, scenario: &Scenario) -> Result<bool, String> {
         let (mut facts, mut location) = (self.facts(has_info), self.location(scenario.setup));
+        let is_independent = scenario.setup == Setup::Independent;
+        if let Some(process) = &mut facts.process {
+            process.has_replicas = !is_independent;
+        }
         lie(scenario.rule, &mut facts, &mut location);
-        let is_strict = scenario.setup == Setup::Fixed;
+        let is_strict = location == Location::Fixed;
         let Eligibility::Primary(decision) = decide(&facts, &location, is_strict) else {
             return Ok(false);
         };
@@ -242,7 +253,9 @@ impl World {
         };
         self.store(stored, scenario)?;
         let is_founder = !is_strict && marker.since <= marker.founded && !is_falsely_new;
-        Ok(is_founder || self.now >= (marker.since / TICK) as u8 + DELAY)
+        let started = |reload: Reload| facts.now - reload.uptime.as_millis() as Millis;
+        let since = decision.reload.map_or(marker.since, started);
+        Ok(is_founder || self.now >= (since / TICK) as u8 + DELAY)
     }
 
     /// A client of version 0.1.1 connects, and updates the marker and the epoch as its `introduce.lua` does.
@@ -321,6 +334,10 @@ impl World {
                 self.failovers += 1;
                 self.promote();
             }
+            Step::Failback => {
+                self.failovers += 2;
+                (self.named_since, self.lease) = (self.now, self.now + DELAY);
+            }
             Step::Demote(kept) => {
                 (self.named.data, self.named.is_replica) = (self.data(kept), true)
             }
@@ -366,6 +383,7 @@ fn lie(rule: Rule, facts: &mut Facts, location: &mut Location) {
             (history.slots_assigned, sentinels.longest_tenure) = (true, Duration::ZERO)
         }
         (Rule::FailoversIgnored, _) => sentinels.failovers = Some(0),
+        (Rule::FailbackIgnored, _) => sentinels.failovers = None,
         (Rule::RoleIgnored, _) => facts.is_replica = false,
         _ => {}
     }
@@ -439,7 +457,13 @@ impl search::World for World {
         // the primary, so only that case is searched.
         let is_of_this_term = self.old_data.stored == self.named.data.stored && self.markers > 0;
         steps.extend((has_info && is_of_this_term).then_some(Step::Demote(Kept::Old)));
-        steps.extend([Step::Flush, Step::FreeBacklog]);
+        let counts_failovers = scenario.setup == Setup::Sentinel && !scenario.has_released()
+// The other wrong variants must fail without a failback.
+ && matches!(scenario.rule, Rule::Right | Rule::FailbackIgnored);
+        steps.extend((counts_failovers && self.lease == 0).then_some(Step::Failback));
+        steps.push(Step::Flush);
+        // A server without replicas has no backlog.
+        steps.extend((scenario.setup != Setup::Independent).then_some(Step::FreeBacklog));
         steps
     }
 
@@ -530,6 +554,14 @@ fn vote_eligibility_is_safe_when_clients_may_run_info() {
 }
 
 #[test]
+fn dating_the_restart_of_an_independent_node_is_safe() {
+    assert_holds(Scenario {
+        events: 3,
+        ..scenario(Setup::Independent, INFO)
+    });
+}
+
+#[test]
 fn vote_eligibility_is_safe_with_mixed_permissions() {
     for setup in SETUPS {
         assert_holds(scenario(setup, MIXED));
@@ -600,6 +632,13 @@ fn model_checker_refutes_each_weakened_vote_eligibility_rule() {
             Rule::ReleasedFounderTrusted,
             Setup::Sentinel,
             &[Client::Full, Client::ReleasedFull],
+            "two holders",
+        ),
+        (Rule::FailbackIgnored, Setup::Sentinel, INFO, "two holders"),
+        (
+            Rule::UptimeOfPromoted,
+            Setup::Independent,
+            INFO,
             "two holders",
         ),
         (Rule::RoleIgnored, Setup::Fixed, INFO, "two holders"),

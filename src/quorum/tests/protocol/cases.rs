@@ -20,6 +20,7 @@ const TWO: Scenario = Scenario {
     shared: [false; CLIENTS],
     longer: 0,
     downgrades: false,
+    tickets: false,
     losses: 0,
     loss: Loss::Empty,
     breaks: 0,
@@ -319,6 +320,104 @@ fn extending_on_voteless_node_allows_two_holders() {
     };
     broken(&healed(Loss::Empty), "two holders");
     broken(&healed(Loss::Flushed), "two holders");
+}
+
+/// Why a lock that was granted during a rolling restart cannot rest on the node that was waiting then. A paused client
+/// still counts a grant that this node has lost, and its delayed request finds another node free later.
+#[test]
+fn extending_a_grant_without_a_vote_allows_two_holders() {
+    let rolling = |rule| Scenario {
+        rule,
+        longer: 1,
+        extensions: 1,
+        losses: 1,
+        loss: Loss::WithoutLastWrite,
+        prefix: &[
+            Step::Begin(0),
+            Step::Serve(0, 0),
+            Step::Restart(0),
+            Step::Meet(1, 0),
+            Step::Begin(1),
+            Step::Serve(1, 1),
+            Step::Serve(1, 2),
+        ],
+        horizon: 2,
+        ..TWO
+    };
+    broken(&rolling(Rule::GrantWithoutVoteExtends), "two holders");
+    sound(&rolling(Rule::Right));
+}
+
+/// The third node loses a rival's grant, and an extension then sets the holder's key there.
+#[test]
+fn ticket_on_a_bare_quorum_without_votes_allows_two_holders() {
+    let attached = |rule| Scenario {
+        rule,
+        tickets: true,
+        extensions: 2,
+        losses: sized(1, 2),
+        loss: Loss::WithoutLastWrite,
+        prefix: &[
+            Step::Begin(0),
+            Step::Serve(0, 0),
+            Step::Serve(0, 1),
+            Step::Tick { but: None },
+            Step::Begin(1),
+            Step::Serve(1, 2),
+            Step::Restart(2),
+            Step::Meet(0, 2),
+            Step::Extend(0),
+            Step::Serve(0, 2),
+            Step::Serve(0, 0),
+            Step::Hang(0, 1),
+        ],
+        horizon: 2,
+        ..TWO
+    };
+    broken(&attached(Rule::TicketOnAnyQuorum), "two holders");
+    sound(&attached(Rule::Right));
+}
+
+#[test]
+fn dating_a_restart_by_the_last_contact_allows_two_holders() {
+    let late = |rule| Scenario {
+        rule,
+        losses: 1,
+        loss: Loss::WithoutLastWrite,
+        prefix: &[
+            Step::Tick { but: None },
+            Step::Begin(0),
+            Step::Serve(0, 0),
+            Step::Serve(0, 1),
+        ],
+        ..TWO
+    };
+    broken(&late(Rule::DatedByLastContact), "two holders");
+    sound(&late(Rule::Right));
+}
+
+#[test]
+fn trust_aof_is_safe_unless_the_file_lacks_a_write() {
+    let trusting = |loss, losses| Scenario {
+        rule: Rule::TrustAof,
+        fencing: true,
+        loss,
+        losses,
+        prefix: HELD,
+        horizon: 2,
+        ..TWO
+    };
+    sound(&trusting(Loss::WithData, sized(1, 3)));
+    sound(&trusting(Loss::Empty, 1));
+    let torn = trusting(Loss::WithoutLastWrite, 1);
+    broken(&torn, "token");
+    broken(
+        &Scenario {
+            fencing: false,
+            ..torn
+        },
+        "two holders",
+    );
 }
 
 #[test]

@@ -205,7 +205,8 @@ impl Client {
             }
             (Phase::Holding(hold), Reply::Granted { .. }) => {
                 hold.presence.found(node);
-                hold.presence.stands(node, hold.until, votes, at(now));
+                let counts = votes || scenario.rule == Rule::GrantWithoutVoteExtends;
+                hold.presence.stands(node, hold.until, counts, at(now));
             }
             (Phase::Holding(hold), Reply::Extended { number, what }) => {
                 let over = hold.hear(scenario, node, (number, what), votes, now)?;

@@ -103,8 +103,12 @@ impl Hold {
         let gone = self.presence.is_missing(node);
         let is_there = matches!(what, Extended::Renewed | Extended::Restored);
         let stands = is_there && self.presence.stands(node, extension.until, votes, at(now));
-        let counts = stands || scenario.rule == Rule::ExtensionCountsAnyNode;
+        let is_inherited = self.presence.is_inherited(node);
+        let counts = stands
+            || scenario.rule == Rule::ExtensionCountsAnyNode
+            || is_inherited && scenario.rule == Rule::TicketOnAnyQuorum;
         let renewal = match what {
+            Extended::Renewed | Extended::Restored if !counts && is_inherited => Renewal::Inherited,
             Extended::Renewed | Extended::Restored if !counts => Renewal::Uncounted,
             Extended::Restored if gone => Renewal::Restored,
             Extended::Renewed | Extended::Restored => Renewal::Renewed,
@@ -116,7 +120,9 @@ impl Hold {
         extension.votes.vote(node, renewal);
         self.presence.heard(node);
         match renewal {
-            Renewal::Renewed | Renewal::Restored | Renewal::Uncounted => self.presence.found(node),
+            Renewal::Renewed | Renewal::Restored | Renewal::Uncounted | Renewal::Inherited => {
+                self.presence.found(node)
+            }
             Renewal::Deleted => self.presence.missed(node, votes),
             Renewal::Taken => self.presence.taken(node),
             Renewal::TakenWithoutVote | Renewal::Failed => {}
@@ -212,6 +218,15 @@ impl Client {
                 },
             );
         }
+    }
+
+    /// Forgets where the key has been, and sends an extension that restores no key.
+    pub(super) fn attach(&mut self, scenario: &Scenario, now: u8) {
+        if let Phase::Holding(hold) = &mut self.phase {
+            hold.presence = Presence::granted(quorum(), quorum().all(), NodeSet::EMPTY, at(now));
+            hold.presence.inherit(quorum());
+        }
+        self.extend(scenario, now, false);
     }
 
     pub(super) fn may_downgrade(&self, scenario: &Scenario, now: u8) -> bool {

@@ -55,6 +55,14 @@ enum Rule {
     /// A key that an extension has restored counts on every node, even if the node lost its data and may have granted
     /// the lock to another client before.
     ExtensionCountsAnyNode,
+    /// A key that a successful round has set on a node without a vote counts for extensions.
+    GrantWithoutVoteExtends,
+    /// A ticket counts on any quorum of nodes that have its key, with or without votes.
+    TicketOnAnyQuorum,
+    /// A client that sees a node change believes that the change came right after their last contact.
+    DatedByLastContact,
+    /// `restart_guard = "trust-aof"`, which is right only if the file has all writes.
+    TrustAof,
     /// An absent key is restored even if it was deleted on purpose.
     HealingWithoutDeletedVotes,
     /// A failed round is rolled back only on the nodes whose grant has arrived.
@@ -113,6 +121,8 @@ struct Scenario {
     longer: u64,
     /// Whether a writer may downgrade to a reader while it holds the lock.
     downgrades: bool,
+    /// Whether a holder may pass its lease on with a ticket.
+    tickets: bool,
     /// How many servers may suffer the fault `loss`, once each.
     losses: u8,
     loss: Loss,
@@ -163,6 +173,7 @@ impl Scenario {
     fn guard(&self) -> RestartGuard {
         match self.rule {
             Rule::NoRestartGuard => RestartGuard::Off,
+            Rule::TrustAof => RestartGuard::TrustAof,
             _ => RestartGuard::Auto,
         }
     }
@@ -252,6 +263,8 @@ enum Step {
     GiveUp(usize),
     Extend(usize),
     Downgrade(usize),
+    /// The holder is replaced by one that knows only the ticket, and that begins to attach it.
+    Attach(usize),
     Release(usize),
     /// The client finds that its lease is over.
     Lose(usize),

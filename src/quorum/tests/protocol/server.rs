@@ -30,6 +30,8 @@ pub(super) struct Server {
     pub(super) run: u8,
     pub(super) marker: Option<Marker>,
     founded: u64,
+    /// When the process started, if it has loaded data from its disk.
+    reloaded: Option<u64>,
     /// How many ticks the server's clock is ahead of the clients' clocks.
     ahead: i64,
     pub(super) drifted: bool,
@@ -52,6 +54,7 @@ impl Server {
             run: 0,
             marker: Some(marker),
             founded: EPOCH - AGE,
+            reloaded: None,
             ahead: 0,
             drifted: false,
             lost: false,
@@ -99,9 +102,18 @@ impl Server {
         };
         let marker = self.marker.filter(known).unwrap_or(anew);
         self.marker = Some(marker);
+        let is_emptied = marker.life && self.reloaded.is_none();
+        let reload = |started: u64| eligibility::Reload {
+            uptime: ticks(match scenario.rule {
+                Rule::DatedByLastContact => now.into(),
+                _ => time.saturating_sub(started),
+            }),
+            from_aof: true,
+        };
         Reading {
+            reload: self.reloaded.map(reload),
             run_id: Some(format!("{node}{run}").into()),
-            since: ticks(2 * marker.since + u64::from(marker.life)),
+            since: ticks(marker.since) + Duration::from_millis(is_emptied.into()),
             data_age: ticks(time - marker.since),
             founded: ticks(time.saturating_sub(self.founded)),
             ..Reading::default()
@@ -122,6 +134,7 @@ impl Server {
                 }
             }
         }
+        self.reloaded = self.marker.map(|_| self.time(now));
         self.run += u8::from(loss != Loss::Flushed);
         self.expire(now);
     }

@@ -198,6 +198,7 @@ impl World {
         }
         if client.may_extend(scenario, self.now) {
             steps.push(Step::Extend(c));
+            steps.extend(scenario.tickets.then_some(Step::Attach(c)));
         }
         if client.may_downgrade(scenario, self.now) {
             steps.push(Step::Downgrade(c));
@@ -232,6 +233,7 @@ impl World {
                 let hopeless = self.servers.iter().all(gone);
                 self.clients[c].change(|client| client.extend(scenario, now, hopeless));
             }
+            Step::Attach(c) => self.clients[c].change(|client| client.attach(scenario, now)),
             Step::Downgrade(c) => {
                 self.clients[c].change(|client| client.downgrade(scenario, now));
             }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use redis::Value;
 
-use self::marker::format_marker;
+use self::marker::{format_marker, parse_marker};
 pub(super) use self::marker::{is_word, marker_key};
 pub(super) use self::observation::write_observe;
 use self::observation::{Info, Observation};
@@ -184,6 +184,10 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
         true => (decision.marker.since.saturating_sub(1), Vec::new()),
         false => (decision.marker.founded, founders),
     };
+    let listed_as = founders.iter().find(|listed| {
+        decision.reload.is_some()
+            && parse_marker(listed).is_some_and(|first| first.founded == founded)
+    });
     let replicated = facts.is_replicated();
     Identified {
         may_gain_a_replica: keyspace.locator().is_none() && !replicated && run_id.is_some(),
@@ -196,6 +200,8 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
             is_provisional: !decision.marker_is_stored(&facts.stored),
             reason: decision.reason,
             first_sight: decision.first_sight,
+            reload: decision.reload,
+            listed_as: listed_as.cloned(),
             founders,
             replicated,
         },

@@ -114,6 +114,7 @@ impl Info<'_> {
             has_replicas: self
                 .number("connected_slaves")
                 .is_some_and(|count| count > 0),
+            append_only: self.number("aof_enabled") == Some(1),
             history: self.history(),
         })
     }
