@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io::{BufRead, BufReader};
+use std::panic::Location;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ pub const SLACK: Duration = Duration::from_secs(1);
 /// The longest time for which a test waits until enough events have occurred. It only ends a test that makes no
 /// progress, and does not measure speed.
 pub const EVENTS_LIMIT: Duration = Duration::from_secs(180);
+
+const SEED: &str = "QUORUMLOCK_SEED";
 
 /// The maximum retry delay in [`settings`]. The mean is half of it.
 pub const PAUSE: Duration = Duration::from_millis(100);
@@ -68,7 +71,10 @@ pub fn key(name: &str) -> String {
 /// Whether a key is meant to outlive every lock. These are the marker that detects data loss, the registers of fencing
 /// tokens, and the founding record of a new set.
 pub fn stays(key: &[u8]) -> bool {
-    key == b"quorumlock:since" || key.ends_with(b"}:t") || key.ends_with(b"}:founders")
+    key == b"quorumlock:since"
+        || key.ends_with(b"}:t")
+        || key.ends_with(b"}:founders")
+        || key.ends_with(b"}:settings")
 }
 
 /// Whether `seen` is the SET of a grant, sent directly or by a script. Only grants use `NX` on a lock's key.
@@ -109,8 +115,18 @@ impl Default for Dice {
 }
 
 impl Dice {
+    /// Takes its seed from `QUORUMLOCK_SEED`, or else at random, and prints it. The same seed repeats the draws, but not
+    /// the timing of real processes.
+    #[track_caller]
     pub fn new() -> Dice {
-        Dice(getrandom::u64().expect("chance"))
+        let seed = match std::env::var(SEED) {
+            Ok(text) => text.parse().expect("QUORUMLOCK_SEED is a number"),
+            Err(_) => getrandom::u64().expect("chance"),
+        };
+        let thread = std::thread::current();
+        let (test, caller) = (thread.name().unwrap_or("a thread"), Location::caller());
+        println!("{SEED}={seed} for {test}, at {caller}");
+        Dice(seed)
     }
 
     /// A number below `limit`.
@@ -144,6 +160,8 @@ impl Worker {
         let program = std::env::current_exe().expect("the path of the test program");
         let mut command = Command::new(program);
         command.args([entry, "--exact", "--ignored", "--nocapture"]);
+        // With one seed, all workers would make the same choices.
+        command.env_remove(SEED);
         command.arg("--test-threads=1").envs(vars.iter().copied());
         command.stdin(Stdio::null()).stdout(Stdio::null());
         command.stderr(Stdio::piped());
