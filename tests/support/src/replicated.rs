@@ -1,9 +1,10 @@
 //! Real Redis deployments whose primaries change: a Sentinel service, and a cluster.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use crate::ports::ReservedPort;
-use crate::{Probe, Proxy, Reply, Server, ServerBuilder, eventually};
+use crate::{Probe, Proxy, Reply, Server, ServerBuilder, eventually, server_version};
 
 /// How long a deployment may take to reach a state, on the busiest of machines.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -320,6 +321,29 @@ fn url(kind: &str, witnesses: &[Server]) -> String {
     format!("{scheme}+{kind}://{}", hosts.join(","))
 }
 
+/// Starts a cluster member, and returns it with the port of its cluster bus.
+fn start_member(member: ServerBuilder) -> (Server, ReservedPort) {
+    /// Before Redis 7, the bus port is always the public port plus this number.
+    const BUS_OFFSET: u16 = 10_000;
+    /// Linux hands out free ports from this one upwards.
+    const FIRST_EPHEMERAL: u16 = 32_768;
+
+    let reserve = || ReservedPort::any().expect("a port for the cluster bus");
+    if server_version().0 >= 7 {
+        let bus = reserve();
+        let member = member.args(["--cluster-port", &bus.number().to_string()]);
+        return (member.start(), bus);
+    }
+    // No other test is handed a port below the ephemeral range, so reserving the bus port reserves the public one too.
+    let pair = |bus: ReservedPort| {
+        let port = bus.number().checked_sub(BUS_OFFSET)?;
+        (port < FIRST_EPHEMERAL && ReservedPort::exactly(port).is_ok()).then_some((port, bus))
+    };
+    let found = std::iter::repeat_with(reserve).take(100).find_map(pair);
+    let (port, bus) = found.expect("two free ports that are 10,000 apart");
+    (member.port(port).start(), bus)
+}
+
 /// A Redis Cluster of one shard, or of three shards with equal slot ranges. Server `i` starts as the primary of shard
 /// `i`.
 pub struct ShardedCluster {
@@ -334,41 +358,38 @@ impl ShardedCluster {
 
     /// Three shards. With `replicas`, server `i + 3` is the replica of server `i`.
     pub fn start(base: &ServerBuilder, replicas: bool, node_timeout: Duration) -> Self {
-        let ranges = ["0 5460", "5461 10922", "10923 16383"];
+        let ranges = [0..=5460, 5461..=10_922, 10_923..=16_383];
         Self::with_ranges(base, &ranges, if replicas { 6 } else { 3 }, node_timeout)
     }
 
     /// A primary with all slots, and two replicas.
     pub fn one_shard(base: &ServerBuilder, node_timeout: Duration) -> Self {
-        Self::with_ranges(base, &["0 16383"], 3, node_timeout)
+        Self::with_ranges(base, &[0..=16_383], 3, node_timeout)
     }
 
     fn with_ranges(
         base: &ServerBuilder,
-        ranges: &[&str],
+        ranges: &[RangeInclusive<u16>],
         count: usize,
         node_timeout: Duration,
     ) -> Self {
         let shards = ranges.len();
-        let bus_port = |_| ReservedPort::any().expect("a port for the cluster bus");
-        let bus_ports: Vec<_> = (0..count).map(bus_port).collect();
-        let start = |bus: &ReservedPort| {
-            let options = format!(
-                "--cluster-enabled yes --cluster-port {} --cluster-node-timeout {} \
-                 --cluster-replica-validity-factor 0 --cluster-allow-replica-migration no",
-                bus.number(),
-                node_timeout.as_millis()
-            );
-            data_server(base).args(options.split(' ')).start()
-        };
-        let servers: Vec<_> = bus_ports.iter().map(start).collect();
+        let options = format!(
+            "--cluster-enabled yes --cluster-node-timeout {} \
+             --cluster-replica-validity-factor 0 --cluster-allow-replica-migration no",
+            node_timeout.as_millis()
+        );
+        let start = |_| start_member(data_server(base).args(options.split(' ')));
+        let (servers, bus_ports): (Vec<_>, Vec<_>) = (0..count).map(start).unzip();
         for (index, range) in ranges.iter().enumerate() {
             let mut probe = servers[index].patient_probe();
             run(
                 &mut probe,
                 &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1),
             );
-            run(&mut probe, &format!("CLUSTER ADDSLOTSRANGE {range}"));
+            // Redis 6.2 has no ADDSLOTSRANGE.
+            let slots: Vec<_> = range.clone().map(|slot| slot.to_string()).collect();
+            run(&mut probe, &format!("CLUSTER ADDSLOTS {}", slots.join(" ")));
         }
         for (index, server) in servers.iter().enumerate() {
             for (other, bus) in servers.iter().zip(&bus_ports).take(index) {
