@@ -19,6 +19,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use quorumlock::{Client, Config, Leader, Leadership, Watcher};
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The longest time until a dead leader is replaced.
@@ -41,7 +42,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .lead(&name, async |leader| work(leader, &name).await);
 
     // systemd and Kubernetes stop a service with SIGTERM.
+    #[cfg(unix)]
     let mut terminated = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     println!("{name} stands");
     tokio::select! {
         // When a signal arrives, `select!` drops the campaign, which stops the work and releases the lock.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crate::CRITICAL_SECTION;
 use crate::holds::{Hold, sum};
 use support::bench::{client, quantile};
+use support::boot_nanos;
 
 /// A child's environment variables: the servers, the lock's name, and the duration in milliseconds.
 const URLS: &str = "QUORUMLOCK_BENCH_CHILD_URLS";
@@ -147,10 +148,4 @@ pub fn child() {
     for [from, until, trip] in holds {
         println!("{from} {until} {trip}");
     }
-}
-
-fn boot_nanos() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let seconds = u64::try_from(now.tv_sec).expect("a clock that runs");
-    seconds * 1_000_000_000 + u64::try_from(now.tv_nsec).expect("nanoseconds")
 }

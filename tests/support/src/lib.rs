@@ -3,6 +3,10 @@
 //!
 //! The items at the top level do not use quorumlock, so that a bug in quorumlock cannot also hide its own symptoms. The
 //! public modules do use quorumlock.
+//!
+//! Cargo builds this crate for every example too, so it must compile everywhere. On Windows it is empty.
+
+#![cfg(unix)]
 
 #[cfg(feature = "bench")]
 pub mod bench;

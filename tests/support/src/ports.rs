@@ -4,9 +4,7 @@
 //! fork to its exec, which keeps the connection or the listener alive.
 
 use std::io;
-use std::mem::size_of;
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
 
 use socket2::{Domain, SockRef, Socket, Type};
 
@@ -15,9 +13,11 @@ use socket2::{Domain, SockRef, Socket, Type};
 /// All sockets here set SO_REUSEADDR, so the intended server can still listen on the port. Linux never assigns a bound
 /// port to a bind to port 0 or to an outgoing connection, in any process. Connections are refused while nothing
 /// listens. A server or a proxy can therefore restart on the same port without a race.
+///
+/// Other systems do not let two such sockets share an address, so there the port is only known to have been free.
 pub struct ReservedPort {
     port: u16,
-    _socket: Socket,
+    _socket: Option<Socket>,
 }
 
 impl ReservedPort {
@@ -37,7 +37,7 @@ impl ReservedPort {
         let port = address.expect("a TCP socket has an address").port();
         Ok(Self {
             port,
-            _socket: socket,
+            _socket: cfg!(target_os = "linux").then_some(socket),
         })
     }
 
@@ -66,7 +66,10 @@ pub fn stop_listening(listener: &TcpListener) {
 }
 
 /// Sends RST to the peer now, even if another process holds a copy of the stream.
+#[cfg(target_os = "linux")]
 pub fn reset(stream: &TcpStream) {
+    use std::os::fd::AsRawFd;
+
     let nowhere = libc::sockaddr {
         sa_family: libc::AF_UNSPEC as libc::sa_family_t,
         sa_data: [0; 14],
@@ -74,4 +77,10 @@ pub fn reset(stream: &TcpStream) {
     let length = size_of::<libc::sockaddr>() as libc::socklen_t;
     // SAFETY: the descriptor is open and `nowhere` outlives the call. Connecting to AF_UNSPEC aborts the connection.
     unsafe { libc::connect(stream.as_raw_fd(), &nowhere, length) };
+}
+
+/// Sends RST to the peer when the last copy of the stream is closed.
+#[cfg(not(target_os = "linux"))]
+pub fn reset(stream: &TcpStream) {
+    let _ = SockRef::from(stream).set_linger(Some(std::time::Duration::ZERO));
 }

@@ -1,7 +1,6 @@
 //! Child processes that cannot outlive the test process.
 
 use std::io;
-use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::sync::{OnceLock, mpsc};
 
@@ -11,6 +10,8 @@ type Job = Box<dyn FnOnce() + Send>;
 ///
 /// The kernel sends its parent-death signal when the thread that spawned the child exits. A test's own thread ends with
 /// the test, so all children are spawned by one thread that lives as long as the process.
+///
+/// Only Linux has that signal. Elsewhere a child outlives a test process that is killed.
 pub fn spawn_tied(mut command: Command) -> io::Result<Child> {
     static SPAWNER: OnceLock<mpsc::Sender<Job>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
@@ -24,6 +25,7 @@ pub fn spawn_tied(mut command: Command) -> io::Result<Child> {
     });
     let (answer, result) = mpsc::sync_channel(1);
     let job = Box::new(move || {
+        #[cfg(target_os = "linux")]
         die_with_parent(&mut command);
         let _ = answer.send(command.spawn());
     });
@@ -33,7 +35,10 @@ pub fn spawn_tied(mut command: Command) -> io::Result<Child> {
     result.recv().expect("the spawner answers every job")
 }
 
+#[cfg(target_os = "linux")]
 fn die_with_parent(command: &mut Command) {
+    use std::os::unix::process::CommandExt;
+
     let parent = std::process::id();
     let prepare = move || {
         // SAFETY: both calls only touch the calling process and are async-signal-safe.
@@ -73,6 +78,12 @@ pub fn send_signal(pid: u32, signal: i32) -> io::Result<()> {
 /// The state letter the kernel shows (R, S, T for stopped, Z for dead but not yet waited for);
 /// `None` when there is no such process.
 pub fn state_of(pid: u32) -> Option<char> {
+    if !cfg!(target_os = "linux") {
+        let mut ps = Command::new("ps");
+        let output = ps.args(["-o", "state=", "-p", &pid.to_string()]).output();
+        let state = output.expect("ps runs").stdout;
+        return state.trim_ascii().first().copied().map(char::from);
+    }
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The command name before the state is in parentheses, and may itself contain parentheses.
     stat.rsplit_once(')')?.1.trim_start().chars().next()

@@ -146,14 +146,7 @@ impl Engine {
             .min();
         let now = Instant::now();
         let left = due.map_or(IDLE, |due| due.saturating_duration_since(now).min(IDLE));
-        let limit = libc::timespec {
-            tv_sec: left.as_secs() as libc::time_t,
-            tv_nsec: left.subsec_nanos().into(),
-        };
-        let count = watched.len() as libc::nfds_t;
-        // SAFETY: `watched` holds `count` entries, and both it and `limit` outlive the call. The result can be ignored,
-        // because the loop then tries all sockets without blocking.
-        unsafe { libc::ppoll(watched.as_mut_ptr(), count, &limit, std::ptr::null()) };
+        poll(&mut watched, left);
     }
 
     fn obey(&mut self) {
@@ -232,4 +225,26 @@ impl Engine {
         }
         self.counts.open.store(self.links.len(), Ordering::Relaxed);
     }
+}
+
+/// Waits until a socket is ready, or for `limit`. There is no result, because the caller then tries all sockets without
+/// blocking.
+#[cfg(target_os = "linux")]
+fn poll(watched: &mut [libc::pollfd], limit: Duration) {
+    let limit = libc::timespec {
+        tv_sec: limit.as_secs() as libc::time_t,
+        tv_nsec: limit.subsec_nanos().into(),
+    };
+    let count = watched.len() as libc::nfds_t;
+    // SAFETY: `watched` holds `count` entries, and both it and `limit` outlive the call.
+    unsafe { libc::ppoll(watched.as_mut_ptr(), count, &limit, std::ptr::null()) };
+}
+
+/// Without `ppoll`, a delay is rounded up to whole milliseconds.
+#[cfg(not(target_os = "linux"))]
+fn poll(watched: &mut [libc::pollfd], limit: Duration) {
+    let millis = limit.as_nanos().div_ceil(1_000_000) as libc::c_int;
+    let count = watched.len() as libc::nfds_t;
+    // SAFETY: `watched` holds `count` entries, and outlives the call.
+    unsafe { libc::poll(watched.as_mut_ptr(), count, millis) };
 }

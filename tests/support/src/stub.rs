@@ -137,6 +137,10 @@ impl Drop for Stub {
         self.shared.stop.store(true, Ordering::Relaxed);
         // Shutting the listener down wakes the accepting thread. `hang_up` below wakes the reading threads.
         stop_listening(&self.listener);
+        if !cfg!(target_os = "linux") {
+            // Other systems cannot shut a listener down, so a connection must wake that thread.
+            let _ = self.listener.local_addr().and_then(TcpStream::connect);
+        }
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

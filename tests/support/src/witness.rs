@@ -7,7 +7,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// The time in nanoseconds on the boot clock (CLOCK_BOOTTIME), which all processes of a machine share and which keeps
+#[cfg(target_os = "linux")]
+const BOOT_CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
+#[cfg(not(target_os = "linux"))]
+const BOOT_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
+
+/// The time in nanoseconds on the boot clock, which all processes of a machine share and which keeps
 /// running while the machine is suspended.
 pub fn boot_nanos() -> u64 {
     let mut now = libc::timespec {
@@ -15,7 +20,7 @@ pub fn boot_nanos() -> u64 {
         tv_nsec: 0,
     };
     // SAFETY: the call writes into `now`, which is ours.
-    let failed = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut now) };
+    let failed = unsafe { libc::clock_gettime(BOOT_CLOCK, &mut now) };
     assert_eq!(failed, 0, "this kernel has no boot clock");
     let (seconds, nanos) = (u64::try_from(now.tv_sec), u64::try_from(now.tv_nsec));
     seconds.expect("not negative") * 1_000_000_000 + nanos.expect("not negative")
