@@ -94,12 +94,15 @@ fn voluntary_release_is_not_a_loss() {
     block_on(guard.release()).unwrap();
     // Attaching a ticket does not count as an acquisition.
     meters.await_value("quorumlock_acquires_total{outcome=granted}", 3.0);
-    let held = block_on(one.lock("d").acquire()).unwrap();
+    let held = ["d", "e"].map(|name| block_on(one.lock(name).acquire()).unwrap());
     block_on(one.close()).unwrap();
     drop(held);
     clock.advance(MS);
+    // Metrics arrive in the background, and the counters are zero from the start. So wait for the ends of all six
+    // holds first.
+    meters.wait_for("quorumlock_hold_seconds", 6);
     for cause in ["expired", "deleted", "taken", "frozen", "max_hold"] {
-        meters.await_value(&losses(cause), 0.0);
+        assert_eq!(meters.value(&losses(cause)), 0.0, "{cause}");
     }
     meters.await_value("quorumlock_held_locks", 0.0);
 }

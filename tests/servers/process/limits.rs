@@ -85,6 +85,24 @@ fn summary(listing: &Listing) -> String {
     format!("{count} locks, complete: {complete}, {:?}", listing.faults)
 }
 
+/// On a busy machine a large listing may reach its time limit, or find the send buffer full of extensions. It is then
+/// repeated, a few times.
+async fn list_without_faults(client: &Client) -> Listing {
+    let is_a_bound = |kind| matches!(kind, FaultKind::Timeout | FaultKind::Overloaded);
+    let mut failed = Vec::new();
+    for _ in 0..6 {
+        let listing = client.list("").await;
+        if listing.faults.is_empty() {
+            return listing;
+        }
+        failed.push(summary(&listing));
+        let mut faults = listing.faults.values();
+        assert!(faults.all(|fault| is_a_bound(fault.kind())), "{failed:#?}");
+        tokio::time::sleep(2_000 * MS).await;
+    }
+    panic!("no listing succeeded: {failed:#?}");
+}
+
 /// Runs `case` in a worker, kills it, restarts the store, and takes one of the worker's locks.
 fn kill_at_the_limit(fixture: &Fixture, case: &str) {
     let prefix = match case {
@@ -137,24 +155,16 @@ fn child_process_holds_locks_at_a_size_limit() {
             guards[0].extend_to(LONGER_TTL).await.expect("a longer TTL");
         }
         // Administrative requests share the connections with the locks, and must not cause a lock to be lost.
-        let listing = client.list("").await;
+        let listing = list_without_faults(&client).await;
         let held = if case == "set" { MAX_SET } else { guards.len() };
         let shown = summary(&listing);
         for guard in &guards {
             assert_eq!(guard.loss(), None);
         }
-        // A large listing may reach its time limit, or find the send buffer full of extensions.
+        assert!((1..=MAX_LISTED).contains(&listing.locks.len()), "{shown}");
+        assert_eq!(listing.complete, listing.locks.len() == held, "{shown}");
         let may_be_cut = matches!(&*case, "count" | "bytes");
-        let is_a_bound = |kind| matches!(kind, FaultKind::Timeout | FaultKind::Overloaded);
-        assert!(
-            listing.faults.values().all(|it| is_a_bound(it.kind())),
-            "{shown}"
-        );
-        match listing.complete {
-            true => assert_eq!(listing.locks.len(), held),
-            false => assert!(may_be_cut, "{shown}"),
-        }
-        assert!(listing.locks.len() <= MAX_LISTED, "{shown}");
+        assert!(listing.complete || may_be_cut, "{shown}");
         soon(async || client.check().await.votes == client.nodes().await.len()).await;
         soon(async || guards[0].extend().await.is_ok()).await;
         eprintln!("at the limit");

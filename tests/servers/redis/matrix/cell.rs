@@ -1,5 +1,6 @@
 //! One cell of the matrix: injects one fault in one phase of a lock, and checks the outcome.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use quorumlock::{
@@ -26,6 +27,14 @@ pub struct Cell {
     pub phase: Phase,
 }
 
+/// How a cell's result differs from the expected one.
+#[derive(Debug)]
+pub enum Failure {
+    /// The operation was late or timed out, which a busy machine can cause.
+    Slow(String),
+    Wrong(String),
+}
+
 /// The observed outcome of a cell, and its duration.
 struct Seen {
     outcome: Result<Outcome, String>,
@@ -45,8 +54,8 @@ impl Cell {
         }
     }
 
-    /// Runs the cell on `site`. The error describes how the result differs from the expected one.
-    pub async fn run(self, site: &mut Site) -> Result<(), String> {
+    /// Runs the cell on `site`.
+    pub async fn run(self, site: &mut Site) -> Result<(), Failure> {
         let guard = match self.fault.is_guarded() {
             true => RestartGuard::Auto,
             false => RestartGuard::Off,
@@ -71,7 +80,7 @@ impl Cell {
         let left = self.sweep(site, expected.left).await;
         drop(client);
         self.compare(&seen, &expected)?;
-        left.map_err(|text| format!("{}: {text}", self.name()))
+        left.map_err(|text| Failure::Wrong(format!("{}: {text}", self.name())))
     }
 
     async fn acquire(&self, site: &Site, client: &Client) -> Seen {
@@ -82,7 +91,7 @@ impl Cell {
             // Try twice. The first try discovers the fault, and the second runs when the client already knows of it.
             match lock.try_acquire().await {
                 Ok(guard) => drop(guard.release().await),
-                Err(error) => return Seen::new(begin, Err(error.to_string())),
+                refused => return Seen::new(begin, self.acquired(refused).await),
             }
             if begin.elapsed() >= NODE_TIMEOUT {
                 return Seen::new(begin, Ok(Outcome::Granted));
@@ -111,7 +120,18 @@ impl Cell {
                 drop(guard.release().await);
                 Ok(Outcome::Granted)
             }
-            Err(AcquireError::Unavailable(attempt)) => told(&attempt).map(Outcome::Unavailable),
+            Err(AcquireError::Unavailable(attempt)) => {
+                let timed_out = |nodes: Range<usize>| {
+                    let mut votes = attempt.votes()[nodes].iter();
+                    votes.any(|vote| vote.vote.fault() == Some(FaultKind::Timeout))
+                };
+                let has_quorum = self.bad * 2 < NODES;
+                match told(&attempt) {
+                    Ok(_) if has_quorum && timed_out(self.bad..NODES) => Ok(Outcome::TimedOut),
+                    Err(_) if timed_out(0..NODES) => Ok(Outcome::TimedOut),
+                    kind => kind.map(Outcome::Unavailable),
+                }
+            }
             Err(AcquireError::Rejected(attempt)) => told(&attempt).map(Outcome::Rejected),
             Err(error) => Err(error.to_string()),
         }
@@ -214,7 +234,7 @@ impl Cell {
         }
     }
 
-    fn compare(&self, seen: &Seen, expected: &Expected) -> Result<(), String> {
+    fn compare(&self, seen: &Seen, expected: &Expected) -> Result<(), Failure> {
         let (name, taken) = (self.name(), seen.taken);
         let limit = match expected.bound {
             Bound::Prompt => NODE_TIMEOUT,
@@ -222,13 +242,15 @@ impl Cell {
             Bound::Budget => NODE_TIMEOUT + SLACK,
             Bound::Validity => SHORT + SLACK,
         };
-        match &seen.outcome {
-            Ok(outcome) if *outcome == expected.outcome && taken < limit => Ok(()),
-            Ok(outcome) => Err(format!(
-                "{name}: {outcome:?} in {taken:?} instead of {:?} in {limit:?}",
-                expected.outcome
-            )),
-            Err(text) => Err(format!("{name}: {text} instead of {:?}", expected.outcome)),
+        let (outcome, expected) = (&seen.outcome, expected.outcome);
+        let text = format!("{name}: {outcome:?} in {taken:?} instead of {expected:?} in {limit:?}");
+        match *outcome {
+            Ok(outcome) if outcome == expected && taken < limit => Ok(()),
+            Ok(outcome) if outcome == expected => Err(Failure::Slow(text)),
+            Ok(outcome) if outcome.is_timeout_of(expected) && taken >= NODE_TIMEOUT => {
+                Err(Failure::Slow(text))
+            }
+            _ => Err(Failure::Wrong(text)),
         }
     }
 }

@@ -27,6 +27,24 @@ pub enum Outcome {
     /// the first quorum of replies, so it sees the loss only if enough of those replies come from nodes without the
     /// key.
     FoundGone(Loss),
+    /// The acquire fails with a timeout that the injected fault does not explain. No cell expects this.
+    TimedOut,
+}
+
+impl Outcome {
+    /// Whether a correct client may give this outcome instead of `expected` if replies come too late. That can turn a
+    /// success into a timeout, but never a refusal or a loss into a success.
+    pub fn is_timeout_of(self, expected: Outcome) -> bool {
+        match self {
+            Outcome::TimedOut
+            | Outcome::Unavailable(FaultKind::Timeout)
+            | Outcome::Lost(Loss::Expired)
+            | Outcome::Unextended
+            | Outcome::Unreleased => true,
+            Outcome::ExtendedLater => expected == Outcome::Extended,
+            _ => false,
+        }
+    }
 }
 
 /// The time limit of a cell's operation.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use super::cell::Cell;
+use super::cell::{Cell, Failure};
 use super::fault::{FAULTS, Fault, PHASES};
 use super::site::Site;
 use support::full;
@@ -28,7 +28,7 @@ fn cells() -> Vec<Cell> {
 }
 
 /// Runs cells from the shared list until it is empty. Returns the number of skipped cells, and the failed cells.
-async fn work(cells: Arc<Mutex<Vec<Cell>>>) -> (usize, Vec<(Cell, String)>) {
+async fn work(cells: Arc<Mutex<Vec<Cell>>>) -> (usize, Vec<(Cell, Failure)>) {
     let mut site = Site::start().await;
     let (mut left_out, mut wrong) = (0, Vec::new());
     loop {
@@ -66,12 +66,21 @@ async fn each_node_fault_in_each_lock_phase_has_its_expected_outcome() {
         count - left_out,
         begin.elapsed()
     );
-    // Cells have time limits that a busy machine can miss, so each failed cell is retried once, alone.
-    let mut site = Site::start().await;
-    let mut again = Vec::new();
-    for (cell, told) in wrong {
-        eprintln!("once more: {told}");
-        again.extend(cell.run(&mut site).await.err());
+    // A busy machine can miss a cell's time limits, so a slow cell is repeated once, alone. A wrong result is final,
+    // because a race may show only once.
+    let mut failures = Vec::new();
+    for (cell, failure) in wrong {
+        match failure {
+            Failure::Slow(text) => {
+                eprintln!("once more: {text}");
+                failures.extend(cell.run(&mut Site::start().await).await.err());
+            }
+            Failure::Wrong(_) => failures.push(failure),
+        }
     }
-    assert!(again.is_empty(), "\n{}\n", again.join("\n"));
+    let texts = failures.into_iter();
+    let texts: Vec<_> = texts
+        .map(|(Failure::Slow(text) | Failure::Wrong(text))| text)
+        .collect();
+    assert!(texts.is_empty(), "\n{}\n", texts.join("\n"));
 }
