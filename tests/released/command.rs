@@ -11,11 +11,12 @@ use std::time::Duration;
 use serde_json::Value;
 use support::Cluster;
 
-use crate::side_by_side::{V0_1_1, released_command};
+use crate::side_by_side::{V0_1_2, released_command};
 
-const RECORDS: [&str; 2] = [
+const RECORDS: [&str; 3] = [
     include_str!("samples/command_24c49e4.txt"),
     include_str!("samples/command_cc75394.txt"),
+    include_str!("samples/command_011e7c9.txt"),
 ];
 
 /// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
@@ -93,6 +94,26 @@ const SCENARIOS: &[&str] = &[
     "$Q --json watch --plain free >nobody & await nobody nobody; kill $!; grep nobody nobody",
     "$Q --json --node $DOWN watch n >unknown & await unknown unknown; kill $!; cat unknown",
     "$Q --json run t -c \"$PRELUDE; await leftover leftover &\" 2>leftover; cat leftover",
+    // The following scenarios need version 0.1.2 or later.
+    "$Q --json run -v --once-for 2024-01-02T03:00:00Z --expire-mark 1d dated true",
+    "$Q --json run -v --once-for 2024-01-02T03:00:00Z dated false 2>&1 | grep same_tick",
+    "$Q --json run -v --once-for 2024-01-01T03:00:00Z dated false 2>&1 | grep superseded",
+    "$Q --json run -v --once-per 1h hourly false 2>&1 | grep -E 'same_tick|too_soon'",
+    "$Q run --once-for 2024-01-03T03:00:00Z --expire-mark 1d dated -c 'exit 7'",
+    "$Q --json marks dated",
+    "$Q --json marks --plain",
+    "$Q --json forget dated",
+    "$Q --json forget dated",
+    "$Q --json forget --plain dated",
+    "$Q --json forget --expired",
+    "$Q --json --node $DOWN marks",
+    "QUORUMLOCK_WAIT=0s $Q --json --node $DOWN forget dated",
+    "$Q run --schedule '0 3 29 2 *' --time-zone Europe/Berlin --early 2m leap -c 'exit 7'",
+    "$Q run --schedule '0 3 29 2 *' --time-zone Europe/Berlin leap true",
+    "$Q --json run -v --schedule '0 3 29 2 *' --time-zone Europe/Berlin leap false",
+    "$Q run --schedule '0 25 * * *' leap true",
+    "$Q run --schedule @daily --time-zone Nowhere leap true",
+    "$Q --json list 'hel*'",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
@@ -211,8 +232,8 @@ fn regenerate_cli_snapshot_of_the_last_release() {
             format!("{text}    {fact}\n")
         })
     };
-    let observed = observe(&released_command(V0_1_1));
+    let observed = observe(&released_command(V0_1_2));
     let sections: Vec<String> = observed.into_iter().map(section).collect();
-    let path = format!("../../tests/released/samples/command_{V0_1_1}.txt");
+    let path = format!("../../tests/released/samples/command_{V0_1_2}.txt");
     std::fs::write(path, sections.join("\n")).unwrap();
 }

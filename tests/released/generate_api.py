@@ -54,7 +54,7 @@ SKIPPED = {
 ASSOCIATED = {"Err", "Error", "Item", "Output", "Target"}
 # The feature that an item needs in the release, by a pattern for the line that uses it.
 FEATURES = {
-    "serde": r"\bserde::|Config::from_(toml|file)\b",
+    "serde": r"\bserde::|Config::from_(toml|file|file_section)\b",
     "fence-redis": r"fence::redis::",
     "postgres": r"fence::postgres::|POSTGRES_TABLE|quorumlock::tokio_postgres",
     "metrics": r"quorumlock::metrics::",
@@ -223,6 +223,20 @@ class Crate:
         ]
         return f"{path} {{ {', '.join(pattern)} }} => {{ {' '.join(types)} }}"
 
+    def trait(self, path: str, trait: Json) -> Iterator[str]:
+        """A program's own implementation, which a new required method would break, and those of the crate."""
+        own = self.self_type = f"Own{identifier(path)}"
+        methods = []
+        for member in self.children(trait["items"]):
+            signature = member["inner"]["function"]["sig"]
+            inputs = [f"{name}: {self.type(it)}" for name, it in signature["inputs"]]
+            head = f"fn {member['name']}({', '.join(inputs)})"
+            methods.append(f"{head}{self.result(signature['output'])} {{ loop {{}} }}")
+        yield f"struct {own}; impl {path} for {own} {{ {' '.join(methods)} }}"
+        for block in self.children(trait["implementations"]):
+            implementor = re.sub(r"\bT\b", own, self.type(block["inner"]["impl"]["for"]))
+            yield f"implements!({implementor}: {path});"
+
     def definition(self, path: str, item: Json) -> Iterator[str]:
         ((kind, inner),) = item["inner"].items()
         self.self_type, self.lifetimes = path, []
@@ -240,12 +254,19 @@ class Crate:
             same = self.type(inner["type"]) if kind == "type_alias" else same
             yield f"const _: fn({path}) -> {same} = |it| it;"
             return
+        if kind == "trait":
+            yield from self.trait(path, inner)
+            return
         parameters = inner["generics"]["params"]
         self.lifetimes = [it["name"] for it in parameters if "lifetime" in it["kind"]]
         if self.lifetimes:
             self.self_type = f"{path}<{', '.join(self.lifetimes)}>"
+        types = ", ".join(it["name"] for it in parameters if "type" in it["kind"])
+        generics = f"<{types}>" if types else ""
+        self.self_type += generics
         if kind == "enum":
-            lines = [f"fn {identifier(path)}(it: {path}) {{ match it {{"]
+            head = f"fn {identifier(path)}{generics}(it: {path}{generics})"
+            lines = [f"{head} {{ match it {{"]
             lines += [
                 f"    {self.variant(path, variant)}"
                 for variant in self.children(inner["variants"])
@@ -295,12 +316,12 @@ class Crate:
                         value = self.type(member["inner"]["assoc_type"]["type"])
                         start = f"{bound[:-1]}, " if "<" in bound else f"{bound}<"
                         bound = f"{start}{member['name']} = {value}>"
-                implementor = re.sub(r"<'\w+>$", "", self.type(block["for"]))
+                implementor = re.sub(r"<('\w+|T)>$", "", self.type(block["for"]))
                 if implementor == path and feature(bound) in (None, feature(path)):
                     traits.append(bound)
                 else:
                     yield f"implements!({implementor}: {bound});"
-        elided = re.sub(r"'\w+", "'_", self.self_type)
+        elided = re.sub(r"'\w+", "'_", self.self_type).replace("<T>", "<String>")
         yield f"implements!({elided}: {', '.join(sorted(traits))});"
 
 

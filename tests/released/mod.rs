@@ -9,6 +9,7 @@ mod first_release;
 mod settings;
 mod side_by_side;
 mod stored;
+mod stored_011e7c9;
 mod stored_cc75394;
 mod stores;
 

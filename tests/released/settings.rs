@@ -68,6 +68,7 @@ fn released_example_files_load_without_warnings() {
     for file in [
         include_str!("samples/config_24c49e4.toml"),
         include_str!("samples/config_cc75394.toml"),
+        include_str!("samples/config_011e7c9.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();
         config.validate().unwrap();
@@ -131,6 +132,55 @@ fn node_urls_of_release_cc75394_are_still_accepted() {
     ];
     for url in of_each_redis_scheme.chain(others.map(str::to_owned)) {
         Config::new([&*url]).validate().expect(&url);
+    }
+}
+
+#[test]
+fn tls_settings_of_release_011e7c9_are_still_accepted() {
+    let certs = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/support/certs");
+    let files = |[ca, cert, key]: [&str; 3]| {
+        format!("{ca}={certs}/ca.pem&{cert}={certs}/client.pem&{key}={certs}/client.key")
+    };
+    let accepts = |url: String| Config::new([&*url]).validate().expect(&url);
+    for base in [
+        "rediss://a?",
+        "etcds://a?",
+        "zookeepers://a?",
+        "postgres://a/app?sslmode=require&",
+    ] {
+        accepts(base.to_owned() + &files(["ca_file", "cert_file", "key_file"]));
+        for level in ["full", "chain", "none"] {
+            accepts(format!("{base}tls_verify={level}"));
+        }
+    }
+    for query in [
+        &files(["cacert", "cert", "key"]),
+        &files(["ssl_ca_certs", "ssl_certfile", "ssl_keyfile"]),
+        "ssl_cert_reqs=required",
+        "ssl_cert_reqs=none",
+        "ssl_check_hostname=false",
+        "skip_verify=true",
+    ] {
+        accepts(format!("rediss://a?{query}"));
+    }
+    accepts("rediss://a#insecure".to_owned());
+    let table = Config::from_toml("nodes = [{ url = 'rediss://a', tls_verify = 'chain' }]");
+    table.unwrap().validate().unwrap();
+}
+
+/// Since 0.1.2, services embed the settings in their own configuration, in any format.
+#[test]
+fn settings_keep_their_names_in_serde() {
+    for (name, _, other) in SETTINGS {
+        let mut document = serde_json::json!({"nodes": ["redis://a"]});
+        *name
+            .split('.')
+            .fold(&mut document, |table, key| &mut table[key]) = other.into();
+        let config: Config = serde_json::from_value(document).expect(name);
+        assert_eq!(value(&config, name), other, "{name}");
+        let written = serde_json::to_value(&config).unwrap();
+        let pointer = format!("/{}", name.replace('.', "/"));
+        assert!(written.pointer(&pointer).is_some(), "{name}: {written}");
     }
 }
 

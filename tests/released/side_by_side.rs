@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::{Cluster, Postgres, SentinelService, Server, ShardedCluster, Zookeeper};
+use support::{Cluster, Postgres, SentinelService, Server, ShardedCluster, Zookeeper, eventually};
 use tempfile::TempDir;
 
 use crate::command::isolated;
@@ -18,9 +18,12 @@ use crate::stores::{start_etcd, urls};
 
 pub const V0_1_0: &str = "24c49e4";
 pub const V0_1_1: &str = "cc75394";
+pub const V0_1_2: &str = "011e7c9";
 
 /// How often each process takes the lock.
 const RUNS: usize = 10;
+
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A failure timeout so long that sentinels and cluster members never fail over by themselves.
 const NEVER: Duration = Duration::from_secs(600);
@@ -41,8 +44,15 @@ pub fn released_command(commit: &'static str) -> PathBuf {
 
 fn build(commit: &str) -> PathBuf {
     let checkout = Path::new(env!("CARGO_TARGET_TMPDIR")).join(commit);
-    let script = r#"mkdir -p "$1" && git archive -o "$1.tar" "$2" && cd "$1" && tar xf "$1.tar" &&
-        "${CARGO:-cargo}" build --quiet --locked -p quorumlock-cli --target-dir target"#;
+    let program = checkout.join("quorumlock");
+    if program.is_file() {
+        return program;
+    }
+    // The releases have most dependencies in common, so they share a target directory. `tar -m` dates the sources
+    // now, so that cargo does not take another release's build for a current one.
+    let script = r#"mkdir -p "$1" && git archive -o "$1.tar" "$2" && cd "$1" && tar xmf "$1.tar" &&
+        "${CARGO:-cargo}" build --quiet --locked -p quorumlock-cli --target-dir ../releases &&
+        cp ../releases/debug/quorumlock ."#;
     let mut build = Command::new("sh");
     build.args(["-c", script, "sh"]).arg(&checkout).arg(commit);
     let built = build.current_dir("../..").output().unwrap();
@@ -51,7 +61,7 @@ fn build(commit: &str) -> PathBuf {
         built.status.success(),
         "cannot build {commit} (is the clone shallow?): {errors}"
     );
-    checkout.join("target/debug/quorumlock")
+    program
 }
 
 /// Commands of several versions that use the same nodes.
@@ -126,12 +136,8 @@ impl Fleet {
         }
     }
 
-    /// The last release and the current command must each skip a `--once-per` job that the other has run. Version 0.1.0
-    /// has no such jobs.
-    fn assert_jobs_run_once(&self) {
-        let [.., released, today] = &self.programs[..] else {
-            panic!("no release");
-        };
+    /// A release and the current command must each skip a `--once-per` job that the other has run.
+    fn assert_jobs_run_once(&self, released: &Path, today: &Path) {
         for (name, order) in [
             ("old-first", [released, today]),
             ("new-first", [today, released]),
@@ -141,15 +147,14 @@ impl Fleet {
                 self.assert_runs(program, &["run", "--once-per", "1h", name, "-c", &job]);
                 assert_eq!(self.lines(name), ["ran"], "{name}, after {program:?}");
             }
+            self.assert_runs(today, &["forget", name]);
+            std::fs::remove_file(self.directory.path().join(name)).unwrap();
         }
     }
 
     /// A job's done mark records its last run. The current command appends fields to that mark for a failed run and for
-    /// an expiry, and the last release must still read the mark correctly.
-    fn assert_longer_marks_are_understood(&self) {
-        let [.., released, today] = &self.programs[..] else {
-            panic!("no release");
-        };
+    /// an expiry, and a release must still read the mark correctly.
+    fn assert_longer_marks_are_understood(&self, released: &Path, today: &Path) {
         let runs = |program: &Path, name: &str, flags: &[&str]| {
             let job = [name, "-c", "echo ran"];
             let output = self.run(
@@ -167,13 +172,45 @@ impl Fleet {
         assert!(!runs(released, "expiring", &[]));
         self.assert_runs(today, &["forget", "expiring"]);
         assert!(runs(released, "expiring", &[]) && !runs(today, "expiring", &[]));
+        for name in ["failed", "expiring"] {
+            self.assert_runs(today, &["forget", name]);
+        }
+    }
+
+    /// Waiters of both versions stand in one queue, which both versions can count, and all of them are served.
+    fn assert_queue_is_shared(&self, released: &Path, today: &Path) {
+        let waiting = |program: &Path| {
+            let output = self.run(program, &["--json", "status", "queued"]);
+            serde_json::from_slice::<Value>(&output.stdout).unwrap()["waiting"].clone()
+        };
+        let run = |program, job| {
+            self.assert_runs(program, &["run", "--wait", "120s", "queued", "-c", job]);
+        };
+        let hold = "echo >held; for _ in $(seq 600); do test -e held || break; sleep 0.1; done";
+        std::thread::scope(|scope| {
+            scope.spawn(|| run(released, hold));
+            assert!(eventually(PATIENCE, || !self.lines("held").is_empty()));
+            for (count, program) in (1..).zip([today, released, today, released]) {
+                scope.spawn(move || run(program, "mkdir inside && rmdir inside"));
+                let is_counted = || waiting(released) == count && waiting(today) == count;
+                assert!(eventually(PATIENCE, is_counted), "waiter {count}");
+            }
+            std::fs::remove_file(self.directory.path().join("held")).unwrap();
+        });
     }
 
     fn assert_compatible(&self) {
         self.assert_mutual_exclusion();
         self.assert_every_node_votes();
-        self.assert_jobs_run_once();
-        self.assert_longer_marks_are_understood();
+        // Scheduled jobs came with 0.1.1, and queues on every store with 0.1.2.
+        let [.., v0_1_1, v0_1_2, today] = &self.programs[..] else {
+            panic!("too few releases");
+        };
+        for released in [v0_1_1, v0_1_2] {
+            self.assert_jobs_run_once(released, today);
+            self.assert_longer_marks_are_understood(released, today);
+        }
+        self.assert_queue_is_shared(v0_1_2, today);
     }
 }
 
@@ -181,7 +218,7 @@ impl Fleet {
 #[ignore = "builds the releases: runs in scripts/test --full"]
 fn slow_old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
-    let fleet = Fleet::new(&[V0_1_0, V0_1_1], &nodes.urls());
+    let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
     let markers = || nodes.iter().map(marker).collect::<Vec<_>>();
     fleet.assert_runs(&fleet.programs[0], &["run", "job", "sleep", "1"]);
@@ -199,28 +236,32 @@ fn slow_old_and_new_versions_interoperate_on_redis() {
 fn slow_old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
-    Fleet::new(&[V0_1_0, V0_1_1], &[server.url("postgres")]).assert_compatible();
+    Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &[server.url("postgres")]).assert_compatible();
 }
 
 #[test]
 #[ignore = "builds the releases: runs in scripts/test --full"]
 fn slow_old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
-    Fleet::new(&[V0_1_0, V0_1_1], &urls("etcd", &etcd.hosts())).assert_compatible();
+    Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &urls("etcd", &etcd.hosts())).assert_compatible();
 }
 
 #[test]
 #[ignore = "builds the releases: runs in scripts/test --full"]
 fn slow_old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
-    Fleet::new(&[V0_1_0, V0_1_1], &urls("zookeeper", &zookeeper.hosts())).assert_compatible();
+    Fleet::new(
+        &[V0_1_0, V0_1_1, V0_1_2],
+        &urls("zookeeper", &zookeeper.hosts()),
+    )
+    .assert_compatible();
 }
 
 #[test]
-#[ignore = "builds a release: runs in scripts/test --full"]
+#[ignore = "builds the releases: runs in scripts/test --full"]
 fn slow_versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
-    let fleet = Fleet::new(&[V0_1_1], &[service.url()]);
+    let fleet = Fleet::new(&[V0_1_1, V0_1_2], &[service.url()]);
     fleet.assert_compatible();
     service.fail_over();
     fleet.assert_mutual_exclusion();
@@ -228,10 +269,10 @@ fn slow_versions_interoperate_across_sentinel_failover() {
 }
 
 #[test]
-#[ignore = "builds a release: runs in scripts/test --full"]
+#[ignore = "builds the releases: runs in scripts/test --full"]
 fn slow_versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
-    let fleet = Fleet::new(&[V0_1_1], &[cluster.url()]);
+    let fleet = Fleet::new(&[V0_1_1, V0_1_2], &[cluster.url()]);
     fleet.assert_compatible();
     cluster.fail_over(ShardedCluster::SLOTS[0]);
     fleet.assert_mutual_exclusion();

@@ -16,7 +16,7 @@ use crate::stored::{HIGHEST, KEY, LABEL, REGISTER, RESOURCE, assert_excluded, op
 use crate::stores::{ZkSession, etcd_call, etcd_get, etcd_put, start_etcd, urls};
 
 /// The timeout for each wait, so that a test that makes no progress fails.
-const LIMIT: Duration = Duration::from_secs(40);
+pub const LIMIT: Duration = Duration::from_secs(40);
 
 /// The sample owner token. Its digits 9 to 14, `51e0e1`, mean that this owner's release notifies the queue of waiters.
 const OWNER: &str = "427b431751e0e10c28402284644000c68615d61f";
@@ -36,19 +36,19 @@ const WAITER: &str = "quorumlock:client:a9c0bbe31a8e2d7f";
 const RESERVATION: &str = "ffffffffffffffffffffffffa9c0bbe31a8e2d7f";
 const TURN: &str = "1 turn 0 quorumlock:{nightly/%7Beu%7D}";
 
-const MARKER_KEY: &str = "quorumlock:since";
+pub const MARKER_KEY: &str = "quorumlock:since";
 const FOUNDERS_KEY: &str = "quorumlock:{3638}:founders";
 const EPOCH_KEY: &str = "quorumlock:{3638}:epoch";
 
-fn at(millis: u64) -> SystemTime {
+pub fn at(millis: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(millis)
 }
 
-fn millis(time: SystemTime) -> u64 {
+pub fn millis(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-fn get(server: &Server, key: &str) -> Option<String> {
+pub fn get(server: &Server, key: &str) -> Option<String> {
     let value = server.patient_probe().get(key)?;
     Some(String::from_utf8(value).unwrap())
 }

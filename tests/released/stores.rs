@@ -40,6 +40,17 @@ pub fn etcd_get(etcd: &Etcd, key: &str) -> Option<String> {
     String::from_utf8(BASE64_STANDARD.decode(value).ok()?).ok()
 }
 
+/// The keys that begin with `prefix`.
+pub fn etcd_below(etcd: &Etcd, prefix: &str) -> Vec<String> {
+    let [key, end] = [prefix, &format!("{prefix}\x7f")].map(|text| BASE64_STANDARD.encode(text));
+    let reply = etcd_call(etcd, "kv/range", &json!({"key": key, "range_end": end}));
+    let decode = |rest: &str| {
+        let key = BASE64_STANDARD.decode(rest.split('"').next().unwrap());
+        String::from_utf8(key.unwrap()).unwrap()
+    };
+    reply.split("\"key\":\"").skip(1).map(decode).collect()
+}
+
 /// A minimal ZooKeeper client with one session. The samples need the session's password for a lock's znode, and
 /// ZooKeeper's own command-line client does not reveal it.
 pub struct ZkSession {
@@ -78,6 +89,19 @@ impl ZkSession {
         let reply = self.call(&[&id, &get_data, &buffer(path.as_bytes()), &[0]]);
         let length = u32::from_be_bytes(reply.get(16..20)?.try_into().ok()?) as usize;
         String::from_utf8(reply.get(20..20 + length)?.to_vec()).ok()
+    }
+
+    pub fn children(&mut self, path: &str) -> Vec<String> {
+        let [id, get_children] = [1_i32, 8].map(i32::to_be_bytes);
+        let reply = self.call(&[&id, &get_children, &buffer(path.as_bytes()), &[0]]);
+        assert_eq!(reply[12..16], [0; 4], "ZooKeeper's error code");
+        let (mut rest, mut names) = (&reply[20..], Vec::new());
+        while let Some((length, tail)) = rest.split_first_chunk() {
+            let name;
+            (name, rest) = tail.split_at(u32::from_be_bytes(*length) as usize);
+            names.push(String::from_utf8_lossy(name).into_owned());
+        }
+        names
     }
 
     fn call(&mut self, parts: &[&[u8]]) -> Vec<u8> {

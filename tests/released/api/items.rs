@@ -26,3 +26,8 @@ mod v0_1_0 {
 mod v0_1_1 {
     include!("cc75394.rs");
 }
+
+/// What this release added.
+mod v0_1_2 {
+    include!("011e7c9.rs");
+}
