@@ -51,30 +51,27 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: .ci/run
 
-  # The library alone. Not expected to run here, and not tried:
-  # - the integration tests: they end servers by signals, tie children to their parent by prctl,
-  #   read /proc, and set clocks by a preloaded library;
-  # - the command (`crates/cli`): it needs process groups, terminals and signals, and on Linux
-  #   takes in orphans as their reaper. It is not built for Windows;
-  # - on Windows the unit tests: one of them talks over a Unix socket.
-  # What differs in the library: without CLOCK_BOOTTIME and timerfd the clock is
-  # `std::time::Instant`, which on macOS does not count a suspend; no unix:// nodes on Windows.
-  library:
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - os: macos-15
-            command: cargo +stable test --locked -p quorumlock --lib --features serde,tls,fence-redis,postgres,etcd,zookeeper,test-util
-          - os: windows-2025
-            command: cargo +stable check --locked -p quorumlock --lib --features serde,tls,fence-redis,postgres,etcd,zookeeper,test-util
-    runs-on: ${{ matrix.os }}
+  # The two commands of the README. scripts/test leaves out what needs Linux, and says so.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update
+      - run: rustup default stable
+      - uses: Swatinem/rust-cache@v2
+      - run: scripts/demo
+      - run: .ci/run
+
+  # The command and the tests need process groups and signals, and are not built for Windows.
+  windows:
+    runs-on: windows-2025
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install stable --profile minimal --no-self-update
       - uses: Swatinem/rust-cache@v2
-      - run: ${{ matrix.command }}
+      - run: cargo +stable build --locked -p quorumlock --lib --examples --all-features
 
   # The oldest Rust that the manifest names builds the crates and their tests.
   msrv:

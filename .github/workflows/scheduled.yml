@@ -13,20 +13,41 @@ concurrency:
   group: scheduled-${{ github.ref }}
 
 jobs:
-  full:
+  parts:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: echo "names=$(scripts/test --parts | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  full:
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    runs-on: ubuntu-24.04
+    # With the build.
+    timeout-minutes: 45
     steps:
       # The tests build the released commands from the history.
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update
-      - run: rustup toolchain install 1.88 --profile minimal --no-self-update
       - run: rustup default stable
+      - if: matrix.part == 'platforms'
+        run: |
+          rustup toolchain install 1.88 --profile minimal --no-self-update
+          rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
+      # For Valkey, cargo-deny, and the oldest and newest servers.
+      - uses: mamba-org/setup-micromamba@v2
       # The tests of name lookups need user namespaces, and are skipped without them.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run --full
+      - run: .ci/run --full ${{ matrix.part }}
 
   planted-faults:
     runs-on: ubuntu-24.04

@@ -3,3 +3,4 @@
 mod docs;
 mod imports;
 mod tidy;
+mod time_limit;

@@ -80,8 +80,11 @@ fn every_mutation_testing_patch_names_an_existing_test() {
             .collect();
         assert!(!tests.is_empty(), "{name} has no line `Test: SUITE NAME`");
         for test in tests {
-            let function = format!("fn {}(", test.rsplit("::").next().unwrap());
-            let exists = files.iter().any(|(_, text)| text.contains(&function));
+            // A test is a function, or is given to a macro with its case.
+            let last = test.rsplit("::").next().unwrap();
+            let forms = [format!("fn {last}("), format!(" {last} \"")];
+            let defines = |text: &str| forms.iter().any(|form| text.contains(form));
+            let exists = files.iter().any(|(_, text)| defines(text));
             assert!(exists, "{name} names {test}, which does not exist");
         }
     }

@@ -1,0 +1,204 @@
+# shellcheck shell=bash
+# The parts of the full tier. When one takes more than 20 minutes after the build, split it.
+
+# Those that can fail within minutes come first.
+PARTS='lints             format, linters, documentation, licences, and each feature alone
+platforms         the builds for the oldest Rust, macOS and Windows
+unit              unit tests, the public API, logs, metrics, and the examples in the documentation
+models            the model checks and the unit tests of the protocol
+simulation        the simulation, and that debug and release builds give the same timelines
+redis             independent Redis servers
+stores            PostgreSQL, etcd, ZooKeeper, TLS, and the contract of all stores
+process           clients that are killed, paused and forked, and the example programs
+limits            each size limit on each store
+command           the command
+released          the interfaces and data of earlier releases, and their commands beside the current one
+events            each Redis set-up under each restart, failover and operator action
+failovers         Sentinel and Cluster
+valkey-events     events, on Valkey
+valkey-failovers  failovers, on Valkey
+etcd-proxy        etcd behind its gRPC proxy
+oldest            the oldest Redis, PostgreSQL and etcd that are tested
+newest            the newest Redis and PostgreSQL
+soak              long histories under random faults
+load              the heaviest loads, one test at a time; needs an idle machine
+races             the regression tests of races, 20 times; keeps all cores busy
+network           networks of containers'
+
+# Each line has a part, an option for the test harness, and a selection. A test belongs to the first line that selects
+# it, and the last line selects all, so every test is in one part.
+BATCHES='load        --test-threads=1  ^servers .*(wait::bursts|matrix::grid|stopped::thousands)
+events      --nocapture       ^servers redis::events::
+failovers   --test-threads=6  ^servers soak::failover
+failovers   -                 ^servers .*(on_sentinel|on_cluster|redis::topology|redis::witnesses)
+soak        --nocapture       ^servers soak::
+limits      -                 ^servers process::limits::
+process     -                 ^servers (process::|.*slow_rslock)
+redis       -                 ^servers redis::
+stores      -                 ^servers[ ]
+command     -                 ^cli[ ]
+released    -                 ^released[ ]
+simulation  -                 ^sim[ ]
+models      -                 ^lib (quorum::|.*model)
+unit        -                 .'
+
+# The tests that are repeated on other versions of a store's server, in their short forms.
+ON_REDIS='^servers (contract::(redis_five|on_sentinel|on_cluster)::'
+ON_REDIS="$ON_REDIS|redis::(check|fence|in_memory_twin|queue_twin|nodes::(data_loss|restarts))::)"
+ON_POSTGRES='^servers ((contract|order)::on_postgres|postgres::(check|fence|locks))::'
+ON_ETCD='^servers ((contract|order)::on_etcd|etcd)::'
+
+# Regression tests of races, which the full tier repeats on busy cores.
+RACES=(
+    run_cancels_work_on_lock_loss_even_if_a_loss_listener_was_dropped
+    full_pipe_delays_neither_kill_nor_exit
+    mass_timeouts_report_contention_if_the_same_client_holds_the_lock
+    mass_cancellation_does_not_delay_other_locks
+    burst_of_free_locks_is_served
+    blocked_log_subscriber_does_not_stall_the_client
+    former_replica_cannot_grant_during_restart_delay
+    node_that_lost_data_does_not_regain_its_vote_by_a_reconnect
+    node_with_replaced_data_waits_despite_its_age
+    close_during_startup_leaves_no_lock
+    second_close_waits_for_releases
+    release_is_retried_after_busy_error
+    release_still_precedes_grant_after_script_flush
+    release_is_not_overtaken_by_the_next_grant
+)
+
+part_names() { cut -d ' ' -f 1 <<<"$PARTS"; }
+
+# prepare TARGET_OPTION...: all parts share one build, to which each adds the programs that it runs.
+prepare() {
+    if [ -z "${STORES_FOUND:-}" ]; then find_stores; fi
+    STORES_FOUND=yes
+    must_build "$@"
+}
+
+# run_batches PART: its tests in their long forms, with the ignored ones.
+run_batches() {
+    local part option selection earlier='' status=0
+    while read -r part option selection; do
+        if [ "$part" = "$1" ]; then
+            [ "$option" != - ] || option=
+            QUORUMLOCK_FULL=1 run_tests "$selection" "$earlier" --include-ignored ${option:+"$option"} || status=1
+        fi
+        earlier=${earlier:+$earlier|}$selection
+    done <<<"$BATCHES"
+    return $status
+}
+
+# Runs the tests of races twenty times in a row, beside work that keeps all cores busy.
+repeat_races() {
+    local name round selection='' busy=() status=0
+    for name in "${RACES[@]}"; do
+        grep -rqw "fn $name" src tests crates || { echo "No test matches $name" && status=1; }
+        selection=${selection:+$selection|}$name
+    done
+    for _ in $(seq "$CORES"); do
+        # They end with this script, however that ends.
+        sh -c "while kill -0 $$; do :; done" >/dev/null 2>&1 &
+        busy+=($!)
+    done
+    for round in {1..20}; do
+        say "-- round $round"
+        run_tests "$selection" '' || status=1
+    done
+    kill "${busy[@]}"
+    return $status
+}
+
+# on_version STORE VERSION: repeats the store's tests on that version of its server.
+on_version() {
+    local found tests=(step "$1 $2" run_tests) options=('::slow_' --include-ignored)
+    if [ "$1" = Redis ] && found=$(find_conda "redis-server=$2"); then
+        QUORUMLOCK_SERVER=$found/redis-server "${tests[@]}" "$ON_REDIS" "${options[@]}"
+    elif [ "$1" = PostgreSQL ] && [ -n "$QUORUMLOCK_POSTGRES_BIN" ] && found=$(find_conda "postgresql=$2"); then
+        QUORUMLOCK_POSTGRES_BIN=$found "${tests[@]}" "$ON_POSTGRES" "${options[@]}"
+    elif [ "$1" = etcd ] && found=$(find_old_etcd "$2"); then
+        QUORUMLOCK_ETCD=$found "${tests[@]}" "$ON_ETCD" "${options[@]}"
+    else
+        without "$1 $2 (it could not be installed)"
+    fi
+}
+
+find_redis_py() {
+    export PYTHONPATH=${PYTHONPATH:+$PYTHONPATH:}$TOOLS/redis
+    if ! python3 -c 'import redis' 2>/dev/null && ! fetch redis 8.1.0; then
+        EXCLUDED="$EXCLUDED|redis_py"
+        without "the test beside redis-py"
+    fi
+}
+
+# run_part NAME PROFILE
+run_part() {
+    local valkey
+    case $1 in
+        lints | platforms | network) ;;
+        unit | races) prepare --tests ;;
+        models) prepare --lib ;;
+        simulation) prepare --test sim ;;
+        command) prepare --test cli ;;
+        released) prepare --test released ;;
+        *) prepare --test servers ;;
+    esac
+    case $1 in
+        lints)
+            text_checks
+            compiler_checks
+            dependency_checks
+            step "features" scripts/features
+            ;;
+        platforms)
+            oldest_rust
+            other_systems
+            ;;
+        unit)
+            step "$1" run_batches "$1"
+            doc_tests
+            ;;
+        simulation)
+            step "$1" run_batches "$1"
+            if [ "$2" = release ]; then
+                step "the same timelines in both builds" scripts/time-limit "$TEST_LIMIT" scripts/soak --same
+            else
+                without "the timelines of the release build"
+            fi
+            ;;
+        redis)
+            find_redis_py
+            step "$1" run_batches "$1"
+            ;;
+        process)
+            build_examples
+            step "$1" run_batches "$1"
+            ;;
+        valkey-*)
+            if valkey=$(find_valkey); then
+                QUORUMLOCK_SERVER=$valkey step "$1" run_batches "${1#valkey-}"
+            else
+                without "$1 (Valkey is not installed)"
+            fi
+            ;;
+        etcd-proxy) QUORUMLOCK_ETCD_PROXY=1 step "$1" run_tests '^servers .*etcd::' '' ;;
+        oldest)
+            on_version Redis 6.2.5
+            on_version PostgreSQL 12.2
+            on_version etcd 3.5.16
+            ;;
+        newest)
+            # All other parts run on the newest etcd, which is a dev-dependency.
+            on_version Redis 8.8
+            on_version PostgreSQL 18
+            ;;
+        races) step "$1" repeat_races ;;
+        network)
+            if docker ps >/dev/null 2>&1; then
+                step "$1" scripts/network
+            else
+                without "$1 (no Docker engine answers)"
+            fi
+            ;;
+        *) step "$1" run_batches "$1" ;;
+    esac
+}
