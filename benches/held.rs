@@ -38,22 +38,22 @@ fn main() {
         let per_lock = resident().saturating_sub(before) / count as u64;
 
         let load = load_average();
-        let (cpu, requests, begin) = (cpu_time(), requests(&urls).await, Instant::now());
+        let (cpu, extensions, begin) = (cpu_time(), extensions(&urls).await, Instant::now());
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let wall = begin.elapsed().as_secs_f64();
         let cpu = cpu_time().saturating_sub(cpu).as_secs_f64();
-        let requests = self::requests(&urls).await - requests;
+        let extensions = self::extensions(&urls).await - extensions;
         let lost = guards.iter().filter(|guard| !guard.is_held()).count();
         let shortest = guards.iter().map(Guard::remaining).min();
 
         println!("{count} locks held for {seconds} s, TTL {TTL:?}, load {load} → {}\n", load_average());
-        println!("| acquired in | bytes per lock | CPU % | CPU µs per extension | requests/s and node | lost | least remaining |");
+        println!("| acquired in | bytes per lock | CPU % | CPU µs per extension | extensions/s and node | lost | least remaining |");
         println!("|---:|---:|---:|---:|---:|---:|---:|");
         println!(
             "| {acquired:.2?} | {per_lock} | {:.2} | {:.1} | {:.1} | {lost} | {:.1?} |",
             cpu / wall * 100.0,
-            cpu * 1e6 * NODES as f64 / requests.max(1) as f64,
-            requests as f64 / wall / NODES as f64,
+            cpu * 1e6 * NODES as f64 / extensions.max(1) as f64,
+            extensions as f64 / wall / NODES as f64,
             shortest.unwrap_or_default(),
         );
         for (why, count) in losses(&guards) {
@@ -93,8 +93,9 @@ fn losses(guards: &[Guard]) -> BTreeMap<String, usize> {
     }
     counts
 }
-/// The total number of script calls on all nodes so far, which includes extensions and releases.
-async fn requests(urls: &[String]) -> u64 {
+
+/// The total number of keys that all nodes have extended so far.
+async fn extensions(urls: &[String]) -> u64 {
     let mut sum = 0;
     for url in urls {
         let client = redis::Client::open(url.as_str()).expect("the URL of a server of ours");
@@ -107,7 +108,7 @@ async fn requests(urls: &[String]) -> u64 {
         let calls = info.lines().filter_map(|line| {
             let (_, stats) = line
                 .strip_prefix("cmdstat_")
-                .filter(|line| line.starts_with("eval"))?
+                .filter(|line| line.starts_with("pexpire:"))?
                 .split_once("calls=")?;
             stats.split(',').next()?.parse::<u64>().ok()
         });

@@ -60,6 +60,20 @@ impl Audit {
             }
             return;
         }
+        if script == Script::ExtendBatch {
+            let (keys, owners) = words[3..].split_at((words.len() - 4) / 2);
+            let single = Script::Extend.digest().as_bytes();
+            for (key, owner) in keys.iter().zip(owners) {
+                self.look(
+                    client,
+                    order,
+                    &[b"EVALSHA", single, b"1", key, owner],
+                    redis,
+                    at,
+                );
+            }
+            return;
+        }
         let released = self.released.get(&(client, owner.to_vec()));
         if !self.twice && released.is_some_and(|&released| released < order) {
             let what = format!("c{client} asks for a token after its release: {script:?}");

@@ -23,6 +23,7 @@ pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8
         Some(Script::Grant) => grant(call, keys, argv),
         Some(Script::Raise) => raise(call, keys, argv),
         Some(Script::Extend) => extend(call, keys, argv),
+        Some(Script::ExtendBatch) => extend_batch(call, keys, argv),
         Some(Script::Release) => release(call, keys, argv),
         Some(Script::Share) => share(call, keys, argv),
         Some(Script::Force) => force(call, keys, argv),
@@ -153,6 +154,18 @@ pub(super) fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> 
         let _ = script.call(&[b"PUBLISH", key, note.as_bytes()]);
     }
     Ok(Reply::Int(deleted + 2 * listeners))
+}
+
+fn extend_batch(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
+    let (ttl, mut results) = (argv[keys.len()], Vec::new());
+    for (&lock, &me) in keys.iter().zip(argv) {
+        let is_ours = script.owner(lock).is_ok_and(|owner| owner == me);
+        if is_ours && (script.left(lock)? as f64) < number(ttl) {
+            script.call(&[b"PEXPIRE", lock, ttl])?;
+        }
+        results.push(Reply::Int(is_ours.into()));
+    }
+    Ok(Reply::Array(results))
 }
 
 fn share(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {

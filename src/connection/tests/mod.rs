@@ -13,6 +13,7 @@ use crate::store::redis::Script;
 
 mod batches;
 mod commands;
+mod extension_batches;
 mod failover_model;
 mod faults;
 mod login;

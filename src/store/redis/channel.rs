@@ -16,6 +16,7 @@ use std::time::Duration;
 use redis::{PushKind, Value};
 
 use super::errors::{Redirect, code, fault, redirect};
+use super::extensions::Extensions;
 use super::identity::{Identification, Observer};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
@@ -91,6 +92,7 @@ pub(crate) struct RedisChannel {
     /// For how long the server has sent bytes without completing a reply.
     stalled: Duration,
     releases: Releases,
+    extensions: Extensions,
     restrictions: Restrictions,
     /// Whether the server is a sentinel, which serves no locks.
     is_sentinel: bool,
@@ -128,6 +130,7 @@ impl RedisChannel {
             replicas_asked: None,
             stalled: Duration::ZERO,
             releases: Releases::default(),
+            extensions: Extensions::default(),
             restrictions: Restrictions::default(),
             is_sentinel: false,
         }
@@ -190,7 +193,7 @@ impl RedisChannel {
     /// Identifies the server again, unless an identification is already in progress.
     fn identify_again(&mut self, now: Instant) {
         if self.marker.take().is_some() {
-            self.flush_releases();
+            self.flush_batches();
             self.identify(now);
         }
     }
@@ -225,7 +228,7 @@ impl RedisChannel {
             .for_each(|reply| self.identification.on_mark_reply(reply));
         // Flush the collected releases first, because the next step may write a call of `mark.lua`, which must not
         // overtake them.
-        self.flush_releases();
+        self.flush_batches();
         let identified = (self.identification).on_observation(
             observation,
             &self.observer,
@@ -259,7 +262,25 @@ impl RedisChannel {
 
     /// Writes a request. Returns its reply at once if it needs no command.
     pub(crate) fn send_request(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
-        self.flush_releases();
+        // A server without RESP3 may be a proxy, which routes a script by its first key only.
+        let Some(ttl_millis) = self
+            .extensions
+            .batch_ttl(&op)
+            .filter(|_| self.login.is_resp3())
+        else {
+            return self.send_alone(id, op, now);
+        };
+        self.releases.flush(&self.keyspace, &mut self.pipeline);
+        if !self.extensions.has_room(ttl_millis) {
+            self.flush_batches();
+        }
+        self.write_checks(&op, now);
+        self.extensions.collect(id, op, ttl_millis, now);
+        None
+    }
+
+    /// Writes the checks of the server that are due ahead of `op`, and schedules the marker check behind it.
+    fn write_checks(&mut self, op: &Op, now: Instant) {
         if (self.time_asked).is_none_or(|last| now.since(last) >= TIME_EVERY) {
             self.ask_time(now);
         }
@@ -272,12 +293,17 @@ impl RedisChannel {
             self.identify_again(now);
         }
         if let Some(asked) = &mut self.replicas_asked
-            && replicas_interval(&op).is_some_and(|interval| now.since(*asked) >= interval)
+            && replicas_interval(op).is_some_and(|interval| now.since(*asked) >= interval)
         {
             *asked = now;
             self.pipeline.write(&[b"INFO", b"replication"]);
             self.pipeline.expect(1, Purpose::Replication, now);
         }
+    }
+
+    fn send_alone(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
+        self.flush_batches();
+        self.write_checks(&op, now);
         if let Op::Admin(AdminOp::Time) = op {
             let replies = self.write_time();
             self.pipeline
@@ -301,16 +327,19 @@ impl RedisChannel {
     }
 
     pub(crate) fn send_release(&mut self, release: PendingRelease, now: Instant) {
+        self.extensions.flush(&self.keyspace, &mut self.pipeline);
         let (is_direct, to) = (self.login.is_resp3(), &mut self.pipeline);
         (self.releases).send(release, is_direct, &self.keyspace, to, now);
     }
 
-    fn flush_releases(&mut self) {
+    /// Writes the collected releases or extensions. There are never both.
+    fn flush_batches(&mut self) {
+        self.extensions.flush(&self.keyspace, &mut self.pipeline);
         self.releases.flush(&self.keyspace, &mut self.pipeline);
     }
 
     pub(crate) fn send_subscription(&mut self, key: Arc<[u8]>, wanted: bool, now: Instant) {
-        self.flush_releases();
+        self.flush_batches();
         let stored = self.keyspace.stored(&key);
         self.pipeline
             .subscribe(stored.as_deref().unwrap_or(&key), wanted);
@@ -321,7 +350,7 @@ impl RedisChannel {
     /// Returns the bytes to send. This appends the marker check, so call it after all requests of the current turn have
     /// been written.
     pub(crate) fn outgoing(&mut self) -> &[u8] {
-        self.flush_releases();
+        self.flush_batches();
         if let Some(now) = self.marker_due.take() {
             let key = identity::marker_key(self.keyspace.prefix());
             self.pipeline.write(&[b"GETRANGE", &key, b"0", b"200"]);
@@ -389,7 +418,7 @@ impl RedisChannel {
         now: Instant,
     ) -> Result<Option<Output>, Fault> {
         if let Some(redirect) = self.keyspace.locator().and_then(|it| redirect(replies, it)) {
-            return self.on_redirect(redirect, purpose, sent, events);
+            return self.on_redirect(redirect, purpose, sent, events, now);
         }
         let first = replies.first().unwrap_or(&Value::Nil);
         match purpose {
@@ -405,10 +434,22 @@ impl RedisChannel {
                 if queue::rejects_digest(first) =>
             {
                 (self.pipeline).on_digest_rejected(queue::script(&op), code(first) != "NOSCRIPT");
-                return Ok(self.resend_with_text(id, key, op, sent, now));
+                return Ok(self.resend(id, Op::Queue { key, op }, sent, now));
+            }
+            Purpose::ExtensionInBatch(id, op) => {
+                return Ok(match self.extensions.on_batch_reply(id, first) {
+                    Some(reply) => Some(Output::Reply {
+                        id,
+                        op,
+                        reply,
+                        sent,
+                    }),
+                    None => self.resend(id, op, sent, now),
+                });
             }
             Purpose::Work(Work::Request(id, op)) => {
                 let reply = self.read_reply(&op, replies);
+                self.extensions.on_single_reply(id, &reply);
                 return Ok(Some(Output::Reply {
                     id,
                     op,
@@ -463,22 +504,21 @@ impl RedisChannel {
         Ok(None)
     }
 
-    /// Sends a queue operation again, after the server has rejected the digest of its script.
+    /// Sends a request again, after the server has rejected the digest of its script, or its batch has not confirmed it.
     ///
-    /// A grant must not arrive after its own release (P2). So if that release is already in flight, the grant is not
-    /// repeated, and is reported as not sent.
-    fn resend_with_text(
-        &mut self,
-        id: RequestId,
-        key: Arc<[u8]>,
-        op: QueueOp,
-        sent: Instant,
-        now: Instant,
-    ) -> Option<Output> {
-        let is_released = matches!(&op, QueueOp::Grant { owner, .. } if self.releases().any(|it| it.owner.is(owner)));
-        let op = Op::Queue { key, op };
+    /// A grant or an extension must not arrive after its own release (P2). So if that release is already in flight, the
+    /// request is not repeated, and is reported as not sent.
+    fn resend(&mut self, id: RequestId, op: Op, sent: Instant, now: Instant) -> Option<Output> {
+        let is_released = match &op {
+            Op::Extend { owner, .. }
+            | Op::Queue {
+                op: QueueOp::Grant { owner, .. },
+                ..
+            } => self.releases().any(|release| release.owner.is(owner)),
+            _ => false,
+        };
         if !is_released {
-            self.send_request(id, op, now);
+            self.send_alone(id, op, now);
             return None;
         }
         let reply = Reply::NotSent(FaultKind::Timeout.into());
@@ -530,6 +570,7 @@ impl RedisChannel {
         purpose: Purpose,
         sent: Instant,
         events: &mut VecDeque<Event>,
+        now: Instant,
     ) -> Result<Option<Output>, Fault> {
         let why = match redirect {
             Redirect::Migrating(why) => why,
@@ -556,6 +597,8 @@ impl RedisChannel {
             | Purpose::ReleaseInBatch(release) => {
                 Some(Output::Released(release, Reply::Failed(why)))
             }
+            // The redirect may concern another key of the batch.
+            Purpose::ExtensionInBatch(id, op) => self.resend(id, op, sent, now),
             Purpose::Marker => {
                 self.release_held_back(Some(&why), events);
                 None
@@ -670,7 +713,7 @@ impl RedisChannel {
     /// Ends the channel: passes on the held-back events, and returns the work that is still unanswered.
     pub(crate) fn close(&mut self, why: &Fault, events: &mut VecDeque<Event>) -> Vec<Work> {
         self.release_held_back(Some(why), events);
-        self.flush_releases();
+        self.flush_batches();
         self.pipeline.take_unanswered()
     }
 
@@ -686,7 +729,7 @@ impl RedisChannel {
 
     /// How many requests wait for replies.
     pub(crate) fn in_flight(&self) -> usize {
-        self.pipeline.in_flight() + self.releases.collected().len()
+        self.pipeline.in_flight() + self.releases.collected().len() + self.extensions.collected()
     }
 
     /// The releases that wait for replies.
@@ -696,6 +739,10 @@ impl RedisChannel {
 
     /// When the oldest unanswered request was written.
     pub(crate) fn oldest_sent(&self) -> Option<Instant> {
-        self.pipeline.oldest_sent().or(self.releases.collected_at())
+        let collected_at = self
+            .releases
+            .collected_at()
+            .or(self.extensions.collected_at());
+        self.pipeline.oldest_sent().or(collected_at)
     }
 }

@@ -5,7 +5,7 @@
 //! | `channel` | one connection's requests and replies, and the check for a loss of data (P10) |
 //! | `login`, `identity` | the handshake: protocol version, credentials, and the facts that decide a vote (P10) |
 //! | `requests`, `admin`, `script` | the stored format (P13). Each atomic step is a script |
-//! | `releases` | releases by digest, and several in one script call |
+//! | `releases`, `extensions` | releases by digest, and several releases or extensions in one script call |
 //! | `keyspace`, `witness` | the names of keys on a cluster, and the queries that find a primary |
 //! | `plain` | lock keys that other Redlock libraries share (P39) |
 //! | `restricted`, `wrong_url` | servers that lack commands (P38), or are not what their URL says |
@@ -16,6 +16,7 @@ mod admin;
 mod channel;
 mod encoding;
 mod errors;
+mod extensions;
 mod identity;
 mod keyspace;
 mod login;

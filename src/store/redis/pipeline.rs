@@ -13,7 +13,7 @@ use super::redaction::screen;
 use super::replies::Replies;
 use super::{Script, plain};
 use crate::clock::Instant;
-use crate::proto::{Fault, FaultKind, Op, PendingRelease, Work};
+use crate::proto::{Fault, FaultKind, Op, PendingRelease, RequestId, Work};
 
 /// The reason for which a group of commands was sent. It determines how their replies are handled.
 #[derive(Debug)]
@@ -33,6 +33,8 @@ pub(super) enum Purpose {
     ReleaseByDigest(PendingRelease),
     /// A release that shares its script call with others.
     ReleaseInBatch(PendingRelease),
+    /// An extension that shares its script call with others.
+    ExtensionInBatch(RequestId, Op),
     /// Tests whether the server accepts several releases in one script call.
     BatchProbe,
 }
@@ -392,6 +394,7 @@ impl Pipeline {
     pub(super) fn take_unanswered(&mut self) -> Vec<Work> {
         let work = |it: InFlight| match it.purpose {
             Purpose::Work(work) => Some(work),
+            Purpose::ExtensionInBatch(id, op) => Some(Work::Request(id, op)),
             Purpose::ReleaseByDigest(release) | Purpose::ReleaseInBatch(release) => {
                 Some(Work::Release(release))
             }

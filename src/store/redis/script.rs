@@ -10,6 +10,7 @@ pub(crate) enum Script {
     Grant,
     Raise,
     Extend,
+    ExtendBatch,
     Release,
     Share,
     Force,
@@ -24,12 +25,13 @@ pub(crate) enum Script {
 }
 
 impl Script {
-    pub(crate) const ALL: [Script; 16] = [
+    pub(crate) const ALL: [Script; 17] = [
         Script::Observe,
         Script::Mark,
         Script::Grant,
         Script::Raise,
         Script::Extend,
+        Script::ExtendBatch,
         Script::Release,
         Script::Share,
         Script::Force,
@@ -52,6 +54,7 @@ impl Script {
             include_str!("grant.lua"),
             include_str!("raise.lua"),
             include_str!("extend.lua"),
+            include_str!("extend_batch.lua"),
             include_str!("release.lua"),
             include_str!("share.lua"),
             include_str!("force.lua"),

@@ -148,7 +148,22 @@ impl Pair {
             ]),
             16 => self.check(&[b"EVAL", grant, b"1", key, owner, ttl, flag]),
             17 => self.check(&[b"EVAL", extend, b"1", key, owner, ttl, flag]),
-            18..20 => self.check(&[
+            18 => {
+                let batch = bare(EXTEND_BATCH);
+                self.check(&[
+                    b"EVAL",
+                    batch.as_bytes(),
+                    b"3",
+                    other,
+                    register,
+                    key,
+                    owner,
+                    owner,
+                    owner,
+                    ttl,
+                ]);
+            }
+            19 => self.check(&[
                 b"EVAL", extend, b"2", key, register, owner, ttl, flag, number,
             ]),
             20 => self.check(&[b"EVAL", release, b"1", key, owner]),
@@ -329,6 +344,7 @@ fn number_between(first: i64, real: i64, second: i64, slack: i64) -> bool {
 
 const GRANT: &str = include_str!("../../../src/store/redis/grant.lua");
 const EXTEND: &str = include_str!("../../../src/store/redis/extend.lua");
+const EXTEND_BATCH: &str = include_str!("../../../src/store/redis/extend_batch.lua");
 const RELEASE: &str = include_str!("../../../src/store/redis/release.lua");
 const RAISE: &str = include_str!("../../../src/store/redis/raise.lua");
 const SHARE: &str = include_str!("../../../src/store/redis/share.lua");

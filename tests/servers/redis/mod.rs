@@ -5,6 +5,7 @@ mod cancel;
 mod check;
 mod disconnect;
 mod events;
+mod extension_batches;
 mod fence;
 mod fencing;
 mod in_memory_twin;
