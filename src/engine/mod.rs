@@ -202,7 +202,7 @@ impl Engine {
         loop {
             let mut capability = self.parts.nodes.capability(now);
             capability.grant &= !self.awaits_clock(now);
-            let Some(job) = self.parts.scheduler.next(capability) else {
+            let Some(job) = self.parts.scheduler.next(capability, now) else {
                 break;
             };
             self.parts.nodes.record_founders(&mut self.parts.outbox);
@@ -212,7 +212,7 @@ impl Engine {
                 Job::Round(id) => self.start_round(id, now),
             };
             if !found {
-                self.parts.scheduler.skipped();
+                self.parts.scheduler.skipped(job.lane());
             }
         }
         if self.parts.waiters.len() > 0 {

@@ -1,9 +1,14 @@
-//! Limits how much work is in flight at the nodes.
+//! Decides which work goes to the nodes next.
 //!
 //! A node answers in order, so a backlog inside a server delays every later request, including the extension of a held
-//! lock. The scheduler therefore keeps only as many jobs in flight as the nodes can answer well within the node
-//! timeout. It starts waiting jobs by priority: extensions, then releases, then rounds. These priorities also keep the
-//! requests about one lock in order (P2), since a lock's release is sent before its next round.
+//! lock. The scheduler therefore keeps only as many jobs in flight as its [`Window`] allows. Waiting jobs start by
+//! priority: extensions, then releases, then rounds. This also keeps the requests about one lock in order (P2), since a
+//! lock's release is sent before its next round. Three rules keep held locks and new calls from starving each other:
+//!
+//! - **Each [`Lane`] has a reserve** that it may use although the window is full. For extensions that is what the held
+//!   leases need on this route, so other clients' load cannot squeeze them out. For calls it is a share of the window.
+//! - **Extensions are paced** while they have slack, so that a new call never finds thousands ahead of it at the nodes.
+//! - **No round starts while extensions are overdue.** The client then holds as many locks as it can keep alive.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -12,7 +17,13 @@ use std::time::Duration;
 use super::id::LockId;
 use super::nodes::Capability;
 use crate::clock::Instant;
+use crate::error::Overload;
 use crate::hash::FastSet;
+
+mod window;
+
+pub(super) use window::Sample;
+use window::Window;
 
 /// Work for one lock that waits for capacity at the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,43 +33,109 @@ pub(super) enum Job {
     Round(LockId),
 }
 
+/// The kinds of job whose numbers in flight are limited separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    Extensions,
+    /// Rounds and releases.
+    Calls,
+}
+
+impl Job {
+    pub(super) fn lane(self) -> Lane {
+        match self {
+            Job::Extension(_) => Lane::Extensions,
+            Job::Release(_) | Job::Round(_) => Lane::Calls,
+        }
+    }
+}
+
+/// Extensions are ordered by the end of the lease, because a short lease cannot wait behind thousands of long ones.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct QueuedExtension {
+    deadline: Instant,
+    lock: LockId,
+    overdue_at: Instant,
+    /// Whether the holder waits for the result. Such an extension is not paced.
+    is_awaited: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Scheduler {
-    /// Ordered by the end of the lease, because a short lease cannot wait behind thousands of long ones.
-    extensions: BinaryHeap<Reverse<(Instant, LockId)>>,
+    extensions: BinaryHeap<Reverse<QueuedExtension>>,
     releases: VecDeque<LockId>,
     rounds: VecDeque<LockId>,
     /// The locks in `rounds` whose caller has a ticket. Such a round may start while too few nodes have a vote.
     attachments: VecDeque<LockId>,
-    /// The number of jobs in flight.
-    in_flight: usize,
-    /// The limit of jobs in flight. It grows while replies are quick, and shrinks while they are slow.
-    window: f32,
+    /// The number of jobs in flight in each lane.
+    in_flight: [usize; 2],
+    window: Window,
+    /// The automatic extensions that the held leases need in [`DEMAND_SPAN`]. As an integer, it collects no rounding
+    /// errors while leases come and go.
+    demand: u64,
+    /// When a full window last kept a job waiting, and when an extension that had to wait was last overdue.
+    full_at: Option<Instant>,
+    overdue_at: Option<Instant>,
 }
 
-const MIN_WINDOW: f32 = 32.0;
-const MAX_WINDOW: f32 = 1024.0;
+const DEMAND_SPAN: Duration = Duration::from_secs(1_000_000);
+
+/// The smallest reserve of a lane.
+const MIN_RESERVE: usize = 8;
+
+/// The reserve of calls is one part in this many of the window.
+const CALL_SHARE: usize = 4;
+
+/// Extensions are paced at this multiple of the demand.
+const PACING_GAIN: f32 = 2.0;
+
+/// Pacing always allows this many extensions in flight, which is enough to fill the stores' batches.
+const PACING_BURST: usize = 128;
+
+/// An extension is overdue once it has waited for one part in this many of the lease's remaining validity. The rest is
+/// kept for outages.
+const SLACK_SHARE: u32 = 16;
 
 /// `prune` tolerates this many abandoned rounds before it sweeps the queue.
 const PRUNE_SLACK: usize = 256;
 
-impl Default for Scheduler {
-    fn default() -> Self {
+impl Scheduler {
+    pub(super) fn new(nodes: usize, node_timeout: Duration) -> Self {
         Scheduler {
             extensions: BinaryHeap::new(),
             releases: VecDeque::new(),
             rounds: VecDeque::new(),
             attachments: VecDeque::new(),
-            in_flight: 0,
-            window: 2.0 * MIN_WINDOW,
+            in_flight: [0; 2],
+            // A single node may be a database, which works on one batch at a time.
+            window: Window::new(node_timeout, nodes > 1),
+            demand: 0,
+            full_at: None,
+            overdue_at: None,
         }
     }
-}
 
-impl Scheduler {
-    /// Queues the extension of a lease that ends at `deadline`.
-    pub(super) fn push_extension(&mut self, lock: LockId, deadline: Instant) {
-        self.extensions.push(Reverse((deadline, lock)));
+    /// Accounts for a lease that begins, ends or changes its interval of automatic extensions.
+    pub(super) fn change_demand(&mut self, from: Option<Duration>, to: Option<Duration>) {
+        let count =
+            |every: Duration| DEMAND_SPAN.as_millis() as u64 / (every.as_millis() as u64).max(1);
+        self.demand = (self.demand + to.map_or(0, count)).saturating_sub(from.map_or(0, count));
+    }
+
+    /// Queues the extension of a lease that ends at `deadline`. `is_awaited` says that its holder has asked for it.
+    pub(super) fn push_extension(
+        &mut self,
+        lock: LockId,
+        deadline: Instant,
+        is_awaited: bool,
+        now: Instant,
+    ) {
+        self.extensions.push(Reverse(QueuedExtension {
+            deadline,
+            lock,
+            overdue_at: now.after(deadline.since(now) / SLACK_SHARE),
+            is_awaited,
+        }));
     }
 
     pub(super) fn push_release(&mut self, lock: LockId) {
@@ -77,6 +154,10 @@ impl Scheduler {
         self.attachments.push_back(lock);
     }
 
+    fn has_round(&self, can: Capability) -> bool {
+        can.grant && !self.rounds.is_empty() || can.attach && !self.attachments.is_empty()
+    }
+
     /// Takes the next round, if the nodes can decide it.
     fn next_round(&mut self, can: Capability) -> Option<LockId> {
         if can.grant {
@@ -87,28 +168,72 @@ impl Scheduler {
     }
 
     /// Takes the next job. It is in flight until [`Scheduler::finished`] or [`Scheduler::skipped`] is called.
-    pub(super) fn next(&mut self, can: Capability) -> Option<Job> {
-        if self.in_flight as f32 >= self.window {
-            return None;
-        }
+    pub(super) fn next(&mut self, can: Capability, now: Instant) -> Option<Job> {
         // Without a quorum extensions and rounds are not worth sending.
-        let extension = can.extend.then(|| self.extensions.pop()).flatten();
-        let job = extension
-            .map(|Reverse((_, lock))| Job::Extension(lock))
-            .or_else(|| self.releases.pop_front().map(Job::Release))
-            .or_else(|| self.next_round(can).map(Job::Round));
-        self.in_flight += usize::from(job.is_some());
-        job
+        let extension = can.extend.then(|| self.next_extension(now)).flatten();
+        let job = extension.or_else(|| self.next_call(can, now))?;
+        self.in_flight[job.lane() as usize] += 1;
+        Some(job)
     }
 
-    /// Takes the next release even if `window` is full, as long as fewer than `MAX_WINDOW` jobs are in flight.
+    fn next_extension(&mut self, now: Instant) -> Option<Job> {
+        let Reverse(first) = self.extensions.peek()?;
+        let rate = self.demand as f32 / DEMAND_SPAN.as_secs_f32();
+        let pace = PACING_BURST + self.window.jobs_at_latency(PACING_GAIN * rate);
+        let is_paced = !first.is_awaited && now < first.overdue_at;
+        if is_paced && self.in_flight[Lane::Extensions as usize] >= pace {
+            return None;
+        }
+        let reserve = MIN_RESERVE + self.window.reserve(rate);
+        if !self.admits(Lane::Extensions, reserve, now) {
+            return None;
+        }
+        self.extensions
+            .pop()
+            .map(|Reverse(first)| Job::Extension(first.lock))
+    }
+
+    fn next_call(&mut self, can: Capability, now: Instant) -> Option<Job> {
+        let first = self.extensions.peek().filter(|_| can.extend);
+        let is_behind = first.is_some_and(|Reverse(first)| first.overdue_at <= now);
+        if is_behind {
+            self.overdue_at = Some(now);
+        }
+        let has_round = !is_behind && self.has_round(can);
+        let reserve = MIN_RESERVE.max(self.window.limit() / CALL_SHARE);
+        if !(has_round || self.has_releases()) || !self.admits(Lane::Calls, reserve, now) {
+            return None;
+        }
+        let release = self.releases.pop_front().map(Job::Release);
+        release.or_else(|| self.next_round(can).map(Job::Round))
+    }
+
+    /// Whether a job that waits in `lane` may start.
+    fn admits(&mut self, lane: Lane, reserve: usize, now: Instant) -> bool {
+        let is_full = self.in_flight() >= self.window.limit();
+        if is_full {
+            self.full_at = Some(now);
+        }
+        !is_full || self.in_flight[lane as usize] < reserve
+    }
+
+    /// Takes the next release even if the window is full, as long as the window could grow that far.
     pub(super) fn next_release(&mut self) -> Option<LockId> {
-        if self.in_flight as f32 >= MAX_WINDOW {
+        if self.in_flight() >= self.window.ceiling() {
             return None;
         }
         let lock = self.releases.pop_front()?;
-        self.in_flight += 1;
+        self.in_flight[Lane::Calls as usize] += 1;
         Some(lock)
+    }
+
+    /// What has kept rounds from starting since `since`, if it was this client's own load. It holds `held` locks.
+    pub(super) fn overload(&self, since: Instant, held: usize) -> Option<Overload> {
+        if self.overdue_at >= Some(since) {
+            Some(Overload::Extensions { held })
+        } else {
+            (self.full_at >= Some(since)).then_some(Overload::Calls)
+        }
     }
 
     /// Drops abandoned rounds once there are many, as happens when callers come and go during an outage.
@@ -126,81 +251,26 @@ impl Scheduler {
         self.rounds.iter().copied()
     }
 
-    /// Ends a job and adapts the window to its latency. The job was decided after `took`, and its time limit was
-    /// `budget`.
-    pub(super) fn finished(&mut self, took: Duration, budget: Duration) {
-        let full = self.in_flight as f32 >= self.window / 2.0;
-        if took > budget / 2 {
-            self.window = (self.window - 0.5).max(MIN_WINDOW);
-        } else if full && took < budget / 4 {
-            self.window = (self.window + 1.0).min(MAX_WINDOW);
-        }
-        debug_assert!(self.in_flight > 0, "a job ends once");
-        self.in_flight = self.in_flight.saturating_sub(1);
+    /// Ends a job, and adapts the window to its latency.
+    pub(super) fn finished(&mut self, lane: Lane, sample: Sample) {
+        // Jobs that the scheduler released together start a little after the time of its decision.
+        let took = sample.ended.since(sample.started);
+        let is_limiting = self.full_at >= Some(sample.started.before(took / 2));
+        self.window.record(sample, self.in_flight(), is_limiting);
+        self.skipped(lane);
     }
 
-    #[cfg(test)]
     pub(super) fn in_flight(&self) -> usize {
-        self.in_flight
+        self.in_flight.iter().sum()
     }
 
     /// Ends a job that turned out to be unnecessary, so that nothing was sent for it.
-    pub(super) fn skipped(&mut self) {
-        debug_assert!(self.in_flight > 0, "a job ends once");
-        self.in_flight = self.in_flight.saturating_sub(1);
+    pub(super) fn skipped(&mut self, lane: Lane) {
+        let in_flight = &mut self.in_flight[lane as usize];
+        debug_assert!(*in_flight > 0, "a job ends once");
+        *in_flight = in_flight.saturating_sub(1);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ALL: Capability = Capability {
-        grant: true,
-        extend: true,
-        attach: false,
-    };
-
-    #[test]
-    fn extensions_go_before_releases_and_releases_before_grants() {
-        let mut scheduler = Scheduler::default();
-        let [asked, released, extended] = [0, 1, 2].map(LockId);
-        scheduler.push_round(asked);
-        scheduler.push_release(released);
-        scheduler.push_extension(extended, Instant::FAR);
-        let jobs: Vec<_> = std::iter::from_fn(|| scheduler.next(ALL)).collect();
-        assert_eq!(
-            jobs,
-            [
-                Job::Extension(extended),
-                Job::Release(released),
-                Job::Round(asked)
-            ]
-        );
-    }
-
-    #[test]
-    fn limit_on_requests_in_flight_adapts_to_reply_latency() {
-        let mut scheduler = Scheduler::default();
-        (0..20_000).for_each(|lock| scheduler.push_round(LockId(lock)));
-        let budget = Duration::from_millis(100);
-        for (took, window) in [(budget / 10, MAX_WINDOW), (budget, MIN_WINDOW)] {
-            for _ in 0..5_000 {
-                while scheduler.next(ALL).is_some() {}
-                scheduler.finished(took, budget);
-            }
-            while scheduler.next(ALL).is_some() {}
-            assert_eq!(scheduler.in_flight(), window as usize);
-        }
-    }
-
-    #[test]
-    fn earliest_deadline_is_extended_first() {
-        let mut scheduler = Scheduler::default();
-        for lock in 0..10_000 {
-            scheduler.push_extension(LockId(lock), Instant::from_nanos(10_000_000_000));
-        }
-        scheduler.push_extension(LockId(10_000), Instant::from_nanos(1_000_000_000));
-        assert_eq!(scheduler.next(ALL), Some(Job::Extension(LockId(10_000))));
-    }
-}
+mod tests;

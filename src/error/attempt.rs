@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::WaitLimit;
+use super::{Overload, WaitLimit};
 use crate::proto::{Fault, FaultKind};
 
 /// Details of a failed acquisition, including each node's answer in the last round.
@@ -45,6 +45,7 @@ pub(crate) enum Headline {
     Unavailable,
     Rejected,
     TooSlow,
+    Overloaded(Overload),
     /// One lock of a set was lost before the whole set was acquired.
     NotJoined,
     Over,
@@ -175,6 +176,10 @@ impl fmt::Display for Attempt {
             Headline::Rejected => write!(f, "the nodes reject lock {name}")?,
             Headline::Over => write!(f, "the lease on {name} has ended")?,
             Headline::TooSlow => write!(f, "lock {name} was granted too late to be of use")?,
+            Headline::Overloaded(why) => {
+                write!(f, "lock {name} was not acquired in {:.1?}", self.waited)?;
+                return write!(f, ", because the client is overloaded: {why}");
+            }
             Headline::NotJoined => {
                 write!(f, "lock {name} was lost before its set was complete")?;
                 return f.write_str(": it expired, or the set's fencing token was not stored");

@@ -8,12 +8,14 @@ mod attempt;
 mod config;
 mod jobs;
 mod limit;
+mod overload;
 
 pub use attempt::{Attempt, NodeVote, Vote};
 pub(crate) use attempt::{Headline, Printable};
 pub use config::{ConfigError, Origin};
 pub use jobs::{JobError, PublishError};
 pub use limit::WaitLimit;
+pub(crate) use overload::Overload;
 
 /// Why a lock was not acquired.
 ///
@@ -26,7 +28,7 @@ pub enum AcquireError {
     #[error("{0}")]
     Contended(Box<Attempt>),
     /// Too few nodes answered, so it is unknown whether the lock is held. Try again, and check the
-    /// nodes.
+    /// nodes. This is also the error of a client that was too overloaded to ask them, and its message then says so.
     #[error("{0}")]
     Unavailable(Box<Attempt>),
     /// Too many nodes refuse this client, because of wrong credentials, missing permissions, or because they are

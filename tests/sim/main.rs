@@ -47,6 +47,7 @@ mod fencing;
 mod hand_over;
 mod invariants;
 mod jobs;
+mod load;
 mod new_client;
 mod new_set;
 mod plots;

@@ -16,6 +16,7 @@ use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
 use crate::engine::record::{Decision, Lease, PendingRound, Refusal, State};
+use crate::engine::scheduler::{Lane, Sample};
 use crate::engine::waiters::{Position, Unqueued, Waiter};
 use crate::engine::wake::answer;
 use crate::error::Vote;
@@ -134,7 +135,7 @@ impl LockContext<'_> {
         let is_ready = matches!(self.record.state, State::Ready);
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
-            return self.parts.scheduler.skipped();
+            return self.parts.scheduler.skipped(Lane::Calls);
         };
         if first.spec.shared && !self.record.is_reader {
             return self.start_reader(now);
@@ -145,7 +146,7 @@ impl LockContext<'_> {
             !first.is_patient(now),
         );
         let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
-            self.parts.scheduler.skipped();
+            self.parts.scheduler.skipped(Lane::Calls);
             let vote = |_| Vote::Failed(FaultKind::Randomness.into());
             let refusal = Refusal::new(Shortfall::Rejected, &self.parts.nodes, now, vote);
             return self.on_refused(refusal, None, now);
@@ -210,8 +211,18 @@ impl LockContext<'_> {
     /// Takes the round out of the record, if one is in flight, and frees its slot in the scheduler.
     pub(super) fn end_round(&mut self, now: Instant) -> Option<Box<PendingRound>> {
         let round = self.record.take_round()?;
-        let timeout = round.spec().terms.timing.node_timeout();
-        (self.parts.scheduler).finished(now.since(round.started()), timeout);
+        let mut votes = round.tally().granted();
+        // A ticket may be refused without a request.
+        if !round.attaches() {
+            votes = votes.or(round.tally().refused());
+        }
+        let sample = Sample {
+            started: round.started(),
+            ended: self.parts.latest(now),
+            timeout: round.spec().terms.timing.node_timeout(),
+            answered: self.parts.quorum.reached_by(votes),
+        };
+        self.parts.scheduler.finished(Lane::Calls, sample);
         Some(round)
     }
 

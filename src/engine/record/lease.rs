@@ -19,6 +19,7 @@ use crate::engine::id::LockId;
 use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
 use crate::engine::parts::Parts;
+use crate::engine::scheduler::{Lane, Sample};
 use crate::engine::spec::Spec;
 use crate::engine::wake::answer;
 use crate::error::{ExtendError, Loss};
@@ -31,6 +32,10 @@ use crate::quorum::{
 /// Once a client holds this many leases, the first extension of each new lease is brought forward by a varying time, so
 /// that the extensions do not all start at once.
 const SPREAD_FROM: usize = 64;
+
+/// From this many leases on, the first extensions are spread over nearly the whole interval, instead of its second half.
+/// That evens out the load, at the price of a needless extension for some short holds.
+const SPREAD_WIDELY_FROM: usize = 1024;
 
 type RequestedExtensions = VecDeque<(Option<Timing>, ExtendReply)>;
 
@@ -110,9 +115,14 @@ impl Lease {
         let terms = &spec.terms;
         let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
         if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_FROM) {
+            let span = if parts.leases < SPREAD_WIDELY_FROM {
+                every / 2
+            } else {
+                every - every / 8
+            };
             // The round's id serves as a random number. Leases that were acquired together have consecutive ids, so the
             // bytes are swapped to spread the values.
-            schedule.bring_forward(fraction(every / 2, round.id().swap_bytes()), every);
+            schedule.bring_forward(fraction(span, round.id().swap_bytes()), every);
         }
         let voters = parts.nodes.voters_since(started, now);
         let mut presence = Presence::granted(quorum, tally.granted(), voters, deadline);
@@ -132,6 +142,7 @@ impl Lease {
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
         };
         parts.leases += 1;
+        parts.scheduler.change_demand(None, terms.extend_every);
         parts.outbox.count(Meter::Held);
         let lease = Box::new(Lease {
             grant: round.id(),
@@ -291,7 +302,7 @@ impl Lease {
             Step::Extend => {
                 let late = now.since(self.schedule.due());
                 parts.outbox.count(Meter::Extending { late });
-                self.schedule_extension(parts);
+                self.schedule_extension(parts, now);
             }
             Step::Sleep(_) => {}
         }
@@ -309,8 +320,14 @@ impl Lease {
         self.warnings.insert(index, (before, reply));
     }
 
-    fn schedule_extension(&mut self, parts: &mut Parts) {
-        (parts.scheduler).push_extension(LockId::of(self.grant), self.deadline());
+    fn schedule_extension(&mut self, parts: &mut Parts, now: Instant) {
+        let is_awaited = self
+            .requested
+            .as_ref()
+            .is_some_and(|queue| !queue.is_empty());
+        parts
+            .scheduler
+            .push_extension(LockId::of(self.grant), self.deadline(), is_awaited, now);
         self.schedule.begin();
     }
 
@@ -326,14 +343,14 @@ impl Lease {
         if !parts.nodes.capability(now).extend {
             self.fail_requested(ExtendError::Unconfirmed);
         } else if is_requested && !self.schedule.extending() {
-            self.schedule_extension(parts);
+            self.schedule_extension(parts, now);
         }
         self.schedule_repair(parts);
     }
 
     fn schedule_repair(&mut self, parts: &mut Parts) {
         if self.repair == Repair::Due && !self.schedule.extending() {
-            self.schedule_extension(parts);
+            self.schedule_extension(parts, now);
         }
     }
 
@@ -450,7 +467,7 @@ impl Lease {
             Outcome::Unknown | Outcome::Open => (Meter::Unconfirmed, None),
         };
         let took = now.since(started);
-        parts.scheduler.finished(took, parts.config.node_timeout);
+        finish_extension(started, renewed, parts, now);
         parts.outbox.count(meter);
         parts.outbox.log(LogEvent::Extended {
             resource: self.hold.spec().resource().into(),
@@ -555,7 +572,7 @@ impl Lease {
 
     /// Makes the lock set the holder of the lease. If the set's caller has stopped waiting, the claim is dropped, which
     /// releases the lock.
-    fn finish_join(&mut self, join: Join, parts: &Parts, now: Instant) {
+    fn finish_join(&mut self, join: Join, parts: &mut Parts, now: Instant) {
         self.replace_holder(join.spec, parts, now);
         if let Some(handle) = join.handle.upgrade() {
             answer(join.reply, self.claim(handle));
@@ -592,7 +609,10 @@ impl Lease {
         parts.outbox.count(Meter::Held);
     }
 
-    fn replace_holder(&mut self, spec: Spec, parts: &Parts, now: Instant) {
+    fn replace_holder(&mut self, spec: Spec, parts: &mut Parts, now: Instant) {
+        parts
+            .scheduler
+            .change_demand(self.hold.spec().terms.extend_every, spec.terms.extend_every);
         self.holder += 1;
         let (extends, max_hold) = (spec.terms.extend_every.is_some(), spec.terms.max_hold);
         self.schedule.handed_over(now, extends, max_hold);
@@ -605,10 +625,12 @@ impl Lease {
         let why = self.hold.loss().unwrap_or(why);
         self.answer_holder(why);
         if let Some(extension) = self.extension.take().filter(|it| !it.is_decided()) {
-            let took = now.since(extension.started());
-            parts.scheduler.finished(took, parts.config.node_timeout);
+            finish_extension(extension.started(), false, parts, now);
         }
         parts.leases -= 1;
+        parts
+            .scheduler
+            .change_demand(self.hold.spec().terms.extend_every, None);
         let (held, lost) = (
             now.since(self.held_since),
             Some(why).filter(|it| !it.is_own()),
@@ -626,6 +648,17 @@ impl Lease {
         }
         self.fail_requested(ExtendError::Lost(why));
     }
+}
+
+/// Frees the scheduler's slot of an extension that began at `started`.
+fn finish_extension(started: Instant, answered: bool, parts: &mut Parts, now: Instant) {
+    let sample = Sample {
+        started,
+        ended: now,
+        timeout: parts.config.node_timeout,
+        answered,
+    };
+    parts.scheduler.finished(Lane::Extensions, sample);
 }
 
 /// The delay before a failed extension is retried. It is a fraction of the node timeout, so that several

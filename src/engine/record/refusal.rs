@@ -5,7 +5,7 @@ use crate::engine::nodes::Nodes;
 use crate::engine::parts::Parts;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Queued, Refused};
-use crate::error::{AcquireError, Attempt, Headline, Vote};
+use crate::error::{AcquireError, Attempt, Headline, Overload, Vote};
 use crate::proto::Fault;
 use crate::quorum::{Contested, Quorum, Shortfall};
 
@@ -76,6 +76,16 @@ impl Refusal {
         (self.votes.iter()).any(|vote| matches!(vote, Vote::Shared { .. }))
     }
 
+    /// The client's own load that held `waiter` back, if enough nodes were usable but were not asked in time.
+    fn overload(&self, waiter: &Waiter, parts: &Parts) -> Option<Overload> {
+        let unasked = self
+            .votes
+            .iter()
+            .filter(|vote| **vote == Vote::NotWaitedFor);
+        let overload = parts.scheduler.overload(waiter.entered, parts.leases);
+        overload.filter(|_| unasked.count() >= parts.quorum.needed())
+    }
+
     /// The error for `waiter`. `held_here` says that another caller of this client holds the lock.
     pub(crate) fn into_error(
         self,
@@ -89,7 +99,13 @@ impl Refusal {
             Shortfall::Unavailable if parts.nodes.is_misconfigured() => {
                 (Headline::Rejected, AcquireError::Rejected)
             }
-            Shortfall::Unavailable => (Headline::Unavailable, AcquireError::Unavailable),
+            Shortfall::Unavailable => {
+                let overload = self.overload(waiter, parts);
+                (
+                    overload.map_or(Headline::Unavailable, Headline::Overloaded),
+                    AcquireError::Unavailable,
+                )
+            }
             Shortfall::Rejected => (Headline::Rejected, AcquireError::Rejected),
             Shortfall::TooSlow => (Headline::TooSlow, AcquireError::TooSlow),
         };

@@ -6,6 +6,7 @@ use super::PendingRound;
 use crate::clock::Instant;
 use crate::engine::command::ReleaseReply;
 use crate::engine::parts::Parts;
+use crate::engine::scheduler::{Lane, Sample};
 use crate::engine::wake::answer;
 use crate::error::{Loss, ReleaseError};
 use crate::proto::{Op, OwnerToken, Reply, RequestId};
@@ -151,7 +152,13 @@ impl PendingRelease {
                 answer(reply, self.outcome(quorum));
             }
             if let Some(started) = self.job.take() {
-                (parts.scheduler).finished(now.since(started), parts.config.node_timeout);
+                let sample = Sample {
+                    started,
+                    ended: now,
+                    timeout: parts.config.node_timeout,
+                    answered: quorum.reached_by(self.confirmed()),
+                };
+                parts.scheduler.finished(Lane::Calls, sample);
             }
         }
         if is_complete {

@@ -1,0 +1,262 @@
+//! Flow control: how many jobs may be in flight, judged by the time that they spend in queues.
+//!
+//! A job's latency is the *base* round trip plus a queueing delay, and only the delay depends on the window. The
+//! *target* latency is the base plus a third of what the node timeout leaves after it. In each round trip the window is
+//! multiplied by the target divided by the latency, within a half and two, much as in FAST TCP. By Little's law, that is
+//! the window at which the throughput just seen would meet the target.
+//!
+//! The base is the smallest latency seen. A longer route looks like a queue, so when latencies stay above the base, the
+//! client drains its own queue and measures the base again, as BBR does. Other clients' queues remain in that
+//! measurement. The window therefore never grows at a latency above two thirds of the node timeout, whatever the base.
+
+use std::time::Duration;
+
+use crate::clock::Instant;
+
+/// The smallest window, which is also used while the base is measured.
+const MIN: usize = 32;
+
+/// The largest window on any route. It bounds the memory of the requests in flight.
+const MAX: usize = 8192;
+
+/// The first window, and the jobs that are added to it for each second of the first round trip. Without them, a burst
+/// of calls to distant nodes would spend several long round trips on growing the window.
+const INITIAL: f32 = 64.0;
+const INITIAL_RATE: f32 = 4_000.0;
+
+/// The largest window for nearby nodes, and the jobs that are added to it for each second of the base. A larger window
+/// gains no throughput, and delays the clients whose timeouts are shorter than ours.
+const CEILING: f32 = 1024.0;
+const CEILING_RATE: f32 = 40_000.0;
+
+/// The highest target, as a share of the node timeout.
+const HIGHEST_TARGET: f32 = 2.0 / 3.0;
+
+/// A reserve carries this multiple of its rate, so that a backlog shrinks.
+const CATCH_UP: f32 = 1.25;
+
+/// The base is measured again after this many round trips above the target. A queue of this client's own making would
+/// have shrunk by then.
+const TRIPS_ABOVE_TARGET: u32 = 3;
+
+/// The base is also measured again after this many round trips without a latency near it.
+const TRIPS_ABOVE_BASE: u32 = 48;
+
+/// The fewest round trips between two such measurements, each of which costs about two.
+const TRIPS_BETWEEN_DRAINS: u32 = 32;
+
+/// The timing of a job that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct Sample {
+    pub(in crate::engine) started: Instant,
+    pub(in crate::engine) ended: Instant,
+    /// The node timeout that applies to the job.
+    pub(in crate::engine) timeout: Duration,
+    /// Whether a quorum has answered. A job that failed or was cancelled may have taken less than a round trip.
+    pub(in crate::engine) answered: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// No job has been answered yet.
+    Starting,
+    Steady,
+    /// The jobs in flight are ending, so that the base can be measured.
+    Draining,
+    /// The first answered job that started at this time or later gives the base.
+    Measuring(Instant),
+}
+
+#[derive(Debug)]
+pub(super) struct Window {
+    size: f32,
+    /// A second limit, which doubles in each round trip after a drain. The whole window at once would be one long queue.
+    ramp: usize,
+    phase: Phase,
+    initial_rate: f32,
+    /// The client's node timeout, the base round trip and the latest latency, in seconds.
+    timeout: f32,
+    base: f32,
+    latency: f32,
+    /// Since when all latencies have been well above the base, and above the target.
+    above_base: Option<Instant>,
+    above_target: Option<Instant>,
+    drained_at: Option<Instant>,
+}
+
+impl Window {
+    /// `pipelined` says that the nodes are known to work on any number of requests within one round trip.
+    pub(super) fn new(client_timeout: Duration, pipelined: bool) -> Self {
+        Window {
+            size: INITIAL,
+            ramp: MAX,
+            timeout: client_timeout.as_secs_f32(),
+            drained_at: None,
+            phase: Phase::Starting,
+            initial_rate: if pipelined { INITIAL_RATE } else { 0.0 },
+            base: 0.0,
+            latency: 0.0,
+            above_base: None,
+            above_target: None,
+        }
+    }
+
+    /// The most jobs that may be in flight now.
+    pub(super) fn limit(&self) -> usize {
+        match self.phase {
+            Phase::Starting | Phase::Steady => self.ramp.min(self.size as usize),
+            Phase::Draining | Phase::Measuring(_) => MIN,
+        }
+    }
+
+    /// The largest window on this route.
+    pub(super) fn ceiling(&self) -> usize {
+        MAX.min((CEILING + CEILING_RATE * self.base) as usize)
+    }
+
+    /// The jobs in flight to which a steady load of `rate` jobs a second is entitled, whatever the window. That is enough
+    /// to pass other clients' queues, but a rate beyond the nodes' capacity cannot build a much longer queue with it.
+    pub(super) fn reserve(&self, rate: f32) -> usize {
+        if self.phase != Phase::Steady {
+            return 0;
+        }
+        let queued = (CATCH_UP * self.latency).min(HIGHEST_TARGET * self.timeout);
+        MAX.min((rate * queued.max(self.base).min(self.timeout)) as usize)
+    }
+
+    /// The jobs in flight that carry `rate` jobs a second at the current latency.
+    pub(super) fn jobs_at_latency(&self, rate: f32) -> usize {
+        MAX.min((rate * self.latency) as usize)
+    }
+
+    /// Adapts the window to a job that has ended. `in_flight` includes that job, and `is_limiting` says whether the
+    /// window has recently kept a job waiting.
+    pub(super) fn record(&mut self, sample: Sample, in_flight: usize, is_limiting: bool) {
+        let took = sample.ended.since(sample.started);
+        let timeout = sample.timeout.as_secs_f32();
+        // A longer time was a pause or an outage. The lower bound is for clocks that stand still.
+        let latency = took.as_secs_f32().min(2.0 * timeout).max(1e-6);
+        if sample.answered {
+            self.latency = latency;
+            self.ramp = MAX.min(self.ramp + 1);
+            self.update_base(sample.started, timeout, in_flight);
+        }
+        if self.phase == Phase::Draining && in_flight <= 2 * MIN {
+            self.phase = Phase::Measuring(sample.ended);
+        }
+        if matches!(self.phase, Phase::Draining | Phase::Measuring(_)) {
+            return;
+        }
+
+        let allowance = (timeout - self.base) / 3.0;
+        let target = (self.base + allowance).min(HIGHEST_TARGET * timeout);
+        // On a route beyond that limit the window neither grows nor shrinks, unless a queue shows.
+        let tolerated = target.max(self.base + timeout / 16.0);
+        let step = if latency > tolerated {
+            (tolerated / latency - 1.0).max(-0.5)
+        } else if sample.answered && is_limiting && self.ramp as f32 >= self.size {
+            (target / latency - 1.0).clamp(0.0, 1.0)
+        } else {
+            0.0
+        };
+        self.size = (self.size + step).clamp(MIN as f32, self.ceiling() as f32);
+
+        if sample.answered {
+            let has_lasted = |since: &mut Option<Instant>, holds: bool, trips: u32| {
+                *since = holds.then(|| since.unwrap_or(sample.ended));
+                since.is_some_and(|since| sample.ended.since(since) / trips > took)
+            };
+            let (is_far, is_slow) = (
+                latency > self.base.midpoint(tolerated),
+                latency > tolerated * 1.03,
+            );
+            let is_stale = has_lasted(&mut self.above_base, is_far, TRIPS_ABOVE_BASE);
+            let is_wrong = has_lasted(&mut self.above_target, is_slow, TRIPS_ABOVE_TARGET);
+            // A stale base is not worth a drain that would hold up jobs which the window now lets through.
+            let is_worth_it = is_wrong || is_stale && (is_limiting || in_flight <= MIN);
+            let is_recent = |at| sample.ended.since(at) / TRIPS_BETWEEN_DRAINS < took;
+            if is_worth_it && !self.drained_at.is_some_and(is_recent) {
+                (self.phase, self.drained_at) = (Phase::Draining, Some(sample.ended));
+            }
+        }
+    }
+
+    fn update_base(&mut self, started: Instant, timeout: f32, in_flight: usize) {
+        let span = self.latency.min((timeout - self.latency) / 2.0).max(0.0);
+        let head_start = self.initial_rate * span;
+        match self.phase {
+            // A client that starts with a burst may be one of many, whose queue is part of this latency.
+            Phase::Starting if in_flight > MIN => self.size += head_start / 4.0,
+            Phase::Starting => self.size += head_start,
+            Phase::Measuring(since) if started >= since => {
+                self.ramp = (INITIAL + head_start) as usize
+            }
+            _ => {
+                self.base = self.base.min(self.latency);
+                return;
+            }
+        }
+        (self.base, self.phase) = (self.latency, Phase::Steady);
+        (self.above_base, self.above_target) = (None, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(600);
+
+    /// Records `count` jobs that all began at time zero.
+    fn record(window: &mut Window, count: usize, millis: u64, answered: bool, is_limiting: bool) {
+        let sample = Sample {
+            started: Instant::from_nanos(0),
+            ended: Instant::from_nanos(millis * 1_000_000),
+            timeout: TIMEOUT,
+            answered,
+        };
+        (0..count).for_each(|_| window.record(sample, window.limit(), is_limiting));
+    }
+
+    #[test]
+    fn same_latency_grows_the_window_as_distance_and_shrinks_it_as_a_queue() {
+        let (mut far, mut near) = (Window::new(TIMEOUT, false), Window::new(TIMEOUT, false));
+        record(&mut near, 1, 1, true, true);
+        record(&mut near, 100, 300, true, true);
+        record(&mut far, 100, 300, true, true);
+        assert_eq!((near.limit(), far.limit()), (MIN, 97));
+    }
+
+    #[test]
+    fn unused_window_does_not_grow() {
+        let mut window = Window::new(TIMEOUT, false);
+        record(&mut window, 1000, 1, true, false);
+        assert_eq!(window.limit(), 64);
+    }
+
+    #[test]
+    fn window_does_not_grow_near_the_timeout() {
+        let mut window = Window::new(TIMEOUT, false);
+        record(&mut window, 1000, 410, true, true);
+        assert_eq!(window.limit(), 64);
+    }
+
+    #[test]
+    fn unanswered_jobs_only_shrink_the_window() {
+        let mut window = Window::new(TIMEOUT, false);
+        record(&mut window, 1, 250, true, false);
+        record(&mut window, 100, 0, false, true);
+        assert_eq!((window.limit(), window.base), (64, 0.25));
+        record(&mut window, 100, 600, false, true);
+        assert_eq!(window.limit(), MIN);
+    }
+
+    #[test]
+    fn largest_window_depends_on_the_distance() {
+        for (millis, largest) in [(0, 1024), (125, 6024), (250, MAX)] {
+            let mut window = Window::new(TIMEOUT, true);
+            record(&mut window, 20_000, millis, true, true);
+            assert_eq!(window.limit(), largest);
+        }
+    }
+}

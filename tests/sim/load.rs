@@ -1,0 +1,124 @@
+//! Many calls and many held locks, on distant or slow nodes.
+
+use std::time::Duration;
+
+use quorumlock::testing::world::{ProcessId, World};
+use quorumlock::{AcquireError, Client, Guard, Lock, Loss};
+
+use crate::common::{ms, process, run, served};
+
+const TTL: Duration = ms(10_000);
+
+/// Three nodes that take `service` for each command, and a client with default settings.
+fn scene(round_trip: Duration, service: Duration) -> (World, ProcessId, Client) {
+    let world = World::new(1, 3, false);
+    set_round_trip(&world, round_trip);
+    (0..3).for_each(|node| world.server(node).slow(service));
+    let (me, client) = process(&world, TTL);
+    (world, me, client)
+}
+
+fn set_round_trip(world: &World, round_trip: Duration) {
+    (0..3).for_each(|node| world.server(node).latency(round_trip / 2, round_trip / 2));
+}
+
+/// Asks for `count` locks at once, and returns the guards and the errors. All calls must end `within` this time.
+fn acquire_all(
+    world: &World,
+    me: ProcessId,
+    count: usize,
+    within: Duration,
+    lock: impl Fn(String) -> Lock,
+) -> (Vec<Guard>, Vec<AcquireError>) {
+    let locks = (0..count).map(|number| lock(number.to_string()));
+    let calls: Vec<_> = locks
+        .map(|lock| world.spawn(me, async move { lock.acquire().await }))
+        .collect();
+    run(world, within);
+    let (mut guards, mut errors) = (Vec::new(), Vec::new());
+    for call in calls {
+        match call.take().expect("the call has ended") {
+            Ok(guard) => guards.push(guard),
+            Err(error) => errors.push(error),
+        }
+    }
+    (guards, errors)
+}
+
+#[test]
+fn distant_nodes_carry_thousands_of_locks_while_the_round_trip_triples() {
+    let (world, me, client) = scene(ms(150), Duration::ZERO);
+    let (guards, _) = acquire_all(&world, me, 2_000, ms(1_000), |name| client.lock(name));
+    for round_trip in [ms(150), ms(450)] {
+        set_round_trip(&world, round_trip);
+        run(&world, TTL);
+        let (other, _) = acquire_all(&world, me, 1, 3 * round_trip, |_| client.lock("other"));
+        assert_eq!(other.len(), 1);
+        assert_eq!(guards.iter().filter(|guard| guard.is_held()).count(), 2_000);
+    }
+}
+
+#[test]
+fn extensions_are_batched_and_spread_over_their_interval() {
+    let (world, me, client) = scene(ms(2), Duration::ZERO);
+    let (guards, _) = acquire_all(&world, me, 2_000, TTL / 2, |name| client.lock(name));
+    let before = served(&world);
+    for _ in 0..10 {
+        run(&world, TTL / 30);
+        let fresh = guards
+            .iter()
+            .filter(|guard| guard.remaining() > ms(9_900) - TTL / 30);
+        assert!(fresh.count() < 2_000 / 5);
+    }
+    let commands = (served(&world) - before) / 3;
+    assert!((1..2_000 / 8).contains(&commands), "{commands}");
+}
+
+#[test]
+fn batch_extends_only_the_locks_that_are_still_ours() {
+    let (world, me, client) = scene(ms(2), Duration::ZERO);
+    let (guards, _) = acquire_all(&world, me, 4, ms(100), |name| client.lock(name));
+    for node in 0..3 {
+        world.server(node).delete("1");
+        world.server(node).overwrite("2", &"a".repeat(40), TTL);
+    }
+    run(&world, TTL / 2);
+    let losses: Vec<_> = guards.iter().map(Guard::loss).collect();
+    assert_eq!(losses, [None, Some(Loss::Deleted), Some(Loss::Taken), None]);
+    assert!(world.server(0).time_left("2").unwrap() <= TTL / 2);
+}
+
+/// The locks are shared, because the simulated server takes no longer for a batch than for one extension.
+#[test]
+fn client_at_its_limit_keeps_its_locks_and_reports_overload() {
+    let (world, me, client) = scene(ms(2), ms(5));
+    let lock = |name| client.lock(name).shared().wait(2 * TTL);
+    let (mut guards, errors) = acquire_all(&world, me, 2_000, 2 * TTL + ms(1_000), lock);
+    assert!(guards.len() > 400 && guards.iter().all(Guard::is_held));
+    let error = errors.last().unwrap();
+    assert!(matches!(error, AcquireError::Unavailable(_)));
+    let text = error.to_string();
+    assert!(
+        text.contains("overloaded") && text.contains("raise `ttl`"),
+        "{text}"
+    );
+
+    guards.truncate(100);
+    let (other, _) = acquire_all(&world, me, 1, TTL, |_| client.lock("other"));
+    assert!(other.len() == 1 && guards.iter().all(Guard::is_held));
+}
+
+#[test]
+fn call_that_times_out_behind_a_burst_reports_overload() {
+    let (world, me, client) = scene(ms(2), ms(1));
+    let (_, errors) = acquire_all(&world, me, 1_000, ms(1_100), |name| {
+        client.lock(name).wait(ms(500))
+    });
+    assert!(!errors.is_empty());
+    for text in errors.iter().map(ToString::to_string) {
+        assert!(
+            text.contains("overloaded") && text.contains("raise `wait`"),
+            "{text}"
+        );
+    }
+}
