@@ -149,7 +149,7 @@ fn one_round(
     }
 }
 
-/// Returns the contenders whose worker process starts. For every other contender, records in `about` why it is left
+/// Returns the contenders whose worker process starts. For every other contender, records in `about` that it is left
 /// out.
 fn present(field: &Field, about: &mut About) -> Vec<Contender> {
     let mut contenders = Vec::new();
@@ -164,7 +164,7 @@ fn present(field: &Field, about: &mut About) -> Vec<Contender> {
             }
             Err(why) => {
                 eprintln!("{} is left out: {why}", contender.name);
-                about.left_out.push((contender.name, why));
+                about.left_out.push(contender.name);
             }
         }
     }

@@ -24,7 +24,7 @@ pub struct About {
     pub date: String,
     pub took: Duration,
     pub versions: Vec<String>,
-    pub left_out: Vec<(&'static str, String)>,
+    pub left_out: Vec<&'static str>,
 }
 
 /// The result of each contender in each scenario, with one entry for each round.
@@ -132,8 +132,8 @@ impl About {
         for version in &self.versions {
             let _ = writeln!(text, "- {version}");
         }
-        for (name, why) in &self.left_out {
-            let _ = writeln!(text, "- Left out: {name}: {why}");
+        for name in &self.left_out {
+            let _ = writeln!(text, "- Not measured: {name}");
         }
         text
     }
