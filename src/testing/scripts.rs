@@ -156,6 +156,7 @@ pub(super) fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> 
     Ok(Reply::Int(deleted + 2 * listeners))
 }
 
+/// Takes the path of Redis 6.2, which has the same effect as that with `PEXPIRE GT`.
 fn extend_batch(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     let (ttl, mut results) = (argv[keys.len()], Vec::new());
     for (&lock, &me) in keys.iter().zip(argv) {
