@@ -56,8 +56,8 @@ struct QueuedExtension {
     deadline: Instant,
     lock: LockId,
     overdue_at: Instant,
-    /// Whether the holder waits for the result. Such an extension is not paced.
-    is_awaited: bool,
+    /// Whether the holder waits for the result, or a key has to be restored. Such an extension is not paced.
+    is_urgent: bool,
 }
 
 #[derive(Debug)]
@@ -122,19 +122,19 @@ impl Scheduler {
         self.demand = (self.demand + to.map_or(0, count)).saturating_sub(from.map_or(0, count));
     }
 
-    /// Queues the extension of a lease that ends at `deadline`. `is_awaited` says that its holder has asked for it.
+    /// Queues an extension that is due at `due`, of a lease that ends at `deadline`.
     pub(super) fn push_extension(
         &mut self,
         lock: LockId,
         deadline: Instant,
-        is_awaited: bool,
-        now: Instant,
+        is_urgent: bool,
+        due: Instant,
     ) {
         self.extensions.push(Reverse(QueuedExtension {
             deadline,
             lock,
-            overdue_at: now.after(deadline.since(now) / SLACK_SHARE),
-            is_awaited,
+            overdue_at: due.after(deadline.since(due) / SLACK_SHARE),
+            is_urgent,
         }));
     }
 
@@ -180,7 +180,7 @@ impl Scheduler {
         let Reverse(first) = self.extensions.peek()?;
         let rate = self.demand as f32 / DEMAND_SPAN.as_secs_f32();
         let pace = PACING_BURST + self.window.jobs_at_latency(PACING_GAIN * rate);
-        let is_paced = !first.is_awaited && now < first.overdue_at;
+        let is_paced = !first.is_urgent && now < first.overdue_at;
         if is_paced && self.in_flight[Lane::Extensions as usize] >= pace {
             return None;
         }

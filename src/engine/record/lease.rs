@@ -37,6 +37,9 @@ const SPREAD_FROM: usize = 64;
 /// That evens out the load, at the price of a needless extension for some short holds.
 const SPREAD_WIDELY_FROM: usize = 1024;
 
+/// From this many leases on, new ones fall due on a finer grid, which still fills the batches.
+const FINE_TICKS_FROM: usize = 8192;
+
 type RequestedExtensions = VecDeque<(Option<Timing>, ExtendReply)>;
 
 pub(crate) struct Lease {
@@ -114,6 +117,9 @@ impl Lease {
         let (quorum, tally, started) = (parts.quorum, round.tally(), round.started());
         let terms = &spec.terms;
         let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
+        if parts.leases >= FINE_TICKS_FROM {
+            schedule.use_fine_ticks();
+        }
         if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_FROM) {
             let span = if parts.leases < SPREAD_WIDELY_FROM {
                 every / 2
@@ -320,14 +326,16 @@ impl Lease {
         self.warnings.insert(index, (before, reply));
     }
 
-    fn schedule_extension(&mut self, parts: &mut Parts, now: Instant) {
-        let is_awaited = self
+    /// Queues the extension that is, or would have been, due at `due`.
+    fn schedule_extension(&mut self, parts: &mut Parts, due: Instant) {
+        let is_requested = self
             .requested
             .as_ref()
             .is_some_and(|queue| !queue.is_empty());
+        let is_urgent = is_requested || self.repair != Repair::Done;
         parts
             .scheduler
-            .push_extension(LockId::of(self.grant), self.deadline(), is_awaited, now);
+            .push_extension(LockId::of(self.grant), self.deadline(), is_urgent, due);
         self.schedule.begin();
     }
 
@@ -350,7 +358,7 @@ impl Lease {
 
     fn schedule_repair(&mut self, parts: &mut Parts) {
         if self.repair == Repair::Due && !self.schedule.extending() {
-            self.schedule_extension(parts, now);
+            self.schedule_extension(parts, self.schedule.due());
         }
     }
 
