@@ -69,7 +69,14 @@ impl Settings {
             _ if ttl > self.max_ttl => {
                 let (max_ttl, origin) = (show(self.max_ttl), self.given.origin("max_ttl"));
                 let problem = format!("is longer than max_ttl, which is {max_ttl} ({origin})");
-                let remedy = "lower ttl, or raise max_ttl on every client of these nodes";
+                let with_price = "lower ttl, or raise max_ttl on every client of these nodes, which makes restarted \
+                              nodes wait that long for their vote. A client with its own prefix can have its \
+                              own max_ttl";
+                let remedy = if self.restart_guard == RestartGuard::Off {
+                    "lower ttl, or raise max_ttl on every client of these nodes"
+                } else {
+                    with_price
+                };
                 ("ttl", problem, remedy)
             }
             Ok(timing) => return Ok(timing),

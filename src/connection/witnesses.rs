@@ -231,3 +231,32 @@ impl Witnesses {
         self.witnesses.iter().map(state).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missed_failover_and_failback_end_the_connection() {
+        let now = Instant::from_nanos(0);
+        let reply = |failovers| WitnessReply {
+            witness: 0,
+            asked: now,
+            primary: Ok(HostPort {
+                host: "db".into(),
+                port: 6379,
+            }),
+            report: Some(SentinelReport {
+                tenure: Duration::ZERO,
+                failovers,
+                run_id: None,
+            }),
+        };
+        let mut witnesses = Witnesses::new(&["sentinel".into()], CONFIRMED_FOR);
+        witnesses.on_reply(reply(1));
+        assert!(witnesses.choose(now) && witnesses.confirm(now).is_ok());
+        witnesses.on_reply(reply(3));
+        assert!(witnesses.confirm(now).is_err());
+        assert!(witnesses.choose(now) && witnesses.confirm(now).is_ok());
+    }
+}

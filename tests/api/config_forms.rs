@@ -474,7 +474,7 @@ fn assignment() -> impl Strategy<Value = (String, String)> {
         one("retry_attempts", "unlimited|[1-9][0-9]{0,8}"),
         one("cohort_max_handoffs", "[0-9]{1,2}"),
         one("auto_extend|fencing", "yes|no"),
-        one("restart_guard", "auto|strict|off"),
+        one("restart_guard", "auto|trust-aof|strict|off"),
         one(
             "nodes",
             "(redis|rediss|etcd|zookeeper|postgres)://(u:SECRET@)?a(,b,c)?"

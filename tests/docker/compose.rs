@@ -191,12 +191,15 @@ async fn held_lock_survives_compose_down_and_up() {
 #[ignore = "needs a Docker engine: scripts/network"]
 async fn wiping_all_nodes_allows_a_second_holder() {
     let nodes = Compose::up(base_port(3));
-    // Automatic extension is off, because an extension before the second acquire would recreate the keys.
-    let job = nodes.newcomer().lock("job").auto_extend(false);
-    let first = job.acquire().await.unwrap();
+    // The lease is left to a ticket, because a connected holder would restore its keys.
+    let client = nodes.newcomer();
+    let first = client.lock("job").acquire().await.unwrap();
+    let valid_until = Instant::now() + first.remaining();
+    let _ticket = first.detach().await.unwrap();
+    drop(client);
     nodes.down_and_up(" -v");
     let second = nodes.newcomer().lock("job").try_acquire().await.unwrap();
-    assert!(first.is_held() && second.is_held());
+    assert!(second.is_held() && Instant::now() < valid_until);
 }
 
 /// Six servers started by `scripts/cluster`, which are stopped on drop.

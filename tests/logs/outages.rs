@@ -97,3 +97,25 @@ async fn repeated_outages_log_once_each_and_never_panic() {
     assert_eq!(PANICS.load(Ordering::SeqCst), 0);
     assert!(!log.all().contains("stack backtrace"));
 }
+
+#[tokio::test]
+async fn wait_for_votes_is_logged_at_once_and_only_once() {
+    let log = Log::start();
+    let cluster = Cluster::start(1);
+    let client =
+        client(quorumlock::Config::new(cluster.urls()).restart_guard(RestartGuard::Strict));
+    let (lock, host) = (
+        client.lock("early").wait_forever(),
+        format!("127.0.0.1:{}", cluster[0].port()),
+    );
+    let waiter = tokio::spawn(async move { lock.acquire().await });
+    let lines = || log.warnings(&["waiting until enough nodes have a vote", "left", &host]);
+    assert!(
+        eventually_async(SLACK, || lines() > 0).await,
+        "{}",
+        log.all()
+    );
+    assert!(client.lock("other").wait(100 * MS).acquire().await.is_err());
+    assert_eq!(lines(), 1, "{}", log.all());
+    waiter.abort();
+}

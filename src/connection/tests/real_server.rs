@@ -212,13 +212,7 @@ fn grant_works_by_commands_and_by_script() {
         assert_eq!(contender, Some(crate::proto::Owner::Holder(0x0101_0101)));
         assert_eq!(left.is_some(), contended);
         assert!(left.is_none_or(|left| left <= Duration::from_secs(60)));
-        assert_eq!(
-            live.ask(release_by(2)),
-            Reply::Released {
-                deleted: false,
-                listeners: 0
-            }
-        );
+        assert_eq!(live.ask(release_by(2)), Reply::Superseded);
         assert_eq!(live.ask(release_by(1)), RELEASED);
         // Without fencing the register stays as it is.
         let before = live.register();
@@ -313,12 +307,17 @@ fn foreign_values_are_left_untouched() {
         let empty = foreign.args_iter().last() == Some(redis::Arg::Simple(b""));
         let plain = kind_of(&mut live, false);
         assert_eq!(plain, (!empty).then_some(FaultKind::NotALock));
-        assert_eq!(
-            live.ask(release_by(1)),
-            Reply::Released {
-                deleted: false,
-                listeners: 0
-            }
+        let released = live.ask(release_by(1));
+        assert!(
+            matches!(
+                released,
+                Reply::Superseded
+                    | Reply::Released {
+                        deleted: false,
+                        listeners: 0
+                    }
+            ),
+            "{released:?}"
         );
         assert_ne!(live.run(cmd("EXISTS").arg(&*job)), Value::Int(0));
         live.run(cmd("DEL").arg(&*job));

@@ -195,6 +195,8 @@ fn lease_survives_restart_of_a_quorum() {
     scene.guard();
     (0..3).for_each(|node| scene.connect(node));
     let won = scene.held();
+    // The restarts come long before the next extension is due, and bring it forward.
+    scene.after(ms(100));
     for node in 0..2 {
         let identity = NodeIdentity {
             run_id: Some(format!("later {node}").into()),
@@ -205,14 +207,13 @@ fn lease_survives_restart_of_a_quorum() {
         };
         scene.event(node, Event::Disconnected(refused()));
         scene.event(node, Event::Ready(identity));
+        let extensions = scene.requests();
+        assert_eq!(kinds(&extensions), "EEE");
+        scene.answer(&extensions, |asked, _| match asked == node {
+            true => Reply::Restored,
+            false => Reply::Renewed,
+        });
     }
-    scene.after(ms(300));
-    let extensions = scene.requests();
-    assert_eq!(kinds(&extensions), "EEE");
-    scene.answer(&extensions, |node, _| match node < 2 {
-        true => Reply::Restored,
-        false => Reply::Renewed,
-    });
     assert_eq!(won.claim.hold.remaining(), ms(999));
 }
 

@@ -113,8 +113,8 @@ fn say(what: &str, scene: &Scene, history: &History) {
     );
 }
 
-/// Shows that the checker detects a real violation. With the restart guard off, three nodes that restart empty grant a
-/// lock that is still held.
+/// Shows that the checker detects a real violation. With the restart guard off, three nodes that are flushed grant a
+/// lock that is still held. A restart would not do, because the holder would notice it and restore its keys.
 #[test]
 fn checker_detects_two_holders_on_real_servers() {
     let (book, other) = (Book::new(), Book::new());
@@ -135,7 +135,7 @@ fn checker_detects_two_holders_on_real_servers() {
             (guard, notes)
         };
         let (guard, notes) = hold(&first, book.path()).await;
-        (0..3).for_each(|node| cluster[node].restart_empty());
+        (0..3).for_each(|node| drop(cluster[node].probe().command(&["FLUSHALL"])));
         let (rival, others) = hold(&second, other.path()).await;
         assert!(look(&guard, &notes), "too slow to show anything");
         leave(rival, &others, true).await;
@@ -144,7 +144,7 @@ fn checker_detects_two_holders_on_real_servers() {
     let read = |book: &Book| History::read(&book.path()).expect("notes").ops;
     let ops = [read(&book), read(&other)].concat();
     let found = check(&ops, Promise::Lock).expect_err("two holders");
-    // The restarted nodes have also lost their token registers, so within the same second they may issue the same token
+    // The flushed nodes have also lost their token registers, so within the same second they may issue the same token
     // again. Either violation shows two holders.
     let two = matches!(found, Violation::TwoHolders(..) | Violation::Repeated(..));
     assert!(two, "{found}");

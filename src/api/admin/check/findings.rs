@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::measure::Measurement;
 use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
-use super::{failover, stores, topology};
+use super::{failover, restarts, stores, topology};
 use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
@@ -51,6 +51,7 @@ pub(super) fn judge(
     let mut findings = [case.findings, of_stores].concat();
     findings.extend(topology::findings(settings, &nodes));
     findings.extend(failover::findings(settings, &nodes, grace));
+    findings.extend(restarts::findings(settings, &nodes));
     findings.sort_by_key(|finding| Reverse(finding.severity));
     let votes = nodes.iter().filter(|node| node.votes).count();
     Report {
@@ -207,7 +208,7 @@ impl Case<'_> {
             let remedy = match vote.has_begun {
                 true => "wait, and start any missing nodes. A lower max_ttl makes the wait shorter",
                 false => {
-                    "start any missing nodes, and ask for any lock to begin the wait: quorumlock run -n probe true"
+                    "start any missing nodes, and ask for any lock to begin the wait: quorumlock run -n probe sleep 2"
                 }
             };
             self.find(Severity::Note, Some(node), measured, remedy);

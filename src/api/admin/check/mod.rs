@@ -17,6 +17,7 @@ mod findings;
 mod marks;
 mod measure;
 pub(super) mod report;
+mod restarts;
 mod stores;
 mod topology;
 

@@ -101,7 +101,11 @@ async fn evicting_policy_is_critical_but_maxmemory_is_not() {
     assert_eq!(node.max_memory, Some(10 << 20));
     let finding = found(&report, "allkeys-lru");
     assert!(is_critical(finding) && finding.node.as_ref() == Some(&node.name));
-    assert_eq!(report.findings.len(), 1, "{report}");
+    let of_nodes = report
+        .findings
+        .iter()
+        .filter(|finding| finding.node.is_some());
+    assert_eq!(of_nodes.count(), 1, "{report}");
 }
 
 #[tokio::test]

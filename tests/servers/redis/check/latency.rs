@@ -22,5 +22,5 @@ async fn node_timeout_below_two_round_trips_is_critical() {
         assert!(doubt >= 60.0, "{report}");
     }
     let report = check(config.node_timeout(15_000 * MS)).await;
-    assert!(report.findings.is_empty(), "{report}");
+    assert!(report.good, "{report}");
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorumlock::Loss;
 use support::eventually;
 use support::helpers::{EVENTS_LIMIT, MS};
 
@@ -21,8 +22,8 @@ pub(super) const REACTION: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) had_two_holders: bool,
-    /// Whether the holder still had its lock more than a TTL after the event.
-    pub(super) was_kept: bool,
+    /// Why the holder no longer had its lock, more than a TTL after the event.
+    pub(super) loss: Option<Loss>,
     /// How long new locks were unavailable, or `None` if they never became available again.
     pub(super) stop: Option<Stop>,
     /// Descriptions of any other failures that the clients saw.
@@ -41,7 +42,7 @@ pub(super) struct Stop {
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(["one holder, ", "TWO HOLDERS, "][usize::from(self.had_two_holders)])?;
-        f.write_str(["lock lost, ", "lock kept, "][usize::from(self.was_kept)])?;
+        f.write_str(["lock lost, ", "lock kept, "][usize::from(self.loss.is_none())])?;
         match self.stop {
             Some(stop) => write!(f, "no new lock for {:.1} s", stop.total.as_secs_f64())?,
             None => f.write_str("no new lock any more")?,
@@ -53,6 +54,7 @@ impl fmt::Display for Outcome {
 pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let mut deployment = Deployment::start(setup, &event.server());
     event.arrange(&mut deployment);
+    let client = |urls: &[String]| client(urls, event.guard());
     let operator_urls = deployment.urls();
     let with_login = |url: &String| url.replace("://", &format!("://{}", event.login()));
     let urls: Vec<_> = operator_urls.iter().map(with_login).collect();
@@ -82,12 +84,13 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     sleep(LEAD);
 
     let struck = Instant::now();
+    recorder.record().failed_tries = 0;
     event.strike(&deployment);
     let later = client(&urls);
     runtime.spawn(recorder.clone().take_job(later.clone()));
     runtime.spawn(recorder.clone().wait_for_free_lock(later));
     let mut complaints = Vec::new();
-    let is_seen = runtime.block_on(operator_sees_holder(&operator_urls));
+    let is_seen = runtime.block_on(operator_sees_holder(client(&operator_urls)));
     if !is_seen && matches!(event, Event::WritesRefused | Event::OperatorWithInfo) {
         complaints.push("the operator did not see the holder".to_owned());
     }
@@ -117,8 +120,13 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
         _ => {}
     }
 
+    let failed_tries = recorder.record().failed_tries;
+    if event == Event::AllInTurnTrusted && failed_tries > 0 {
+        complaints.push(format!("{failed_tries} tries failed"));
+    }
+
     let holder = recorder.record().guards.remove(0);
-    let was_kept = holder.is_held();
+    let loss = holder.loss();
     drop(holder);
     if have_resumed && !eventually(TTL + REACTION, is_held) {
         complaints.push("no waiter got the lock after its release".to_owned());
@@ -126,7 +134,7 @@ pub(super) fn run(setup: Setup, event: Event) -> Outcome {
     let had_two_holders = recorder.record().had_two_holders;
     Outcome {
         had_two_holders,
-        was_kept,
+        loss,
         stop,
         complaints,
     }

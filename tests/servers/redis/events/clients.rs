@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use quorumlock::{Client, Config, Guard};
+use quorumlock::{Client, Config, Guard, RestartGuard};
 use support::helpers::{MS, open};
 
 /// The `ttl` and `max_ttl` of all clients. A lock needs a TTL this long to outlast the switchover to a new primary on a
@@ -18,8 +18,11 @@ pub(super) const JOB: &str = "job";
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) fn client(urls: &[String]) -> Client {
-    let config = Config::new(urls.to_vec()).ttl(TTL).max_ttl(TTL);
+pub(super) fn client(urls: &[String], guard: RestartGuard) -> Client {
+    let config = Config::new(urls.to_vec())
+        .ttl(TTL)
+        .max_ttl(TTL)
+        .restart_guard(guard);
     open(config.node_timeout(1_000 * MS).wait(6 * VOTE_DELAY))
 }
 
@@ -31,6 +34,8 @@ pub(super) struct GrantLog {
     pub(super) had_two_holders: bool,
     /// The times at which the client that runs throughout the cell was granted an uncontended lock.
     pub(super) grants: Vec<Instant>,
+    /// How many tries of that client have failed.
+    pub(super) failed_tries: usize,
     /// When the client that starts after the event was granted an uncontended lock, or the error that ended its wait.
     pub(super) later_grant: Option<Result<Instant, String>>,
 }
@@ -64,6 +69,8 @@ impl Recorder {
             if let Ok(guard) = client.lock(format!("free-{number}")).try_acquire().await {
                 self.record().grants.push(Instant::now());
                 drop(guard);
+            } else {
+                self.record().failed_tries += 1;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -78,8 +85,7 @@ impl Recorder {
 }
 
 /// Runs `status` and `list` on a new client. Returns whether both show that [`JOB`] is held.
-pub(super) async fn operator_sees_holder(urls: &[String]) -> bool {
-    let operator = client(urls);
+pub(super) async fn operator_sees_holder(operator: Client) -> bool {
     let status = operator.status(JOB).await.expect("a valid name");
     let listing = operator.list(JOB).await;
     status.state.is_held() && listing.locks.len() == 1

@@ -35,6 +35,19 @@ const COLUMNS: [(&str, Event); 6] = [
     ("`FLUSHALL`", Event::FlushAll),
 ];
 
+/// The rows of the second table, on restarts of all independent nodes: in turn, and at once.
+const RESTARTS: [(&str, [Event; 2]); 3] = [
+    (
+        "with AOF, and `restart_guard = \"trust-aof\"`",
+        [Event::AllInTurnTrusted, Event::AllAtOnceTrusted],
+    ),
+    ("with AOF", [Event::AllInTurn, Event::AllAtOnce]),
+    (
+        "without persistence",
+        [Event::AllInTurnEmpty, Event::AllAtOnceEmpty],
+    ),
+];
+
 fn page(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("docs")
@@ -56,7 +69,7 @@ fn describe(cell: Option<Expected>) -> String {
     };
     let held = match held {
         HeldLock::Kept => None,
-        HeldLock::AtRisk => Some("loss if slow"),
+        HeldLock::AtRisk => Some("possible loss"),
         HeldLock::Lost => Some("loss"),
     };
     [new, held]
@@ -99,10 +112,22 @@ fn failover_table_in_redis_docs_matches_the_tested_outcomes() {
 }
 
 #[test]
+fn restart_table_in_redis_docs_matches_the_tested_outcomes() {
+    for setup in [Setup::ThreeServers, Setup::FiveServers] {
+        for (name, events) in RESTARTS {
+            let cells = events.map(|event| describe(expected(setup, event)));
+            let row = format!("| {name} | {} |\n", cells.join(" | "));
+            assert!(page("redis.md").contains(&row), "{row}");
+        }
+    }
+}
+
+#[test]
 fn redis_docs_list_every_tested_event_that_allows_two_holders() {
     for (setup, event, cell) in all_cells() {
         let has_row = ROWS.iter().any(|(_, setups)| setups.contains(&setup));
-        let has_column = COLUMNS.iter().any(|(_, shown)| *shown == event);
+        let has_column = COLUMNS.iter().any(|(_, shown)| *shown == event)
+            || RESTARTS.iter().any(|(_, shown)| shown.contains(&event));
         let is_safe = matches!(cell, Expected::Safe(..));
         assert!(has_row && (has_column || is_safe), "{setup:?} {event:?}");
     }
@@ -114,6 +139,7 @@ fn redis_docs_list_every_tested_event_that_allows_two_holders() {
 fn documented_exceptions_to_mutual_exclusion_match_the_tested_ones() {
     let opening = |exception| match exception {
         Exception::OnlyAddressForgets => "| The only Redis address",
+        Exception::AllNodesForget => "| All Redis nodes lose their data",
         Exception::KeysDeleted => "| The keys are deleted",
     };
     let needed = all_cells().filter_map(|(_, _, cell)| match cell {

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use quorumlock::RestartGuard;
 use support::helpers::{EVENTS_LIMIT, MS};
 use support::{Proxy, Server, ServerBuilder, cut_replication, eventually, replicate};
 
@@ -15,6 +16,16 @@ pub(super) enum Event {
     RestartWithAof,
     /// A primary restarts without its data, too quickly for a failover.
     RestartEmpty,
+    /// All servers restart with their append-only files, one after another and without waiting for their votes.
+    AllInTurn,
+    /// All servers stop, and then restart with their append-only files.
+    AllAtOnce,
+    /// The same two, with `restart_guard = "trust-aof"`.
+    AllInTurnTrusted,
+    AllAtOnceTrusted,
+    /// The same two, without persistence.
+    AllInTurnEmpty,
+    AllAtOnceEmpty,
     /// A replica that is in sync is promoted. In the `OneAddress` set-up, the waiter stays connected to the old
     /// primary.
     PlannedFailover,
@@ -47,9 +58,15 @@ pub(super) enum Event {
 const INTERLUDE: Duration = Duration::from_secs(1);
 
 impl Event {
-    pub(super) const ALL: [Event; 14] = [
+    pub(super) const ALL: [Event; 20] = [
         Event::RestartWithAof,
         Event::RestartEmpty,
+        Event::AllInTurn,
+        Event::AllAtOnce,
+        Event::AllInTurnTrusted,
+        Event::AllAtOnceTrusted,
+        Event::AllInTurnEmpty,
+        Event::AllAtOnceEmpty,
         Event::PlannedFailover,
         Event::Crash,
         Event::LossyFailover,
@@ -67,13 +84,25 @@ impl Event {
     /// The options of all data servers.
     pub(super) fn server(self) -> ServerBuilder {
         let options = match self {
-            Event::RestartWithAof => return Server::builder().aof(true),
+            Event::RestartWithAof
+            | Event::AllInTurn
+            | Event::AllAtOnce
+            | Event::AllInTurnTrusted
+            | Event::AllAtOnceTrusted => return Server::builder().aof(true),
             Event::WritableReplica => "--replica-read-only no --repl-diskless-sync-delay 0",
             Event::MemberHasNewAddress => "--cluster-require-full-coverage no",
             Event::OperatorWithInfo => "--user app on >secret ~* &* +@all -@dangerous",
             _ => return Server::builder(),
         };
         Server::builder().args(options.split(' '))
+    }
+
+    /// The setting of all clients.
+    pub(super) fn guard(self) -> RestartGuard {
+        match self {
+            Event::AllInTurnTrusted | Event::AllAtOnceTrusted => RestartGuard::TrustAof,
+            _ => RestartGuard::Auto,
+        }
     }
 
     /// The user name and password in the application's URLs.
@@ -128,6 +157,12 @@ impl Event {
         let primary = deployment.primary();
         match self {
             Event::RestartWithAof | Event::RestartEmpty => primary.restart(),
+            Event::AllInTurn | Event::AllInTurnEmpty => restart_in_turn(deployment, INTERLUDE),
+            Event::AllInTurnTrusted => restart_in_turn(deployment, 5 * INTERLUDE),
+            Event::AllAtOnce | Event::AllAtOnceTrusted | Event::AllAtOnceEmpty => {
+                deployment.servers().iter().for_each(Server::stop);
+                deployment.servers().iter().for_each(Server::restart);
+            }
             Event::PlannedFailover => deployment.fail_over(),
             Event::Crash => deployment.crash(),
             Event::LossyFailover => deployment.force_failover(),
@@ -169,6 +204,14 @@ impl Event {
             Event::WritesRefused => require_replicas(deployment, 0),
             _ => {}
         }
+    }
+}
+
+fn restart_in_turn(deployment: &Deployment, apart: Duration) {
+    for server in deployment.servers() {
+        server.stop();
+        server.restart();
+        sleep(apart);
     }
 }
 

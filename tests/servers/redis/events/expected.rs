@@ -1,6 +1,10 @@
-//! What each cell of the matrix must show, with the default `restart_guard`.
+//! What each cell of the matrix must show.
 
-use super::cell::{Outcome, REACTION};
+use std::time::Duration;
+
+use quorumlock::Loss;
+
+use super::cell::{Outcome, REACTION, Stop};
 use super::clients::{TTL, VOTE_DELAY};
 use super::event::Event;
 use super::setup::Setup;
@@ -36,6 +40,7 @@ pub(super) enum NewLocks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Exception {
     OnlyAddressForgets,
+    AllNodesForget,
     KeysDeleted,
 }
 
@@ -53,6 +58,9 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
 
         (ThreeServers | FiveServers, RestartWithAof | RestartEmpty | Crash | FlushAll) => no_effect,
         (ThreeServers | FiveServers, WritableReplica) => no_effect,
+        (ThreeServers | FiveServers, AllInTurnTrusted | AllAtOnceTrusted) => no_effect,
+        (ThreeServers | FiveServers, AllInTurn | AllAtOnce | AllInTurnEmpty) => Safe(Kept, Pause),
+        (ThreeServers | FiveServers, AllAtOnceEmpty) => Unsafe(Exception::AllNodesForget),
 
         (OneServer | OneAddress, RestartWithAof) => no_effect,
         (OneServer | OneAddress, RestartEmpty) => Unsafe(Exception::OnlyAddressForgets),
@@ -84,8 +92,26 @@ pub(super) fn expected(setup: Setup, event: Event) -> Option<Expected> {
 
 impl Expected {
     /// Whether the outcome had two holders in a cell that is expected to be safe.
-    pub(super) fn is_unsafe(self, outcome: &Outcome) -> bool {
+    fn is_unsafe(self, outcome: &Outcome) -> bool {
         outcome.had_two_holders && matches!(self, Expected::Safe(..))
+    }
+
+    /// Whether the outcome is wrong only in ways that a busy machine explains: the lock has expired, or new locks
+    /// have come late.
+    pub(super) fn is_only_slow(self, outcome: &Outcome) -> bool {
+        let is_kept = matches!(self, Expected::Safe(HeldLock::Kept, _));
+        let punctual = Outcome {
+            loss: outcome
+                .loss
+                .filter(|loss| !is_kept || *loss != Loss::Expired),
+            stop: outcome.stop.map(|stop| Stop {
+                after_event: Duration::ZERO,
+                ..stop
+            }),
+            complaints: outcome.complaints.clone(),
+            ..*outcome
+        };
+        !self.admits(outcome) && self.admits(&punctual)
     }
 
     pub(super) fn admits(self, outcome: &Outcome) -> bool {
@@ -96,9 +122,9 @@ impl Expected {
             return outcome.stop.is_some();
         };
         let held_fits = match held {
-            HeldLock::Kept => outcome.was_kept,
+            HeldLock::Kept => outcome.loss.is_none(),
             HeldLock::AtRisk => true,
-            HeldLock::Lost => !outcome.was_kept,
+            HeldLock::Lost => outcome.loss.is_some(),
         };
         let new_fit = match (new, outcome.stop) {
             (NewLocks::GoOn, Some(stop)) => stop.after_event < REACTION,
@@ -110,4 +136,26 @@ impl Expected {
         };
         held_fits && new_fit
     }
+}
+
+#[test]
+fn only_slowness_is_retried() {
+    let is_retried = |had_two_holders, loss, pause| {
+        let stop = Some(Stop {
+            total: pause,
+            after_event: pause,
+        });
+        let outcome = Outcome {
+            had_two_holders,
+            loss,
+            stop,
+            complaints: Vec::new(),
+        };
+        Expected::Safe(HeldLock::Kept, NewLocks::Pause).is_only_slow(&outcome)
+    };
+    assert!(is_retried(false, Some(Loss::Expired), VOTE_DELAY));
+    assert!(is_retried(false, None, 2 * VOTE_DELAY));
+    assert!(!is_retried(true, Some(Loss::Expired), VOTE_DELAY));
+    assert!(!is_retried(false, Some(Loss::Taken), VOTE_DELAY));
+    assert!(!is_retried(false, None, TTL / 2), "a vote came too early");
 }

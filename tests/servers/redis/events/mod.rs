@@ -78,9 +78,11 @@ fn assert_row(setup: Setup) {
     let mut failures = Vec::new();
     for (event, mut outcome) in events.into_iter().zip(outcomes) {
         let expected = expected(setup, event).expect("a cell");
-        // On a busy machine a lock may be lost or a pause may last too long, so a failed cell is retried with fewer
-        // cells running beside it. A cell that had an unexpected second holder is never retried.
-        if !(outcome.as_ref()).is_some_and(|it| expected.admits(it) || expected.is_unsafe(it)) {
+        // A cell that was only slow is retried with fewer cells running beside it.
+        if outcome
+            .as_ref()
+            .is_some_and(|outcome| expected.is_only_slow(outcome))
+        {
             outcome = run_cells(setup, &[event], SIDE_BY_SIDE / 2).remove(0);
         }
         match outcome {
@@ -90,6 +92,15 @@ fn assert_row(setup: Setup) {
         }
     }
     assert!(failures.is_empty(), "{setup:?}\n{}", failures.join("\n"));
+}
+
+/// The holder notices the flush only at its next extension, two seconds later. By then the new client has the lock.
+#[test]
+#[ignore = "runs a whole cell"]
+fn slow_event_matrix_detects_two_holders() {
+    let outcome = run_cells(Setup::OneServer, &[Event::FlushAll], SIDE_BY_SIDE / 2).remove(0);
+    let outcome = outcome.expect("no panic");
+    assert!(outcome.had_two_holders, "{outcome}");
 }
 
 macro_rules! rows {

@@ -14,6 +14,7 @@ mod moved_name;
 mod names;
 mod outages;
 mod permissions;
+mod persistence;
 mod restarts;
 mod silent_dns;
 mod states;

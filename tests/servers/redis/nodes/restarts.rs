@@ -137,7 +137,13 @@ async fn without_restart_guard_second_holder_fences_the_first() {
     let rival = fixture.client(&[0, 1], RestartGuard::Off);
     let warm = rival.lock("other").acquire().await;
     drop(warm.expect("three nodes"));
-    let held = fixture.held_on_three(RestartGuard::Off).await;
+    // The holder must not reconnect to the third node, or it would restore its key before the rival asks.
+    let mut urls = fixture.cluster.urls();
+    (2..5).for_each(|node| urls[node] = fixture.proxies[node].url());
+    fixture.proxies[3..].iter().for_each(Proxy::refuse);
+    let lock = client(settings(urls, RestartGuard::Off)).lock("job");
+    let held = lock.acquire().await.expect("three nodes");
+    fixture.proxies[2].refuse();
     fixture.cluster[2].restart_empty();
     is_given_away(&held, &rival).await;
 }

@@ -75,10 +75,38 @@ fn found<'a>(report: &'a Report, words: &str) -> &'a Finding {
     one
 }
 
+/// Whether the report only states what a restart costs.
+fn is_unremarkable(report: &Report) -> bool {
+    report
+        .findings
+        .iter()
+        .all(|finding| finding.measured.starts_with("a restart costs"))
+}
+
+#[test]
+fn cost_of_a_restart_follows_the_guard_and_the_persistence() {
+    let trusting = config(3).restart_guard(RestartGuard::TrustAof);
+    found(&judged(&trusting, 3, |_| {}), "a restart costs no vote");
+    let report = judged(&config(3), 3, |_| {});
+    assert!(
+        found(&report, "its vote for 62s")
+            .remedy
+            .contains("trust-aof")
+    );
+    for (config, severity) in [(trusting, Severity::Warning), (config(3), Severity::Note)] {
+        let report = judged(&config, 3, |nodes| nodes[1].report.aof = Some(false));
+        found(&report, "its vote for 62s");
+        assert_eq!(
+            found(&report, "no append-only file on n2:6379:").severity,
+            severity
+        );
+    }
+}
+
 #[test]
 fn healthy_nodes_give_no_findings() {
     let report = judged(&config(5), 5, |_| {});
-    assert!(report.good && report.findings.is_empty(), "{report}");
+    assert!(report.good && is_unremarkable(&report), "{report}");
     assert_eq!((report.quorum, report.votes, report.may_fail), (3, 5, 2));
     let node = &report.nodes[0];
     assert_eq!(
@@ -203,7 +231,7 @@ fn server_limitations_are_reported() {
     found(&server("Redis", "5.0.7"), "by a script");
     for (product, version) in [("Redis", "6.2.0"), ("Redis", "10.0.0"), ("Valkey", "9.0.1")] {
         assert!(
-            server(product, version).findings.is_empty(),
+            is_unremarkable(&server(product, version)),
             "{product} {version}"
         );
     }
@@ -296,11 +324,12 @@ fn node_timeout_must_cover_two_round_trips() {
     assert!(
         two.findings
             .iter()
+            .filter(|it| it.node.is_some())
             .all(|it| it.severity == Severity::Critical),
         "{two}"
     );
     let mended = slow(&config(3).node_timeout(1220 * MS), 2);
-    assert!(mended.findings.is_empty(), "{mended}");
+    assert!(is_unremarkable(&mended), "{mended}");
 }
 
 #[test]

@@ -1,0 +1,78 @@
+//! Nodes that restart with their own data: the evidence that real servers give for that (P10).
+
+use quorumlock::{Client, Config, RestartGuard};
+use support::nodes::{MS, NODE_TIMEOUT, SLACK, client, key, stored};
+use support::{Cluster, Server, eventually_async};
+
+fn open(cluster: &Cluster, guard: RestartGuard) -> Client {
+    let config = Config::new(cluster.urls()).ttl(60_000 * MS);
+    client(config.node_timeout(NODE_TIMEOUT).restart_guard(guard))
+}
+
+/// Issues a ticket, restarts all nodes with their data, and attaches it. Returns whether a new lock is granted then.
+async fn grants_after_restart(nodes: usize, aof: bool, guard: RestartGuard) -> bool {
+    let cluster = Cluster::with(nodes, |_, server| server.aof(aof));
+    let first = open(&cluster, guard);
+    let seat = first.lock("seat").acquire().await.expect("a new node set");
+    // The first round may have left out a node that was still connecting.
+    for _ in 0..100 {
+        if stored(&cluster.probe(), "seat") < nodes {
+            tokio::time::sleep(20 * MS).await;
+            seat.extend().await.expect("a quorum");
+        }
+    }
+    let ticket = seat.detach().await.expect("a held lock");
+    drop(first);
+    cluster.iter().for_each(Server::restart_with_data);
+
+    let later = open(&cluster, guard);
+    let seat = later.attach(&ticket).await.expect("keys on all nodes");
+    seat.extend().await.expect("keys on all nodes");
+    seat.release().await.expect("a held lock");
+    later.lock("job").try_acquire().await.is_ok()
+}
+
+#[tokio::test]
+async fn trust_aof_grants_right_after_a_restart_of_all_nodes() {
+    for nodes in [3, 5] {
+        assert!(grants_after_restart(nodes, true, RestartGuard::TrustAof).await);
+    }
+}
+
+#[tokio::test]
+async fn untrusted_restart_keeps_tickets_but_stops_new_locks() {
+    assert!(!grants_after_restart(3, true, RestartGuard::Auto).await);
+    assert!(!grants_after_restart(3, false, RestartGuard::TrustAof).await);
+}
+
+#[tokio::test]
+async fn idle_holder_restores_its_key_after_an_empty_restart() {
+    let cluster = Cluster::start(1);
+    let lock = open(&cluster, RestartGuard::Auto).lock("job");
+    let held = lock
+        .auto_extend(false)
+        .acquire()
+        .await
+        .expect("a free lock");
+    let (owner, validity) = (
+        cluster.probe().holder_by_quorum(key("job")),
+        held.remaining(),
+    );
+    cluster[0].restart_empty();
+    let is_restored = || cluster.probe().holder_by_quorum(key("job")) == owner;
+    assert!(eventually_async(SLACK, is_restored).await);
+    assert!(held.is_held() && held.remaining() < validity);
+}
+
+#[tokio::test]
+async fn healthy_client_adds_nothing_to_the_error_statistics() {
+    let cluster = Cluster::start(1);
+    if cluster[0].probe().info("server")["redis_version"].starts_with("6.") {
+        return support::skip("Redis 6 can only be probed with invalid calls");
+    }
+    let before = cluster[0].probe().info("errorstats");
+    let lock = open(&cluster, RestartGuard::Auto).lock("job");
+    let held = lock.acquire().await.expect("a free lock");
+    held.release().await.expect("a held lock");
+    assert_eq!(cluster[0].probe().info("errorstats"), before);
+}
