@@ -125,6 +125,8 @@ pub(crate) struct Acquire {
     pub(crate) wait: Wait,
     /// The remaining time of the caller's overall wait, if the caller makes several requests within one wait.
     pub(crate) enclosing_wait: Option<Duration>,
+    /// Whether the request is a try whose caller has the time to wait in the nodes' queue after a refusal.
+    pub(crate) can_queue_later: bool,
     pub(crate) kind: AcquireKind,
     pub(crate) handle: WeakHandle,
     pub(crate) reply: AcquireReply,

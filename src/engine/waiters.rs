@@ -20,6 +20,8 @@ pub(crate) struct Waiter {
     next: Option<WaiterId>,
     pub(super) spec: Spec,
     pub(super) kind: AcquireKind,
+    /// See [`Acquire::can_queue_later`].
+    pub(super) can_queue_later: bool,
     pub(super) entered: Instant,
     /// When the caller's wait ends. If a round is in flight at that time, the caller still gets the round's result.
     pub(super) deadline: Instant,
@@ -50,6 +52,7 @@ impl Waiter {
             next: None,
             spec: acquire.spec,
             kind: acquire.kind,
+            can_queue_later: acquire.can_queue_later,
             entered: now,
             deadline: match acquire.wait {
                 Wait::For(limit) => now.after(limit),

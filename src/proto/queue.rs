@@ -12,6 +12,14 @@ pub(crate) const TURN: Duration = Duration::from_millis(100);
 /// clients are delayed if that client is paused.
 const MAX_TURNS: u64 = 16;
 
+/// How often a client that is not first in a queue tests whether the lock is free, in case all clients ahead of it have
+/// stopped. A free lock must be taken within 2 s: this is the time to notice it, and the rest is for the missed turns.
+pub(crate) const PEEK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A caller yields to the clients in the nodes' queue only if it can wait at least this long. Those clients may have
+/// died, and a caller with a shorter wait would spend most of it behind them.
+pub(crate) const MIN_WAIT_TO_YIELD: Duration = Duration::from_secs(1);
+
 /// Identifies a client in queues. It is random except for the prefix that [`client_id`] sets.
 pub(crate) type ClientId = u64;
 
@@ -33,13 +41,15 @@ pub(crate) fn rank(node_micros: u64, rtt: Duration, is_reader: bool) -> u64 {
 }
 
 /// A client's place in the queue of one lock. It is the same on all nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) client: ClientId,
     /// See [`rank`].
     pub(crate) rank: u64,
     /// How long the nodes must keep the queue, so that it does not expire before the client's next check of the lock.
     pub(crate) keep_millis: u64,
+    /// Whether the lock had no holder when the client last looked, so that the clients ahead may have stopped.
+    pub(crate) saw_no_holder: bool,
 }
 
 impl Place {
@@ -69,6 +79,9 @@ pub(crate) enum QueueOp {
     Requeue { owner: OwnerToken, place: Place },
     /// Remove a client, if one is given, and wake the clients that can take the lock now.
     Leave { client: Option<ClientId> },
+    /// Test whether the lock is free, which costs a fraction of a grant. If it is, the reply is
+    /// [`Reply::Absent`](super::Reply::Absent).
+    Peek,
 }
 
 /// A message from a node to a client that waits for a lock.
@@ -77,6 +90,10 @@ pub(crate) enum QueueMessage {
     /// It is this client's turn. `listeners` is the number of clients that wait for the lock outside the queue. The
     /// lock is reserved for this client only if there are none (P33).
     Turn { listeners: u32 },
+    /// It is this client's turn, which it should take after a short delay, because the store cannot tell whether
+    /// clients wait outside the queue (P33).
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    DelayedTurn,
     /// This client is now the first in the queue, and should check the lock after [`TURN`].
     Next,
     /// The lock was freed by an operator, or by a Redis user without permission to read the queue. This message is sent
@@ -85,6 +102,10 @@ pub(crate) enum QueueMessage {
 }
 
 impl QueueMessage {
+    pub(crate) fn is_turn(self) -> bool {
+        matches!(self, QueueMessage::Turn { .. } | QueueMessage::DelayedTurn)
+    }
+
     /// Parses `1 <what> <key>` into the message and the lock's key.
     pub(crate) fn parse(text: &[u8]) -> Option<(Self, &[u8])> {
         if let Some(key) = text.strip_prefix(b"1 next ") {
@@ -121,9 +142,8 @@ mod tests {
         let ms = Duration::from_millis;
         for (rtt, turn) in [(0, 100), (49, 100), (50, 200), (250, 600), (9_000, 1_600)] {
             let place = Place {
-                client: 0,
                 rank: rank(1_000_007, ms(rtt), true),
-                keep_millis: 0,
+                ..Place::default()
             };
             assert_eq!((place.turn(), place.rank % 2), (ms(turn), 1));
             assert!(place.rank < rank(1_000_007 + MAX_TURNS, ms(0), false));

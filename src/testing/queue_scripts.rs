@@ -195,6 +195,16 @@ impl<'a, 'b> Queue<'a, 'b> {
         Ok(has_dropped)
     }
 
+    fn call_roll(&mut self, me: &[u8]) -> Result<(), Error> {
+        for _ in 0..MAX_SWEEP {
+            let Some((member, _)) = self.notify(0, "turn 0", me, false)? else {
+                break;
+            };
+            self.remove(&member)?;
+        }
+        Ok(())
+    }
+
     fn sweep(&mut self, me: &[u8]) -> Result<usize, Error> {
         loop {
             let ahead = self.count_ahead(me, FRONT)?;
@@ -262,7 +272,7 @@ pub(super) fn queue_grant(
 ) -> Answer {
     let (mut queue, readers) = (Queue::new(script, keys), keys[keys.len() - 2]);
     let mut inner = keys[..keys.len() - 2].to_vec();
-    let &[.., me, rank, keep] = argv else {
+    let &[.., saw_no_holder, me, rank, keep] = argv else {
         return Err("ERR too few arguments".into());
     };
     let (reads, holder) = (number(rank) % 2.0 == 1.0, queue.script.owner(queue.lock));
@@ -295,6 +305,9 @@ pub(super) fn queue_grant(
             ]));
         }
         gave_turn = queue.give_turn(me, false).unwrap_or(false);
+        if gave_turn && saw_no_holder == b"1" {
+            let _ = queue.call_roll(me);
+        }
     }
     if writer == Some(false) {
         inner[2] = b"";

@@ -1,6 +1,6 @@
 //! Waiting clients are served in order of arrival (P32), on each store that keeps a queue.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,11 @@ use support::helpers::*;
 use tokio::task::JoinHandle;
 
 use crate::contract::fixture::{Fixture, TTL, soon};
+use crate::contract::queues;
 
 /// The TTL and session length in these tests. It is long, so that a waiter that is served promptly was served by the
 /// queue and not because a lease expired.
-const LONG: Duration = Duration::from_secs(30);
+pub const LONG: Duration = Duration::from_secs(30);
 
 /// How many attempts a test gets to observe the exact order. On a busy machine a waiter may not be scheduled during its
 /// turn, and is then correctly overtaken. Without a queue, only one attempt in 120 would show the order by chance.
@@ -36,6 +37,41 @@ macro_rules! on_stores {
             }
 
             #[test]
+            fn set_and_semaphore_wait_for_the_first_waiters_turn() {
+                queues::set_and_semaphore_wait_for_the_first_waiters_turn(&$on_tcp);
+            }
+
+            #[test]
+            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
+            fn slow_lock_is_taken_behind_paused_waiters() {
+                queues::lock_is_taken_behind_stopped_waiters(&$on_tcp, libc::SIGSTOP);
+            }
+
+            #[test]
+            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
+            fn slow_lock_is_taken_behind_dead_waiters() {
+                queues::lock_is_taken_behind_stopped_waiters(&$on_tcp, libc::SIGKILL);
+            }
+
+            #[test]
+            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
+            fn slow_call_does_not_time_out_on_a_free_lock() {
+                queues::call_does_not_time_out_on_a_free_lock(&$on_tcp);
+            }
+
+            #[test]
+            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
+            fn slow_expired_permit_is_taken_behind_dead_waiters() {
+                queues::expired_permit_is_taken_behind_dead_waiters(&$on_tcp);
+            }
+
+            #[test]
+            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
+            fn slow_lock_is_taken_after_all_waiters_reconnect() {
+                queues::lock_is_taken_after_all_waiters_reconnect(&$on_tcp);
+            }
+
+            #[test]
             #[ignore = "takes many round trips of 250 ms; runs in scripts/test --full"]
             fn slow_distant_waiter_keeps_its_turn() {
                 distant_waiter_keeps_its_turn(&$on_tcp);
@@ -45,6 +81,12 @@ macro_rules! on_stores {
             #[ignore = "takes many round trips of 250 ms; runs in scripts/test --full"]
             fn slow_close_returns_after_leaving_the_queue() {
                 close_leaves_the_queue(&$on_tcp);
+            }
+
+            #[test]
+            #[ignore = "takes hundreds of handovers; runs in scripts/test --full"]
+            fn slow_two_clients_that_drop_their_guards_take_turns() {
+                two_clients_take_turns(&$fixture);
             }
 
             #[test]
@@ -75,7 +117,7 @@ fn postgres_on_tcp() -> Fixture {
     Fixture::Postgres(server)
 }
 
-fn tcp_urls(fixture: &Fixture) -> Vec<String> {
+pub fn tcp_urls(fixture: &Fixture) -> Vec<String> {
     match fixture {
         #[cfg(feature = "postgres")]
         Fixture::Postgres(server) => {
@@ -88,7 +130,7 @@ fn tcp_urls(fixture: &Fixture) -> Vec<String> {
     }
 }
 
-fn prefix(fixture: &Fixture) -> &str {
+pub fn prefix(fixture: &Fixture) -> &str {
     match fixture {
         #[cfg(feature = "zookeeper")]
         Fixture::Zookeeper(ensemble) => &ensemble.prefix,
@@ -96,7 +138,7 @@ fn prefix(fixture: &Fixture) -> &str {
     }
 }
 
-fn config(urls: Vec<String>, prefix: &str) -> Config {
+pub fn config(urls: Vec<String>, prefix: &str) -> Config {
     patient(urls, LONG).prefix(prefix).node_timeout(3 * TTL)
 }
 
@@ -104,7 +146,7 @@ fn client(fixture: &Fixture) -> Client {
     open(config(fixture.urls(), prefix(fixture)))
 }
 
-async fn await_waiters(observer: &Client, name: &str, count: usize) {
+pub async fn await_waiters(observer: &Client, name: &str, count: usize) {
     soon(async || observer.status(name).await.expect("a name").waiting == Some(count)).await;
 }
 
@@ -233,19 +275,24 @@ fn child_process_waits_for_the_lock() {
     eprintln!("served");
 }
 
-/// A client whose round trips take 250 ms, and the proxies that delay them.
-fn distant_client(fixture: &Fixture) -> (Client, Vec<Proxy>) {
+/// URLs that lead to the store through proxies, and those proxies.
+pub fn through_proxies(fixture: &Fixture) -> (Vec<String>, Vec<Proxy>) {
     let through_proxy = |url: &String| {
         let (_, address) = url.split_once("127.0.0.1:").expect("a loopback URL");
         let port = address.split(['/', '?']).next().expect("a port");
         let proxy = Proxy::in_front_of(port.parse().expect("a number"));
-        proxy.delay(125 * MS);
         (
             url.replace(&format!(":{port}"), &format!(":{}", proxy.port())),
             proxy,
         )
     };
-    let (urls, proxies) = tcp_urls(fixture).iter().map(through_proxy).unzip();
+    tcp_urls(fixture).iter().map(through_proxy).unzip()
+}
+
+/// A client whose round trips take 250 ms, and the proxies that delay them.
+fn distant_client(fixture: &Fixture) -> (Client, Vec<Proxy>) {
+    let (urls, proxies) = through_proxies(fixture);
+    proxies.iter().for_each(|proxy| proxy.delay(125 * MS));
     (open(config(urls, prefix(fixture))), proxies)
 }
 
@@ -305,4 +352,29 @@ fn inside_and_outside_the_queue(fixture: &Fixture) {
     };
     block_on(join_all(clients.iter().enumerate().map(compete)));
     println!("turns: {:?}", counts());
+}
+
+/// A client that drops its guard asks again before its release is answered. It must go straight to the queue, and not
+/// yield for ever longer to clients outside it, of which there are none.
+fn two_clients_take_turns(fixture: &Fixture) {
+    // A client that is descheduled before it has entered the queue is rightly overtaken.
+    const TOLERATED: usize = 20;
+    let mut worst = Vec::new();
+    while worst.last().is_none_or(|worst| *worst > TOLERATED) {
+        assert!(worst.len() < ATTEMPTS, "overtaken {worst:?} times");
+        let holds = AtomicUsize::new(0);
+        let compete = async |client: Client| {
+            client.ready().await.expect("a healthy store");
+            let (lock, mut most) = (client.lock("pair").wait(LONG), 0);
+            while let asked @ ..1_000 = holds.load(Relaxed) {
+                let _guard = lock.acquire().await.expect("its turn");
+                most = most.max(holds.fetch_add(1, Relaxed) - asked);
+                tokio::time::sleep(MS).await;
+            }
+            most
+        };
+        let both = join_all([client(fixture), client(fixture)].map(compete));
+        worst.extend(block_on(both).into_iter().max());
+    }
+    println!("overtaken {worst:?} times");
 }

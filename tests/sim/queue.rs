@@ -23,6 +23,9 @@ const TURN: Duration = ms(100);
 /// The time for a release, its notification and a round on the slowest node, with some slack.
 const HAND_OVER: Duration = ms(25);
 
+/// The longest time for which a lock may stay free while a live client waits for it.
+const MAX_IDLE: Duration = ms(2_000);
+
 fn released_client(world: &World) -> Who {
     connected(world, settings(world, TTL).queue(false))
 }
@@ -204,19 +207,32 @@ fn paused_first_waiter_is_skipped_and_keeps_its_place() {
     assert_served_in_order(&world, first, &tasks[2..], HAND_OVER);
 }
 
+/// The release comes at several points between two checks of the live waiters, which must also keep their order.
 #[test]
-fn paused_waiters_delay_the_queue_by_a_bounded_time() {
-    let world = world(5);
-    let (guard, clients, tasks) = line_up(&world, 5);
-    clients[..4]
-        .iter()
-        .for_each(|who| world.freeze(who.0, TTL * 100));
-    assert_served_in_order(
-        &world,
-        guard,
-        &tasks[4..],
-        ms(2_000) + (TURN + HAND_OVER) * 4,
-    );
+fn lock_is_taken_within_two_seconds_behind_any_number_of_paused_waiters() {
+    for (nodes, paused, phase) in [(5, 2, 0), (5, 4, 950), (3, 30, 400), (1, 30, 1_850)] {
+        let world = world(nodes);
+        let (guard, clients, tasks) = line_up(&world, paused + 3);
+        for who in &clients[..paused] {
+            world.freeze(who.0, TTL * 100);
+        }
+        run(&world, ms(phase));
+        drop(guard);
+        let guard = finish(&world, &tasks[paused], MAX_IDLE);
+        assert_served_in_order(&world, guard, &tasks[paused + 1..], HAND_OVER);
+    }
+}
+
+/// The writer's intent blocks new readers, and outlasts the writer.
+#[test]
+fn reader_takes_a_free_lock_within_two_seconds_behind_a_paused_writer() {
+    let world = world(3);
+    let [holder, writer, reader] = [(); 3].map(|()| process(&world, TTL));
+    let guard = wait(&world, &holder, true).take().unwrap();
+    let _paused = wait(&world, &writer, false);
+    let behind = wait(&world, &reader, true);
+    world.freeze(writer.0, TTL * 100);
+    assert_served_in_order(&world, guard, &[behind], MAX_IDLE);
 }
 
 #[test]
@@ -392,19 +408,21 @@ fn idle_semaphore_waiters_check_less_often_further_back() {
     run(&world, ms(1_000) * seconds);
     // Each check costs two commands: a script, and a read of the marker key that detects data loss.
     let every_two_seconds = 2 * (permits * count) as u64 * u64::from(seconds) / 2;
-    let commands = served(&world) - before;
+    // In between, all waiters but the first send a plain `PTTL` for each permit and second. Without those a permit could
+    // stay free for half a minute.
+    let peeks = (permits * (count - 1)) as u64 * u64::from(seconds);
+    let commands = (served(&world) - before).saturating_sub(peeks);
     assert!(commands * 3 < every_two_seconds, "{commands} commands");
     assert_served_in_order(&world, guards.pop().unwrap(), &tasks, HAND_OVER);
 }
 
 #[test]
-fn paused_semaphore_waiters_cause_a_bounded_delay() {
+fn permit_is_taken_within_two_seconds_behind_any_number_of_paused_waiters() {
     let world = world(1);
-    let (mut guards, clients, tasks) = line_up_for_permits(&world, 8, 4);
+    let (mut guards, clients, tasks) = line_up_for_permits(&world, 8, 21);
     run(&world, ms(2_100));
-    (clients[..3].iter()).for_each(|who| world.freeze(who.0, TTL * 100));
-    let limit = (ms(2_000) + TURN + HAND_OVER) * 3;
-    assert_served_in_order(&world, guards.pop().unwrap(), &tasks[3..], limit);
+    (clients[..20].iter()).for_each(|who| world.freeze(who.0, TTL * 100));
+    assert_served_in_order(&world, guards.pop().unwrap(), &tasks[20..], MAX_IDLE);
 }
 
 fn distant_client(world: &World, rtt: Duration) -> Who {

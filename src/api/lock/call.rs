@@ -17,6 +17,7 @@ use crate::engine::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, Spec, WaiterId,
 };
 use crate::error::{AcquireError, Attempt, Headline, WaitLimit};
+use crate::proto::queue::MIN_WAIT_TO_YIELD;
 use crate::quorum::Wait;
 
 impl Part {
@@ -54,6 +55,7 @@ impl Part {
             spec,
             wait,
             enclosing_wait: None,
+            can_queue_later: false,
             kind,
             handle: handle.downgrade(),
             reply,
@@ -82,6 +84,8 @@ pub(super) fn send_all(
         let round = spec.terms.timing.node_timeout();
         let (mut acquire, call) = part.call(spec, wait, kind.clone())?;
         acquire.enclosing_wait = limit.and_then(|limit| limit.left_unless_try(round));
+        acquire.can_queue_later = wait == Wait::InTurn
+            && limit.is_some_and(|limit| limit.now().after(MIN_WAIT_TO_YIELD) < limit.until);
         match engines.iter_mut().find(|(it, _)| it.is(&call.handle)) {
             Some((_, all)) => all.push(acquire),
             None => engines.push((call.handle.clone(), vec![acquire])),

@@ -9,22 +9,18 @@
 //! The lock itself is granted by an ordinary round, so a wrong or lost queue affects fairness but never safety.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::parts::Parts;
 use crate::engine::record::{PendingRound, State};
+use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{
     Env, QueueAccess, Request, Sleeper, Step, Waiting, pool_check_interval,
 };
-use crate::proto::queue::{Place, QueueMessage, QueueOp};
+use crate::proto::queue::{MIN_WAIT_TO_YIELD, Place, QueueMessage, QueueOp};
 use crate::proto::{Notification, Op, Reply, RequestId};
 use crate::quorum::{NodeSet, Shortfall, check_interval};
-
-/// A caller yields to the clients in the nodes' queue only if it can wait at least this long. The first client of the
-/// queue may have died, and a caller with a shorter wait could time out behind it.
-const MIN_WAIT_TO_YIELD: Duration = Duration::from_secs(1);
 
 /// Requests.
 impl LockContext<'_> {
@@ -52,6 +48,7 @@ impl LockContext<'_> {
                 Request::Unsubscribe => self.parts.broadcast(self.id, &Op::Unsubscribe { key }),
                 Request::SetIntent(until) => self.send_writer_intent(until, now),
                 Request::ClearIntent { notify } => self.send_intent_removal(notify),
+                Request::Peek => self.send_queue_op(self.parts.quorum.all(), QueueOp::Peek),
                 Request::Leave(nodes) => {
                     let client = self.parts.inbox.as_ref().and_then(|it| it.client());
                     self.send_queue_op(nodes, QueueOp::Leave { client });
@@ -94,8 +91,12 @@ impl LockContext<'_> {
 
     /// Whether the first caller's round should yield to the clients in the nodes' queue instead of overtaking them.
     pub(super) fn yields_to_queue(&mut self, now: Instant) -> bool {
+        let can_queue = |first: &Waiter| {
+            first.is_patient(now.after(MIN_WAIT_TO_YIELD))
+                || first.can_queue_later && first.spec.terms.retry.attempts.is_none()
+        };
         self.parts.inbox.is_some()
-            && (self.first_waiter()).is_some_and(|it| it.is_patient(now.after(MIN_WAIT_TO_YIELD)))
+            && self.first_waiter().is_some_and(can_queue)
             && self.waiting().is_none_or(|it| !it.is_queue_denied())
     }
 
@@ -110,8 +111,10 @@ impl LockContext<'_> {
         let longest_check = pool_check_interval(u32::MAX, first.choices());
         let keep = check_interval(first.spec.terms.timing.ttl()).max(longest_check) * 2;
         let rtt = parts.rtt.cautious();
+        let saw_no_holder = waiting.saw_no_holder();
         Some(Place {
             client,
+            saw_no_holder,
             rank: waiting.rank_for_round(first.entered, kind, rtt, |at| rank_time(parts, at))?,
             keep_millis: keep.as_millis() as u64,
         })
@@ -130,6 +133,11 @@ impl LockContext<'_> {
         self.with_waiting(now, |waiting, env| {
             waiting.on_reply(node, id, is_stray, env)
         });
+        if matches!(reply, Reply::Absent) {
+            self.deliver_message(now, |waiting, sleeper, _| {
+                waiting.on_seen_free(node, sleeper)
+            });
+        }
     }
 
     /// Restores the client's place in the nodes' queue if its round failed only because other clients were faster. This
@@ -164,7 +172,7 @@ impl LockContext<'_> {
             self.deliver_message(now, |waiting, sleeper, env| {
                 waiting.on_queue_message(node, message, (sleeper, is_held), env)
             });
-        } else if matches!(message, QueueMessage::Turn { .. }) && !is_held {
+        } else if message.is_turn() && !is_held {
             // This client no longer waits for the lock, but the node still had it in the queue. Leaving the queue
             // passes the turn to the next client.
             self.send_requests(&[Request::Leave(NodeSet::from_iter([node]))], now);

@@ -157,13 +157,13 @@ impl LockContext<'_> {
         }
         let config = &self.parts.config;
         let limit = waiter.answer_by;
-        let was_released = self
+        let may_be_free = self
             .record
             .waiting
             .as_ref()
-            .is_some_and(|it| it.was_released());
+            .is_some_and(|it| it.may_be_free());
         let is_stale =
-            self.record.refusal.is_none() || was_released && self.record.queue.first() == Some(id);
+            self.record.refusal.is_none() || may_be_free && self.record.queue.first() == Some(id);
         match self.record.state {
             State::Acquiring(ref round) if round.expires() <= limit.max(now) => {
                 self.record.overdue.push(id);

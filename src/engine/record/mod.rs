@@ -85,8 +85,8 @@ impl LockRecord {
             State::Acquiring(round) => round.expires(),
             State::Held(lease) => lease.next_due(),
         };
-        let expires = self.waiting.as_ref().map(|it| it.expires());
-        state.min(expires.unwrap_or(Instant::FAR))
+        let waiting = self.waiting.as_ref().map(|it| it.next_due());
+        state.min(waiting.unwrap_or(Instant::FAR))
     }
 
     /// Whether the record can be removed. A record with a [`Waiting`] stays until that state expires, because its

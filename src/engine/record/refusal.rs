@@ -60,7 +60,16 @@ impl Refusal {
             contest,
             queued: self.queued,
             by_readers: self.is_by_readers(),
+            by_queue: self.is_by_queue(),
         }
+    }
+
+    /// Whether the lock was refused because it is another client's turn, and no holder was in the way of a quorum.
+    fn is_by_queue(&self) -> bool {
+        let is_promised = |vote: &Vote| matches!(vote, Vote::Promised { .. });
+        let is_held = |vote: &&Vote| matches!(vote, Vote::Held { .. } | Vote::Shared { .. });
+        self.votes.iter().any(is_promised)
+            && self.votes.iter().filter(is_held).count() <= Quorum::of(self.votes.len()).spare()
     }
 
     pub(crate) fn why(&self) -> Shortfall {

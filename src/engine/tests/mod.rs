@@ -161,6 +161,7 @@ impl Scene {
         let id = self.handle.new_waiter();
         let acquire = Acquire {
             enclosing_wait: None,
+            can_queue_later: false,
             id,
             spec: Spec::new("", name.as_bytes(), shared, Arc::new(terms)),
             wait,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::clock::Instant;
-use crate::proto::queue::QueueMessage;
+use crate::proto::queue::{PEEK_INTERVAL, QueueMessage};
 use crate::proto::{ContenderId, Notification, RequestId};
 use crate::quorum::{
     Contested, Failed, Hint, Next, NodeSet, Notifications, Quorum, Shortfall, next_check,
@@ -26,9 +26,11 @@ use crate::quorum::{
 
 #[cfg(test)]
 mod model;
+mod peeks;
 mod place;
 mod rivals;
 
+use peeks::Peeks;
 use place::QueuePlace;
 use rivals::Rivals;
 
@@ -36,7 +38,7 @@ use rivals::Rivals;
 /// lock repeatedly thus does not have to subscribe again each time.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// How often a client that is not first in the queue checks the lock, in case all clients ahead of it have stopped. The
+/// How often a client that is not first in the queue checks its place with a round, in case the nodes have lost it. The
 /// Redis scripts use the same interval.
 const BACKUP_CHECK: Duration = Duration::from_secs(2);
 
@@ -47,7 +49,7 @@ const MAX_POOL_BACKOFF: u32 = 15;
 /// clients before it in that lock's queue.
 ///
 /// The client waits in the queue of every lock of the pool, so at a fixed interval the number of checks would grow with
-/// the pool. The checks matter only if all clients ahead have stopped, which is less likely the more of them there are.
+/// the pool. A lost place matters less the further back it is, and [`Peeks`] find a free lock in between.
 pub(crate) fn pool_check_interval(ahead: u32, choices: u32) -> Duration {
     match ahead.min(choices).min(MAX_POOL_BACKOFF) {
         0 | 1 => Duration::ZERO,
@@ -104,6 +106,8 @@ pub(crate) enum Request {
     },
     /// Take the client out of the queue, and pass its turn on.
     Leave(NodeSet),
+    /// Test whether the lock is free.
+    Peek,
 }
 
 /// The time and randomness that a transition may use, and the requests that it makes.
@@ -135,6 +139,8 @@ pub(crate) struct Refused {
     pub(crate) queued: Queued,
     /// Whether readers held the lock on some node.
     pub(crate) by_readers: bool,
+    /// Whether the lock had no holder, and was refused because it is another client's turn.
+    pub(crate) by_queue: bool,
 }
 
 /// Whether a refused round has left the client in the nodes' queue.
@@ -207,9 +213,14 @@ impl Waiting {
         self.rivals.exist()
     }
 
-    /// Whether a quorum has reported a release since the last round began.
-    pub(crate) fn was_released(&self) -> bool {
-        self.notifications.is_due()
+    /// Whether a quorum has reported a release since the last round began, or the lock was last seen without a holder.
+    pub(crate) fn may_be_free(&self) -> bool {
+        self.notifications.is_due() || self.saw_no_holder()
+    }
+
+    /// Whether the client is queued, and the lock had no holder when the client last looked.
+    pub(crate) fn saw_no_holder(&self) -> bool {
+        self.queue.saw_no_holder()
     }
 
     pub(crate) fn has_intent(&self) -> bool {
@@ -248,7 +259,8 @@ impl Waiting {
 
     /// Returns the rank, which is the sort key in the nodes' queue, for the round of a caller that has waited since
     /// `entered`. Returns `None` if the round bypasses the queue. A single try does not enter the queue, but a caller
-    /// that is already queued keeps its place for the last round at its deadline.
+    /// that is already queued keeps its place for the last round at its deadline. If it has seen the lock without a
+    /// holder, that round is a single try, so that the caller does not time out behind clients that have stopped.
     pub(crate) fn rank_for_round(
         &mut self,
         entered: Instant,
@@ -256,7 +268,8 @@ impl Waiting {
         rtt: Duration,
         node_micros: impl FnOnce(Instant) -> Option<u64>,
     ) -> Option<u64> {
-        if !self.queue.is_used() || !(is_patient || self.has_place()) {
+        let keeps_place = self.has_place() && !self.saw_no_holder();
+        if !self.queue.is_used() || !(is_patient || keeps_place) {
             return None;
         }
         self.keep();
@@ -358,23 +371,24 @@ impl Waiting {
             contest: refused.contest,
             subscribed,
             listening,
-            freed: self.was_released(),
+            freed: self.notifications.is_due(),
             rtt: env.rtt,
         };
-        // A caller that waits for a pool checks each lock less often, unless readers refused it. Such a writer sets an
-        // intent that blocks new readers until its next round, and a long interval would block them for long after the
-        // writer has died.
-        let not_before = match way {
-            Way::InQueue { ahead } if !refused.by_readers => {
-                env.now.after(pool_check_interval(ahead, choices))
+        let next_round = |until: Instant| match way {
+            // The writer's intent blocks new readers until its next round, even if the writer dies meanwhile.
+            Way::InQueue { .. } | Way::InQueueSubscribed if refused.by_readers => {
+                until.min(env.now.after(PEEK_INTERVAL))
             }
-            _ => env.now,
+            Way::InQueue { ahead } if !refused.by_queue => {
+                until.max(env.now.after(pool_check_interval(ahead, choices)))
+            }
+            _ => until,
         };
         let sleep = match decide(&failed, (env.jitter)()) {
             Next::GiveUp => return None,
             // The lock may be released before the client is subscribed or queued, so the caller retries at once.
             Next::Listen => None,
-            Next::Await(until) => Some(self.await_release(until.max(not_before))),
+            Next::Await(until) => Some(self.await_release(next_round(until))),
             Next::RetryAt(until) => Some(Sleep::delay(until)),
         };
         if let Some(sleep) = sleep.filter(|_| refused.by_readers) {
@@ -383,8 +397,14 @@ impl Waiting {
             env.requests.push(Request::SetIntent(sleep.until));
         }
         let is_held = matches!(refused.contest, Some(Contested::Held { .. }));
+        let behind_others = sleep.filter(|_| matches!(way, Way::InQueue { ahead: 1.. }));
+        let peeks = behind_others.map(|sleep| Peeks::new(choices, sleep.until, env.now));
+        self.queue.on_refused(refused.by_queue, peeks);
         match way {
-            Way::InQueue { .. } => self.unsubscribe(env),
+            Way::InQueue { .. } => {
+                self.rivals.on_rival_holds();
+                self.unsubscribe(env);
+            }
             Way::InQueueSubscribed => self.subscribe(env),
             // A caller that polls subscribes too, because a holder yields the lock only to subscribed clients.
             Way::Subscribed if is_held => self.subscribe(env),
@@ -437,21 +457,30 @@ impl Waiting {
         }
         if !self.has_place() {
             // A slow node may announce a turn that the client has already taken.
-            if matches!(message, QueueMessage::Turn { .. }) && !is_held {
+            if message.is_turn() && !is_held {
                 env.requests.push(Request::Leave(only(node)));
             }
             return None;
         }
-        let mut yield_for = Duration::ZERO;
-        if let QueueMessage::Turn { listeners } = message {
-            let jitter = (env.jitter)();
-            self.rivals.set(self.without_us(node, listeners));
-            if self.has_rivals() {
-                yield_for = env.rtt + self.rivals.delay(env.rtt, jitter);
+        let yields = match message {
+            QueueMessage::Turn { listeners } => {
+                self.rivals.set(self.without_us(node, listeners));
+                self.has_rivals()
             }
+            QueueMessage::DelayedTurn => true,
+            QueueMessage::Next | QueueMessage::Forced => false,
+        };
+        let mut yield_for = Duration::ZERO;
+        if yields {
+            yield_for = env.rtt + self.rivals.delay(env.rtt, (env.jitter)());
         }
         (self.queue).on_message(node, message, self.quorum, (env.rtt, yield_for), env.now);
         Some(self.follow_messages(sleeper?.sleep, env.now))
+    }
+
+    /// A peek has found the lock free on `node`.
+    pub(crate) fn on_seen_free(&mut self, node: usize, sleeper: Option<Sleeper>) -> Option<Step> {
+        (sleeper.is_some() && self.queue.on_seen_free(node, self.quorum)).then_some(Step::Ask)
     }
 
     /// Ends or shortens a sleep if the queue messages received so far require an earlier round.
@@ -606,14 +635,23 @@ impl Waiting {
         self.idle_since == Instant::FAR
     }
 
-    pub(crate) fn expires(&self) -> Instant {
+    /// When [`Waiting::on_timer`] has something to do.
+    pub(crate) fn next_due(&self) -> Instant {
+        self.expires()
+            .min(self.queue.next_peek().unwrap_or(Instant::FAR))
+    }
+
+    fn expires(&self) -> Instant {
         self.idle_since.after(LINGER)
     }
 
-    /// Ends a subscription that no caller has needed for a while. Returns whether the whole state can be dropped. The
-    /// state is kept while this client holds the lock and knows of other waiting clients, so that it yields to them
-    /// after its release.
+    /// Sends a peek that is due, and ends a subscription that no caller has needed for a while. Returns whether the
+    /// whole state can be dropped. The state is kept while this client holds the lock and knows of other waiting
+    /// clients, so that it yields to them after its release.
     pub(crate) fn on_timer(&mut self, is_held: bool, env: &mut Env<'_>) -> bool {
+        if self.queue.start_peek(env.now) {
+            env.requests.push(Request::Peek);
+        }
         if env.now < self.expires() {
             return false;
         }

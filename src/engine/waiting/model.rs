@@ -344,6 +344,7 @@ impl Client {
             contest: Some(Contested::Held { free: Some(left) }),
             queued,
             by_readers: false,
+            by_queue: false,
         };
         let decide = |failed: &Failed, jitter| {
             Acquisition::default().failed(now, failed, &RETRY, TTL, jitter)

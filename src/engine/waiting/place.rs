@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::peeks::Peeks;
 use crate::clock::Instant;
 use crate::proto::RequestId;
 use crate::proto::queue::{QueueMessage, TURN, rank};
@@ -40,6 +41,9 @@ struct Entry {
     turns: NodeSet,
     /// When the next round should start, according to the messages received since the last round.
     wake_at: Instant,
+    /// Whether the last round, or a peek since then, found the lock without a holder.
+    saw_no_holder: bool,
+    peeks: Option<Peeks>,
 }
 
 impl QueuePlace {
@@ -103,8 +107,47 @@ impl QueuePlace {
             node_micros,
             turns: NodeSet::EMPTY,
             wake_at: Instant::FAR,
+            saw_no_holder: false,
+            peeks: None,
         });
         Some(rank(node_micros, rtt, is_reader))
+    }
+
+    /// Records what the last round found, and the peeks that follow it.
+    pub(super) fn on_refused(&mut self, saw_no_holder: bool, peeks: Option<Peeks>) {
+        if let State::Entered(entry) = &mut self.state {
+            (entry.saw_no_holder, entry.peeks) = (saw_no_holder, peeks);
+        }
+    }
+
+    pub(super) fn saw_no_holder(&self) -> bool {
+        matches!(self.state, State::Entered(entry) if entry.saw_no_holder)
+    }
+
+    pub(super) fn next_peek(&self) -> Option<Instant> {
+        match self.state {
+            State::Entered(entry) => entry.peeks?.due(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a peek must be sent now.
+    pub(super) fn start_peek(&mut self, now: Instant) -> bool {
+        let State::Entered(entry) = &mut self.state else {
+            return false;
+        };
+        entry.peeks.as_mut().is_some_and(|peeks| peeks.start(now))
+    }
+
+    /// Records that a peek found the lock free on `node`. Returns whether it is free on a quorum.
+    pub(super) fn on_seen_free(&mut self, node: usize, quorum: Quorum) -> bool {
+        let State::Entered(entry) = &mut self.state else {
+            return false;
+        };
+        let free_on = entry.peeks.as_mut().map(|peeks| peeks.on_free(node));
+        let is_free = free_on.is_some_and(|nodes| quorum.reached_by(nodes));
+        entry.saw_no_holder |= is_free;
+        is_free
     }
 
     /// Gives up the place. Returns whether there was one.
@@ -162,7 +205,7 @@ impl QueuePlace {
         };
         let delay = match message {
             QueueMessage::Next => TURN + rtt,
-            QueueMessage::Turn { .. } | QueueMessage::Forced => {
+            QueueMessage::Turn { .. } | QueueMessage::DelayedTurn | QueueMessage::Forced => {
                 entry.turns.insert(node);
                 // If no quorum has announced the turn yet, wait briefly, since the other nodes normally follow within a
                 // round trip. If their queues differ they never will, but the client must still start a round, because

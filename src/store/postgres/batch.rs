@@ -4,17 +4,17 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
-use super::errors::{self, fault};
+use super::errors;
 use super::queue::{NEWCOMER, QueuedGrant};
+use super::replies::read;
 use super::session::{LOCK_TIMEOUT, Rows, Session};
-use super::statements::{EXTEND, GRANT, MARK_WANTED, NOTIFY, Query, RELEASE, Sql};
+use super::statements::{EXTEND, GRANT, MARK_WANTED, PEEK, Query, RELEASE, Sql};
 use crate::proto::queue::QueueOp;
 use crate::proto::{BatchReply, Fault, FaultKind, Op, OwnerToken, Reply};
 use crate::store::queue::{RESERVED, is_inbox};
-use crate::store::replies::{HELD, refused};
+use crate::store::replies::HELD;
 
 /// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.
 const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
@@ -57,8 +57,11 @@ impl<'a> Group<'a> {
             sql: self.sql,
             places: vec![self.places[index]],
             keys: vec![self.keys[index]],
-            owners: vec![self.owners[index]],
-            numbers: self.numbers.each_ref().map(|column| vec![column[index]]),
+            owners: Vec::from_iter(self.owners.get(index).copied()),
+            numbers: self
+                .numbers
+                .each_ref()
+                .map(|column| Vec::from_iter(column.get(index).copied())),
         })
     }
 
@@ -107,8 +110,8 @@ impl Session {
     /// # Errors
     /// The connection is unusable.
     pub(super) async fn serve_batch(&mut self, batch: &[Op]) -> Result<BatchReply, Fault> {
-        let mut groups = [&RELEASE, &EXTEND, &GRANT].map(Group::new);
-        let [releases, extensions, grants] = &mut groups;
+        let mut groups = [&RELEASE, &EXTEND, &GRANT, &PEEK].map(Group::new);
+        let [releases, extensions, grants, peeks] = &mut groups;
         let mut wanted = Group::new(&MARK_WANTED);
         let mut replies = vec![Reply::Done; batch.len()];
         // The requests that go through the queues, and the locks whose waiters are to be notified.
@@ -167,6 +170,10 @@ impl Session {
                     QueueOp::Leave { client } => {
                         leaving.extend(client.map(|client| (&key[..], client)));
                         awaited.push(&key[..]);
+                    }
+                    QueueOp::Peek => {
+                        peeks.places.push(place);
+                        peeks.keys.push(key);
                     }
                     // A single node has no split vote to undo.
                     QueueOp::Requeue { .. } => {}
@@ -259,7 +266,8 @@ impl Session {
         }
         for (&place, mark) in wanted.places.iter().zip(marks) {
             let is_free = matches!(mark.try_get(0), Ok(false));
-            if is_free && matches!(replies[place], Reply::Held { .. }) {
+            if is_free && matches!(replies[place], Reply::Held { .. }) && replies[place] != RESERVED
+            {
                 // It was released since the refusal. A refusal that names no holder is tried again.
                 replies[place] = HELD;
             }
@@ -293,73 +301,13 @@ impl Session {
             }
         }
         // `lock_timeout` limits how long the replies wait for this.
-        let has_queue = self.notify(&awaited).await?;
+        let is_passed_on = self.notify(&awaited).await?;
         for (index, uses_queue, listeners) in releases {
             // A client that goes to the back of the queue need not yield to it.
-            if uses_queue && has_queue.get(index) == Some(&true) {
+            if uses_queue && is_passed_on.get(index) == Some(&true) {
                 *listeners = 0;
             }
         }
         Ok(())
     }
-
-    /// Notifies the waiters of locks that may be free, and returns for each whether its queue has any. If the
-    /// statement fails, they find out by polling.
-    pub(super) async fn notify(&self, keys: &[&[u8]]) -> Result<Vec<bool>, Fault> {
-        if keys.is_empty() {
-            return Ok(Vec::new());
-        }
-        let rows = self
-            .run_one(NOTIFY.with(&[&keys, &self.places.client]))
-            .await?;
-        let has_queue = |row: &Row| matches!(row.try_get(0), Ok(1_i64..));
-        Ok(rows.unwrap_or_default().iter().map(has_queue).collect())
-    }
-}
-
-/// The reply that a row of the result stands for.
-fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
-    if let Op::Release { .. } = op {
-        let (deleted, wanted): (bool, bool) = (
-            row.try_get(0).map_err(fault)?,
-            row.try_get(1).map_err(fault)?,
-        );
-        // The number of waiters is unknown, so report one besides this client.
-        let listeners = if wanted { 2 } else { 0 };
-        return Ok(Reply::Released { deleted, listeners });
-    }
-    if let Op::Grant { proposal, .. }
-    | Op::Queue {
-        op: QueueOp::Grant { proposal, .. },
-        ..
-    } = op
-    {
-        return grant_reply(*proposal, row);
-    }
-    let token: Option<i64> = row.try_get(0).map_err(fault)?;
-    Ok(match op {
-        Op::Raise { .. } => Reply::Raised(token.map(i64::unsigned_abs)),
-        _ if token.is_some() => Reply::Renewed,
-        _ if row.try_get(1).map_err(fault)? => HELD,
-        _ => Reply::Absent,
-    })
-}
-
-/// The reply that a row of `grant.sql` stands for. A lease that was taken during the statement shows no owner yet.
-pub(super) fn grant_reply(proposal: Option<u64>, row: &Row) -> Result<Reply, Fault> {
-    if let Some(token) = row.try_get::<_, Option<i64>>(0).map_err(fault)? {
-        let stored = proposal.map(|_| token.unsigned_abs());
-        return Ok(Reply::Granted { stored });
-    }
-    let owner: Option<&str> = row.try_get(1).map_err(fault)?;
-    let left: Option<i64> = row.try_get(2).map_err(fault)?;
-    let left = left.and_then(|millis| u64::try_from(millis).ok());
-    Ok(match (owner, left) {
-        (Some(owner), Some(left)) => {
-            let owner = OwnerToken::parse(owner.as_bytes());
-            refused(owner, Some(Duration::from_millis(left)))
-        }
-        _ if row.try_get(3).map_err(fault)? => RESERVED,
-        _ => HELD,
-    })
 }

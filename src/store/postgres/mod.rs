@@ -6,8 +6,8 @@
 //! | `connect`, `login`, `tls/`, `stream` | from a list of hosts to a logged-in connection |
 //! | `session`, `notifications` | one connection, and the transactions that run on it |
 //! | `pooler`, `table` | whether a pooler is in between, and which table is used |
-//! | `batch`, `admin`, `inspect`, `dry_run` | requests to statements, and rows to replies |
-//! | `queue` | the queue of waiting clients |
+//! | `batch`, `replies`, `admin`, `inspect`, `dry_run` | requests to statements, and rows to replies |
+//! | `queue`, `places` | the queue of waiting clients |
 //! | `statements`, `sql/` | the SQL |
 //! | `errors` | SQLSTATE codes to faults |
 //!
@@ -29,8 +29,10 @@ mod inspect;
 mod login;
 mod notifications;
 mod pgpass;
+mod places;
 mod pooler;
 mod queue;
+mod replies;
 mod session;
 mod statements;
 mod stream;

@@ -82,11 +82,10 @@ async fn carry(mut connection: Connection, notifier: &Notifier) -> Fault {
 /// one did, with a short delay that lets it win (P33).
 fn queue_message(what: &str) -> QueueMessage {
     match what {
-        "turn" => {
-            let yields = getrandom::u32().is_ok_and(|random| random.is_multiple_of(8));
-            let listeners = yields.into();
-            QueueMessage::Turn { listeners }
+        "turn" if getrandom::u32().is_ok_and(|random| random.is_multiple_of(8)) => {
+            QueueMessage::DelayedTurn
         }
+        "turn" => QueueMessage::Turn { listeners: 0 },
         _ => QueueMessage::Next,
     }
 }

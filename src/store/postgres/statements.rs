@@ -44,8 +44,13 @@ pub(super) static MARK_WANTED: Sql = Sql::new(include_str!("sql/mark_wanted.sql"
 pub(super) static NOTIFY: Sql = Sql::new(include_str!("sql/notify.sql"), &[KEYS, CLIENT]);
 pub(super) static QUEUE_ENTER: Sql = Sql::new(
     include_str!("sql/queue_enter.sql"),
-    &[KEYS, CLIENT, NUMBERS, Type::TEXT_ARRAY, NUMBERS],
+    &[KEYS, CLIENT, NUMBERS],
 );
+pub(super) static QUEUE_EVICT: Sql = Sql::new(
+    include_str!("sql/queue_evict.sql"),
+    &[Type::BYTEA, CLIENT, Type::TEXT, Type::INT8, Type::BOOL],
+);
+pub(super) static PEEK: Sql = Sql::new(include_str!("sql/peek.sql"), &[KEYS]);
 pub(super) static QUEUE_SETTLE: Sql = Sql::new(
     include_str!("sql/queue_settle.sql"),
     &[KEYS, CLIENT, OWNERS],

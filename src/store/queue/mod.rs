@@ -7,22 +7,21 @@
 //! - A new caller who can wait is refused while there is an entry, and then queues.
 //! - Each entry states the length of its *turn*: the time that its client gets to take the free lock. If a waiter sees
 //!   the lock stay free for the whole turn of the first entry, it removes that entry. So a dead or paused client delays
-//!   the others only once.
+//!   the others only once. If the lock still stays free, the waiter removes all entries ahead of its own ([`stall`]).
 //!
 //! The lock is still taken by the store's ordinary grant. These rules can only make a client skip that grant, so a
 //! wrong or lost queue affects fairness but never mutual exclusion.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::proto::queue::Place;
 use crate::proto::{Owner, Reply};
 
+pub(super) mod stall;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(super) mod watched;
 
-/// How often a waiter that is not first in the queue reads the lock, in case all waiters ahead of it have stopped.
+/// How often a waiter that is not first in the queue starts a round, if nothing wakes it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The upper limit of a turn, even if an entry states a longer one.
@@ -67,59 +66,9 @@ pub(super) fn queued(contender: Owner, left: Option<Duration>, ahead: usize, wat
     }
 }
 
-/// Times the turn of the first entry, on the clock of a client that waits behind it.
-pub(super) struct TurnTimer<Id>(Option<(Id, Instant)>);
-
-impl<Id> Default for TurnTimer<Id> {
-    fn default() -> Self {
-        TurnTimer(None)
-    }
-}
-
-impl<Id: PartialEq> TurnTimer<Id> {
-    /// Records that a reply showed the lock free and `first` at the front of the queue. Returns the remaining time of
-    /// that entry's turn.
-    pub(super) fn observe(&mut self, first: Id, turn: Duration, now: Instant) -> Duration {
-        self.0.take_if(|(timed, _)| *timed != first);
-        let (_, ends) = self.0.get_or_insert((first, now + turn));
-        ends.saturating_duration_since(now)
-    }
-
-    /// Stops the timer, because the lock has been held in the meantime. The first entry then gets a full turn again.
-    pub(super) fn reset(&mut self) {
-        self.0 = None;
-    }
-
-    #[cfg(any(feature = "etcd", feature = "zookeeper"))]
-    fn is_running(&self) -> bool {
-        self.0.is_some()
-    }
-
-    /// Returns the first entry if its turn has ended by `now`. The caller removes that entry if a read that starts
-    /// after `now` finds the lock still free and the entry still first.
-    pub(super) fn missed(&self, now: Instant) -> Option<&Id> {
-        let (first, ends) = self.0.as_ref()?;
-        (*ends <= now).then_some(first)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn timeout_of_the_first_waiter_restarts_when_the_queue_head_changes() {
-        let (start, turn) = (Instant::now(), Duration::from_millis(300));
-        let mut timer = TurnTimer::default();
-        assert_eq!(timer.observe('a', turn, start), turn);
-        assert_eq!(timer.observe('a', turn, start + turn / 3), 2 * turn / 3);
-        assert_eq!(timer.missed(start + turn / 2), None);
-        assert_eq!(timer.missed(start + turn), Some(&'a'));
-        assert_eq!(timer.observe('b', turn, start + turn), turn);
-        assert_eq!(timer.missed(start + turn), None);
-        timer.reset();
-        assert_eq!(timer.missed(start + 10 * turn), None);
-    }
 
     #[test]
     fn invalid_or_huge_turn_length_is_capped() {

@@ -22,7 +22,8 @@ use std::time::Duration;
 use futures::future::{OptionFuture, try_join_all};
 use tokio::time::Instant;
 
-use super::{TurnTimer, queued};
+use super::queued;
+use super::stall::{Eviction, StallTimer};
 use crate::proto::queue::{Place, QueueMessage, QueueOp, TURN};
 use crate::proto::{Owner, OwnerToken, Reply};
 use crate::store::Notifier;
@@ -138,7 +139,7 @@ struct Wait {
     is_freed: bool,
     has_news: bool,
     listeners: u32,
-    timer: TurnTimer<EntryId>,
+    timer: StallTimer,
 }
 
 /// A waiter watches the lock if fewer than this many entries are ahead of it.
@@ -180,6 +181,10 @@ impl Queues {
                 self.grant(store, grant, place).await
             }
             QueueOp::Leave { client: Some(_) } => self.leave(store, key).await,
+            QueueOp::Peek => Ok(match store.read_lock(key).await? {
+                LockValue::Free => Reply::Absent,
+                LockValue::Held(_) | LockValue::Foreign => Reply::Done,
+            }),
             // Both operations are no-ops here: the watches wake the next waiter by themselves, and a single node has no
             // split vote to undo.
             QueueOp::Leave { client: None } | QueueOp::Requeue { .. } => Ok(Reply::Done),
@@ -208,16 +213,22 @@ impl Queues {
             self.forget(store, key);
             return store.take(grant, None).await;
         };
-        let missed = self.with(key, |wait| {
+        let eviction = self.with(key, |wait| {
             wait.own = Some(view.own.clone());
-            wait.timer.missed(asked).cloned()
+            let (first, _) = view
+                .ahead
+                .first()
+                .filter(|_| view.lock == LockValue::Free)?;
+            wait.timer.take_eviction(first, asked)
         });
-        if let (LockValue::Free, Some((first, _))) = (view.lock, view.ahead.first())
-            && missed.as_ref() == Some(first)
-        {
-            store.remove(first).await?;
-            view.ahead.remove(0);
-        }
+        let evicted = match eviction {
+            None => 0,
+            Some(Eviction::First) => 1,
+            Some(Eviction::AllAhead) => view.ahead.len(),
+        };
+        // From the back, so that a live client finds its own entry gone when the deletion of those ahead wakes it.
+        let evicted = view.ahead.drain(..evicted).rev();
+        try_join_all(evicted.map(async |(entry, _)| store.remove(&entry).await)).await?;
         if view.lock == LockValue::Free && view.ahead.is_empty() {
             return self.take(store, grant, Some(&view.own)).await;
         }
@@ -260,14 +271,14 @@ impl Queues {
     ) -> Result<(), B::Error> {
         let nearest = view.ahead.iter().rev().take(FRONT);
         let mut entries: Vec<_> = nearest.map(|(entry, _)| entry.clone()).collect();
-        let is_front = view.ahead.len() < FRONT;
+        let needs_lock = view.ahead.len() < FRONT || self.with(key, |wait| wait.timer.is_stalled());
         // The position is stored first, because the watches may fire before they are confirmed.
         let watched_lock = self.with(key, |wait| {
             (wait.ahead, wait.listeners) = (view.ahead.len(), view.listeners);
             wait.nearest.clone_from(&entries);
-            std::mem::replace(&mut wait.watches_lock, is_front)
+            std::mem::replace(&mut wait.watches_lock, needs_lock)
         });
-        if watched_lock && !is_front {
+        if watched_lock && !needs_lock {
             store.unwatch_lock(key);
         }
         entries.retain(|entry| {
@@ -275,7 +286,7 @@ impl Queues {
             watched.insert(entry.clone(), key.to_vec()).is_none()
         });
         let exist = try_join_all(entries.iter().map(|entry| store.watch_entry(entry)));
-        let lock = OptionFuture::from((is_front && !watched_lock).then(|| store.watch_lock(key)));
+        let lock = OptionFuture::from((needs_lock && !watched_lock).then(|| store.watch_lock(key)));
         let (exist, lock) = match tokio::join!(exist, lock) {
             (Ok(exist), None) => (exist, view.lock),
             (Ok(exist), Some(Ok(lock))) => (exist, lock),
@@ -314,7 +325,7 @@ impl Queues {
             }
             (LockValue::Free, Some((first, turn))) if wait.ahead > 0 => {
                 let is_timed = wait.ahead < FRONT || !is_own_release;
-                let left = is_timed.then(|| wait.timer.observe(first.clone(), *turn, now));
+                let left = is_timed.then(|| wait.timer.observe(first, *turn, now));
                 queued(Owner::Reservation, left, wait.ahead, false)
             }
             // The lock is free, and this client became first while it set its watches. Start the next round at once.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 
 use super::messages::Node;
+use crate::proto::queue::ClientId;
 use crate::proto::record::Record;
 use crate::proto::{Fault, FaultKind, KeyState, OwnerToken};
 use crate::store::queue::parse_turn;
@@ -50,12 +51,13 @@ impl Register {
     }
 }
 
-/// The name of a queue's entry: `queue_<lock>_<session>_<turn in milliseconds>_<sequence>`.
+/// The name of a queue's entry: `queue_<lock>_<client>_<turn in milliseconds>_<sequence>`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Entry {
     /// See [`Entry::lock_id`].
     pub(super) lock: u64,
-    pub(super) session: i64,
+    /// It stays the same across reconnects. Version 0.1.2 writes the id of its session here.
+    pub(super) client: ClientId,
     pub(super) turn: Duration,
     pub(super) sequence: i64,
 }
@@ -69,9 +71,9 @@ impl Entry {
     }
 
     /// The name as a client requests it. The server appends the sequence number.
-    pub(super) fn name_before_sequence(key: &[u8], session: i64, turn: Duration) -> String {
+    pub(super) fn name_before_sequence(key: &[u8], client: ClientId, turn: Duration) -> String {
         let (lock, turn) = (Entry::lock_id(key), turn.as_millis());
-        format!("queue_{lock:x}_{session:x}_{turn}_")
+        format!("queue_{lock:x}_{client:x}_{turn}_")
     }
 
     pub(super) fn parse(name: &str) -> Option<Self> {
@@ -79,7 +81,7 @@ impl Entry {
         let mut hex = || u64::from_str_radix(fields.next()?, 16).ok();
         Some(Entry {
             lock: hex()?,
-            session: hex()?.cast_signed(),
+            client: hex()?,
             turn: parse_turn(fields.next()?),
             sequence: fields.next()?.parse().ok()?,
         })
@@ -161,13 +163,12 @@ mod tests {
 
     #[test]
     fn queue_znode_name_round_trips_and_sequence_overflow_is_detected() {
-        // Servers with an id above 127 give out negative session ids.
-        let (session, turn) = (i64::MIN + 5, Duration::from_millis(306));
-        let name = Entry::name_before_sequence(b"a", session, turn);
+        let (client, turn) = ((1 << 63) + 5, Duration::from_millis(306));
+        let name = Entry::name_before_sequence(b"a", client, turn);
         assert_eq!(name, "queue_af63dc4c8601ec8c_8000000000000005_306_");
         let parse = |sequence| Entry::parse(&format!("{name}{sequence}")).unwrap();
         let entry = parse("0000000042");
-        assert_eq!((entry.session, entry.turn), (session, turn));
+        assert_eq!((entry.client, entry.turn), (client, turn));
         assert!(entry.sequence == 42 && entry.is_ordered());
         assert!(!parse("2147483647").is_ordered() && !parse("-2147483648").is_ordered());
         assert_eq!(Entry::parse("100004a2b6c0001"), None);

@@ -13,7 +13,7 @@ use super::locks::{Locks, Queueing, retry};
 use super::messages::{CreateMode, Multi, Node};
 use super::subscriptions::Purpose;
 use crate::proto::Reply;
-use crate::proto::queue::Place;
+use crate::proto::queue::{ClientId, Place};
 use crate::store::queue::turn_of;
 use crate::store::queue::watched::{Backend, Grant, LockValue, View};
 use crate::store::token::register;
@@ -51,27 +51,42 @@ impl Locks {
 }
 
 impl ZookeeperStore {
-    /// Reads the lock and its queue. Returns `None` if this session has no entry in the queue.
-    async fn read_queue(&self, key: &[u8]) -> Result<Option<(Entry, View)>, Error> {
+    /// Reads the lock and its queue. Returns `None` if the client has no entry in the queue.
+    ///
+    /// A session outlives its connection, so after a reconnect the client still has an entry from its previous session.
+    /// That entry is deleted, or the client would wait behind itself.
+    async fn read_queue(
+        &self,
+        key: &[u8],
+        client: ClientId,
+    ) -> Result<Option<(Entry, View)>, Error> {
         let (children, lock) = tokio::try_join!(self.locks.children(key), self.read_lock(key))?;
-        let Children { entries, listeners } = children;
+        let Children {
+            mut entries,
+            listeners,
+        } = children;
+        let Some(position) = entries
+            .iter()
+            .rposition(|(entry, _)| entry.client == client)
+        else {
+            return Ok(None);
+        };
+        let (own, own_path) = entries.swap_remove(position);
         let mut ahead = Vec::new();
-        for (entry, path) in entries {
-            if entry.session == self.locks.pool.first.id {
-                let own = path.into_bytes();
-                return Ok(Some((
-                    entry,
-                    View {
-                        lock,
-                        own,
-                        ahead,
-                        listeners,
-                    },
-                )));
+        for (entry, path) in entries.into_iter().take(position) {
+            if entry.client == client {
+                self.remove(path.as_bytes()).await?;
+            } else {
+                ahead.push((path.into_bytes(), entry.turn));
             }
-            ahead.push((path.into_bytes(), entry.turn));
         }
-        Ok(None)
+        let view = View {
+            lock,
+            own: own_path.into_bytes(),
+            ahead,
+            listeners,
+        };
+        Ok(Some((own, view)))
     }
 }
 
@@ -94,12 +109,12 @@ impl Backend for ZookeeperStore {
         place: &Place,
     ) -> Result<Option<View>, Error> {
         if own.is_some()
-            && let Some((_, view)) = self.read_queue(key).await?
+            && let Some((_, view)) = self.read_queue(key, place.client).await?
         {
             return Ok(Some(view));
         }
         let (session, root) = (&self.locks.pool.first, &self.locks.root);
-        let name = Entry::name_before_sequence(key, session.id, turn_of(place));
+        let name = Entry::name_before_sequence(key, place.client, turn_of(place));
         let path = format!("{}/{name}", root.path_of(&register(key)));
         let create = Multi::new().create(&path, "", CreateMode::EphemeralSequential, &root.acl);
         session
@@ -108,7 +123,7 @@ impl Backend for ZookeeperStore {
         // The result is not awaited. The creation fails if the register was deleted or the session is full, and the
         // read below then finds no entry.
         drop(session.commit(create));
-        match self.read_queue(key).await? {
+        match self.read_queue(key, place.client).await? {
             Some((entry, view)) if !entry.is_ordered() => {
                 self.remove(&view.own).await.map(|()| None)
             }

@@ -1,7 +1,7 @@
 //! The contract that every store must fulfil: one suite, run on each store.
 //!
 //! `fixture.rs` starts the stores and injects faults. Behaviour that is specific to one store is tested in that store's
-//! module.
+//! module. The cases of `queues.rs` need a store with a queue, and are run by `order.rs`.
 
 mod acquire;
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
@@ -10,6 +10,7 @@ pub mod fixture;
 mod hold;
 mod jobs;
 mod outages;
+pub mod queues;
 mod sets;
 
 use fixture::Fixture;

@@ -105,6 +105,7 @@ impl Pair {
         let reads = chance.below(50) < readers_in_50;
         let rank = (2 * (clients * chance.below(50) + client) + u64::from(reads)).to_string();
         let token = (1u64 << 50).to_string();
+        let stalled = if chance.below(4) == 0 { "1" } else { "0" };
         let release_keys: &[&str] = if reads {
             &[LOCK, READERS, QUEUE]
         } else {
@@ -116,7 +117,7 @@ impl Pair {
                 self.eval(
                     "QueueShare",
                     &keys,
-                    &[&owner, LONG, "join", &token, &member, &rank, LONG],
+                    &[&owner, LONG, "join", &token, stalled, &member, &rank, LONG],
                 );
             }
             0..8 => {
@@ -124,7 +125,7 @@ impl Pair {
                 self.eval(
                     "QueueGrant",
                     &keys,
-                    &[&owner, LONG, "1", &token, &member, &rank, LONG],
+                    &[&owner, LONG, "1", &token, stalled, &member, &rank, LONG],
                 );
             }
             8..10 => {

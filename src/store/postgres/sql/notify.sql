@@ -2,7 +2,7 @@
 -- first two live clients of the queue. See `queue_enter.sql` for the format.
 --
 -- $1 keys    $2 the client that sends this, or 0, whose own advisory lock would not refuse it
--- Returns  how many clients of the queue were notified
+-- Returns  whether a client of the queue was notified, or has been quick enough to take the lease already
 --
 -- It runs in a transaction of its own, after the release. The server commits notifications one at
 -- a time, so another program's slow commit would otherwise hold the release up.
@@ -13,7 +13,8 @@ SELECT (SELECT count(pg_notify('quorumlock_' || client, CASE rank WHEN 1 THEN 't
                     WHERE CASE WHEN starts_with(entry, $2 || ':') THEN true
                                WHEN entry ~ '^\d{1,18}:'
                                THEN NOT pg_try_advisory_xact_lock(split_part(entry, ':', 1)::bigint) END
-                    ORDER BY place LIMIT 2) AS live) AS front),
+                    ORDER BY place LIMIT 2) AS live) AS front) > 0
+       OR (SELECT until > clock_timestamp() FROM quorumlock_lease WHERE id = sha256(released.name)),
        pg_notify('quorumlock', key)
 FROM (SELECT name, encode(substr(name, 1, 2000), 'hex') AS key, place
       FROM unnest($1::bytea[]) WITH ORDINALITY AS released (name, place)) AS released

@@ -10,6 +10,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, sleep_until, timeout_at};
 
 use super::*;
+use crate::proto::queue::PEEK_INTERVAL;
 use crate::store::StoreEvent;
 use crate::store::queue::turn_of;
 
@@ -90,11 +91,7 @@ impl Client<'_> {
     }
 
     async fn round(&self) -> Reply {
-        let place = Place {
-            client: 0,
-            rank: 0,
-            keep_millis: 0,
-        };
+        let place = Place::default();
         let owner = OwnerToken::new([7; 20]).waking_queue();
         let Ok(reply) = self
             .queues
@@ -107,10 +104,14 @@ impl Client<'_> {
     async fn acquire(&self, messages: &mut UnboundedReceiver<StoreEvent>) {
         loop {
             while messages.try_recv().is_ok() {}
-            let Reply::Queued { left, .. } = self.round().await else {
+            let Reply::Queued { left, ahead, .. } = self.round().await else {
                 return;
             };
             let mut until = Instant::now() + left.unwrap_or(60_000 * MS);
+            if ahead > 0 {
+                // A round stands in for the engine's peek.
+                until = until.min(Instant::now() + PEEK_INTERVAL);
+            }
             while let Ok(Some(StoreEvent::Queue(_, message))) =
                 timeout_at(until, messages.recv()).await
             {
@@ -310,11 +311,7 @@ async fn requests_per_handover_do_not_grow_with_the_queue() {
 /// must be served in order, and the lock's idle time must stay within the bound.
 #[tokio::test(start_paused = true)]
 async fn stopped_waiters_delay_the_others_by_one_turn_each() {
-    let turn = turn_of(&Place {
-        client: 0,
-        rank: 0,
-        keep_millis: 0,
-    });
+    let turn = turn_of(&Place::default());
     for case in 0..81_u32 {
         let kinds = [Role::Takes(2), Role::Stops, Role::Leaves];
         let mut roles = Vec::from_iter((0..4).map(|at| kinds[(case / 3_u32.pow(at) % 3) as usize]));
@@ -323,19 +320,36 @@ async fn stopped_waiters_delay_the_others_by_one_turn_each() {
         let stopped = count(|role| matches!(role, Role::Stops));
         let gone = stopped + count(|role| matches!(role, Role::Leaves));
         // Only the second waiter notices at once that the first has stopped.
-        let unnoticed = super::super::CHECK_INTERVAL * u32::from(stopped > 0 && gone > 1);
+        let unnoticed = PEEK_INTERVAL * u32::from(stopped > 0 && gone > 1);
         let bound = unnoticed + stopped * (turn + TURN) + 2 * TURN;
         for seed in 0..3 {
             let mut server = run(seed, &roles).await;
             server
                 .arrivals
                 .retain(|id| matches!(roles[*id], Role::Takes(_)));
-            assert_eq!(server.grants, server.arrivals, "case {case}, seed {seed}");
+            // Behind three stopped waiters, a live one may lose its place with them.
+            if stopped < 3 {
+                assert_eq!(server.grants, server.arrivals, "case {case}, seed {seed}");
+            }
             assert!(
                 server.longest_idle < bound,
                 "case {case}, seed {seed}: {:?}",
                 server.longest_idle
             );
+        }
+    }
+}
+
+/// Runs of stopped waiters alternate with live ones, which notice the free lock at different times.
+#[tokio::test(start_paused = true)]
+async fn lock_is_taken_within_two_seconds_behind_any_number_of_stopped_waiters() {
+    for (seed, stopped) in (0..).zip([3, 4, 5, 9, 25, 48, 49, 50, 100]) {
+        for live in [1, 2, 7] {
+            let roles = [vec![Role::Stops; stopped], vec![Role::Takes(2); live]].concat();
+            let server = run(seed, &roles.repeat(2)).await;
+            let idle = server.longest_idle;
+            assert!(idle < 2_000 * MS, "{stopped} and {live}: {idle:?}");
+            assert!(server.entries.is_empty(), "{stopped} and {live}");
         }
     }
 }

@@ -1,8 +1,8 @@
 -- Grants a lock to a client whose turn it is, and otherwise keeps that client's place in the queue (P32).
 --
 -- KEYS     those of ../grant.lua or ../share.lua, then the lock's readers, then the queue
--- ARGV     those of ../grant.lua or ../share.lua, then the client's member, its rank, and for how many
---          milliseconds the queue must last
+-- ARGV     those of ../grant.lua or ../share.lua, then 1 if the lock had no holder when the client last looked,
+--          the client's member, its rank, and for how many milliseconds the queue must last
 -- Returns  as ../grant.lua if the lock is granted, or if this user may not use the queue;
 --          { owner, milliseconds until the client should check again, watch, ahead } if it waits in the queue.
 --          `watch` is 1 if the client must listen on the lock's channel, as the holder will not wake it (P33).
@@ -11,15 +11,15 @@
 -- `grant` is defined by the script that includes this file. The queue can only hold a grant back, by a
 -- reservation in the lock's key, and the only key that it deletes is a reservation.
 local lock, readers, queue = KEYS[1], KEYS[#KEYS - 1], KEYS[#KEYS]
-local grant_keys, me, rank, keep_ms = { unpack(KEYS, 1, #KEYS - 2) }, unpack(ARGV, #ARGV - 2)
+local grant_keys, saw_no_holder, me, rank, keep_ms = { unpack(KEYS, 1, #KEYS - 2) }, unpack(ARGV, #ARGV - 3)
 -- include queue/common.lua
 
--- The clients behind the first one only check this often, in case all that are ahead have stopped.
+-- The clients behind the first one only check their place this often.
 local BACKUP_CHECK_MS = 2000
 -- The front of the queue is this many members. A client that is further back reads no more of it, so that its
 -- check costs the same in a queue of any length.
 local FRONT = 16
--- The most members that the first client tests for a listener.
+-- The most members that the first client tests for a listener, and that one roll call reaches.
 local MAX_SWEEP = 1000
 -- Digits 9 to 14 of an owner token whose release wakes the queue.
 local WAKES_QUEUE = '51e0e1'
@@ -110,6 +110,18 @@ local function sweep()
   end
 end
 
+-- Takes all clients ahead of this one out of the queue, and tells them to ask now. The live ones thus come back at
+-- once with their old ranks, and the stopped ones together cost one turn.
+local function call_roll()
+  for _ = 1, MAX_SWEEP do
+    local member = notify(0, 'turn 0', me)
+    if not member then
+      return
+    end
+    call('ZREM', queue, member)
+  end
+end
+
 -- Whether the release of `owner`, or of each reader, will give the turn to the first client.
 local function wakes_queue(owner)
   for _, one in ipairs(owner == SHARED and call('ZRANGE', readers, 0, -1) or { owner }) do
@@ -148,6 +160,9 @@ elseif holder == '' and (writer_ahead or not reads) then
   -- The lock is free without a reservation, so a turn was missed. It goes to the first waiter.
   local is_done, is_given = pcall(give_turn, me)
   gave_turn = is_done and is_given
+  if gave_turn and saw_no_holder == '1' then
+    pcall(call_roll)
+  end
 end
 if writer_behind then
   -- The writer intent is taken to be that of the writer behind, which must not block this reader.

@@ -12,13 +12,16 @@ use crate::proto::register::register_of;
 use crate::proto::side_keys::{queue_key, readers_key, writer_intent_key};
 use crate::proto::{Fault, Reply};
 
-/// The script that carries out `op`.
+/// What `PTTL` returns for an absent key.
+const NO_KEY: i64 = -2;
+
+/// The script that carries out `op`. A peek is a plain command, for which the result has no meaning.
 pub(super) fn script(op: &QueueOp) -> Script {
     match op {
         QueueOp::Grant { owner, .. } if owner.is_shared() => Script::QueueShare,
         QueueOp::Grant { .. } => Script::QueueGrant,
         QueueOp::Requeue { .. } => Script::Requeue,
-        QueueOp::Leave { .. } => Script::Leave,
+        QueueOp::Leave { .. } | QueueOp::Peek => Script::Leave,
     }
 }
 
@@ -46,13 +49,14 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
             let (register, hex) = (register.as_deref(), owner.hex());
             let (ttl, token) = (digits(*ttl_millis), digits(proposal.unwrap_or(0)));
             let (key, readers, queue) = (Some(key), Some(&readers[..]), Some(&queue[..]));
+            let stalled = digits(place.saw_no_holder.into());
             if owner.is_shared() {
                 let intent = key.map(writer_intent_key);
                 let keys = [key, readers, intent.as_deref(), register, readers, queue];
-                call(&keys, &[&hex, &ttl, b"join", &token], Some(place));
+                call(&keys, &[&hex, &ttl, b"join", &token, &stalled], Some(place));
             } else {
                 let keys = [key, register, readers, queue];
-                call(&keys, &[&hex, &ttl, b"1", &token], Some(place));
+                call(&keys, &[&hex, &ttl, b"1", &token, &stalled], Some(place));
             }
         }
         QueueOp::Requeue { owner, place } => {
@@ -63,6 +67,7 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
                 Some(place),
             );
         }
+        QueueOp::Peek => to.write(&[b"PTTL", key]),
         QueueOp::Leave { client } => {
             let member = client.map(|client| client_channel(prefix, client));
             call(
@@ -76,6 +81,9 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
 
 /// Parses the reply to the command that [`write`] has written.
 pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
+    if let (QueueOp::Peek, [Value::Int(NO_KEY)]) = (op, replies) {
+        return Ok(Reply::Absent);
+    }
     // The replies to the other operations are ignored. If such an operation fails, waiters are only delayed until their
     // next check.
     let QueueOp::Grant {
