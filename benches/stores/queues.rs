@@ -1,4 +1,4 @@
-//! One lock and 2 or 64 clients, each with its own thread and connection, that hold it for 1 ms at a time.
+//! One lock and 2, 8 or 64 clients, each with its own thread and connection, that hold it for 1 ms at a time.
 
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
@@ -21,6 +21,16 @@ pub fn many() -> usize {
 /// two uses, which would otherwise fall into a third of the measured turns of 64 clients, and into few of 2 clients.
 const WARM_UP_TURNS: usize = 3;
 
+/// The numbers of clients whose worst overtaking is shown.
+const SMALL_GROUPS: [usize; 2] = [FEW, 8];
+
+/// How a hold ends. A client that drops its guard asks again before its release is answered.
+#[derive(Clone, Copy, PartialEq)]
+enum Ending {
+    Release,
+    Drop,
+}
+
 struct Hold {
     client: usize,
     asked: Instant,
@@ -30,8 +40,8 @@ struct Hold {
 
 struct Figures {
     per_second: f64,
-    /// The most holds that began during one wait, divided by the number of other clients.
-    longest_wait: f64,
+    /// The most holds that began during one wait.
+    longest_wait: usize,
 }
 
 /// Measures the handovers a second of a client without the library, given the number of clients and the duration.
@@ -50,14 +60,26 @@ pub fn compare(
     let time = Duration::from_secs(setting("QUORUMLOCK_BENCH_SECONDS", 3, 0));
     let time = time.max(Duration::from_millis(200));
     // A JVM needs this to compile its code.
-    contend(urls, many(), "warm", time);
+    contend(urls, many(), "warm", time, Ending::Release);
     let (mut few, mut crowd, mut others) = (Vec::new(), Vec::new(), vec![Vec::new(); peers.len()]);
     let (mut bare_few, mut bare_crowd) = (Vec::new(), Vec::new());
     for round in 0..rounds {
         bare_few.extend(bare.map(|bare| bare(FEW, time)));
         bare_crowd.extend(bare.map(|bare| bare(many(), time)));
-        few.push(contend(urls, FEW, &format!("few:{round}"), time));
-        crowd.push(contend(urls, many(), &format!("many:{round}"), time));
+        few.push(contend(
+            urls,
+            FEW,
+            &format!("few:{round}"),
+            time,
+            Ending::Release,
+        ));
+        crowd.push(contend(
+            urls,
+            many(),
+            &format!("many:{round}"),
+            time,
+            Ending::Release,
+        ));
         for ((name, work), rates) in peers.iter().zip(&mut others) {
             let start = Instant::now();
             let (holds, failures) = work(
@@ -106,7 +128,14 @@ pub fn compare(
             by(rates)
         );
     }
-    let longest = crowd.iter().map(|it| it.longest_wait).fold(0.0, f64::max);
+    for count in SMALL_GROUPS {
+        let holds = contend(urls, count, &format!("drop:{count}"), time, Ending::Drop).longest_wait;
+        println!(
+            "| most holds during one wait, {count} clients that drop their guards | {holds} | about {count} |"
+        );
+    }
+    let longest = crowd.iter().map(|it| it.longest_wait).max().unwrap_or(0);
+    let longest = longest as f64 / (many - 1) as f64;
     println!(
         "| longest wait of {many} clients, in turns of all waiters | {longest:.1} | at most 2 |\n"
     );
@@ -120,17 +149,23 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 /// Lets `count` clients take the lock `name` again and again for `time`. The clients are new, because on
 /// PostgreSQL an idle client that has waited before would still get a signal for each handover.
-fn contend(urls: &[String], count: usize, name: &str, time: Duration) -> Figures {
+fn contend(urls: &[String], count: usize, name: &str, time: Duration, ending: Ending) -> Figures {
     let clients = Vec::from_iter((0..count).map(|_| patient_client(urls)));
     let barrier = &Barrier::new(clients.len());
     let mut holds: Vec<_> = std::thread::scope(|scope| {
         let threads = Vec::from_iter(clients.iter().enumerate().map(|(number, client)| {
             scope.spawn(move || {
                 for _ in 0..WARM_UP_TURNS {
-                    take_turns(number, client, &format!("{name}:warm"), Instant::now());
+                    take_turns(
+                        number,
+                        client,
+                        &format!("{name}:warm"),
+                        Instant::now(),
+                        ending,
+                    );
                 }
                 barrier.wait();
-                take_turns(number, client, name, Instant::now() + time)
+                take_turns(number, client, name, Instant::now() + time, ending)
             })
         }));
         let holds = threads.into_iter().map(|it| it.join().expect("no panic"));
@@ -152,12 +187,18 @@ fn contend(urls: &[String], count: usize, name: &str, time: Duration) -> Figures
     let start = holds.iter().map(|hold| hold.asked).min().expect("a hold");
     Figures {
         per_second: f64::from(handovers) / (holds[holds.len() - 1].until - start).as_secs_f64(),
-        longest_wait: longest as f64 / (clients.len() - 1) as f64,
+        longest_wait: longest,
     }
 }
 
 /// Takes the lock until `end`, and at least once.
-fn take_turns(number: usize, client: &Client, name: &str, end: Instant) -> Vec<Hold> {
+fn take_turns(
+    number: usize,
+    client: &Client,
+    name: &str,
+    end: Instant,
+    ending: Ending,
+) -> Vec<Hold> {
     let (lock, mut holds) = (client.lock(name).wait_forever(), Vec::new());
     while holds.is_empty() || Instant::now() < end {
         let asked = Instant::now();
@@ -170,7 +211,9 @@ fn take_turns(number: usize, client: &Client, name: &str, end: Instant) -> Vec<H
             from,
             until: Instant::now(),
         });
-        block_on(guard.release()).expect("a release on a healthy store");
+        if ending == Ending::Release {
+            block_on(guard.release()).expect("a release on a healthy store");
+        }
     }
     holds
 }
