@@ -2,15 +2,12 @@
 
 use std::sync::OnceLock;
 
-use bytes::Bytes;
-
-use super::fields::{
-    key_value, lease_grant_request, lease_request, lease_response, range_request, range_response,
-    response, response_header, status_response,
-};
 use super::grpc::{Channel, NOT_FOUND, Status};
-use super::protobuf::{Message, Reader};
-use super::txn::{KeyValue, NO_LEASE, Txn, TxnResult, pairs_of, prefix_end, prefix_range, range};
+use super::messages::{
+    KeyValue, LeaseGrantRequest, LeaseGrantResponse, LeaseRequest, LeaseResponse, RangeRequest,
+    RangeResponse, ResponseHeader, StatusResponse, TxnResponse,
+};
+use super::txn::{NO_LEASE, Txn, TxnResult, pairs_of, prefix_range, range};
 
 /// Typed calls over one connection.
 pub(super) struct Api {
@@ -27,13 +24,16 @@ impl Api {
         }
     }
 
-    async fn call_kv(&self, method: &str, request: Message) -> Result<Bytes, Status> {
-        let reply = self.channel.call(method, request).await?;
-        // Every etcd response has a header. A reply without one is rejected, or it would read as "the key is absent".
-        let header = Reader(&reply).repeated(response::HEADER).next();
+    /// Every etcd response has a header. A reply without one is rejected, or it would read as "the key is absent".
+    fn accept(&self, header: Option<&ResponseHeader>) -> Result<(), Status> {
         let header = header.ok_or_else(Status::unreadable)?;
-        let revision = || header.number(response_header::REVISION);
-        self.first_revision.get_or_init(revision);
+        self.first_revision.get_or_init(|| header.revision);
+        Ok(())
+    }
+
+    async fn read(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+        let reply: RangeResponse = self.channel.call("KV/Range", request).await?;
+        self.accept(reply.header.as_ref())?;
         Ok(reply)
     }
 
@@ -45,21 +45,25 @@ impl Api {
 
     /// A linearizable read: the leader confirms with a majority that it still leads.
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<KeyValue>, Status> {
-        let reply = self.call_kv("KV/Range", range(key)).await?;
-        KeyValue::first_of(Reader(&reply))
+        Ok(pairs_of(self.read(range(key)).await?)?.pop())
     }
 
     /// A read from this member's local state, without a quorum. It sees the same state as the member's watches.
     pub(super) async fn get_local(&self, key: &[u8]) -> Result<Option<KeyValue>, Status> {
-        let request = range(key).number(range_request::SERIALIZABLE, 1);
-        KeyValue::first_of(Reader(&self.call_kv("KV/Range", request).await?))
+        let request = RangeRequest {
+            serializable: true,
+            ..range(key)
+        };
+        Ok(pairs_of(self.read(request).await?)?.pop())
     }
 
     /// The number of keys with this prefix.
     pub(super) async fn count(&self, prefix: &[u8]) -> Result<usize, Status> {
-        let request = prefix_range(prefix).number(range_request::COUNT_ONLY, 1);
-        let reply = self.call_kv("KV/Range", request).await?;
-        let count = Reader(&reply).number(range_response::COUNT);
+        let request = RangeRequest {
+            count_only: true,
+            ..prefix_range(prefix)
+        };
+        let count = self.read(request).await?.count;
         usize::try_from(count).map_err(|_| Status::unreadable())
     }
 
@@ -70,19 +74,22 @@ impl Api {
         from: &[u8],
         limit: i64,
     ) -> Result<(Vec<Vec<u8>>, bool), Status> {
-        let request = range(from)
-            .bytes(range_request::RANGE_END, &prefix_end(prefix))
-            .number(range_request::LIMIT, limit)
-            .number(range_request::KEYS_ONLY, 1);
-        let reply = self.call_kv("KV/Range", request).await?;
-        let pairs = pairs_of(Reader(&reply))?.into_iter();
-        let keys = pairs.map(|pair| pair.bytes(key_value::KEY).to_vec());
-        Ok((keys.collect(), Reader(&reply).flag(range_response::MORE)))
+        let request = RangeRequest {
+            key: from.to_vec(),
+            limit,
+            keys_only: true,
+            ..prefix_range(prefix)
+        };
+        let reply = self.read(request).await?;
+        let more = reply.more;
+        let keys = pairs_of(reply)?.into_iter().map(|pair| pair.key);
+        Ok((keys.collect(), more))
     }
 
     pub(super) async fn txn(&self, txn: Txn) -> Result<TxnResult, Status> {
-        let reply = self.call_kv("KV/Txn", txn.into_request()).await?;
-        TxnResult::read(Reader(&reply))
+        let reply: TxnResponse = self.channel.call("KV/Txn", txn.into_request()).await?;
+        self.accept(reply.header.as_ref())?;
+        TxnResult::read(reply)
     }
 
     /// Runs a transaction, and returns whether its conditions held.
@@ -92,11 +99,12 @@ impl Api {
 
     /// Creates a lease and returns its id. Without an `id`, etcd chooses one.
     pub(super) async fn grant_lease(&self, id: Option<i64>, seconds: i64) -> Result<i64, Status> {
-        let request = Message::new()
-            .number(lease_grant_request::TTL, seconds)
-            .number(lease_grant_request::ID, id.unwrap_or(0));
-        let reply = self.channel.call("Lease/LeaseGrant", request).await?;
-        match Reader(&reply).number(lease_response::ID) {
+        let request = LeaseGrantRequest {
+            ttl: seconds,
+            id: id.unwrap_or(0),
+        };
+        let reply: LeaseGrantResponse = self.channel.call("Lease/LeaseGrant", request).await?;
+        match reply.id {
             // A key that is written with this id would never expire.
             NO_LEASE => Err(Status::unreadable()),
             id => Ok(id),
@@ -106,19 +114,19 @@ impl Api {
     /// Restarts a lease's timer. Returns its TTL in seconds, or zero if it has expired.
     pub(super) async fn keep_alive(&self, lease: i64) -> Result<i64, Status> {
         let reply = call_lease(&self.channel, "Lease/LeaseKeepAlive", lease).await?;
-        Ok(Reader(&reply).number(lease_response::TTL))
+        Ok(reply.ttl)
     }
 
     /// The seconds that a lease has left, or -1 if it has expired.
     pub(super) async fn time_to_live(&self, lease: i64) -> Result<i64, Status> {
         let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
-        Ok(Reader(&reply).number(lease_response::TTL))
+        Ok(reply.ttl)
     }
 
     /// The TTL in seconds that a lease was created with, or zero if it has expired.
     pub(super) async fn granted_ttl(&self, lease: i64) -> Result<i64, Status> {
         let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
-        Ok(Reader(&reply).number(lease_response::GRANTED_TTL))
+        Ok(reply.granted_ttl)
     }
 
     /// Ends a lease and deletes its keys. A lease that does not exist is no error.
@@ -139,14 +147,11 @@ impl Api {
 
     /// The member's version.
     pub(super) async fn version(&self) -> Result<String, Status> {
-        let reply = self.channel.call("Maintenance/Status", Message::new());
-        let reply = reply.await?;
-        let version = Reader(&reply).bytes(status_response::VERSION);
-        Ok(String::from_utf8_lossy(version).into_owned())
+        let reply: StatusResponse = self.channel.call("Maintenance/Status", ()).await?;
+        Ok(reply.version)
     }
 }
 
-async fn call_lease(channel: &Channel, method: &str, lease: i64) -> Result<Bytes, Status> {
-    let request = Message::new().number(lease_request::ID, lease);
-    channel.call(method, request).await
+async fn call_lease(channel: &Channel, method: &str, lease: i64) -> Result<LeaseResponse, Status> {
+    channel.call(method, LeaseRequest { id: lease }).await
 }

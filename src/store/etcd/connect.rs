@@ -6,9 +6,8 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::fields::{lease_request, member, member_list_response, response, response_header};
 use super::grpc::Channel;
-use super::protobuf::{Message, Reader};
+use super::messages::{LeaseRequest, LeaseResponse, MemberListResponse, RangeResponse};
 use super::txn::{NO_LEASE, range};
 use crate::net::first_reply::FirstReply;
 use crate::net::tls::TlsOptions;
@@ -62,11 +61,11 @@ pub(super) async fn connect(
     // The cluster id is in the header of etcd's responses. Three calls are made, because the first two may yield no
     // header: an account that is limited to the lock prefix may not read the probe key, and a gRPC proxy answers
     // `MemberList` itself, without a header. Any account may query a lease that does not exist.
-    let no_lease = Message::new().number(lease_request::ID, NO_LEASE);
+    let no_lease = LeaseRequest { id: NO_LEASE };
     let (probe, member_list, lease) = tokio::join!(
-        channel.call("KV/Range", range(PROBE_KEY)),
-        channel.call("Cluster/MemberList", Message::new()),
-        channel.call("Lease/LeaseTimeToLive", no_lease)
+        channel.call::<RangeResponse>("KV/Range", range(PROBE_KEY)),
+        channel.call::<MemberListResponse>("Cluster/MemberList", ()),
+        channel.call::<LeaseResponse>("Lease/LeaseTimeToLive", no_lease)
     );
     // etcd confirms a read with a majority before it checks the permission. So "permission denied" also proves that the
     // member can reach a majority.
@@ -75,13 +74,15 @@ pub(super) async fn connect(
     {
         return Err(status.clone().fault());
     }
-    let replies = [&probe, &member_list, &lease].into_iter().flatten();
-    let headers = replies.map(|reply| Reader(reply).message(response::HEADER));
-    let mut cluster_ids = headers.map(|header| header.number(response_header::CLUSTER_ID));
+    let member_list = member_list.unwrap_or_default();
+    let headers = [
+        probe.unwrap_or_default().header,
+        member_list.header,
+        lease.unwrap_or_default().header,
+    ];
+    let mut cluster_ids = headers.iter().flatten().map(|header| header.cluster_id);
     let cluster_id = cluster_ids.find(|id| *id != 0);
-    let member_list = member_list.as_deref().unwrap_or_default();
-    let listed = Reader(member_list).repeated(member_list_response::MEMBERS);
-    let member_ids: Vec<_> = listed.map(|it| it.number(member::ID)).collect();
+    let member_ids = Vec::from_iter(member_list.members.iter().map(|member| member.id));
     // A proxy lists proxies, which have no ids.
     let is_proxy = member_ids.contains(&0);
     // Standalone servers with default settings all have the same cluster id, so comparing ids would not reveal that
@@ -95,7 +96,7 @@ pub(super) async fn connect(
             "it does not tell this account its cluster id: allow MemberList, or name one member";
         return Err(Fault::new(FaultKind::NotSetUp, detail));
     }
-    let identity = members::identity(format!("{:x}", cluster_id.unwrap_or(0) as u64));
+    let identity = members::identity(format!("{:x}", cluster_id.unwrap_or(0)));
     Ok((Connected { channel, is_proxy }, identity))
 }
 

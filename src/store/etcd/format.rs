@@ -1,6 +1,6 @@
 //! How locks are stored in etcd. Released clients read and write the same format.
 
-use super::txn::KeyValue;
+use super::messages::KeyValue;
 use crate::proto::OwnerToken;
 use crate::proto::queue::ClientId;
 use crate::proto::side_keys::queue_key;

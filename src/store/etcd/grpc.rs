@@ -6,10 +6,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request};
+use prost::Message;
 use tokio::sync::Mutex;
 
-use super::fields::{authenticate_request, authenticate_response};
-use super::protobuf::{Message, Reader};
+use super::messages::{AuthenticateRequest, AuthenticateResponse};
 use crate::proto::{Fault, FaultKind};
 use crate::store::members::Account;
 
@@ -25,7 +25,8 @@ pub(super) struct Channel {
 
 /// An account and its auth token, which expires after some minutes.
 struct Login {
-    request: Message,
+    /// The framed request, which contains the password.
+    request: Bytes,
     token: Mutex<String>,
 }
 
@@ -54,9 +55,10 @@ impl Channel {
         account: Option<&Account>,
     ) -> Self {
         let login = account.map(|account| {
-            let request = Message::new()
-                .bytes(authenticate_request::NAME, account.username.as_bytes())
-                .bytes(authenticate_request::PASSWORD, account.password.as_bytes());
+            let request = framed(&AuthenticateRequest {
+                name: account.username.to_string(),
+                password: account.password.to_string(),
+            });
             Arc::new(Login {
                 request,
                 token: Mutex::default(),
@@ -75,7 +77,15 @@ impl Channel {
     }
 
     /// Makes a unary call, and logs in first if that is needed.
-    pub(super) async fn call(&self, method: &str, message: Message) -> Result<Bytes, Status> {
+    pub(super) async fn call<R: Message + Default>(
+        &self,
+        method: &str,
+        request: impl Message,
+    ) -> Result<R, Status> {
+        decode(self.call_framed(method, framed(&request)).await?)
+    }
+
+    async fn call_framed(&self, method: &str, message: Bytes) -> Result<Bytes, Status> {
         let Some(login) = &self.login else {
             return self.unary(method, &message, None).await;
         };
@@ -99,11 +109,7 @@ impl Channel {
                 Err(status) if !token.is_empty() => {
                     return Err(Status::new(UNAUTHENTICATED, status.message));
                 }
-                reply => {
-                    let reply = reply?;
-                    let token = Reader(&reply).bytes(authenticate_response::TOKEN);
-                    String::from_utf8_lossy(token).into_owned()
-                }
+                reply => decode::<AuthenticateResponse>(reply?)?.token,
             };
         }
         let token = current.clone();
@@ -114,11 +120,11 @@ impl Channel {
     async fn unary(
         &self,
         method: &str,
-        message: &Message,
+        message: &Bytes,
         token: Option<&str>,
     ) -> Result<Bytes, Status> {
         let (response, mut stream) = self.open(method, token).await?;
-        stream.send_data(framed(message), true)?;
+        stream.send_data(message.clone(), true)?;
         let mut responses = ResponseStream::new(response).await?;
         let reply = responses.next().await?;
         // Read on to the status, which follows the message. Dropping the stream earlier would also reset it.
@@ -149,14 +155,18 @@ impl Channel {
 }
 
 /// Adds the gRPC prefix: one byte for "not compressed", and the length.
-pub(super) fn framed(message: &Message) -> Bytes {
-    let message = message.as_bytes();
+pub(super) fn framed(message: &impl Message) -> Bytes {
+    let message = message.encode_to_vec();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
     let mut frame = Vec::with_capacity(5 + message.len());
     frame.push(0);
     frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(message);
+    frame.extend_from_slice(&message);
     frame.into()
+}
+
+pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+    M::decode(message).map_err(|_| Status::unreadable())
 }
 
 /// The response messages of one call.
@@ -190,11 +200,7 @@ impl ResponseStream {
                 }
                 if rest.len() >= length {
                     self.buffer.advance(5);
-                    let message = self.buffer.split_to(length).freeze();
-                    return match Reader(&message).is_well_formed() {
-                        true => Ok(Some(message)),
-                        false => Err(Status::unreadable()),
-                    };
+                    return Ok(Some(self.buffer.split_to(length).freeze()));
                 }
             }
             let Some(data) = self.body.data().await else {

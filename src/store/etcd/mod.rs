@@ -8,8 +8,8 @@
 //! | `watch` | notifications of releases and turns |
 //! | `format` | how locks are stored |
 //! | `connect` | the connection to one member |
-//! | `api`, `txn`, `fields` | etcd's calls, transactions and message fields |
-//! | `grpc`, `protobuf` | the wire protocol, over HTTP/2 |
+//! | `api`, `txn`, `messages` | etcd's calls, transactions and messages |
+//! | `grpc` | the wire protocol, over HTTP/2 |
 //!
 //! The client connects to the member that answers first, which forwards requests to the leader. When
 //! that member fails or loses its majority, the next connection leads to another one.
@@ -27,11 +27,10 @@ use crate::proto::{BatchReply, Credentials, Fault, NodeIdentity, Op, Reply};
 mod admin;
 mod api;
 mod connect;
-mod fields;
 mod format;
 mod grpc;
 mod locks;
-mod protobuf;
+mod messages;
 mod queue;
 mod records;
 mod txn;

@@ -4,7 +4,8 @@ use super::EtcdStore;
 use super::format::seconds;
 use super::grpc::Status;
 use super::locks::MAX_ATTEMPTS;
-use super::txn::{KeyValue, NO_LEASE, Txn};
+use super::messages::KeyValue;
+use super::txn::{NO_LEASE, Txn};
 use crate::proto::record::{Record, RecordWrite, lock_of_done};
 
 impl EtcdStore {

@@ -9,11 +9,10 @@ use h2::SendStream;
 use h2::client::ResponseFuture;
 use tokio::sync::oneshot;
 
-use super::fields::{
-    event, key_value, watch_cancel_request, watch_create_request, watch_request, watch_response,
+use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, decode, framed};
+use super::messages::{
+    Event, WatchCancelRequest, WatchChange, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, framed};
-use super::protobuf::{Message, Reader};
 use super::txn::range;
 use crate::proto::record::is_leader_key;
 use crate::proto::{Fault, FaultKind};
@@ -86,16 +85,16 @@ impl WatchStream {
         // The watch was refused. The stream keeps the auth token that it was opened with, while other calls renew
         // theirs. So if the key can be read, the stream's token has expired, and the error below forces a new
         // connection.
-        self.channel.call("KV/Range", range(key)).await?;
+        self.channel.call::<()>("KV/Range", range(key)).await?;
         Err(Status::new(UNAVAILABLE, "the auth token has expired"))
     }
 
     pub(super) fn remove(&self, purpose: Purpose, key: &[u8]) {
         let mut state = self.state();
         if let Some(id) = state.ids.remove(&(purpose, key.to_vec())) {
-            let request = Message::new().number(watch_cancel_request::WATCH_ID, id);
+            let request = WatchCancelRequest { watch_id: id };
             // If the stream is broken, `listen` reports that.
-            let _ = state.send(watch_request::CANCEL, request);
+            let _ = state.send(WatchChange::Cancel(request));
         }
     }
 
@@ -107,19 +106,19 @@ impl WatchStream {
     ) -> Result<(), Status> {
         let mut responses = ResponseStream::new(response).await?;
         while let Some(response) = responses.next().await? {
-            let response = Reader(&response);
-            let canceled = response.flag(watch_response::CANCELED);
-            if response.flag(watch_response::CREATED) {
+            let response: WatchResponse = decode(response)?;
+            let canceled = response.canceled;
+            if response.created {
                 if let Some(confirm) = self.state().unconfirmed.pop_front() {
                     let _ = confirm.send(!canceled);
                 }
-            } else if canceled && response.number(watch_response::COMPACT_REVISION) != 0 {
+            } else if canceled && response.compact_revision != 0 {
                 // The watch fell behind the history that etcd keeps, and may have missed a release.
                 return Err(Status::new(UNAVAILABLE, "a watch was compacted away"));
             }
-            for change in response.repeated(watch_response::EVENTS) {
-                let key = change.message(event::KV).bytes(key_value::KEY);
-                let is_deleted = change.number(event::TYPE) == event::TYPE_DELETE;
+            for change in response.events {
+                let key = &change.kv.unwrap_or_default().key[..];
+                let is_deleted = change.kind == Event::DELETE;
                 if is_deleted {
                     self.remove(Purpose::Entry, key);
                     queues.on_deleted(key);
@@ -142,22 +141,24 @@ impl WatchStream {
 
 impl State {
     fn create(&mut self, purpose: Purpose, key: &[u8]) -> Result<oneshot::Receiver<bool>, Status> {
-        use watch_create_request::{FILTER_NO_PUT, FILTERS, KEY, WATCH_ID};
         let id = self.next_id;
         self.next_id += 1;
         self.ids.insert((purpose, key.to_vec()), id);
-        let mut request = Message::new().bytes(KEY, key).number(WATCH_ID, id);
-        if !is_leader_key(key) {
-            request = request.number(FILTERS, FILTER_NO_PUT);
-        }
-        self.send(watch_request::CREATE, request)?;
+        let filter = (!is_leader_key(key)).then_some(WatchCreateRequest::NO_PUT);
+        self.send(WatchChange::Create(WatchCreateRequest {
+            key: key.to_vec(),
+            filters: Vec::from_iter(filter),
+            watch_id: id,
+        }))?;
         let (confirm, created) = oneshot::channel();
         self.unconfirmed.push_back(confirm);
         Ok(created)
     }
 
-    fn send(&mut self, kind: u8, request: Message) -> Result<(), Status> {
-        let request = Message::new().message(kind, request);
+    fn send(&mut self, change: WatchChange) -> Result<(), Status> {
+        let request = WatchRequest {
+            request: Some(change),
+        };
         Ok(self.requests.send_data(framed(&request), false)?)
     }
 }

@@ -9,7 +9,6 @@ use socket2::{Domain, Socket, Type};
 
 use super::*;
 use crate::proto::Credentials;
-use crate::store::etcd::protobuf::{Message, Reader};
 use crate::store::members::Members;
 use crate::store::{Address, Notifier, ParsedUrl, Store};
 
@@ -119,8 +118,11 @@ fn token(lock: u8, owner: u8) -> OwnerToken {
 #[tokio::test]
 async fn refused_grant_leaves_no_lease_behind() {
     const LOCKS: u8 = 64;
-    /// The field `leases` of `LeaseLeasesResponse`.
-    const LEASES: u8 = 2;
+    #[derive(prost::Message)]
+    struct LeaseLeasesResponse {
+        #[prost(message, repeated, tag = "2")]
+        leases: Vec<()>,
+    }
     let server = Server::start();
     let mut store = server.connect().await;
     let grants = |owner| {
@@ -142,13 +144,9 @@ async fn refused_grant_leaves_no_lease_behind() {
         )
     };
     assert!(second.iter().all(contender), "{second:?}");
-    let leases = store
-        .api
-        .channel
-        .call("Lease/LeaseLeases", Message::new())
-        .await;
-    let leases = leases.unwrap();
-    assert_eq!(Reader(&leases).repeated(LEASES).count(), usize::from(LOCKS));
+    let listed = store.api.channel.call("Lease/LeaseLeases", ()).await;
+    let listed: LeaseLeasesResponse = listed.unwrap();
+    assert_eq!(listed.leases.len(), usize::from(LOCKS));
 }
 
 /// A grant is delayed, as when its member loses the leader, and its release arrives first through another member. The
