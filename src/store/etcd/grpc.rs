@@ -38,11 +38,30 @@ pub(in crate::store) struct Status {
 }
 
 // The gRPC status codes that this client distinguishes.
+const UNKNOWN: u8 = 2;
 pub(super) const NOT_FOUND: u8 = 5;
 const PERMISSION_DENIED: u8 = 7;
 const RESOURCE_EXHAUSTED: u8 = 8;
 pub(super) const UNAVAILABLE: u8 = 14;
 const UNAUTHENTICATED: u8 = 16;
+
+/// The errors that etcd sends with one of those codes, by the beginning of their text in its package `rpctypes`. A gRPC
+/// proxy passes the text on with the code [`UNKNOWN`].
+const CODES_BY_TEXT: [(&str, u8); 10] = [
+    ("etcdserver: requested lease not found", NOT_FOUND),
+    ("etcdserver: permission denied", PERMISSION_DENIED),
+    (
+        "etcdserver: mvcc: database space exceeded",
+        RESOURCE_EXHAUSTED,
+    ),
+    ("etcdserver: too many requests", RESOURCE_EXHAUSTED),
+    ("etcdserver: no leader", UNAVAILABLE),
+    ("etcdserver: leader changed", UNAVAILABLE),
+    ("etcdserver: server stopped", UNAVAILABLE),
+    ("etcdserver: request timed out", UNAVAILABLE),
+    ("etcdserver: unhealthy cluster", UNAVAILABLE),
+    ("etcdserver: invalid auth token", UNAUTHENTICATED),
+];
 
 /// The size limit of a response. The largest ones are pages of a listing.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
@@ -232,10 +251,16 @@ impl Status {
             "0" => Ok(()),
             code => {
                 let message = text("grpc-message").unwrap_or_default();
-                // A change to any account invalidates all JWT tokens, so log in again.
-                let code = match message.contains("auth store is old") {
-                    true => UNAUTHENTICATED,
-                    false => code.parse().unwrap_or(UNAVAILABLE),
+                let code = match code.parse().unwrap_or(UNAVAILABLE) {
+                    // A change to any account invalidates all JWT tokens, so log in again.
+                    _ if message.contains("auth store is old") => UNAUTHENTICATED,
+                    UNKNOWN => {
+                        let known = CODES_BY_TEXT
+                            .iter()
+                            .find(|(text, _)| message.starts_with(text));
+                        known.map_or(UNKNOWN, |(_, code)| *code)
+                    }
+                    code => code,
                 };
                 Err(Status::new(code, message))
             }

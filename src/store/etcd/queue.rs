@@ -52,6 +52,18 @@ impl EtcdStore {
         Ok(*current.insert(lease))
     }
 
+    /// Reads a key whose watch has been confirmed, and sees every change that the watch will not report.
+    ///
+    /// A member's local state is enough for that. But a proxy answers such reads from its cache, which misses the end
+    /// of a lease and all writes that take another route.
+    async fn read_watched(&self, key: &[u8]) -> Result<Option<KeyValue>, Status> {
+        if self.is_proxy {
+            self.api.get(key).await
+        } else {
+            self.api.get_local(key).await
+        }
+    }
+
     /// Like [`Backend::enter`], but always writes the client's entry, and attaches it to `lease`.
     async fn enter_with(&self, key: &[u8], lease: i64, place: &Place) -> Result<View, Status> {
         let own = entry_key(key, place.client);
@@ -131,7 +143,7 @@ impl Backend for EtcdStore {
     // the last read instead, but etcd delivers the events of such a watch only every 100 ms until it has caught up.
     async fn watch_lock(&self, key: &[u8]) -> Result<LockValue, Status> {
         self.watches.add(Purpose::QueuedLock, key).await?;
-        Ok(lock_value(self.api.get_local(key).await?.as_ref()))
+        Ok(lock_value(self.read_watched(key).await?.as_ref()))
     }
 
     fn unwatch_lock(&self, key: &[u8]) {
@@ -140,7 +152,7 @@ impl Backend for EtcdStore {
 
     async fn watch_entry(&self, entry: &[u8]) -> Result<bool, Status> {
         self.watches.add(Purpose::Entry, entry).await?;
-        let exists = self.api.get_local(entry).await?.is_some();
+        let exists = self.read_watched(entry).await?.is_some();
         if !exists {
             self.watches.remove(Purpose::Entry, entry);
         }

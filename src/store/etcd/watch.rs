@@ -1,7 +1,7 @@
 //! etcd watches. The end of a lock (by release or expiry) and the removal of a queue entry both appear as the deletion
 //! of a key.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -43,7 +43,9 @@ struct State {
     /// that way.
     next_id: i64,
     /// The callers that wait for the server to confirm a new watch, in the order of their requests.
-    unconfirmed: VecDeque<oneshot::Sender<bool>>,
+    unconfirmed: Vec<oneshot::Sender<bool>>,
+    /// The answers that have arrived for them: whether a watch was created.
+    answers: Vec<bool>,
 }
 
 impl WatchStream {
@@ -60,7 +62,8 @@ impl WatchStream {
                 requests,
                 ids: HashMap::new(),
                 next_id: 0,
-                unconfirmed: VecDeque::new(),
+                unconfirmed: Vec::new(),
+                answers: Vec::new(),
             })),
         };
         let listener = stream.clone();
@@ -109,9 +112,7 @@ impl WatchStream {
             let response: WatchResponse = decode(response)?;
             let canceled = response.canceled;
             if response.created {
-                if let Some(confirm) = self.state().unconfirmed.pop_front() {
-                    let _ = confirm.send(!canceled);
-                }
+                self.state().on_answer(!canceled);
             } else if canceled && response.compact_revision != 0 {
                 // The watch fell behind the history that etcd keeps, and may have missed a release.
                 return Err(Status::new(UNAVAILABLE, "a watch was compacted away"));
@@ -151,8 +152,19 @@ impl State {
             watch_id: id,
         }))?;
         let (confirm, created) = oneshot::channel();
-        self.unconfirmed.push_back(confirm);
+        self.unconfirmed.push(confirm);
         Ok(created)
+    }
+
+    /// Confirms the new watches once all of them are answered, because a proxy answers in any order. A caller that went
+    /// on before its own watch exists could miss a deletion.
+    fn on_answer(&mut self, is_created: bool) {
+        self.answers.push(is_created);
+        if self.answers.len() >= self.unconfirmed.len() {
+            for (confirm, is_created) in self.unconfirmed.drain(..).zip(self.answers.drain(..)) {
+                let _ = confirm.send(is_created);
+            }
+        }
     }
 
     fn send(&mut self, change: WatchChange) -> Result<(), Status> {

@@ -1,14 +1,13 @@
 //! Managed clusters: accounts that are limited to the prefix, gRPC proxies, and client certificates.
 
 use quorumlock::{Client, FaultKind};
-use support::Etcd;
 use support::helpers::*;
 
 use super::{PLENTY, call};
-use crate::contract::fixture::{TTL, etcd, kind, soon};
+use crate::contract::fixture::{EtcdService, TTL, etcd, kind, soon};
 
 /// A cluster in which the account `app` may only use keys with the default prefix.
-fn limited(members: usize) -> Etcd {
+fn limited(members: usize) -> EtcdService {
     let etcd = etcd(members, &["--bcrypt-cost", "4"]);
     call(&etcd, "auth/role/add", r#"{"name": "app"}"#);
     for name in ["root", "app"] {

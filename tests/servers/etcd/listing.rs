@@ -5,16 +5,20 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorumlock::{Client, LockState};
 
-use crate::contract::fixture::etcd;
+use crate::contract::fixture::{EtcdService, etcd};
+use support::Proxy;
 use support::helpers::*;
-use support::{Etcd, Proxy};
 
 const TTL: Duration = Duration::from_secs(60);
 
 /// Starts an etcd server, a proxy in front of it, and a client that connects through the proxy.
-fn behind_proxy() -> (Etcd, Proxy, Client) {
+fn behind_proxy() -> (EtcdService, Proxy, Client) {
     let etcd = etcd(1, &[]);
-    let port = etcd.hosts()[0].rsplit_once(':').expect("a port").1.parse();
+    let port = etcd.endpoints()[0]
+        .rsplit_once(':')
+        .expect("a port")
+        .1
+        .parse();
     let proxy = Proxy::in_front_of(port.expect("a number"));
     let client = open(patient([format!("etcd://127.0.0.1:{}", proxy.port())], TTL));
     (etcd, proxy, client)

@@ -1,4 +1,5 @@
-//! Lock behaviour that is specific to etcd.
+//! Lock behaviour that is specific to etcd. With `QUORUMLOCK_ETCD_PROXY=1`, clients go through `etcd grpc-proxy`, here
+//! and in the contract suite, unless a test is about particular members or their TLS.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
@@ -7,12 +8,15 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorumlock::{AcquireError, Client, Config, Credentials, FaultKind, KeyState, Node};
 
-use crate::contract::fixture::{Fixture, ODD, TTL, certificates, encoded, etcd, kind, soon};
+use crate::contract::fixture::{
+    EtcdService, Fixture, ODD, TTL, certificates, encoded, etcd, kind, soon,
+};
 use support::helpers::*;
 use support::{Etcd, Proxy};
 
 mod access;
 mod listing;
+mod proxy;
 mod unreadable;
 
 const PLENTY: Duration = Duration::from_secs(30);
@@ -25,7 +29,7 @@ fn locks_stay_exclusive_when_the_leader_is_killed() {
         unreachable!();
     };
     let urls = || {
-        etcd.hosts()
+        etcd.endpoints()
             .into_iter()
             .map(|host| format!("etcd://{host}"))
     };
@@ -78,9 +82,14 @@ fn deposed_leader_cannot_extend_a_lease() {
     let etcd = etcd(5, &[]);
     let old = etcd.leader().expect("a leader");
     let near = (old + 1) % etcd.len();
-    let near_url = urls(&etcd).nth(near);
+    let members = || {
+        etcd.hosts()
+            .into_iter()
+            .map(|host| format!("etcd://{host}"))
+    };
+    let near_url = members().nth(near);
     let holder = open(patient(near_url, 8 * TTL).node_timeout(2 * TTL));
-    let far = urls(&etcd).enumerate();
+    let far = members().enumerate();
     let far = far.filter(|(index, _)| ![old, near].contains(index));
     let rival = open(patient(far.map(|(_, url)| url), 8 * TTL));
     block_on(async {
@@ -110,7 +119,11 @@ fn deposed_leader_cannot_extend_a_lease() {
 fn held_lock_survives_many_waiters_on_a_slow_link() {
     const TAKEN: usize = 150;
     let etcd = etcd(1, &[]);
-    let port = etcd.hosts()[0].rsplit_once(':').expect("a port").1.parse();
+    let port = etcd.endpoints()[0]
+        .rsplit_once(':')
+        .expect("a port")
+        .1
+        .parse();
     let proxy = Proxy::in_front_of(port.expect("a number"));
     let url = format!("etcd://127.0.0.1:{}", proxy.port());
     let (here, there) = (
@@ -160,14 +173,14 @@ fn number(answer: &str, name: &str) -> String {
     value.expect("a header").to_owned()
 }
 
-fn urls(etcd: &Etcd) -> impl Iterator<Item = String> {
-    etcd.hosts()
+fn urls(etcd: &EtcdService) -> impl Iterator<Item = String> {
+    etcd.endpoints()
         .into_iter()
         .map(|host| format!("etcd://{host}"))
 }
 
 /// Starts one member with authentication enabled.
-fn with_auth(options: &[&str]) -> Etcd {
+fn with_auth(options: &[&str]) -> EtcdService {
     let etcd = etcd(1, options);
     for [user, password] in [["root", "secret"], ODD] {
         let account = format!(r#"{{"name": "{user}", "password": "{password}"}}"#);
@@ -179,9 +192,9 @@ fn with_auth(options: &[&str]) -> Etcd {
     etcd
 }
 
-fn client(etcd: &Etcd, [user, password]: [&str; 2]) -> Client {
+fn client(etcd: &EtcdService, [user, password]: [&str; 2]) -> Client {
     let (user, password) = (encoded(user), encoded(password));
-    let url = format!("etcd://{user}:{password}@{}", etcd.hosts()[0]);
+    let url = format!("etcd://{user}:{password}@{}", etcd.endpoints()[0]);
     open(patient([url], 4 * TTL))
 }
 
@@ -223,7 +236,7 @@ fn silent_member_does_not_hide_an_auth_error() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let silent = listener.local_addr().expect("an address");
     let urls = [
-        format!("etcd://root:wrong@{}", etcd.hosts()[0]),
+        format!("etcd://root:wrong@{}", etcd.endpoints()[0]),
         format!("etcd://root:wrong@{silent}"),
     ];
     let client = open(patient(urls, 4 * TTL));
@@ -339,7 +352,8 @@ fn try_acquire_succeeds_after_the_auth_token_has_expired() {
 #[test]
 fn held_lock_survives_a_full_store_and_locking_recovers() {
     let etcd = etcd(1, &["--quota-backend-bytes", "4000000"]);
-    let client = || open(patient(urls(&etcd), 2 * TTL));
+    let ttl = if etcd.is_proxied() { PLENTY } else { 2 * TTL };
+    let client = || open(patient(urls(&etcd), ttl));
     let (here, there) = (client(), client());
     block_on(async {
         let guard = take(&here, "job").await;
@@ -361,7 +375,9 @@ fn held_lock_survives_a_full_store_and_locking_recovers() {
         let lock = there.lock("job").wait(PLENTY);
         let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
         tokio::time::sleep(3 * TTL).await;
-        guard.extend().await.expect("a lease needs no room");
+        // Through a proxy an extension writes, so there the lock has to outlast the outage.
+        let extended = guard.extend().await;
+        assert_eq!(extended.is_ok(), !etcd.is_proxied(), "{extended:?}");
         let answer = call(&etcd, "kv/range", r#"{"key": "anVuaw=="}"#);
         let revision = number(&answer, "revision");
         let compact = format!(r#"{{"revision": {revision}, "physical": true}}"#);
@@ -434,7 +450,7 @@ fn member_urls_form_one_node_and_cannot_mix_with_redis() {
 #[test]
 fn extending_to_a_longer_ttl_moves_all_keys_to_the_new_etcd_lease() {
     let etcd = etcd(1, &[]);
-    let url = format!("etcd://{}", etcd.hosts()[0]);
+    let url = format!("etcd://{}", etcd.endpoints()[0]);
     let client = || open(patient([url.clone()], 30 * TTL).max_ttl(60 * TTL));
     let (here, there) = (client(), client());
     // The range of all keys, in base64.
@@ -463,7 +479,11 @@ fn extending_to_a_longer_ttl_moves_all_keys_to_the_new_etcd_lease() {
 #[ignore = "runs in scripts/test --full"]
 fn slow_link_of_250_ms_works_with_default_settings() {
     let etcd = etcd(1, &[]);
-    let port = etcd.hosts()[0].rsplit_once(':').expect("a port").1.parse();
+    let port = etcd.endpoints()[0]
+        .rsplit_once(':')
+        .expect("a port")
+        .1
+        .parse();
     let proxy = Proxy::in_front_of(port.expect("a number"));
     proxy.delay(125 * MS);
     let client = || open(Config::new([format!("etcd://127.0.0.1:{}", proxy.port())]));
