@@ -122,8 +122,8 @@ async fn stopped_waiters(
         ("WORKER_KIND", &(kind as usize).to_string()),
         ("WORKER_CLIENTS", &count.to_string()),
     ];
-    let worker = Worker::start("contract::queues::child_process_queues", &settings);
-    kind.await_waiters(&client(fixture), case, count).await;
+    let mut worker = Worker::start("contract::queues::child_process_queues", &settings);
+    worker.hear("queued", EVENTS_LIMIT);
     worker.signal(signal);
     soon(async || matches!(support::state_of(worker.pid()), Some('T' | 'Z') | None)).await;
     worker
@@ -141,6 +141,7 @@ fn child_process_queues() {
             waiters.push(tokio::spawn(kind.exclusive(&client, &case).into_future()));
             kind.await_waiters(&client, &case, count).await;
         }
+        eprintln!("queued");
         join_all(waiters).await;
     });
 }
@@ -231,20 +232,22 @@ pub fn lock_is_taken_after_all_waiters_reconnect(fixture: &Fixture) {
 /// The first waiter is paused, so the former holder can have the lock again only after that waiter's turn.
 pub fn set_and_semaphore_wait_for_the_first_waiters_turn(fixture: &Fixture) {
     let holder = client(fixture);
-    block_on(join_all([Kind::Set, Kind::Semaphore].map(async |kind| {
-        let mut guards = kind.occupy(&holder, "again").await;
-        let _worker = stopped_waiters(fixture, kind, "again", 1, libc::SIGSTOP).await;
-        let released = release_one(&mut guards).await;
-        let _guard = kind
-            .live(&holder, "again")
-            .acquire()
-            .await
-            .expect("its turn");
-        // The shortest turn is 100 ms, and Redis counts it in whole milliseconds.
-        assert!(
-            released.elapsed() >= 99 * MS,
-            "{kind:?}: {:?}",
-            released.elapsed()
-        );
-    })));
+    for kind in [Kind::Set, Kind::Semaphore] {
+        block_on(async {
+            let mut guards = kind.occupy(&holder, "again").await;
+            let _worker = stopped_waiters(fixture, kind, "again", 1, libc::SIGSTOP).await;
+            let released = release_one(&mut guards).await;
+            let _guard = kind
+                .live(&holder, "again")
+                .acquire()
+                .await
+                .expect("its turn");
+            // The shortest turn is 100 ms, and Redis counts it in whole milliseconds.
+            assert!(
+                released.elapsed() >= 99 * MS,
+                "{kind:?}: {:?}",
+                released.elapsed()
+            );
+        });
+    }
 }
