@@ -214,7 +214,7 @@ settings! {
     /// lock must agree on it.
     "fencing" fencing(bool): bool = true, OrZero, [];
 
-    /// Whether clients that wait for a lock get it in order of arrival. Default: yes.
+    /// Whether clients that wait for a lock queue for it in order of arrival. Default: yes.
     ///
     /// Without the queue every release wakes all waiting clients, and a random one wins. Clients with and
     /// without it can share a lock.
