@@ -12,6 +12,7 @@ pub(crate) mod hook;
     feature = "zookeeper"
 ))]
 pub(crate) mod no_signal;
+pub(crate) mod pairs;
 pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod url;

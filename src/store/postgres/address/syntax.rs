@@ -5,6 +5,7 @@
 
 use super::parameters::{Parameters, is_known};
 use crate::error::ConfigError;
+use crate::net::pairs::{Pair, take_pair};
 use crate::net::url::{self, LoginEnd, UrlParts, query_pairs, split_query, split_scheme};
 
 const URL_FORM: &str = "write postgres://user@host:5432/database?sslmode=verify-full; in user names \
@@ -137,24 +138,11 @@ fn parse_pairs(text: &str) -> Result<Parameters, ConfigError> {
     let mut parameters = Parameters::default();
     let (mut rest, mut previous) = (text.trim_start(), "");
     while !rest.is_empty() {
-        let pair = rest
-            .split_once('=')
-            .map(|(key, it)| (key.trim_end(), it.trim_start()));
-        let Some((key, after)) = pair.filter(|(key, _)| !key.contains(char::is_whitespace)) else {
+        let pair = take_pair(&mut rest).filter(|pair| !pair.key.contains(char::is_whitespace));
+        let Some(Pair { key, value, .. }) = pair else {
             return Err(invalid("a word of the connection string has no ="));
         };
-        let is_quoted = after.starts_with('\'');
-        let mut characters = after[usize::from(is_quoted)..].chars();
-        let mut value = String::new();
-        loop {
-            match characters.next() {
-                Some('\\') => value.extend(characters.next()),
-                Some('\'') if is_quoted => break,
-                Some(character) if is_quoted || !character.is_whitespace() => value.push(character),
-                None if is_quoted => return Err(invalid("a quote is not closed")),
-                _ => break,
-            }
-        }
+        let value = value.ok_or_else(|| invalid("a quote is not closed"))?;
         // A URL with a login is rejected as a value, because any message that shows the value would leak its password.
         let has_login = split_scheme(&value).is_some_and(|(_, url)| url.contains('@'));
         if has_login && key != "password" {
@@ -165,7 +153,7 @@ fn parse_pairs(text: &str) -> Result<Parameters, ConfigError> {
             ));
         }
         parameters.set(key, value, describe(previous))?;
-        (rest, previous) = (characters.as_str().trim_start(), key);
+        (rest, previous) = (rest.trim_start(), key);
     }
     Ok(parameters)
 }
