@@ -128,6 +128,11 @@ fn server_fault(error: &DbError) -> Fault {
         Some(FaultKind::Permission) if error.message().contains("table quorumlock_lease") => {
             denied()
         }
+        // Every transaction begins by setting this parameter, which PostgreSQL 12 introduced.
+        None if code == "42704" && error.message().contains("plan_cache_mode") => Fault::new(
+            FaultKind::NotSetUp,
+            "the server is too old: locks need PostgreSQL 12 or later",
+        ),
         // The server's words name only our own lock_timeout.
         Some(kind) if code == "55P03" => Fault::new(
             kind,

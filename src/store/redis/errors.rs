@@ -138,6 +138,12 @@ fn known_fault(error: &ServerError) -> Option<Fault> {
         let detail = format!("locks need {command}, which this server does not offer");
         return Some(Fault::new(FaultKind::NotSetUp, detail));
     }
+    // Before Redis 5 a script is replicated as text, and may not write after it has read the time.
+    if text.contains("not allowed after non deterministic commands") {
+        let detail =
+            "the server is too old: locks need Redis 6.2 or later, with lua-replicate-commands on";
+        return Some(Fault::new(FaultKind::NotSetUp, detail));
+    }
     Some(match classify(error)? {
         (_, FaultKind::Permission) => denied("~PREFIX* &PREFIX*"),
         (words @ "DENIED", kind) => Fault::new(kind, words).caused_by(Cause::ProtectedMode),
@@ -159,4 +165,17 @@ fn classify(error: &ServerError) -> Option<(&'static str, FaultKind)> {
                 .find_map(|word| coded(word.strip_prefix('-')?))
         })
         .or_else(|| WORDINGS.into_iter().find(|(words, _)| text.contains(words)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn script_error_of_an_old_server_names_the_version() {
+        let reply = b"-ERR Error running script (call to f_0): @user_script:9: Write commands not allowed after non deterministic commands.\r\n";
+        let fault = fault(&redis::parse_redis_value(reply).unwrap());
+        assert!(fault.is_permanent());
+        assert!(fault.to_string().contains("Redis 6.2 or later"), "{fault}");
+    }
 }

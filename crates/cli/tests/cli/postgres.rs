@@ -158,3 +158,20 @@ fn libpq_variables_and_the_password_file_complete_the_url() {
         "the variable takes precedence over the file"
     );
 }
+
+/// A trigger raises the error with which PostgreSQL 11 refuses the settings of every transaction.
+#[test]
+fn error_of_an_old_postgresql_names_the_version() {
+    let (server, dir) = (Postgres::start(), tempfile::tempdir().expect("a directory"));
+    server.psql(quorumlock::POSTGRES_TABLE);
+    server.psql(
+        "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+         RAISE undefined_object USING MESSAGE = 'unrecognized configuration parameter \"plan_cache_mode\"'; END $$; \
+         CREATE TRIGGER refuse BEFORE INSERT ON quorumlock_lease EXECUTE FUNCTION refuse()",
+    );
+    let mut command = command(dir.path(), &["run", "job", "true"]);
+    command.env("QUORUMLOCK_NODES", server.url("postgres"));
+    let done = Running::start(command).finish();
+    assert_eq!(done.code(), 69, "{done:?}");
+    assert!(done.err.contains("PostgreSQL 12 or later"), "{done:?}");
+}

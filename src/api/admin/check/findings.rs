@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::measure::Measurement;
 use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
-use super::{failover, restarts, stores, topology};
+use super::{failover, restarts, stores, topology, versions};
 use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
@@ -281,14 +281,11 @@ impl Case<'_> {
     /// Checks the server's product and version.
     fn server(&mut self, node: &NodeReport) {
         let version = node.version.as_deref().unwrap_or_default();
-        let mut numbers = version.split('.').map(|part| part.parse::<u32>().ok());
-        let number = (numbers.next().flatten(), numbers.next().flatten());
-        match node.product.as_deref() {
-            Some("Redis") if number.0.is_some() && number < (Some(6), Some(2)) => {
-                let measured = format!("Redis {version} grants locks by a script, which is slower");
-                let remedy = "use Redis 6.2 or later, or Valkey";
-                self.find(Severity::Note, Some(node), measured, remedy);
-            }
+        let product = node.product.as_deref();
+        if let Some((severity, measured, remedy)) = versions::too_old(product, version) {
+            self.find(severity, Some(node), measured, remedy);
+        }
+        match product {
             Some("Garnet") => {
                 let measured = "Garnet runs scripts in one piece only in transaction mode: else a \
                                 release can delete the next owner's lock";

@@ -20,6 +20,7 @@ pub(super) mod report;
 mod restarts;
 mod stores;
 mod topology;
+mod versions;
 
 /// The health check, for operators.
 impl Client {
