@@ -91,16 +91,12 @@ fn quorum(status: &Status) -> String {
 
 pub(crate) fn list(listing: &Listing) -> String {
     let locks = &listing.locks;
-    let plain = listing.to_string();
-    let mut lines = plain.lines();
-    let counts = lines.next().unwrap_or_default();
+    let counts = listing.summary();
     let mut text = format!(
         "{counts}, node list {}, settings {}\n",
         listing.fingerprint, listing.settings_fingerprint
     );
-    if !listing.complete {
-        text.extend([lines.next().unwrap_or_default(), "\n"]);
-    }
+    text.extend(listing.warning().map(|line| line + "\n"));
     for (node, fault) in &listing.faults {
         text.push_str(&format!("{node}: {fault}\n"));
     }

@@ -30,6 +30,9 @@ pub struct ForcedRelease {
     pub label: Option<String>,
     /// The number of nodes on which a key was deleted.
     pub deleted: usize,
+    /// With `plain_keys`, the number of nodes on which another library still holds the lock. Its key is not deleted,
+    /// because it cannot be told from the application's data.
+    pub left_alone: usize,
     /// How many nodes make a quorum.
     pub needed: usize,
     /// The owners whose keys were deleted, each with its number of nodes, largest first.
@@ -73,7 +76,7 @@ impl Client {
     /// If the future is dropped, the key may have been deleted on any number of nodes. The call can be repeated.
     ///
     /// # Round trips
-    /// One.
+    /// One. With `plain_keys`, one more if a key is left alone.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -99,6 +102,7 @@ impl Client {
         let resource = resource.as_ref();
         let keys = self.keys(resource, AdminOp::ForceRelease).await?;
         self.notify_watchers(resource);
+        let left_alone = self.count_other_holders(resource, &keys).await?;
         let quorum = self.quorum();
         let silent = keys.iter().filter(|key| matches!(key, KeyState::Failed(_)));
         let owners = verdict::owners(&keys);
@@ -108,6 +112,7 @@ impl Client {
             was_held: most > quorum.spare() && most + silent.count() >= quorum.needed(),
             label: verdict::label(&keys),
             deleted: keys.iter().filter_map(KeyState::owner).count(),
+            left_alone,
             needed: quorum.needed(),
             owners,
             nodes: self.named(keys),
@@ -118,6 +123,22 @@ impl Client {
             true => Ok(freed),
             false => Err(ForceReleaseError::Unconfirmed(Box::new(freed))),
         }
+    }
+
+    /// Counts the keys in `found` that a forced release leaves alone, and that [`Client::status`] shows as locks.
+    async fn count_other_holders(
+        &self,
+        resource: &[u8],
+        found: &[KeyState],
+    ) -> Result<usize, ConfigError> {
+        if !self.core().settings().plain_keys || !found.contains(&KeyState::Foreign) {
+            return Ok(0);
+        }
+        let read = self.keys(resource, |key| AdminOp::Read(vec![key])).await?;
+        let pairs = found.iter().zip(&read);
+        Ok(pairs
+            .filter(|pair| matches!(pair, (KeyState::Foreign, KeyState::Lock { .. })))
+            .count())
     }
 
     /// Makes the lock's watchers read the lock again, by sending a write of the leader record. No holder has the owner
@@ -227,6 +248,7 @@ mod tests {
                 was_held: false,
                 label: None,
                 deleted: 0,
+                left_alone: 0,
                 needed: Quorum::of(keys.len()).needed(),
                 owners: verdict::owners(&keys),
                 nodes: keys.into_iter().map(node).collect(),

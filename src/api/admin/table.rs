@@ -48,29 +48,46 @@ impl fmt::Display for LockState {
     }
 }
 
-/// A summary line, a warning if the listing is incomplete, and one line for each lock.
-impl fmt::Display for Listing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Listing {
+    /// The counts for a heading, such as `3 locks, 2 held`.
+    #[must_use]
+    pub fn summary(&self) -> String {
         let held = self.locks.iter().filter(|it| it.state.is_held()).count();
         let unknown = |it: &&Listed| it.state == LockState::Unknown;
         let unknown = self.locks.iter().filter(unknown).count();
-        f.write_str(&count(self.locks.len(), "lock"))?;
+        let mut text = count(self.locks.len(), "lock");
         // An incomplete listing does not print "0 held", because it may have missed held locks.
-        match held > 0 || self.complete {
-            true => write!(f, ", {held} held")?,
-            false => f.write_str(" found")?,
+        if held > 0 || self.complete {
+            text.push_str(&format!(", {held} held"));
+        } else {
+            text.push_str(" found");
         }
         if unknown > 0 {
-            write!(f, ", {unknown} unknown")?;
+            text.push_str(&format!(", {unknown} unknown"));
         }
+        text
+    }
+
+    /// A line that says why the listing is incomplete, or `None` if it is complete.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
         if self.is_truncated {
-            f.write_str("\nINCOMPLETE: the size or time limit was reached; use a longer prefix")?;
-        } else if !self.complete {
-            let nodes = count(self.faults.len(), "node");
-            write!(
-                f,
-                "\nINCOMPLETE: there may be more locks on the {nodes} with a fault"
-            )?;
+            return Some(
+                "INCOMPLETE: the size or time limit was reached; use a longer prefix".into(),
+            );
+        }
+        let nodes = count(self.faults.len(), "node");
+        (!self.complete)
+            .then(|| format!("INCOMPLETE: there may be more locks on the {nodes} with a fault"))
+    }
+}
+
+/// A summary line, a warning if the listing is incomplete, and one line for each lock.
+impl fmt::Display for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.summary())?;
+        if let Some(warning) = self.warning() {
+            write!(f, "\n{warning}")?;
         }
         let mut locks = self.locks.iter();
         locks.try_for_each(|lock| write!(f, "\n{lock}"))
@@ -89,6 +106,9 @@ impl fmt::Display for ForcedRelease {
         let (name, nodes) = (Printable(&self.resource), count(self.nodes.len(), "node"));
         let held = if self.was_held { "held" } else { "not held" };
         match (self.nodes.len(), self.deleted) {
+            (_, deleted) if self.left_alone > 0 && !self.was_held => {
+                write!(f, "lock {name}: not freed, deleted on {deleted} of {nodes}")
+            }
             (1, 0) => write!(f, "lock {name}: nothing to delete, it was {held}"),
             (1, _) => write!(f, "lock {name}: deleted, it was {held}"),
             (_, deleted) => write!(
@@ -96,7 +116,14 @@ impl fmt::Display for ForcedRelease {
                 "lock {name}: deleted on {deleted} of {nodes}, it was {held}"
             ),
         }?;
-        if let foreign @ 1.. = foreign(&self.nodes) {
+        if self.left_alone > 0 {
+            let nodes = on_nodes(self.left_alone);
+            write!(
+                f,
+                "; another library holds it{nodes}, and its key is left alone: let it expire, or delete it with DEL"
+            )?;
+        }
+        if let foreign @ 1.. = foreign(&self.nodes).saturating_sub(self.left_alone) {
             let nodes = on_nodes(foreign);
             write!(f, "; data that is not a lock is left under its key{nodes}")?;
         }

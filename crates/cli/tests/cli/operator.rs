@@ -235,3 +235,25 @@ fn plain_lock_is_visible_only_with_the_plain_flag() {
     assert_eq!(freed.code(), 0, "{freed:?}");
     std::fs::write(site.path("enough"), "").expect("a file");
 }
+
+#[test]
+fn forced_release_says_that_another_library_keeps_its_lock() {
+    let site = Site::start(1);
+    let release = || {
+        site.spawn_patient(&["release", "--force", "--plain", "job"])
+            .finish()
+    };
+    site.cluster[0]
+        .probe()
+        .set_raw("job", b"5f0c2a9e", Some(LIMIT));
+    let done = release();
+    assert_eq!(done.code(), 1, "{done:?}");
+    assert!(done.out.contains("another library holds it"), "{done:?}");
+    assert!(
+        !done.out.contains("not held") && !done.out.contains("not a lock"),
+        "{done:?}"
+    );
+    assert!(site.cluster[0].probe().get("job").is_some());
+    site.cluster[0].probe().set_raw("job", b"no expiry", None);
+    assert!(release().out.contains("data that is not a lock"));
+}
