@@ -148,10 +148,16 @@ fn identity(
     let chain: Vec<CertificateDer<'_>> = read_pem(chain_file, "certificate")?;
     let bytes = std::fs::read(key_file).map_err(|error| unusable(key_file, error))?;
     // libpq takes PEM or DER.
-    let key = PrivateKeyDer::from_pem_slice(&bytes).or_else(|_| PrivateKeyDer::try_from(bytes));
+    let key = PrivateKeyDer::from_pem_slice(&without_boms(&bytes))
+        .or_else(|_| PrivateKeyDer::try_from(bytes));
     let key = key.map_err(|_| unusable(key_file, "there is no unencrypted private key in it"))?;
     let key = provider.key_provider.load_private_key(key);
-    let key = key.map_err(|error| unusable(key_file, error))?;
+    let key = key.map_err(|_| {
+        unusable(
+            key_file,
+            "this key is damaged, or is not RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519",
+        )
+    })?;
     let readable = chain.iter().take(1).map(|it| as_version_3(it).into_owned());
     let pair = CertifiedKey::new(readable.collect(), Arc::clone(&key));
     match pair.keys_match() {
@@ -166,7 +172,7 @@ fn identity(
 /// Reads all PEM sections of type `T` from `file`, and fails if there are none. `kind` names the type in errors.
 fn read_pem<T: PemObject>(file: &Path, kind: &str) -> Result<Vec<T>, Fault> {
     let bytes = std::fs::read(file).map_err(|error| unusable(file, error))?;
-    match T::pem_slice_iter(&bytes).collect::<Result<Vec<T>, _>>() {
+    match T::pem_slice_iter(&without_boms(&bytes)).collect::<Result<Vec<T>, _>>() {
         Ok(items) if items.is_empty() => Err(unusable(
             file,
             format!("there is no {kind} in it, in PEM format"),
@@ -175,6 +181,14 @@ fn read_pem<T: PemObject>(file: &Path, kind: &str) -> Result<Vec<T>, Fault> {
         // The parser's error is not shown, because it may quote a line of a private key.
         Err(_) => Err(unusable(file, "a PEM section in it is damaged")),
     }
+}
+
+/// Removes the UTF-8 byte order marks that Windows editors write, since the parser would skip the section after one.
+/// A bundle that was concatenated from such files has one before each section.
+fn without_boms(pem: &[u8]) -> Vec<u8> {
+    let lines = pem.split_inclusive(|byte| *byte == b'\n');
+    let lines = lines.flat_map(|line| line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line));
+    lines.copied().collect()
 }
 
 fn unusable(file: &Path, why: impl Display) -> Fault {

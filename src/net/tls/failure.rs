@@ -20,6 +20,9 @@ pub(crate) fn is_tls_error(error: &io::Error) -> bool {
 const NO_COMMON_VERSION: &str =
     "no TLS version or cipher suits both sides; allow TLS 1.3, or 1.2 with ECDHE, on the server";
 
+/// A server that cannot sign with any algorithm that the client offers sends only a general alert.
+const OTHER_KEY: &str = "its key is not RSA, P-256, P-384 or Ed25519";
+
 /// Rewrites an error of rustls. `has_identity` says that a client certificate is configured.
 pub(super) fn explain(
     error: &io::Error,
@@ -58,9 +61,12 @@ fn alert_remedy(alert: Alert, dialect: Dialect, has_identity: bool) -> String {
         // With TLS 1.2, this is also how OpenSSL asks for a certificate.
         (Alert::HandshakeFailure, false) => {
             format!(
-                "it needs a client certificate ({identity}), or has no cipher in common with us"
+                "it needs a client certificate ({identity}), or has no cipher in common with us, or {OTHER_KEY}"
             )
         }
+        (Alert::HandshakeFailure, true) => format!(
+            "it has no cipher in common with us (TLS 1.3, or 1.2 with ECDHE), or {OTHER_KEY}"
+        ),
         (Alert::CertificateExpired, true) => {
             "the client certificate has expired; renew it".to_owned()
         }
@@ -75,9 +81,7 @@ fn alert_remedy(alert: Alert, dialect: Dialect, has_identity: bool) -> String {
             true,
         ) => "it refuses the client certificate; use a valid one from an authority that it trusts"
             .to_owned(),
-        (Alert::HandshakeFailure | Alert::ProtocolVersion | Alert::InsufficientSecurity, _) => {
-            NO_COMMON_VERSION.to_owned()
-        }
+        (Alert::ProtocolVersion | Alert::InsufficientSecurity, _) => NO_COMMON_VERSION.to_owned(),
         _ => "its log has the reason".to_owned(),
     }
 }

@@ -2,10 +2,11 @@
 //!
 //! webpki builds the chain, and checks every signature, the revocation lists and the constraints on alternative names.
 //! The modules `chain` and `revocation` only add reasons to refuse. Just two rules here accept a certificate that
-//! webpki would refuse, and both apply only if the user has configured a file of trusted certificates:
+//! webpki would refuse:
 //!
-//! - A *pinned* certificate, which is byte for byte one of the certificates in that file, needs no chain.
-//! - A certificate without an alternative name may name its host in the common name.
+//! - A *pinned* certificate needs no chain. It is byte for byte in the user's file of trusted certificates, or it is
+//!   self-signed and byte for byte in the system's store.
+//! - With such a file, a certificate without an alternative name may name its host in the common name.
 
 use std::cell::Cell;
 use std::ptr;
@@ -50,7 +51,9 @@ impl Trust {
         chain::check_server(&server)?;
         let file = self.trusted.iter().filter(|_| self.is_from_file);
         let file: Vec<_> = file.flat_map(Certificate::parse).collect();
-        let is_pinned = file.contains(&server) && self.may_end_chain(&server, &file);
+        let is_pinned = self.trusted.contains(&server.der)
+            && (self.is_from_file || server.may_have_issued(&server))
+            && self.may_end_chain(&server, &file);
         let issuers = match is_pinned {
             true if self.revocations.is_some() => return Err(Refusal::PinnedWithRevocationList),
             // rustls must still be able to parse the pinned certificate, to verify the handshake's signature.

@@ -22,5 +22,6 @@ mod settings;
 mod shipped_files;
 mod signals;
 mod terminal;
+mod tls;
 mod waiting;
 mod watch;
