@@ -144,7 +144,7 @@ pub(crate) enum Action {
 /// The command gets its arguments as they are, without a shell in between, unless -c is given.
 #[derive(Args)]
 #[command(after_long_help = help::text(help::RUN))]
-#[command(group = ArgGroup::new("job").conflicts_with_all(["also", "permits", "shared", "at_least"]))]
+#[command(group = ArgGroup::new("job").conflicts_with_all(["permits", "shared", "at_least"]))]
 pub(crate) struct Run {
     /// How long the lock lasts unless it is extended [default: 10s, or as configured]
     #[arg(long, value_name = "DURATION")]
@@ -201,7 +201,8 @@ pub(crate) struct Run {
     /// Let the store drop a scheduled job's mark this long after the run [default: never]
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "job")]
     pub(crate) expire_mark: Option<Duration>,
-    /// Also hold the lock on NAME; repeat it for more. The command runs when all are held
+    /// Also hold the lock on NAME; repeat it for more. The command runs when all are held. Scheduled jobs that must
+    /// not overlap each have their own RESOURCE, and share a NAME
     #[arg(long, value_name = "NAME", conflicts_with = "permits")]
     pub(crate) also: Vec<OsString>,
     /// Let this many run at a time, on all hosts together. Each holds one of the locks RESOURCE/0,

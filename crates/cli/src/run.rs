@@ -14,14 +14,16 @@ mod job;
 mod plan;
 mod schedule;
 mod signals;
+mod skipped;
 mod supervise;
 mod terminal;
+mod timer;
 pub(crate) mod watchdog;
 
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorumlock::{AcquireError, Guard, JobError};
+use quorumlock::{AcquireError, JobError};
 
 use self::acquire::{Outcome, wait_for_lock};
 use self::child::Child;
@@ -75,7 +77,7 @@ async fn under_lock(
     let (guard, job_run) = match wait_for_lock(plan, &mut signals, out).await {
         Outcome::Held(guard, job_run) => (guard, job_run),
         Outcome::Skipped(skip) => {
-            job::report_skip(plan, skip, out);
+            skipped::report_skip(plan, skip, out);
             return Ok(exit::OK);
         }
         Outcome::Signal(signal) => {
@@ -145,7 +147,7 @@ async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
     };
     match error {
         AcquireError::Contended(_) if plan.args.skips_if_held() => {
-            job::report_held(plan, out).await;
+            skipped::report_held(plan, out).await;
             exit::OK
         }
         AcquireError::Contended(_) => {
@@ -173,10 +175,4 @@ async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
             exit::INTERNAL
         }
     }
-}
-
-/// The guard's fencing token, or `None` if it has none.
-fn token(guard: &Guard) -> Option<String> {
-    let token = guard.fencing_token();
-    (token != quorumlock::FencingToken::NONE).then(|| token.to_string())
 }

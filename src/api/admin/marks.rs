@@ -8,7 +8,7 @@ use futures::future::join_all;
 use crate::api::broadcast::{Broadcaster, NodeReply};
 use crate::api::client::Client;
 use crate::api::jobs::LastRun;
-use crate::api::jobs::done_mark::{DoneMark, FUTURE_MARGIN, system_time};
+use crate::api::jobs::done_mark::{DoneMark, system_time};
 use crate::api::jobs::store_time::Moment;
 use crate::clock::Instant;
 use crate::error::AcquireError;
@@ -80,7 +80,7 @@ impl Mark {
             unfinished: mark.unfinished.map(system_time),
             expires: mark.expires.map(system_time),
             expired: mark.expires.is_some_and(|expires| expires <= now),
-            in_future: mark.tick > now + FUTURE_MARGIN,
+            in_future: mark.is_in_future(now),
         }
     }
 }

@@ -87,9 +87,9 @@ impl Guard {
         })
     }
 
-    /// Returns the key and the owner token of the guard's first lock.
-    pub(crate) async fn ownership(&self) -> Result<(Arc<[u8]>, OwnerToken), Loss> {
-        Ok(self.extras().await?.writer.first_lock())
+    /// Returns the owner token of the guard's lock with this key, if it has one.
+    pub(crate) async fn owner_of(&self, key: &[u8]) -> Result<Option<OwnerToken>, Loss> {
+        Ok(self.extras().await?.writer.owner_of(key))
     }
 
     /// Keeps the lock taken for `minimum` from now, even if the guard is released or dropped earlier, or

@@ -178,7 +178,12 @@ impl LabelWriter {
         &self.groups[0].nodes
     }
 
-    pub(super) fn first_lock(&self) -> (Arc<[u8]>, OwnerToken) {
+    pub(super) fn owner_of(&self, key: &[u8]) -> Option<OwnerToken> {
+        let mut locks = self.groups.iter().flat_map(|group| group.locks.iter());
+        locks.find_map(|(own, owner)| (**own == *key).then_some(*owner))
+    }
+
+    fn first_lock(&self) -> (Arc<[u8]>, OwnerToken) {
         self.groups[0].locks[0].clone()
     }
 

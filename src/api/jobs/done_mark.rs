@@ -14,7 +14,7 @@ pub(super) const MAX_TIME: u64 = (1 << 53) - 1;
 
 /// A recorded tick counts as wrongly dated if it is more than this many milliseconds in the future. The margin allows
 /// for a host that starts a scheduled run early.
-pub(crate) const FUTURE_MARGIN: u64 = 120_000;
+const FUTURE_MARGIN: u64 = 120_000;
 
 /// The last successful run of a [`Job`](crate::Job).
 ///
@@ -61,7 +61,8 @@ pub(crate) struct DoneMark {
     pub(crate) tick: u64,
     /// The time at which `tick` would have fired on an exact schedule.
     pub(super) nominal: u64,
-    /// When the call that ran `tick` was made. This is later than `tick` if the call retried a failed run.
+    /// When the call that ran `tick` was made. This is later than `tick` if the call retried a failed run, and
+    /// earlier if the host knew that it was early.
     pub(super) called: u64,
     /// The start and end of the last successful run.
     pub(super) success: Option<(u64, u64)>,
@@ -69,6 +70,10 @@ pub(crate) struct DoneMark {
     pub(crate) unfinished: Option<u64>,
     /// When the store may drop the mark.
     pub(crate) expires: Option<u64>,
+    /// The ids of the schedules that `tick` and `unfinished` belong to, if known. They decide how a skip is reported,
+    /// and never whether a call is skipped.
+    pub(super) schedule_id: Option<u64>,
+    pub(super) unfinished_schedule_id: Option<u64>,
 }
 
 impl DoneMark {
@@ -80,6 +85,11 @@ impl DoneMark {
             called: tick,
             ..DoneMark::default()
         }
+    }
+
+    /// Whether the mark is wrongly dated: both its tick and the call that ran it are well after `now`.
+    pub(crate) fn is_in_future(&self, now: u64) -> bool {
+        self.tick.min(self.called) > now + FUTURE_MARGIN
     }
 
     pub(crate) fn last_run(&self) -> Option<LastRun> {
@@ -98,9 +108,18 @@ impl DoneMark {
     pub(super) fn to_record(self) -> Record {
         let (started, finished) = self.success.unwrap_or_default();
         let mut text = format!("{} {started}", self.nominal);
-        if self.called != self.tick || self.unfinished.is_some() || self.expires.is_some() {
+        let ids = [self.schedule_id, self.unfinished_schedule_id];
+        let has_ids = ids != [None, None];
+        if has_ids
+            || self.called != self.tick
+            || self.unfinished.is_some()
+            || self.expires.is_some()
+        {
             let (unfinished, expires) = (self.unfinished.unwrap_or(0), self.expires.unwrap_or(0));
             text.push_str(&format!(" {} {unfinished:016} {expires}", self.called));
+        }
+        if has_ids {
+            text.extend(ids.map(|id| format!(" {}", id.unwrap_or(0))));
         }
         let version = (self.tick, finished);
         Record { version, text }
@@ -118,6 +137,8 @@ impl DoneMark {
             called: number().unwrap_or(tick),
             unfinished: number().filter(|time| *time > 0),
             expires: number().filter(|time| *time > 0),
+            schedule_id: number().filter(|id| *id > 0),
+            unfinished_schedule_id: number().filter(|id| *id > 0),
         })
     }
 
@@ -150,6 +171,8 @@ mod tests {
         success: Some((101, 105)),
         unfinished: None,
         expires: None,
+        schedule_id: None,
+        unfinished_schedule_id: None,
     };
 
     #[test]
@@ -158,6 +181,16 @@ mod tests {
         assert_eq!(DONE.to_record().encode(), stored);
         let record = Record::decode(stored.as_bytes()).unwrap();
         assert_eq!(DoneMark::from_record(&record), Some(DONE));
+    }
+
+    #[test]
+    fn schedule_ids_follow_the_released_fields() {
+        let mark = DoneMark {
+            schedule_id: Some(7),
+            ..DONE
+        };
+        assert_eq!(mark.to_record().text, "110 101 100 0000000000000000 0 7 0");
+        assert_eq!(DoneMark::from_record(&mark.to_record()), Some(mark));
     }
 
     #[test]

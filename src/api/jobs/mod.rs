@@ -3,6 +3,7 @@
 //! These calls are built on the public lock and on records, which are small values that only the lock's holder can
 //! write. They do not change how a lock is acquired or held.
 
+mod calendar;
 pub(super) mod done_mark;
 mod election;
 mod fill;

@@ -6,15 +6,17 @@
 //! ```
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tracing::{debug, warn};
 
+use super::calendar::Calendar;
 use super::done_mark::{DoneMark, MAX_TIME, millis, since_epoch};
 use super::schedule::Schedule;
 use super::skip::{JobOutcome, Skip, SkipReason};
 use super::store_time::Moment;
-use super::tick::{RETRY_DELAY, Retry, Tick, still_held, write_op};
+use super::tick::{RETRY_DELAY, Retry, Tick, still_held};
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::{Guard, Held};
 use crate::api::lock::Lock;
@@ -132,8 +134,14 @@ pub enum JobStart {
 impl Job {
     fn new(lock: &Lock, call: &str, schedule: Result<Schedule, ConfigError>) -> Self {
         let tick = lock.single(call).and_then(|resource| {
+            let schedule = schedule?;
             Ok(Tick {
-                schedule: schedule?,
+                schedule,
+                schedule_id: match schedule {
+                    Schedule::Period(period) => Some(period),
+                    Schedule::Time(_) => None,
+                },
+                calendar: None,
                 fired: Moment::now(&resource.core.source().clock),
                 lifetime: None,
                 resource,
@@ -145,6 +153,32 @@ impl Job {
             tick,
             mark_first: false,
         }
+    }
+
+    /// For the command's `--schedule`: tells a job of [`Lock::once_for`] its other scheduled times. `next` returns the
+    /// first one after its argument, and `now` is the time by which the caller chose the tick.
+    #[doc(hidden)]
+    pub fn on_calendar(
+        mut self,
+        now: SystemTime,
+        next: impl Fn(SystemTime) -> Option<SystemTime> + Send + Sync + 'static,
+    ) -> Self {
+        if let Ok(tick) = &mut self.tick {
+            let calendar = Calendar {
+                called: since_epoch(now),
+                next: Arc::new(next),
+            };
+            tick.schedule_id = Some(calendar.id());
+            tick.calendar = Some(calendar);
+        }
+        self
+    }
+
+    /// For the command's `--also`: acquires `set`, which must include the job's lock, instead of that lock alone.
+    #[doc(hidden)]
+    pub fn acquiring(mut self, set: &Lock) -> Self {
+        self.lock = set.clone().without_client_attempts();
+        self
     }
 
     /// Marks the tick as done before the work starts, for jobs that must never repeat. If the runner
@@ -261,7 +295,9 @@ impl Job {
             JobStart::Skipped(skip) => {
                 let resource = Printable(self.lock.resource());
                 match skip.reason {
-                    SkipReason::FutureMark => warn!(%resource, %skip, "job skipped"),
+                    SkipReason::FutureMark | SkipReason::OtherSchedule => {
+                        warn!(%resource, %skip, "job skipped")
+                    }
                     _ => debug!(%resource, %skip, "job skipped"),
                 }
                 return Ok(Ok(JobOutcome::Skipped(skip)));
@@ -383,7 +419,7 @@ impl Job {
 
     async fn decide(&self, guard: &Guard) -> Result<Result<JobRun, Skip>, JobError> {
         let (tick, nodes) = self.connect()?;
-        tick.check_guard(guard).await?;
+        tick.owner(guard).await?;
         let retry = Retry::new(tick, &nodes);
         let reading = loop {
             if let Some(reading) = tick.read(&nodes).await {
@@ -396,11 +432,15 @@ impl Job {
             Ok(mark) => mark,
             Err(skip) => {
                 if !reading.is_replicated {
-                    let repair = write_op(guard, reading.last, call.now).await?;
+                    let repair = tick.write_op(guard, reading.last, call.now).await?;
                     nodes.write(&repair, 0).await;
                 }
                 return Ok(Err(skip));
             }
+        };
+        let mark = match &tick.calendar {
+            Some(calendar) => calendar.date(mark, call.now - call.fired),
+            None => mark,
         };
         if self.mark_first {
             let failure = JobError::Unavailable;
@@ -448,7 +488,7 @@ impl JobRun {
     /// # Cancel safety
     /// After a drop the run may or may not be recorded.
     pub async fn finish(mut self, guard: &Guard) -> Result<(), JobError> {
-        self.tick.check_guard(guard).await?;
+        self.tick.owner(guard).await?;
         let now = self.tick.on_store(self.fired, self.nodes.now());
         self.mark.success = Some((self.started, now.max(1)));
         let (tick, failure) = (&self.tick, JobError::Unrecorded);

@@ -2,7 +2,7 @@
 //!
 //! This module does no I/O. Times are milliseconds since 1970.
 
-use super::done_mark::{DoneMark, FUTURE_MARGIN, system_time};
+use super::done_mark::{DoneMark, system_time};
 use super::skip::{Skip, SkipReason};
 
 /// The allowed error of a clock reading, in milliseconds. A mark is reported as dated in the future only if it is
@@ -22,6 +22,8 @@ pub(super) enum Schedule {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
     pub(super) schedule: Schedule,
+    /// Tells this schedule from others under the same lock name: the period, or the id of a calendar.
+    pub(super) schedule_id: Option<u64>,
     /// When the caller's timer fired.
     pub(super) fired: u64,
     /// The current time. It is later than `fired` if the call has waited for the lock.
@@ -40,8 +42,11 @@ impl Call {
                 due => return Err(self.skip(last, Some(due))),
             },
         };
-        let success = last.success;
-        Ok(DoneMark { success, ..next })
+        Ok(DoneMark {
+            success: last.success,
+            schedule_id: self.schedule_id,
+            ..next
+        })
     }
 
     /// Whether `last` shows that a run for this call's tick, or a later one, has started.
@@ -50,7 +55,15 @@ impl Call {
             Schedule::Time(time) => time <= tick,
             Schedule::Period(period) => self.fired < tick + period - period / 4,
         };
-        last.unfinished.is_some_and(covers) || self.decide(last).is_err()
+        last.unfinished.is_some_and(covers) && !self.is_other(last.unfinished_schedule_id)
+            || self.decide(last).is_err() && !self.is_other(last.schedule_id)
+    }
+
+    /// Whether `stored` is known to be the id of another schedule than this call's.
+    fn is_other(self, stored: Option<u64>) -> bool {
+        self.schedule_id
+            .zip(stored)
+            .is_some_and(|(own, stored)| own != stored)
     }
 
     fn next_tick(self, last: &DoneMark, period: u64) -> DoneMark {
@@ -79,7 +92,7 @@ impl Call {
         let started = last.success.map_or(0, |(started, _)| started);
         let reason = match self.schedule {
             Schedule::Time(time) if time == last.tick => SkipReason::SameTick,
-            Schedule::Time(_) if last.tick > self.now + FUTURE_MARGIN => SkipReason::FutureMark,
+            Schedule::Time(_) if last.is_in_future(self.now) => SkipReason::FutureMark,
             Schedule::Time(_) => SkipReason::Superseded,
             Schedule::Period(period) => {
                 let is_near = |time: u64| time.abs_diff(self.fired) <= period / 4;
@@ -95,8 +108,13 @@ impl Call {
                 }
             }
         };
+        let is_other = reason != SkipReason::FutureMark && self.is_other(last.schedule_id);
         Skip {
-            reason,
+            reason: if is_other {
+                SkipReason::OtherSchedule
+            } else {
+                reason
+            },
             tick: system_time(last.tick),
             last_run: last.last_run(),
             next_due: next_due.map(system_time),

@@ -48,6 +48,9 @@ pub enum SkipReason {
     /// [`Lock::once_for`](crate::Lock::once_for). The job stays suppressed until then, or until
     /// [`Client::forget_mark`](crate::Client::forget_mark).
     FutureMark,
+    /// The last run under this lock name had another period or schedule. A name has one mark, so two jobs that share it
+    /// suppress each other. This also occurs just after a job's schedule was changed.
+    OtherSchedule,
 }
 
 impl Skip {
@@ -67,6 +70,10 @@ impl fmt::Display for Skip {
             SkipReason::TooSoon => write!(f, "it is too soon after the tick of {tick}"),
             SkipReason::Superseded => write!(f, "a later run, for the tick of {tick}, covers it"),
             SkipReason::FutureMark => write!(f, "its mark is in the future, at {tick}"),
+            SkipReason::OtherSchedule => write!(
+                f,
+                "another schedule has run under this name, for the tick of {tick}"
+            ),
         }?;
         if let Some(run) = self.last_run {
             let (started, finished) = (rfc3339(run.started), rfc3339(run.finished));

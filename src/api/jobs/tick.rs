@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join;
 
+use super::calendar::Calendar;
 use super::done_mark::{DoneMark, MAX_TIME, millis, record_of};
 use super::schedule::{Call, Schedule};
 use super::store_time::Moment;
@@ -13,8 +14,8 @@ use crate::api::guard::Guard;
 use crate::api::lock::Resource;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ConfigError, JobError, Origin};
-use crate::proto::AdminOp;
 use crate::proto::record::{RecordWrite, done_key};
+use crate::proto::{AdminOp, OwnerToken};
 
 /// The pause between two attempts to read or write the mark.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -28,6 +29,8 @@ const MIN_CLOCK_TOLERANCE: u64 = 100;
 pub(super) struct Tick {
     pub(super) resource: Resource,
     pub(super) schedule: Schedule,
+    pub(super) schedule_id: Option<u64>,
+    pub(super) calendar: Option<Calendar>,
     /// When the timer fired. This moment determines the call's tick, however long the host then waits for the lock.
     pub(super) fired: Moment,
     /// How many milliseconds a mark stays after it is written. `None` keeps it permanently.
@@ -44,10 +47,13 @@ pub(super) struct Reading {
 }
 
 impl Tick {
-    pub(super) async fn check_guard(&self, guard: &Guard) -> Result<(), JobError> {
-        let (key, owner) = guard.ownership().await.map_err(JobError::Lost)?;
-        if key == self.resource.key && !owner.is_shared() {
-            return Ok(());
+    /// The owner token with which `guard` holds the job's lock, alone or in a set.
+    pub(super) async fn owner(&self, guard: &Guard) -> Result<OwnerToken, JobError> {
+        let owner = guard.owner_of(&self.resource.key).await;
+        if let Some(owner) = owner.map_err(JobError::Lost)?
+            && !owner.is_shared()
+        {
+            return Ok(owner);
         }
         let remedy = "acquire the lock that the job was made from";
         let error = ConfigError::new("does not hold the job's lock exclusively", remedy);
@@ -75,6 +81,7 @@ impl Tick {
             last: DoneMark::latest(&replies).unwrap_or_default(),
             call: Call {
                 schedule: self.schedule,
+                schedule_id: self.schedule_id,
                 fired,
                 now: self.on_store(fired, nodes.now()),
             },
@@ -127,10 +134,11 @@ impl Tick {
         };
         let mark = DoneMark {
             unfinished: Some(tick),
+            unfinished_schedule_id: self.schedule_id,
             expires,
             ..*last
         };
-        let op = write_op(guard, mark, call.now).await?;
+        let op = self.write_op(guard, mark, call.now).await?;
         nodes.write(&op, nodes.quorum().needed()).await;
         Ok(())
     }
@@ -145,7 +153,9 @@ impl Tick {
         failure: JobError,
     ) -> Result<(), JobError> {
         let expires = self.expiry(now);
-        let op = write_op(guard, DoneMark { expires, ..mark }, now).await?;
+        let op = self
+            .write_op(guard, DoneMark { expires, ..mark }, now)
+            .await?;
         let (needed, retry) = (nodes.quorum().needed(), Retry::new(self, nodes));
         while nodes.write(&op, needed).await < needed {
             retry.pause(guard, failure.clone()).await?;
@@ -155,19 +165,24 @@ impl Tick {
         }
         still_held(guard)
     }
-}
 
-/// The operation that stores `mark` at the time `now`.
-pub(super) async fn write_op(guard: &Guard, mark: DoneMark, now: u64) -> Result<AdminOp, JobError> {
-    let (lock, owner) = guard.ownership().await.map_err(JobError::Lost)?;
-    let lasts = |expires: u64| Duration::from_millis(expires.saturating_sub(now).max(1));
-    Ok(AdminOp::WriteRecord(Arc::new(RecordWrite {
-        key: done_key(&lock),
-        lock,
-        owner,
-        record: mark.to_record(),
-        lasts: mark.expires.map(lasts),
-    })))
+    /// The operation that stores `mark` at the time `now`.
+    pub(super) async fn write_op(
+        &self,
+        guard: &Guard,
+        mark: DoneMark,
+        now: u64,
+    ) -> Result<AdminOp, JobError> {
+        let (lock, owner) = (Arc::clone(&self.resource.key), self.owner(guard).await?);
+        let lasts = |expires: u64| Duration::from_millis(expires.saturating_sub(now).max(1));
+        Ok(AdminOp::WriteRecord(Arc::new(RecordWrite {
+            key: done_key(&lock),
+            lock,
+            owner,
+            record: mark.to_record(),
+            lasts: mark.expires.map(lasts),
+        })))
+    }
 }
 
 pub(super) fn still_held(guard: &Guard) -> Result<(), JobError> {

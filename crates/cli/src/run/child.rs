@@ -16,7 +16,6 @@ use rustix::process::{WaitOptions, wait};
 use super::super::exit::{self, Failure};
 use super::descendants;
 use super::plan::Plan;
-use super::token;
 use super::watchdog::{Standby, Watchdog};
 
 /// The environment variables that are set for the child.
@@ -37,6 +36,10 @@ pub(super) struct Child {
     /// The process groups that do not belong to the job, and are never signalled.
     foreign_groups: BTreeSet<Pid>,
     pub(super) watchdog: Watchdog,
+    /// The signal that has killed the watchdog, until that is reported.
+    pub(super) watchdog_killed_by: Option<i32>,
+    /// Whether the watchdog has been reaped. The kernel may then give its id to a process of the job.
+    watchdog_reaped: bool,
 }
 
 impl Child {
@@ -90,6 +93,8 @@ impl Child {
             stopped: BTreeMap::new(),
             foreign_groups,
             watchdog,
+            watchdog_killed_by: None,
+            watchdog_reaped: false,
         })
     }
 
@@ -152,6 +157,13 @@ impl Child {
                     let signal = || status.terminating_signal().map(exit::by_signal);
                     self.code = own.or_else(signal).or(self.code);
                 }
+                Ok(Some((pid, status)))
+                    if pid.as_raw_pid() == self.watchdog.pid().as_raw()
+                        && !self.watchdog_reaped =>
+                {
+                    self.watchdog_killed_by = status.terminating_signal();
+                    self.watchdog_reaped = status.exited() || status.signaled();
+                }
                 // An adopted orphan changed state. Record only job-control stops: Ctrl-Z, and terminal access from the
                 // background.
                 Ok(Some((pid, status))) => {
@@ -202,4 +214,10 @@ fn adopt_orphans() {
     #[cfg(target_os = "linux")]
     // If this fails, polling still detects the end of the group, a little later.
     let _ = nix::sys::prctl::set_child_subreaper(true);
+}
+
+/// The guard's fencing token, or `None` if it has none.
+fn token(guard: &Guard) -> Option<String> {
+    let token = guard.fencing_token();
+    (token != quorumlock::FencingToken::NONE).then(|| token.to_string())
 }

@@ -1,46 +1,61 @@
-//! `--once-per`, `--once-for` and `--schedule`: determines the tick (scheduled time) that a run belongs to, and reports
-//! skipped runs.
+//! `--once-per`, `--once-for` and `--schedule`: determines the tick (scheduled time) that a run belongs to.
 
-use std::time::SystemTime;
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, SystemTime};
 
-use humantime::format_rfc3339_seconds as rfc3339;
-use quorumlock::{Job, Lock, Skip, SkipReason};
-use serde_json::json;
+use quorumlock::{Client, Job, Lock};
 
 use super::super::args::Run;
 use super::super::exit::{self, Failure};
 use super::super::out::Out;
-use super::acquire::report_holder;
-use super::plan::Plan;
 use super::schedule::{DEFAULT_EARLY, Schedule};
+use super::timer::{Invocation, Timer};
 
 /// One invocation of a scheduled job.
 pub(super) struct Call {
     pub(super) job: Job,
-    schedule: Option<Schedule>,
-    /// Whether the command started so long after its scheduled time that a punctual timer cannot have started it.
-    is_late: bool,
+    pub(super) schedule: Option<Schedule>,
+    /// How long after its scheduled time the command started, if a punctual timer cannot have started it.
+    pub(super) late_by: Option<Duration>,
 }
 
 impl Call {
-    /// Returns `None` if the arguments do not describe a scheduled job.
+    /// Returns `None` if the arguments do not describe a scheduled job. `locks` are all that the run needs.
     ///
     /// # Errors
     /// An argument cannot be used.
-    pub(super) fn of(lock: &Lock, args: &Run) -> Result<Option<Self>, Failure> {
+    pub(super) fn of(
+        client: &Client,
+        locks: &Lock,
+        args: &Run,
+        out: Out,
+    ) -> Result<Option<Self>, Failure> {
         let usage = |text: String| Failure::new(exit::USAGE, text);
-        let (mut schedule, mut is_late) = (None, false);
+        // The mark belongs to the resource, and not to the names of `--also`, which other jobs may share.
+        let lock = client.lock(args.resource.as_bytes());
+        let (mut schedule, mut late_by) = (None, None);
         let mut job = if let Some(period) = args.once_per {
             lock.once_per(period)
         } else if let Some(time) = &args.once_for {
             lock.once_for(parse_time(time).map_err(usage)?)
         } else if let Some(expression) = &args.schedule {
             let parsed = Schedule::new(expression, args.time_zone.as_deref()).map_err(usage)?;
-            let tick = parsed.tick(SystemTime::now(), args.early.unwrap_or(DEFAULT_EARLY));
+            let (now, early) = (SystemTime::now(), args.early.unwrap_or(DEFAULT_EARLY));
             let never = || usage(format!("--schedule = {expression:?}: matches no date"));
-            let tick = tick.ok_or_else(never)?;
-            (schedule, is_late) = (Some(parsed), tick.is_late);
+            let tick = parsed.tick(now, early).ok_or_else(never)?;
+            let invocation = Invocation {
+                expression,
+                schedule: &parsed,
+                has_zone: args.time_zone.is_some(),
+                now,
+                early,
+            };
+            if let Some(text) = Timer::from_env().disagreement(&invocation) {
+                out.report("warning", text);
+            }
+            (schedule, late_by) = (Some(parsed.clone()), tick.late_by);
             lock.once_for(tick.time)
+                .on_calendar(now, move |time| parsed.after(time))
         } else {
             return Ok(None);
         };
@@ -51,9 +66,9 @@ impl Call {
             job = job.expire_after(lifetime);
         }
         Ok(Some(Call {
-            job,
+            job: job.acquiring(locks),
             schedule,
-            is_late,
+            late_by,
         }))
     }
 }
@@ -67,54 +82,4 @@ fn parse_time(text: &str) -> Result<SystemTime, String> {
             "--once-for = {text:?}: is not a time with an offset; write it as 2027-01-31T03:00:00Z"
         )
     })
-}
-
-/// Reports why a scheduled job was skipped. A routine skip, where hosts start on time and another host has already run
-/// the job, is reported only with `--verbose`.
-pub(super) fn report_skip(plan: &Plan<'_>, mut skip: Skip, out: Out) {
-    let call = plan.call.as_ref();
-    let is_expected = skip.is_expected() && !call.is_some_and(|it| it.is_late);
-    let is_fault = skip.reason == SkipReason::FutureMark;
-    let is_silent = (is_expected || plan.args.quiet) && !is_fault;
-    if is_silent && !plan.args.verbose {
-        return;
-    }
-    if let Some(schedule) = call.and_then(|it| it.schedule.as_ref()) {
-        skip.next_due = schedule.after(skip.tick);
-    }
-    let reason = match skip.reason {
-        SkipReason::SameTick => "same_tick",
-        SkipReason::TooSoon => "too_soon",
-        SkipReason::Superseded => "superseded",
-        SkipReason::FutureMark => "future_mark",
-        _ => "other",
-    };
-    let fields = json!({
-        "reason": reason,
-        "tick": rfc3339(skip.tick).to_string(),
-        "next_due": skip.next_due.map(|due| rfc3339(due).to_string()),
-        "last_run": skip.last_run,
-    });
-    let remedy = match is_fault {
-        true => "; `quorumlock forget` deletes the mark",
-        false => "",
-    };
-    let text = format!("skipped {}: {skip}{remedy}", plan.name());
-    out.report_with("skipped", text, fields);
-}
-
-/// Reports that a scheduled job was skipped because the lock stayed held for the whole wait. If another host has
-/// started the run for the same scheduled time, the skip is routine and is reported only with `--verbose`. Otherwise
-/// that run may be missed altogether.
-pub(super) async fn report_held(plan: &Plan<'_>, out: Out) {
-    let Some(call) = plan.call.as_ref().filter(|_| !plan.args.quiet) else {
-        return;
-    };
-    let state = match call.job.has_started().await {
-        Ok(true) if !plan.args.verbose => return,
-        Ok(true) => "another host has started this tick",
-        _ => "no run has started for this tick",
-    };
-    let text = |holder: &str| format!("skipped {}: {state}; the lock is {holder}", plan.name());
-    report_holder(plan, out, "skipped", text).await;
 }

@@ -96,8 +96,8 @@ impl<'a> Plan<'a> {
         }
         Ok(Plan {
             args,
+            call: Call::of(&client, &lock, args, out)?,
             client,
-            call: Call::of(&lock, args)?,
             lock,
             once,
             wait,

@@ -10,6 +10,10 @@ use jiff::{Timestamp, ZonedDateTime};
 /// The default of `--early`: how long before a scheduled time an invocation already counts for that time.
 pub(super) const DEFAULT_EARLY: Duration = Duration::from_secs(60);
 
+/// How late a timer may be and still count as punctual, unless `--early` allows for more. It leaves time to start a
+/// pod, and is less than the 15 minutes between the closest time zones.
+const PUNCTUAL: Duration = Duration::from_secs(600);
+
 /// A crontab expression in a time zone.
 #[derive(Clone)]
 pub(super) struct Schedule {
@@ -21,9 +25,8 @@ pub(super) struct Schedule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tick {
     pub(super) time: SystemTime,
-    /// Whether the invocation comes after more than a quarter of the interval to the next tick. A punctual timer is
-    /// never that late.
-    pub(super) is_late: bool,
+    /// How long after `time` the invocation comes, if a punctual timer is never that late.
+    pub(super) late_by: Option<Duration>,
 }
 
 impl Schedule {
@@ -57,7 +60,7 @@ impl Schedule {
                 true => FixedTimeRule::All,
                 false => FixedTimeRule::SingleValue,
             });
-        let cron = parser.build().parse(expression).map_err(|error| {
+        let cron = parser.build().parse(&with_ranges(&fields)).map_err(|error| {
             let error = error.to_string();
             format!(
                 "--schedule = {expression:?}: {}; give the five fields of a crontab line, such as '0 3 * * 1-5'",
@@ -65,6 +68,12 @@ impl Schedule {
             )
         })?;
         Ok(Schedule { cron, zone })
+    }
+
+    /// The same expression in another zone.
+    pub(super) fn in_zone(&self, zone: TimeZone) -> Self {
+        let cron = self.cron.clone();
+        Schedule { cron, zone }
     }
 
     /// Returns the latest scheduled time up to `now`, or the next scheduled time if it is at most `early` away. `early`
@@ -79,9 +88,11 @@ impl Schedule {
         let between = |from, to: SystemTime| to.duration_since(from).unwrap_or_default();
         let quarter = between(latest, next) / 4;
         let is_early = between(now, next) <= early.min(quarter);
+        let delay = between(latest, now);
+        let is_late = !is_early && delay > PUNCTUAL.max(early).min(quarter);
         Some(Tick {
             time: if is_early { next } else { latest },
-            is_late: !is_early && between(latest, now) > quarter,
+            late_by: is_late.then_some(delay),
         })
     }
 
@@ -100,6 +111,23 @@ impl Schedule {
                 .to_zoned_datetime(self.zone.clone()),
         )
     }
+}
+
+/// Joins the fields, and writes each `START/STEP` of Kubernetes as a range. croner can read that form itself, but its
+/// week ends with 7, which would add Sunday to `1/2`.
+fn with_ranges(fields: &[&str]) -> String {
+    const LAST: [u8; 5] = [59, 23, 31, 12, 6];
+    let is_value = |start: &str| !start.is_empty() && start.chars().all(char::is_alphanumeric);
+    let expand = |(index, field): (usize, &&str)| {
+        let item = |item: &str| match (item.split_once('/'), LAST.get(index)) {
+            (Some((start, step)), Some(last)) if is_value(start) => {
+                format!("{start}-{last}/{step}")
+            }
+            _ => item.to_owned(),
+        };
+        Vec::from_iter(field.split(',').map(item)).join(",")
+    };
+    Vec::from_iter(fields.iter().enumerate().map(expand)).join(" ")
 }
 
 #[cfg(test)]

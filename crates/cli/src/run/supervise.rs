@@ -102,6 +102,7 @@ pub(super) async fn supervise(
         supervisor.reap();
         supervisor.check();
         supervisor.report_leftovers();
+        supervisor.report_watchdog();
     }
     if !supervisor.child.is_gone() {
         let name = plan.name();
@@ -204,6 +205,18 @@ impl Supervisor<'_> {
              start a daemon with setsid if it should not keep the lock"
         );
         self.out.report("leftover", text);
+    }
+
+    /// Reports a watchdog that was killed. The job goes on, because this process still ends it before the lock ends.
+    fn report_watchdog(&mut self) {
+        if let Some(signal) = self.child.watchdog_killed_by.take() {
+            let name = self.plan.name();
+            let text = format!(
+                "the watchdog was killed by signal {signal}: the command goes on, and would outlive lock {name} \
+                 if quorumlock were killed or stopped too"
+            );
+            self.out.report("unguarded", text);
+        }
     }
 
     /// Why the lock is about to be lost.

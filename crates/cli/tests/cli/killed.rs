@@ -160,6 +160,21 @@ fn job_is_guarded_although_the_watchdog_was_signalled_during_the_wait() {
 }
 
 #[test]
+fn watchdog_killed_during_the_job_is_reported() {
+    let site = Site::start(1);
+    let script = "touch up; while [ ! -e enough ]; do sleep 0.01; done; exit 5";
+    let run = site.spawn_patient(&["run", "job", "--", "sh", "-c", script]);
+    site.await_file("up");
+    let watchdog = run.watchdog();
+    send_signal(watchdog, libc::SIGKILL).expect("it is alive");
+    assert!(eventually(LIMIT, || !is_alive(watchdog)));
+    std::fs::write(site.path("enough"), "").expect("a file");
+    let done = run.finish();
+    let reports = done.err.matches("watchdog was killed by signal 9").count();
+    assert_eq!((done.code(), reports), (5, 1), "{done:?}");
+}
+
+#[test]
 fn watchdog_of_a_waiting_command_ends_with_it_and_kills_nothing() {
     let site = Site::with(3, Duration::from_secs(10));
     for signal in [libc::SIGTERM, libc::SIGKILL] {

@@ -16,6 +16,7 @@ mod once;
 mod operator;
 mod postgres;
 mod pty;
+mod schedules;
 mod sentinel;
 mod sets;
 mod settings;

@@ -17,6 +17,7 @@ impl Store {
         let (schedule, fired, now) = (Schedule::Period(period), START + fired, START + now);
         let call = Call {
             schedule,
+            schedule_id: Some(period),
             fired,
             now,
         };
@@ -148,6 +149,7 @@ fn scheduled_job_is_skipped_for_same_or_earlier_time() {
     let reason = |time, now| {
         let call = Call {
             schedule: Schedule::Time(time),
+            schedule_id: None,
             fired: now,
             now,
         };
@@ -157,4 +159,20 @@ fn scheduled_job_is_skipped_for_same_or_earlier_time() {
     assert_eq!(reason(START, 1), Some(SkipReason::SameTick));
     assert_eq!(reason(START - 1, START), Some(SkipReason::Superseded));
     assert_eq!(reason(1, 1), Some(SkipReason::FutureMark));
+}
+
+#[test]
+fn mark_of_another_period_is_reported() {
+    let mut store = Store::default();
+    assert!(store.runs(0));
+    assert_eq!(
+        store.call(7 * PERIOD, 0, 0, true),
+        Some(SkipReason::OtherSchedule)
+    );
+    // A client of version 0.1.2 stores no id.
+    store.0.schedule_id = None;
+    assert_eq!(
+        store.call(7 * PERIOD, 0, 0, true),
+        Some(SkipReason::SameTick)
+    );
 }

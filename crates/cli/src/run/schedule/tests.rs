@@ -37,6 +37,10 @@ fn schedule_day_fields_follow_crontab_rules() {
         // If a day field starts with a star, a day must match both day fields.
         ("0 3 */2 * 1", ["11", "25", "01", "15"]),
         ("0 3 1-7 * */7", ["03", "07", "07", "04"]),
+        // The forms of Kubernetes.
+        ("0 3 2/10 * ?", ["02", "12", "22", "02"]),
+        ("0 3 ? * 1/2", ["01", "04", "06", "08"]),
+        ("0 3 * feb/6 SUN/3,1", ["01", "03", "06", "07"]),
         ("@weekly", ["03", "10", "17", "24"]),
     ] {
         let found = times(expression, "UTC", "2027-01-01T00:00:00Z", "%d");
@@ -73,6 +77,10 @@ fn run_belongs_to_previous_cron_time_unless_just_before_the_next() {
         ("0 3 * * *", "05T02:58:59.9", "04T03:00", true),
         ("0 3 * * *", "05T02:59:00", "05T03:00", false),
         ("0 3 * * *", "05T03:00:00.4", "05T03:00", false),
+        ("0 3 * * *", "05T03:10:00", "05T03:00", false),
+        ("0 3 * * *", "05T03:15:00", "05T03:00", true),
+        ("0 3 1 * *", "07T03:00:00", "01T03:00", true),
+        ("5/15 1/6 * * ?", "05T07:50:00", "05T07:50", false),
         ("0 3 * * *", "05T23:00:00", "05T03:00", true),
         ("0 3 * * 1-5", "10T12:00:00", "08T03:00", true),
         ("* * * * *", "05T03:00:44", "05T03:00", true),
@@ -81,7 +89,8 @@ fn run_belongs_to_previous_cron_time_unless_just_before_the_next() {
         let schedule = Schedule::new(expression, Some("UTC")).unwrap();
         let found = schedule.tick(time(&format!("2027-01-{now}Z")), DEFAULT_EARLY);
         let time = time(&format!("2027-01-{tick}:00Z"));
-        assert_eq!(found, Some(Tick { time, is_late }), "{expression} at {now}");
+        let found = found.map(|tick| (tick.time, tick.late_by.is_some()));
+        assert_eq!(found, Some((time, is_late)), "{expression} at {now}");
     }
 }
 
@@ -93,6 +102,10 @@ fn invalid_expressions_and_zones_are_refused() {
         "0 0 3 * * *",
         "60 * * * *",
         "*/0 * * * *",
+        "60/5 * * * *",
+        "0/0 * * * *",
+        "/5 * * * *",
+        "@every 1h",
         "@reboot",
     ] {
         let error = Schedule::new(expression, None).err().expect(expression);

@@ -128,8 +128,10 @@ impl Year {
     /// Starts the job on `host` for the tick with this number, as one invocation of the command would.
     async fn call(self, host: usize, number: usize, fate: Fate) {
         let lock = self.hosts[host].1.lock("job").wait_forever();
-        let job = match &self.schedule {
-            Some(schedule) => lock.once_for(schedule.tick(self.now(), DEFAULT_EARLY).unwrap().time),
+        let job = match self.schedule.clone() {
+            Some(schedule) => lock
+                .once_for(schedule.tick(self.now(), DEFAULT_EARLY).unwrap().time)
+                .on_calendar(self.now(), move |time| schedule.after(time)),
             None => lock.once_per(DAY),
         };
         let outcome = job.run_or_skip(async |_held| {
@@ -214,6 +216,12 @@ fn simulate(seed: u64, case: &Case, days: usize) -> [usize; 3] {
     let seen = year.seen.take();
     year.world.end();
     let starts = Vec::from_iter(seen.iter().flat_map(|tick| tick.successes.clone()));
+    // The ticks behind a stuck run start one run, and not a burst of them.
+    for pair in timers.windows(2).filter(|_| case.expression.is_some()) {
+        let between = pair[0]..pair[1] - MINUTE;
+        let runs = starts.iter().filter(|start| between.contains(start));
+        assert!(runs.count() <= 1, "seed {seed}: a burst in {between:?}");
+    }
     let (mut covered, mut stuck_until) = (0, year.origin);
     for ((tick, fate), timer) in seen.iter().zip(&fates).zip(timers) {
         let date = humantime::format_rfc3339_seconds(timer);
@@ -235,7 +243,9 @@ fn simulate(seed: u64, case: &Case, days: usize) -> [usize; 3] {
                 starts.iter().any(|start| *start + MINUTE >= timer),
                 "{context}"
             );
-            let is_reported = |skip: &Skip| skip.reason == SkipReason::Superseded;
+            // That run is recorded for the last tick of the backlog, whose own calls are therefore duplicates.
+            let is_reported =
+                |skip: &Skip| skip.reason == SkipReason::Superseded || skip.tick == timer;
             assert!(
                 case.expression.is_none() || tick.skips.iter().all(is_reported),
                 "{context}"

@@ -1,0 +1,76 @@
+//! Reports the skipped runs of scheduled jobs. Only a punctual duplicate is skipped in silence.
+
+use std::time::Duration;
+
+use humantime::{format_duration, format_rfc3339_seconds as rfc3339};
+use quorumlock::{Skip, SkipReason};
+use serde_json::json;
+
+use super::super::out::Out;
+use super::acquire::report_holder;
+use super::plan::Plan;
+
+/// Reports why a scheduled job was skipped. A routine skip, where hosts start on time and another host has already run
+/// the job, is reported only with `--verbose`.
+pub(super) fn report_skip(plan: &Plan<'_>, mut skip: Skip, out: Out) {
+    let call = plan.call.as_ref();
+    let late_by = call.and_then(|call| call.late_by);
+    let is_expected = skip.is_expected() && late_by.is_none();
+    let is_fault = skip.reason == SkipReason::FutureMark;
+    let is_silent = (is_expected || plan.args.quiet) && !is_fault;
+    if is_silent && !plan.args.verbose {
+        return;
+    }
+    if let Some(schedule) = call.and_then(|it| it.schedule.as_ref()) {
+        skip.next_due = schedule.after(skip.tick);
+    }
+    let reason = match skip.reason {
+        SkipReason::SameTick => "same_tick",
+        SkipReason::TooSoon => "too_soon",
+        SkipReason::Superseded => "superseded",
+        SkipReason::FutureMark => "future_mark",
+        SkipReason::OtherSchedule => "other_schedule",
+        _ => "other",
+    };
+    let fields = json!({
+        "reason": reason,
+        "tick": rfc3339(skip.tick).to_string(),
+        "next_due": skip.next_due.map(|due| rfc3339(due).to_string()),
+        "last_run": skip.last_run,
+        "late_ms": late_by.map(|delay| delay.as_millis() as u64),
+    });
+    let remedy = match skip.reason {
+        SkipReason::FutureMark => "; `quorumlock forget` deletes the mark",
+        SkipReason::OtherSchedule => {
+            "; give each job its own name, and let them share a lock with --also"
+        }
+        _ => &lateness(late_by),
+    };
+    let text = format!("skipped {}: {skip}{remedy}", plan.name());
+    out.report_with("skipped", text, fields);
+}
+
+/// Reports that a scheduled job was skipped because the lock stayed held for the whole wait. If another host has
+/// started the run for the same scheduled time, a punctual call reports its skip only with `--verbose`. Otherwise
+/// that run may be missed altogether.
+pub(super) async fn report_held(plan: &Plan<'_>, out: Out) {
+    let Some(call) = plan.call.as_ref().filter(|_| !plan.args.quiet) else {
+        return;
+    };
+    let state = match call.job.has_started().await {
+        Ok(true) if !plan.args.verbose && call.late_by.is_none() => return,
+        Ok(true) => "another host has started this tick",
+        _ => "no run has started for this tick",
+    };
+    let (name, late) = (plan.name(), lateness(call.late_by));
+    let text = |holder: &str| format!("skipped {name}: {state}; the lock is {holder}{late}");
+    report_holder(plan, out, "skipped", text).await;
+}
+
+/// The end of the message about a call that is not punctual. It is empty for one that is.
+fn lateness(late_by: Option<Duration>) -> String {
+    late_by.map_or_else(String::new, |delay| {
+        let delay = format_duration(Duration::from_secs(delay.as_secs()));
+        format!("; this call came {delay} after its tick: if a timer made it, compare the timer with --schedule and --time-zone")
+    })
+}

@@ -1,0 +1,132 @@
+//! Looks for signs in the environment that the timer reads its schedule differently than `--schedule` does. Two of
+//! the timer's calls can then fall into one tick, and the second is skipped.
+
+use std::time::{Duration, SystemTime};
+use std::{env, fs};
+
+use jiff::tz::TimeZone;
+
+use super::schedule::{Schedule, Tick};
+
+/// What the environment says about the timer that may have started this process.
+#[derive(Default)]
+pub(super) struct Timer {
+    /// The zone of `CRON_TZ`, which cronie obeys.
+    cron_zone: Option<TimeZone>,
+    /// The zone of the cron daemon and of systemd. A `TZ` in a crontab or a unit changes only the job's zone.
+    host_zone: Option<TimeZone>,
+    is_kubernetes: bool,
+}
+
+/// A call with `--schedule`.
+pub(super) struct Invocation<'a> {
+    pub(super) expression: &'a str,
+    pub(super) schedule: &'a Schedule,
+    /// Whether `--time-zone` is given.
+    pub(super) has_zone: bool,
+    pub(super) now: SystemTime,
+    pub(super) early: Duration,
+}
+
+impl Timer {
+    pub(super) fn from_env() -> Self {
+        let (cron_zone, host_zone) = (env::var("CRON_TZ").ok(), fs::read("/etc/localtime").ok());
+        Timer {
+            cron_zone: cron_zone.and_then(|name| TimeZone::get(&name).ok()),
+            host_zone: host_zone.and_then(|data| TimeZone::tzif("localtime", &data).ok()),
+            is_kubernetes: env::var_os("KUBERNETES_SERVICE_HOST").is_some(),
+        }
+    }
+
+    /// Describes a disagreement with `call`, and its remedy.
+    pub(super) fn disagreement(&self, call: &Invocation<'_>) -> Option<&'static str> {
+        let own = call.schedule.tick(call.now, call.early)?;
+        let is_late = own.late_by.is_some();
+        let tick_in = |zone: &Option<TimeZone>| {
+            let schedule = call.schedule.in_zone(zone.clone()?);
+            schedule.tick(call.now, call.early)
+        };
+        let fits_better = |other: Tick| is_late && other.late_by.is_none();
+        // With `--time-zone`, the user may have translated the expression from the timer's zone on purpose.
+        let differs = |other: Tick| fits_better(other) || !call.has_zone && other.time != own.time;
+        if self.is_kubernetes && has_ambiguous_days(call.expression) {
+            Some(
+                "--schedule needs both of these day fields to match, and Kubernetes only one; write the step \
+             with a range, such as 1-31/2",
+            )
+        } else if tick_in(&self.cron_zone).is_some_and(differs) {
+            Some(
+                "--schedule is not read in the zone of CRON_TZ; give the timer's zone with --time-zone",
+            )
+        } else if tick_in(&self.host_zone).is_some_and(fits_better) {
+            Some(
+                "this call fits --schedule only in the zone of /etc/localtime; give the timer's zone with --time-zone",
+            )
+        } else if self.is_kubernetes && is_late && !call.has_zone {
+            Some(
+                "this call is not at a time of --schedule; if the CronJob has a timeZone, repeat it with --time-zone",
+            )
+        } else {
+            None
+        }
+    }
+}
+
+/// Whether both day fields are restricted, and one by a step like `*/2`. crontab(5) counts such a field as a star, and
+/// Kubernetes does not.
+fn has_ambiguous_days(expression: &str) -> bool {
+    let days = || expression.split_whitespace().skip(2).step_by(2);
+    days().all(|field| !["*", "?", "*/1"].contains(&field))
+        && days().any(|field| field.starts_with("*/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::schedule::DEFAULT_EARLY;
+    use super::*;
+
+    /// The call comes on a Monday at 02:00 UTC, which is 03:00 in Berlin.
+    #[test]
+    fn only_a_timer_that_disagrees_is_reported() {
+        let berlin = || TimeZone::get("Europe/Berlin").ok();
+        let cronie = Timer {
+            cron_zone: berlin(),
+            ..Timer::default()
+        };
+        let host = Timer {
+            host_zone: berlin(),
+            ..Timer::default()
+        };
+        let pod = Timer {
+            is_kubernetes: true,
+            ..Timer::default()
+        };
+        let now: jiff::Timestamp = "2027-01-11T02:00:00Z".parse().unwrap();
+        for (timer, expression, has_zone, expected) in [
+            (&cronie, "0 3 * * *", false, Some("CRON_TZ")),
+            (&cronie, "0 3 * * *", true, Some("CRON_TZ")),
+            (&cronie, "0 2 * * *", true, None),
+            (&cronie, "*/5 * * * *", false, None),
+            (&host, "0 3 * * *", false, Some("/etc/localtime")),
+            (&host, "0 2 * * *", true, None),
+            (&host, "0 9 * * *", true, None),
+            (&host, "0 2 */2 * 1", true, None),
+            (&pod, "0 2 */2 * 1", true, Some("day fields")),
+            (&pod, "0 2 */2 * ?", false, None),
+            (&pod, "0 3 * * *", false, Some("timeZone")),
+            (&pod, "@hourly", false, None),
+        ] {
+            let found = timer.disagreement(&Invocation {
+                expression,
+                schedule: &Schedule::new(expression, Some("UTC")).unwrap(),
+                has_zone,
+                now: now.try_into().unwrap(),
+                early: DEFAULT_EARLY,
+            });
+            match (found, expected) {
+                (Some(text), Some(words)) => assert!(text.contains(words), "{expression}: {text}"),
+                _ => assert_eq!(found, expected, "{expression}"),
+            }
+        }
+    }
+}
