@@ -8,6 +8,9 @@
 //! The driver or the simulation passes in received bytes and commands, calls [`Hub::turn`], and then collects the bytes
 //! to send.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
@@ -22,6 +25,9 @@ pub(crate) struct Hub {
     commands: Vec<Command>,
     /// Whether a caller has asked for a lock yet.
     takes_locks: bool,
+    node_timeout: Duration,
+    /// When a closed client stops waiting for the releases that had failed before it was closed.
+    linger_until: Option<Instant>,
     /// The number of requests for each node that the metrics have not counted yet.
     #[cfg(feature = "metrics")]
     asked: Vec<usize>,
@@ -43,6 +49,8 @@ impl Hub {
             nodes: nodes.into_iter().map(connection).collect(),
             commands: Vec::new(),
             takes_locks: false,
+            node_timeout: rules.node_timeout,
+            linger_until: None,
             engine: Engine::new(rules, clock, random),
         }
     }
@@ -116,7 +124,45 @@ impl Hub {
         if self.engine.holds_a_lock() {
             self.nodes.iter_mut().for_each(Connection::on_lock_held);
         }
-        !self.engine.is_over() || self.nodes.iter().any(Connection::is_leaving_a_queue)
+        !self.engine.is_over() || self.lingers(now)
+    }
+
+    /// Whether a closed client has work left. Releases that failed earlier get one more attempt, since their nodes may
+    /// be back. `close` reports those that still lack a quorum.
+    fn lingers(&mut self, now: Instant) -> bool {
+        if self.nodes.iter().any(Connection::is_leaving_a_queue) {
+            return true;
+        }
+        let unconfirmed = self.unconfirmed_releases(now);
+        if unconfirmed > 0 && !self.engine.shutdown().has_failed() {
+            if self.linger_until.is_none() {
+                self.nodes.iter_mut().for_each(|node| node.skip_pause(now));
+            }
+            if now
+                < *self
+                    .linger_until
+                    .get_or_insert(now.after(self.node_timeout))
+            {
+                return true;
+            }
+        }
+        self.engine.shutdown().on_discarded(unconfirmed);
+        false
+    }
+
+    /// The number of locks whose keys may remain on so many nodes that the other nodes are no quorum.
+    fn unconfirmed_releases(&self, now: Instant) -> usize {
+        let mut nodes_by_key = HashMap::<&[u8], usize>::new();
+        for key in self.nodes.iter().flat_map(|node| node.unreleased_keys(now)) {
+            *nodes_by_key.entry(key).or_default() += 1;
+        }
+        let blocks = |nodes: &usize| 2 * nodes >= self.nodes.len();
+        nodes_by_key.into_values().filter(blocks).count()
+    }
+
+    /// Must be called after each turn, when its bytes have been written to the sockets.
+    pub(crate) fn on_sent(&mut self) {
+        self.engine.on_sent();
     }
 
     /// Passes one node's events to the engine, and returns their number. [`Hub::turn`] begins by doing the same for
@@ -150,7 +196,10 @@ impl Hub {
     /// When [`Hub::turn`] must be called at the latest.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let nodes = self.nodes.iter().filter_map(Connection::next_timeout);
-        nodes.chain(self.engine.next_timeout()).min()
+        nodes
+            .chain(self.engine.next_timeout())
+            .chain(self.linger_until)
+            .min()
     }
 
     /// The next message for the log.

@@ -97,10 +97,15 @@ impl Channel {
     /// The releases of `key` that wait for replies. `None` if too much is in flight to search it.
     pub(super) fn releases(&self, key: &[u8]) -> Option<Vec<&PendingRelease>> {
         let of_key = |release: &&PendingRelease| *release.key == *key;
-        (self.in_flight() <= MAX_SEARCHED).then(|| match self {
-            Channel::Redis(redis) => redis.releases().filter(of_key).collect(),
-            Channel::Batched(batched) => batched.releases().filter(of_key).collect(),
-        })
+        (self.in_flight() <= MAX_SEARCHED).then(|| self.all_releases().filter(of_key).collect())
+    }
+
+    /// The releases that wait for replies.
+    pub(super) fn all_releases(&self) -> Box<dyn Iterator<Item = &PendingRelease> + '_> {
+        match self {
+            Channel::Redis(redis) => Box::new(redis.releases()),
+            Channel::Batched(batched) => Box::new(batched.releases()),
+        }
     }
 
     /// Ends the channel, and returns the work that has no reply.

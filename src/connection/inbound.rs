@@ -189,6 +189,8 @@ impl Connection {
         let id = release.id.take();
         if again && release.until > now {
             self.pending_releases.push(release, now);
+        } else if matches!(&reply, Reply::Failed(why) if why.kind() == FaultKind::Permission) {
+            self.pending_releases.on_refused(release);
         }
         self.deliver(id, reply, false)
     }

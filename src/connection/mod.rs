@@ -22,7 +22,7 @@
 //! This file handles reconnects, `outbound` sends requests, and `inbound` handles replies. `failover` follows a node
 //! whose server changes, and `observer` supplies inputs to the rule that decides when a server may vote.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -313,6 +313,13 @@ impl Connection {
         }
     }
 
+    /// Ends the pause between two attempts, if there is one.
+    pub(crate) fn skip_pause(&mut self, now: Instant) {
+        if let State::Backoff { .. } = self.state {
+            self.open(now);
+        }
+    }
+
     /// When an attempt that has had no answer is started over, within its time limit.
     fn restart_due(&self) -> Option<Instant> {
         self.backoff.restart_due(self.liveness.heard())
@@ -455,6 +462,18 @@ impl Connection {
     /// a store may take some seconds to notice that the client has disconnected, and keeps the queue entry meanwhile.
     pub(crate) fn is_leaving_a_queue(&self) -> bool {
         matches!(&self.channel, Channel::Batched(batched) if batched.has_leave())
+    }
+
+    /// The keys that this client has released, and that the node may still have.
+    pub(crate) fn unreleased_keys(&self, now: Instant) -> HashSet<&[u8]> {
+        let releases = self
+            .pending_releases
+            .unconfirmed()
+            .chain(self.channel.all_releases());
+        releases
+            .filter(|release| !release.found_nothing && release.until > now)
+            .map(|release| &*release.key)
+            .collect()
     }
 
     /// Whether the process can exit now. Returns `false` while waiting longer could still deliver a release to the

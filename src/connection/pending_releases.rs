@@ -17,7 +17,12 @@ pub(super) struct PendingReleases {
     /// How many entries at the front of the queue were added before the current connection, and so are sent without the
     /// retry delay.
     urgent: usize,
+    /// The latest releases that the node has refused permanently. They are not sent again, but `close` reports them.
+    refused: VecDeque<PendingRelease>,
 }
+
+/// The most refused releases that are remembered. One is enough to make `close` fail.
+const MAX_REFUSED: usize = 256;
 
 /// The delay before a release is sent again over the same connection.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -29,6 +34,16 @@ impl PendingReleases {
             self.queue.push_back((now, Arc::clone(&release.key)));
         }
         releases.push(release);
+    }
+
+    pub(super) fn on_refused(&mut self, release: PendingRelease) {
+        self.refused.truncate(MAX_REFUSED - 1);
+        self.refused.push_front(release);
+    }
+
+    /// The releases that are pending or were refused, in no particular order.
+    pub(super) fn unconfirmed(&self) -> impl Iterator<Item = &PendingRelease> {
+        self.by_key.values().flatten().chain(&self.refused)
     }
 
     /// The pending releases of one key.

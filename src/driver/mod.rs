@@ -196,6 +196,7 @@ impl Driver {
                 witnesses.ask_now();
             }
         }
+        self.hub.on_sent();
         if let Some(witnesses) = &self.witnesses {
             witnesses.update(&self.hub);
         }

@@ -291,6 +291,16 @@ impl Engine {
     pub(crate) fn is_over(&self) -> bool {
         self.parts.shutdown.is_complete()
     }
+
+    /// The outcome that the callers of `close` will get.
+    pub(crate) fn shutdown(&mut self) -> &mut shutdown::Shutdown {
+        &mut self.parts.shutdown
+    }
+
+    /// Called when the requests of a turn have been written to the sockets.
+    pub(crate) fn on_sent(&mut self) {
+        self.parts.outbox.deliver_errors();
+    }
 }
 
 /// Access to the records. Every state transition of a lock goes through [`Engine::with_lock`].
@@ -493,6 +503,7 @@ impl Engine {
         }
         if LockId::of(id) != LockId::NONE {
             self.with_lock(LockId::of(id), now, |lock| {
+                lock.on_overdue_reply(node, id, &reply, now);
                 lock.on_reply(node, id, reply, now);
             });
         } else if let Some(query) = self.queries.remove(&id) {

@@ -2,15 +2,20 @@
 
 use std::collections::VecDeque;
 
+use super::command::AcquireReply;
 use super::id::LockId;
 use super::log_event::LogEvent;
 use super::meters::{Meter, Meters};
+use super::wake::answer;
+use crate::error::AcquireError;
 use crate::proto::{Op, Request, RequestId};
 use crate::quorum::NodeSet;
 
 #[derive(Default)]
 pub(crate) struct Outbox {
     requests: VecDeque<(usize, Request)>,
+    /// The errors that wait until the requests before them have been sent.
+    errors: Vec<(AcquireReply, AcquireError)>,
     log_events: VecDeque<LogEvent>,
     meters: Meters,
     sequence: u32,
@@ -30,6 +35,18 @@ impl Outbox {
     pub(super) fn send_all(&mut self, nodes: NodeSet, id: RequestId, op: &Op) {
         for node in nodes.iter() {
             self.send(node, id, op.clone());
+        }
+    }
+
+    /// Gives a caller its error, but only after the rollback of its round has been sent (P3). The process may exit or
+    /// be frozen as soon as the call returns.
+    pub(super) fn fail(&mut self, reply: AcquireReply, error: AcquireError) {
+        self.errors.push((reply, error));
+    }
+
+    pub(super) fn deliver_errors(&mut self) {
+        for (reply, error) in self.errors.drain(..) {
+            answer(reply, Err(error));
         }
     }
 

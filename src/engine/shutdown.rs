@@ -36,6 +36,17 @@ impl Shutdown {
         self.unconfirmed += usize::from(self.is_closing() && !confirmed);
     }
 
+    /// Whether a release has ended without a quorum since the client began to close.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.unconfirmed > 0
+    }
+
+    /// Records how many releases the connections discard without a quorum. These include releases that failed before
+    /// the client began to close.
+    pub(crate) fn on_discarded(&mut self, releases: usize) {
+        self.unconfirmed = self.unconfirmed.max(releases);
+    }
+
     #[cfg(test)]
     pub(super) fn pending_releases(&self) -> usize {
         self.pending

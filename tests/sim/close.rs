@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorumlock::testing::world::World;
 use quorumlock::{AcquireError, CloseError, Guard, Loss};
 
-use crate::common::{JOB, finish, ms, process, run, world};
+use crate::common::{JOB, acquire, finish, ms, process, run, world};
 
 const TTL: Duration = ms(30_000);
 const LOCKS: usize = 50;
@@ -88,4 +89,37 @@ fn waiters_learn_at_once_that_the_client_is_closed() {
     assert!(!closed.has_ended());
     assert!(finish(&world, &closed, TTL).is_err());
     drop((theirs, other));
+}
+
+/// Drops a guard while `down` of three nodes are down, and closes the client after `between`.
+fn close_after_failed_release(down: usize, between: fn(&World)) -> (World, Result<(), usize>) {
+    let world = world(3);
+    let me = process(&world, TTL);
+    let guard = acquire(&world, &me);
+    run(&world, ms(50));
+    for node in 0..down {
+        world.server(node).kill();
+    }
+    run(&world, ms(2_000));
+    drop(guard);
+    run(&world, ms(200));
+    between(&world);
+    let task = world.spawn(me.0, async move { me.1.close().await });
+    let outcome = finish(&world, &task, ms(1_000));
+    (world, outcome.map_err(|error| error.unconfirmed()))
+}
+
+#[test]
+fn close_reports_an_earlier_failed_release() {
+    assert_eq!(close_after_failed_release(2, |_| {}).1, Err(1));
+    assert_eq!(close_after_failed_release(1, |_| {}).1, Ok(()));
+    let expire = |world: &World| run(world, TTL);
+    assert_eq!(close_after_failed_release(2, expire).1, Ok(()));
+}
+
+#[test]
+fn close_resends_an_earlier_failed_release() {
+    let (world, outcome) = close_after_failed_release(2, crate::common::heal);
+    assert_eq!(outcome, Ok(()));
+    assert!(world.cluster().holders(JOB).len() <= 1);
 }

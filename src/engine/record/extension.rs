@@ -1,6 +1,7 @@
 //! One extension of a lease: every node is asked to keep the key for longer (P7).
 //!
 //! An extension needs no timeout of its own. Each node answers, or is reported as silent, or its connection ends.
+//! If it fails because nodes are silent, it is retried, and their late replies can still complete it.
 
 use crate::clock::Instant;
 use crate::engine::command::ExtendReply;
@@ -20,6 +21,8 @@ pub(super) struct PendingExtension {
     intact: NodeSet,
     /// The nodes that have not answered.
     silent: NodeSet,
+    /// The nodes that the decision does not wait for, because they hang.
+    overdue: NodeSet,
     decided: bool,
     /// The holder's reply channel, if the holder asked for this extension.
     reply: Option<ExtendReply>,
@@ -44,6 +47,7 @@ impl PendingExtension {
             until: timing.deadline(now),
             intact: quorum.all(),
             silent: asked,
+            overdue: NodeSet::EMPTY,
             decided: false,
             reply,
         })
@@ -95,9 +99,9 @@ impl PendingExtension {
     }
 
     /// Stops waiting for a node that hangs, so that the extension can end and be retried. If the node replies later,
-    /// its reply still updates the record of which nodes have the key.
+    /// its reply still counts: see [`PendingExtension::late_outcome`].
     pub(super) fn on_node_silent(&mut self, node: usize) {
-        self.votes.vote(node, Renewal::Failed);
+        self.overdue.insert(node);
     }
 
     pub(super) fn on_data_loss(&mut self, node: usize) {
@@ -106,9 +110,18 @@ impl PendingExtension {
 
     /// The outcome so far, for a lease that ends at `deadline`.
     pub(super) fn decide(&mut self, deadline: Instant, now: Instant) -> Outcome {
-        let outcome = self.votes.outcome(now, deadline);
+        let mut votes = self.votes.clone();
+        for node in self.overdue.iter() {
+            votes.vote(node, Renewal::Failed);
+        }
+        let outcome = votes.outcome(now, deadline);
         self.decided |= outcome != Outcome::Open;
         outcome
+    }
+
+    /// The outcome that the extension would have if it had waited for the nodes that hung.
+    pub(super) fn late_outcome(&self, deadline: Instant, now: Instant) -> Outcome {
+        self.votes.outcome(now, deadline)
     }
 
     pub(super) fn take_reply(&mut self) -> Option<ExtendReply> {

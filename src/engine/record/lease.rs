@@ -69,6 +69,9 @@ pub(crate) struct Lease {
     attached: bool,
     extension: Option<Box<PendingExtension>>,
     repair: Repair,
+    /// Failed extensions that the late replies of silent nodes can still complete. A silent node gets no further
+    /// extension, so there is at most one for each node.
+    overdue: ThinVec<PendingExtension>,
     /// The extensions that the holder has requested and that have not started, each with an optional TTL. The queue is
     /// boxed because most leases have no such requests.
     requested: Option<Box<RequestedExtensions>>,
@@ -165,6 +168,7 @@ impl Lease {
             attached: round.attaches(),
             extension: None,
             repair: Repair::Done,
+            overdue: ThinVec::new(),
             requested: None,
             warnings: ThinVec::new(),
             join: None,
@@ -435,6 +439,47 @@ impl Lease {
         self.drop_complete_extension();
     }
 
+    /// If `id` is that of a failed extension, counts its late reply, and moves the deadline if that completes a quorum.
+    /// The rule is that of any extension: the lease must still be valid, and the new validity counts from the request.
+    /// A loss is left for the next extension to find.
+    pub(crate) fn on_overdue_reply(
+        &mut self,
+        node: usize,
+        id: RequestId,
+        reply: &Reply,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        let Some(index) = self
+            .overdue
+            .iter()
+            .position(|extension| extension.id() == id)
+        else {
+            return;
+        };
+        let now = parts.latest(now);
+        let mut extension = self.overdue.remove(index);
+        extension.on_reply(node, reply, &mut self.presence, parts, now);
+        match extension.late_outcome(self.deadline(), now) {
+            Outcome::Open => self.overdue.push(extension),
+            Outcome::Renewed { deadline } => {
+                let (left, is_retrying) = (self.deadline().since(now), self.schedule.extending());
+                let every = self.hold.spec().terms.extend_every;
+                if self
+                    .schedule
+                    .renewed(now, extension.started(), deadline, every)
+                    && self.hold.extend(self.deadline())
+                {
+                    parts.outbox.count(Meter::Renewed { left });
+                }
+                if is_retrying {
+                    self.schedule.begin();
+                }
+            }
+            Outcome::Unknown | Outcome::Deleted | Outcome::Taken => {}
+        }
+    }
+
     /// Frees the memory of a finished extension, since the lease may be held for a long time.
     fn drop_complete_extension(&mut self) {
         self.extension.take_if(|extension| extension.is_complete());
@@ -490,6 +535,10 @@ impl Lease {
             None => Err(ExtendError::Unconfirmed),
         };
         let reply = extension.take_reply().map(|reply| (reply, result));
+        if extension.late_outcome(self.schedule.deadline(), now) == Outcome::Open {
+            self.overdue
+                .extend(self.extension.take().map(|boxed| *boxed));
+        }
         self.drop_complete_extension();
         Some(Extended { loss, reply })
     }
@@ -509,7 +558,7 @@ impl Lease {
     /// restored at once: until then, only the restart guard of the other clients protects the lease on that node.
     pub(crate) fn on_data_loss(&mut self, node: usize, parts: &mut Parts) {
         self.presence.forget(node);
-        if let Some(extension) = &mut self.extension {
+        for extension in self.overdue.iter_mut().chain(self.extension.as_deref_mut()) {
             extension.on_data_loss(node);
         }
         self.repair = Repair::Due;

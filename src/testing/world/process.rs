@@ -154,6 +154,7 @@ impl Running {
                 server.send(conn, bytes, now);
             }
         }
+        self.hub.on_sent();
         while self.hub.poll_log_event().is_some() {}
         goes_on
     }
