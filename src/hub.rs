@@ -16,6 +16,10 @@ use tokio::sync::oneshot;
 use crate::clock::{Clock, Instant};
 use crate::connection::{Connection, Settings};
 use crate::engine::{Command, Engine, EngineConfig, LogEvent, Random};
+use crate::proto::Event;
+
+/// A timer that is handled this late shows that the process was paused.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// The engine and the connections of one client.
 pub(crate) struct Hub {
@@ -28,6 +32,8 @@ pub(crate) struct Hub {
     node_timeout: Duration,
     /// When a closed client stops waiting for the releases that had failed before it was closed.
     linger_until: Option<Instant>,
+    /// The next timer of a node that does not take requests, as of the last turn.
+    reconnect_due: Option<Instant>,
     /// The number of requests for each node that the metrics have not counted yet.
     #[cfg(feature = "metrics")]
     asked: Vec<usize>,
@@ -51,6 +57,7 @@ impl Hub {
             takes_locks: false,
             node_timeout: rules.node_timeout,
             linger_until: None,
+            reconnect_due: None,
             engine: Engine::new(rules, clock, random),
         }
     }
@@ -96,6 +103,13 @@ impl Hub {
     /// Processes the queued replies and commands, and the timers that have expired by `now`. The caller must first pass
     /// in all input that arrived before `now`. Returns `false` when the client has ended.
     pub(crate) fn turn(&mut self, now: Instant) -> bool {
+        if self
+            .reconnect_due
+            .take()
+            .is_some_and(|due| now > due.after(PAUSE))
+        {
+            self.nodes.iter_mut().for_each(|node| node.on_resumed(now));
+        }
         // Process replies before commands. An acquire command can make the engine decide a round that has timed out,
         // and that decision must include the replies that have already arrived.
         self.exchange(now);
@@ -163,6 +177,8 @@ impl Hub {
     /// Must be called after each turn, when its bytes have been written to the sockets.
     pub(crate) fn on_sent(&mut self) {
         self.engine.on_sent();
+        let reconnecting = self.nodes.iter().filter(|node| !node.is_ready());
+        self.reconnect_due = reconnecting.filter_map(Connection::next_timeout).min();
     }
 
     /// Passes one node's events to the engine, and returns their number. [`Hub::turn`] begins by doing the same for
@@ -171,9 +187,21 @@ impl Hub {
         let mut events = 0;
         while let Some(event) = self.nodes[node].poll_event() {
             events += 1;
+            if let Event::Ready(_) = event {
+                self.find_duplicates(now);
+            }
             self.engine.event(node, event, now);
         }
         events
+    }
+
+    fn find_duplicates(&mut self, now: Instant) {
+        for index in 0..self.nodes.len() {
+            let run_id = self.nodes[index].run_id();
+            let same = self.nodes.iter().filter(|node| node.run_id() == run_id);
+            let is_duplicate = run_id.is_some() && same.count() > 1;
+            self.nodes[index].set_duplicate(is_duplicate, now);
+        }
     }
 
     /// Passes the engine's requests to the connections, and their events to the engine, until both queues are empty.
@@ -204,7 +232,9 @@ impl Hub {
 
     /// The next message for the log.
     pub(crate) fn poll_log_event(&mut self) -> Option<LogEvent> {
-        self.engine.poll_log_event()
+        let ambiguous = self.nodes.iter_mut().position(Connection::poll_ambiguity);
+        let warning = ambiguous.map(|node| LogEvent::SeveralServers { node });
+        warning.or_else(|| self.engine.poll_log_event())
     }
 
     /// Records the size of the batch that is about to be written to a node.

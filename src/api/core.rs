@@ -224,6 +224,16 @@ impl Core {
             false => Duration::ZERO,
         };
         let listed = listed(&source.peers);
+        let address_check = connection::CheckSettings {
+            restart_delay: settings.restart_delay,
+            is_guarded: settings.restart_guard != crate::quorum::RestartGuard::Off
+                && !settings.is_store(),
+            drift: settings.drift,
+            round_limit: match settings.node_timeout {
+                Some(_) => |ttl| ttl,
+                None => Settings::usual_node_timeout,
+            },
+        };
         let node = |peer: &Peer| {
             let keyspace = |database| {
                 let keyspace = Keyspace::new(Arc::clone(&prefix), database);
@@ -247,10 +257,10 @@ impl Core {
             };
             let settings = connection::Settings {
                 keyspace,
+                address_check: witnesses.is_none().then_some(address_check),
                 witnesses,
                 node_timeout,
                 release_grace,
-                long_login: settings.is_store(),
                 seed: getrandom::u64().unwrap_or(0),
             };
             (peer.clone(), settings)

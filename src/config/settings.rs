@@ -139,7 +139,7 @@ impl Settings {
     /// half of the validity, the timeout is a quarter of the validity instead. Stores other than Redis get a tenth of
     /// the TTL, up to 1 s, if that leaves time for an extension.
     fn derived_node_timeout(&self, ttl: Duration, validity: Duration) -> Duration {
-        let usual = (ttl / 20).clamp(Duration::from_millis(50), Duration::from_millis(500));
+        let usual = Self::usual_node_timeout(ttl);
         // A database or consensus store needs more round trips than Redis, and no other node can answer in its place.
         // The longer timeout applies only where it fits, so that settings that are valid with the usual timeout stay
         // valid.
@@ -208,6 +208,11 @@ impl Settings {
     /// switchover ends, so `restart_delay` begins only then.
     pub(crate) fn vote_delay(&self) -> Duration {
         self.restart_delay.saturating_add(self.switchover())
+    }
+
+    /// The node timeout for locks with this TTL on Redis, unless `node_timeout` is set.
+    pub(crate) fn usual_node_timeout(ttl: Duration) -> Duration {
+        (ttl / 20).clamp(Duration::from_millis(50), Duration::from_millis(500))
     }
 
     /// The display names of the nodes, in the order of the configuration.

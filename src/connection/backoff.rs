@@ -1,4 +1,4 @@
-//! Decides when the next connection attempt begins, and when an attempt that gets no response is restarted.
+//! Decides when the next connection attempt begins, and how long an attempt may take.
 
 use std::time::Duration;
 
@@ -15,12 +15,19 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 const MIN_LOGIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
 
-/// An attempt that gets no response is restarted after this time, or after `RESTART_FACTOR` times the duration of the
-/// last handshake if that is longer.
-const MIN_RESTART: Duration = Duration::from_millis(400);
-const RESTART_FACTOR: u32 = 8;
+/// While an attempt gets no response, another starts beside it after this time, or after `REDIAL_FACTOR` times the
+/// duration of the last handshake if that is longer.
+const MIN_REDIAL: Duration = Duration::from_millis(400);
+const REDIAL_FACTOR: u32 = 8;
 
-/// How many times the time limit of an attempt may double while no attempt has succeeded.
+/// One in this many of those attempts gets the usual time limit, in case connecting has become slow.
+const FULL_ATTEMPT_EVERY: u32 = 6;
+
+/// The oldest attempt is kept for this many times the usual limit. That is at least 8 s, which outlasts the 5 s that a
+/// resolver waits for a lost packet.
+const PATIENCE_FACTOR: u32 = 4;
+
+/// How many times that time may double after timeouts.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// The pacing of one node's connection attempts.
@@ -30,12 +37,14 @@ pub(super) struct Backoff {
     failures: u32,
     /// How many logins were refused since the last one that was accepted.
     refusals: u32,
-    /// How many attempts have run out of time.
+    /// How many attempts in a row have run out of time.
     timeouts: u32,
+    /// How many attempts have started beside the present one.
+    redials: u32,
     /// After a refused login, the time at which an ordinary pause would end. A client that holds a lock reconnects
     /// then, and skips the rest of the longer login pause.
     urgent_until: Option<Instant>,
-    /// When the present attempt began, or was last started over.
+    /// When the present attempt began.
     started: Instant,
     /// How long the last successful attempt took.
     handshake: Option<Duration>,
@@ -48,6 +57,7 @@ impl Backoff {
             failures: 0,
             refusals: 0,
             timeouts: 0,
+            redials: 0,
             urgent_until: None,
             started: now,
             handshake: None,
@@ -55,25 +65,34 @@ impl Backoff {
     }
 
     pub(super) fn on_attempt(&mut self, now: Instant) {
-        (self.started, self.urgent_until) = (now, None);
+        (self.started, self.urgent_until, self.redials) = (now, None, 0);
     }
 
-    pub(super) fn on_ready(&mut self, now: Instant) {
-        (self.handshake, self.refusals) = (Some(now.since(self.started)), 0);
+    pub(super) fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Records a successful attempt, and how long it took.
+    pub(super) fn on_ready(&mut self, took: Duration) {
+        (self.handshake, self.refusals, self.timeouts) = (Some(took), 0, 0);
+    }
+
+    pub(super) fn handshake(&self) -> Duration {
+        self.handshake.unwrap_or_default()
     }
 
     pub(super) fn on_timeout(&mut self) {
         self.timeouts = self.timeouts.saturating_add(1);
     }
 
-    /// The time limit of an attempt whose login takes many round trips. Before the first success, a timeout may only
-    /// mean that the server is far away, so each timeout doubles the limit, up to `MAX_DOUBLINGS` times. After a
-    /// success, the limit is twice the duration of the last handshake, but at least `usual`.
-    pub(super) fn time_for_login(&self, usual: Duration) -> Duration {
-        match self.handshake {
-            Some(handshake) => usual.max(handshake.saturating_mul(2)),
-            None => usual.saturating_mul(1 << self.timeouts.min(MAX_DOUBLINGS)),
-        }
+    /// The time after which an attempt is given up. A timeout may only mean that the server is slow or far away, so
+    /// each one doubles the limit.
+    pub(super) fn longest_attempt(&self, usual: Duration) -> Duration {
+        let limit =
+            |timeouts: u32| usual.saturating_mul(PATIENCE_FACTOR << timeouts.min(MAX_DOUBLINGS));
+        self.handshake()
+            .saturating_mul(2)
+            .clamp(limit(self.timeouts), limit(MAX_DOUBLINGS))
     }
 
     /// Resets the pause to its minimum. Called when a connection ends after it had been stable.
@@ -103,15 +122,18 @@ impl Backoff {
         self.urgent_until.take()
     }
 
-    /// When to restart the current attempt, if the server has sent nothing since the attempt began. `heard` is when the
-    /// server last sent anything.
+    /// How long the attempt that has just begun may go without a response before the next one starts.
     ///
     /// An attempt that began during an outage may never complete, because a proxy accepted the connection and then lost
-    /// it, while a new attempt would succeed at once. Every second attempt is not restarted and gets its full time, in
-    /// case connecting has become slow.
-    pub(super) fn restart_due(&self, heard: Instant) -> Option<Instant> {
-        let patience = self.handshake?.saturating_mul(RESTART_FACTOR);
-        let applies = heard <= self.started && self.failures.is_multiple_of(2);
-        applies.then(|| self.started.after(patience.max(MIN_RESTART)))
+    /// it, while a new attempt would succeed at once.
+    pub(super) fn next_redial(&mut self, usual: Duration) -> Duration {
+        self.redials = (self.redials + 1) % FULL_ATTEMPT_EVERY;
+        match self.handshake {
+            Some(took) if self.redials > 0 => took
+                .saturating_mul(REDIAL_FACTOR)
+                .max(MIN_REDIAL)
+                .min(usual),
+            _ => usual,
+        }
     }
 }

@@ -85,6 +85,19 @@ impl BatchedChannel {
         Some(id)
     }
 
+    /// Removes the admin requests that have not been dispatched, so that a forced release is not carried out long after
+    /// it has been reported as failed.
+    pub(super) fn withdraw_admin(&mut self) -> Vec<RequestId> {
+        let mut withdrawn = Vec::new();
+        for queued in self.queue.split_off(self.dispatched) {
+            match queued.work {
+                Work::Request(id, Op::Admin(_)) => withdrawn.push(id),
+                _ => self.queue.push_back(queued),
+            }
+        }
+        withdrawn
+    }
+
     /// The nominal size in bytes of the requests that have not been dispatched.
     pub(super) fn unsent(&self) -> usize {
         (self.queue.len() - self.dispatched) * REQUEST_SIZE

@@ -1,5 +1,5 @@
-//! Switches a connection to another server, either because the node's witnesses (sentinels or cluster members) report a
-//! new primary (P28), or because its address now leads to another server (P31).
+//! Switches a connection to another server when the node's witnesses (sentinels or cluster members) report a new
+//! primary (P28).
 
 use super::{Connection, State};
 use crate::clock::Instant;
@@ -13,7 +13,7 @@ impl Connection {
 
     /// The primary that the sentinels or cluster members report, or `None` unless the connection to it is ready.
     pub(crate) fn connected_primary(&self) -> Option<&HostPort> {
-        (self.primary()).filter(|_| matches!(self.state, State::Ready { .. }))
+        self.primary().filter(|_| self.is_ready())
     }
 
     /// Handles the reply of a witness (a sentinel or cluster member) to the question which server is the primary.
@@ -49,27 +49,6 @@ impl Connection {
             && let Err(why) = witnesses.confirm(now)
         {
             self.abort(why, now);
-        }
-    }
-
-    /// Whether the transport should ask, over a fresh connection, which process is behind the node's address.
-    /// The result goes to [`Connection::on_probe`].
-    pub(crate) fn poll_probe(&mut self) -> bool {
-        self.address_check.take_request()
-    }
-
-    /// Handles the result of a probe: the `INFO` of the server at the node's address, or `None` if the probe failed.
-    pub(crate) fn on_probe(&mut self, info: Option<&str>, now: Instant) {
-        match self.address_check.judge(info) {
-            Ok(()) => self.release_probed_replies(),
-            Err(why) => self.abort(why, now),
-        }
-    }
-
-    /// Passes on the replies that waited for a probe, ahead of all later events.
-    pub(super) fn release_probed_replies(&mut self) {
-        for event in self.address_check.release_held().into_iter().rev() {
-            self.events.push_front(event);
         }
     }
 

@@ -51,7 +51,9 @@ impl Connection {
             Output::Queue(key, message) => self.emit(Event::Queue { key, message }, false),
             Output::Identified(identity) => self.on_identity(identity, now),
             Output::Replicated => {
-                (self.address_check).on_first_replica(self.settings.node_timeout, now);
+                if self.address_check.on_first_replica(now) {
+                    self.start_probe(now);
+                }
             }
             // Confirmations and notifications may still arrive for a key that was unsubscribed. They are dropped.
             Output::Subscribed(key) => {
@@ -82,6 +84,9 @@ impl Connection {
                     return Err(Fault::new(FaultKind::Protocol, detail));
                 };
                 (node.events).extend(time.take().map(|time| Event::Time { sent, time }));
+                if let Reply::Granted { .. } | Reply::Renewed | Reply::Restored = reply {
+                    node.liveness.on_commit(now.since(sent));
+                }
                 match work {
                     Work::Request(id, op) => node.on_reply(id, op, reply, sent, now)?,
                     Work::Release(release) => node.on_release_reply(release, reply, now)?,
@@ -115,8 +120,13 @@ impl Connection {
         if self.transport_is_stale() {
             return;
         }
-        let late = self.next_timeout().is_some_and(|due| due < now);
-        if self.liveness.on_input(late, now) {
+        let late = self.stall.is_some()
+            || self.is_overdue()
+            || self.main_due().is_some_and(|due| due < now);
+        let was_silent = self.liveness.on_input(late, now);
+        if self.stall.is_some() {
+            self.end_stall(now);
+        } else if was_silent {
             self.events.push_back(Event::Responsive);
         }
         let oldest_sent = self.channel.oldest_sent();

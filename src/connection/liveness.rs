@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::proto::{Fault, FaultKind};
 
-/// Distinguishes a slow server from a dead connection. The methods take the time at which the oldest unanswered request
+/// Decides how long callers wait for a silent server. The methods take the time at which the oldest unanswered request
 /// was sent, because silence matters only while a request is outstanding.
 pub(super) struct Liveness {
     node_timeout: Duration,
@@ -22,6 +22,8 @@ pub(super) struct Liveness {
     /// Whether a request was sent after an idle period, and nothing has arrived since. A proxy may have dropped the
     /// idle connection without notice. TCP keepalive does not detect that, because the proxy answers the keepalives.
     after_idle: bool,
+    /// How long a store may take to commit a batch before a new connection is preferred: see [`Liveness::commit_due`].
+    commit_time: Duration,
 }
 
 /// The result of checking how long the server has been silent.
@@ -29,8 +31,8 @@ pub(super) enum Verdict {
     Unchanged,
     /// The server gets no new requests until it answers.
     FellSilent,
-    /// The connection should be replaced.
-    Dead,
+    /// Callers stop waiting, and a new connection is tried beside this one.
+    Stalled,
 }
 
 /// A server may keep sending bytes without completing a reply for this many times `longest_silence`, because a large
@@ -39,6 +41,10 @@ const STALL_FACTOR: u32 = 10;
 
 /// A connection that was unused for this long may have been dropped.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// The bounds of `commit_time` after a stalled connection was replaced, in node timeouts.
+const MIN_COMMIT_TIMEOUTS: u32 = 6;
+const MAX_COMMIT_TIMEOUTS: u32 = 32;
 
 impl Liveness {
     pub(super) fn new(node_timeout: Duration) -> Self {
@@ -49,6 +55,7 @@ impl Liveness {
             resumed: Instant::from_nanos(0),
             silent: false,
             after_idle: false,
+            commit_time: Duration::ZERO,
         }
     }
 
@@ -74,8 +81,9 @@ impl Liveness {
         }
     }
 
-    /// Records that the server has sent something. `late` means that this process read the input only after a timer
-    /// should have fired. Returns whether the server had been reported as silent.
+    /// Records that the server has sent something. `late` means that the delay says nothing about the round trip: the
+    /// server had stalled, or this process was paused.
+    /// Returns whether the server had been reported as silent.
     pub(super) fn on_input(&mut self, late: bool, now: Instant) -> bool {
         if late {
             self.resumed = now;
@@ -89,6 +97,25 @@ impl Liveness {
         if sent >= self.resumed {
             self.rtt = now.since(sent).max(self.rtt - self.rtt / 8);
         }
+    }
+
+    /// From when a stalled connection to a store that takes batches may be replaced.
+    ///
+    /// Such a store logs clients in quickly even while its commits are slow, so a completed handshake does not show that
+    /// the new connection is better. Each replacement therefore gives the next batch more time, until one is committed.
+    pub(super) fn commit_due(&self, oldest_sent: Option<Instant>) -> Instant {
+        let sent = oldest_sent.filter(|_| !self.after_idle);
+        let longest = self.node_timeout.saturating_mul(MAX_COMMIT_TIMEOUTS);
+        sent.map_or(self.heard, |sent| sent.after(self.commit_time.min(longest)))
+    }
+
+    pub(super) fn on_replaced(&mut self) {
+        let least = self.node_timeout.saturating_mul(MIN_COMMIT_TIMEOUTS);
+        self.commit_time = self.commit_time.saturating_mul(2).max(least);
+    }
+
+    pub(super) fn on_commit(&mut self, took: Duration) {
+        self.commit_time = took.saturating_add(took / 2);
     }
 
     /// When [`Liveness::judge`] must be called.
@@ -113,7 +140,7 @@ impl Liveness {
         if silence < self.timeout() {
             Verdict::Unchanged
         } else if self.after_idle || peers_heard > sent || silence >= self.longest_silence() {
-            Verdict::Dead
+            Verdict::Stalled
         } else if mem::replace(&mut self.silent, true) {
             Verdict::Unchanged
         } else {
@@ -151,7 +178,7 @@ impl Liveness {
         limit.max(self.rtt.saturating_mul(2))
     }
 
-    /// The silence after which the connection is closed even if the other nodes are silent too. It is longer than
+    /// The silence after which the connection has stalled even if the other nodes are silent too. It is longer than
     /// `timeout`, because the cause may then be this machine or its network.
     fn longest_silence(&self) -> Duration {
         self.timeout().saturating_mul(2).max(Duration::from_secs(1))

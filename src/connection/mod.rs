@@ -19,8 +19,11 @@
 //! 5. [`handle_timeout`](Connection::handle_timeout), no later than
 //!    [`next_timeout`](Connection::next_timeout), and after everything that has arrived was read.
 //!
-//! This file handles reconnects, `outbound` sends requests, and `inbound` handles replies. `failover` follows a node
-//! whose server changes, and `observer` supplies inputs to the rule that decides when a server may vote.
+//! Beside this main connection a node may have two probes, whose sockets are served through [`Wire`].
+//!
+//! This file handles reconnects, `outbound` sends requests, and `inbound` handles replies. `stall` keeps a silent
+//! connection open, and `switch` replaces it once a probe has a better one. `failover` follows the primary that
+//! witnesses name, and `observer` supplies inputs to the rule that decides when a server may vote.
 
 use std::collections::{HashSet, VecDeque};
 use std::mem;
@@ -28,12 +31,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::address_check::AddressCheck;
+pub(crate) use self::address_check::CheckSettings;
 use self::backoff::Backoff;
 use self::batched::BatchedChannel;
 use self::channel::Channel;
 use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
+use self::probe::Probe;
+use self::stall::{Awaited, Stall};
 use self::subscriptions::Subscriptions;
+pub(crate) use self::wire::{LANES, MAIN, Transport, Wire};
 use self::witnesses::Witnesses;
 use crate::clock::Instant;
 use crate::proto::{
@@ -51,18 +58,12 @@ mod liveness;
 mod observer;
 mod outbound;
 mod pending_releases;
+mod probe;
+mod stall;
 mod subscriptions;
+mod switch;
+mod wire;
 mod witnesses;
-
-/// What the connection needs from its transport.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Transport {
-    /// Connect, and read the credentials again. Then call [`Connection::connected`], or
-    /// [`Connection::disconnected`] on failure. After `within`, a [`Close`](Transport::Close) may follow.
-    Connect { within: Duration },
-    /// Drop the connection, or the attempt to make one. Nothing needs to be reported.
-    Close,
-}
 
 /// The settings of one node's connection.
 #[derive(Clone, Debug)]
@@ -72,8 +73,8 @@ pub(crate) struct Settings {
     pub(crate) node_timeout: Duration,
     /// For how long a release stays pending after its key should have expired.
     pub(crate) release_grace: Duration,
-    /// Whether a login takes many round trips, so that a distant server may need more than the usual time.
-    pub(crate) long_login: bool,
+    /// How to check where the node's address leads. `None` if witnesses name the server.
+    pub(crate) address_check: Option<CheckSettings>,
     /// The seed for the jitter of reconnects.
     pub(crate) seed: u64,
     /// `None` for a node at a fixed address.
@@ -99,6 +100,16 @@ pub(crate) struct Connection {
     /// Instructions that the transport has not polled yet.
     must_close: bool,
     must_connect: bool,
+    /// The probe whose socket the transport has yet to move to the main lane.
+    adopted: Option<usize>,
+    probes: [Probe; LANES - 1],
+    /// When the next probe starts, while the main connection is opening or has stalled.
+    redial_at: Option<Instant>,
+    /// Set while the connection is open, but callers no longer wait for it.
+    stall: Option<Stall>,
+    awaited: Awaited,
+    /// The identity of the connected server, and when it was read.
+    identity: Option<(NodeIdentity, Instant)>,
     /// Why there is no connection.
     last_fault: Fault,
     /// Whether the last attempt to connect has failed.
@@ -128,9 +139,10 @@ enum State {
     Backoff { until: Instant },
     /// No majority of the sentinels or cluster members agrees on a primary yet. The attempt fails at `until`.
     Locating { until: Instant },
-    /// The transport or the handshake is under way, and is given up at `until`.
-    Opening { until: Instant },
-    /// Requests are served.
+    /// The transport or the handshake is under way. At `until` the node is reported as down, and the attempt goes on as
+    /// overdue, with a later `until` at which it is given up.
+    Opening { until: Instant, is_overdue: bool },
+    /// Requests are served, unless the connection has stalled.
     Ready { since: Instant },
 }
 
@@ -144,6 +156,12 @@ impl Connection {
             state: State::Backoff { until: now },
             must_close: false,
             must_connect: false,
+            adopted: None,
+            probes: Default::default(),
+            redial_at: None,
+            stall: None,
+            awaited: Awaited::default(),
+            identity: None,
             last_fault: Fault::not_connected_yet(),
             down: false,
             takes_locks: false,
@@ -152,7 +170,7 @@ impl Connection {
             liveness: Liveness::new(settings.node_timeout),
             witnesses: (settings.witnesses.as_ref())
                 .map(|it| Witnesses::new(&it.names, it.switchover)),
-            address_check: AddressCheck::default(),
+            address_check: AddressCheck::new(settings.address_check, settings.node_timeout),
             channel: Channel::Redis(RedisChannel::new(settings.keyspace.clone())),
             pending_releases: PendingReleases::default(),
             releases_resent: None,
@@ -177,20 +195,17 @@ impl Connection {
     /// The next event for the engine.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         loop {
-            if let Some(event) = self.address_check.filter(self.events.pop_front()?) {
+            let event = self.address_check.next_event(&mut self.events)?;
+            if let Some(event) = self.awaited.filter(event) {
                 return Some(event);
             }
         }
     }
 
-    /// The time limit of one connection attempt, from the name lookup to the end of the handshake.
+    /// How long callers wait for a connection attempt, from the name lookup to the end of the handshake.
     fn connect_timeout(&self) -> Duration {
         let twice = self.settings.node_timeout.saturating_mul(2);
-        let usual = twice.max(Duration::from_secs(2));
-        match self.settings.long_login {
-            true => self.backoff.time_for_login(usual),
-            false => usual,
-        }
+        twice.max(Duration::from_secs(2))
     }
 
     fn open(&mut self, now: Instant) {
@@ -198,9 +213,14 @@ impl Connection {
         let until = now.after(self.connect_timeout());
         self.must_connect = self.witnesses.as_mut().is_none_or(|it| it.choose(now));
         self.state = match self.must_connect {
-            true => State::Opening { until },
+            true => State::Opening {
+                until,
+                is_overdue: false,
+            },
             false => State::Locating { until },
         };
+        let redial = self.backoff.next_redial(self.connect_timeout());
+        self.redial_at = self.must_connect.then(|| now.after(redial));
     }
 
     /// The transport to a Redis server is open, TLS included, and nothing has been sent on it.
@@ -229,8 +249,11 @@ impl Connection {
         match &mut self.witnesses {
             Some(_) if identity.is_provisional => {}
             Some(witnesses) => witnesses.on_identity(&identity.marker, now),
-            None => self.address_check.on_identity(&identity, now),
+            None => self
+                .address_check
+                .on_identity(&identity, self.backoff.started()),
         }
+        self.identity = Some((identity.clone(), now));
         self.update_observer(now);
         self.events.push_back(Event::Ready(identity));
         if let State::Opening { .. } = self.state {
@@ -239,17 +262,74 @@ impl Connection {
             }
             self.state = State::Ready { since: now };
             self.down = false;
-            self.backoff.on_ready(now);
+            self.backoff.on_ready(now.since(self.backoff.started()));
+            self.close_probes();
             self.pending_releases.start();
             self.send_backlog(now);
-            for Request { id, op } in mem::take(&mut self.admin_queue) {
-                self.send(id, op, now);
-            }
+            self.send_admin_queue(now);
         }
     }
 
-    fn is_ready(&self) -> bool {
+    /// Whether the main connection has completed its handshake.
+    pub(crate) fn is_connected(&self) -> bool {
         matches!(self.state, State::Ready { .. })
+    }
+
+    /// Whether the node takes requests.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_connected() && self.stall.is_none()
+    }
+
+    fn is_overdue(&self) -> bool {
+        matches!(
+            self.state,
+            State::Opening {
+                is_overdue: true,
+                ..
+            }
+        )
+    }
+
+    /// Reports the node as down, because the attempt on the main lane is stuck at the step that `why` names. The attempt
+    /// goes on.
+    pub(crate) fn on_overdue(&mut self, why: Fault, now: Instant) {
+        if let State::Opening {
+            is_overdue: false, ..
+        } = self.state
+        {
+            let until = self.backoff.started().after(self.limits().longest);
+            self.state = State::Opening {
+                until,
+                is_overdue: true,
+            };
+            self.on_failed_attempt(why, now);
+        }
+    }
+
+    /// Called when this process runs again after a pause. An outage may have ended meanwhile, so callers get the result
+    /// of a fresh attempt.
+    pub(crate) fn on_resumed(&mut self, now: Instant) {
+        if self.is_ready() || self.last_fault.is_permanent() {
+            return;
+        }
+        if mem::take(&mut self.down) {
+            self.events
+                .push_back(Event::Disconnected(self.last_fault.clone()));
+        }
+        let until = now.after(self.connect_timeout());
+        match (&mut self.stall, self.state) {
+            (Some(stall), _) => stall.down_at = until,
+            (None, State::Opening { .. }) => {
+                self.state = State::Opening {
+                    until,
+                    is_overdue: false,
+                }
+            }
+            (None, _) => return self.open(now),
+        }
+        // A probe's failure may be as old as the pause.
+        self.close_probes();
+        self.redial_at = Some(now);
     }
 
     /// Whether the transport has yet to poll a `Close` or `Connect`. Until it does, its reports concern an abandoned
@@ -277,7 +357,7 @@ impl Connection {
         let closed = self.close_channel(&why, now);
         match (self.state, closed) {
             (State::Ready { since }, _) => {
-                self.last_fault = why.clone();
+                (self.last_fault, self.down) = (why.clone(), false);
                 self.events.push_back(Event::Disconnected(why));
                 if now.since(since) >= STABLE_AFTER {
                     self.backoff.reset();
@@ -289,6 +369,7 @@ impl Connection {
                 Ok(fallback) => {
                     self.channel = Channel::Redis(fallback);
                     self.must_connect = true;
+                    self.redial_at = Some(now.after(self.connect_timeout()));
                     return;
                 }
                 Err(why) => self.on_failed_attempt(why, now),
@@ -299,8 +380,7 @@ impl Connection {
             (State::Backoff { .. }, _) => {}
         }
         self.must_connect = false;
-        let why = &self.last_fault;
-        let login_refused = self.down && why.kind() == FaultKind::Auth && why.is_permanent();
+        let login_refused = self.down && is_refused_login(&self.last_fault);
         let until = self.backoff.pause(login_refused, now);
         self.state = State::Backoff { until };
     }
@@ -308,7 +388,9 @@ impl Connection {
     /// Shortens the long pause after a refused login to an ordinary pause, because the client holds a lock that may
     /// depend on this node.
     pub(crate) fn on_lock_held(&mut self) {
-        if let State::Backoff { until } = &mut self.state {
+        if let (State::Backoff { until }, _) | (_, Some(until)) =
+            (&mut self.state, &mut self.redial_at)
+        {
             *until = self.backoff.take_urgent_end().unwrap_or(*until);
         }
     }
@@ -320,34 +402,29 @@ impl Connection {
         }
     }
 
-    /// When an attempt that has had no answer is started over, within its time limit.
-    fn restart_due(&self) -> Option<Instant> {
-        self.backoff.restart_due(self.liveness.heard())
-    }
-
-    fn restart_attempt(&mut self, now: Instant) {
-        self.backoff.on_attempt(now);
-        self.channel = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
-        (self.must_close, self.must_connect) = (true, true);
-    }
-
     /// Replaces the channel and returns the old one. Requests in flight fail, and releases stay pending.
     fn close_channel(&mut self, why: &Fault, now: Instant) -> Channel {
         let next = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
         let mut closed = mem::replace(&mut self.channel, next);
         self.liveness.on_disconnected();
-        self.address_check.fail_held(why);
-        self.release_probed_replies();
-        self.address_check = AddressCheck::default();
+        self.address_check.on_disconnected(why);
+        self.close_probes();
+        self.identity = None;
+        let had_stalled = self.stall.take().is_some();
         self.releases_resent = None;
         self.subscriptions.stop();
         for work in closed.close(why, &mut self.events) {
             let id = match work {
                 Work::Request(id, _) => Some(id),
                 Work::Release(mut release) => {
-                    // If the connection was only dropped while idle, the next connection will soon deliver the reply,
-                    // so the caller keeps waiting. Otherwise the request is reported as failed.
-                    let id = release.id.take_if(|_| !why.is_after_idle());
+                    // If the connection had stalled or was only dropped while idle, the next connection will soon deliver
+                    // the reply, so the caller keeps waiting. Otherwise the request is reported as failed.
+                    let id = release
+                        .id
+                        .take_if(|_| self.down || !had_stalled && !why.is_after_idle());
+                    if let Some(id) = release.id {
+                        self.awaited.on_repeated(id);
+                    }
                     self.pending_releases.push(release, now);
                     id
                 }
@@ -371,6 +448,9 @@ impl Connection {
         for Request { id, .. } in mem::take(&mut self.admin_queue) {
             self.reply(id, Reply::NotSent(why.clone()));
         }
+        if self.stall.is_some() {
+            self.fail_awaited(&why);
+        }
         self.pending_releases.expire(now);
         self.events.push_back(Event::Down(why));
     }
@@ -382,52 +462,60 @@ impl Connection {
 
     /// When [`Connection::handle_timeout`] must be called.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        match self.state {
-            State::Backoff { until } | State::Locating { until } => Some(until),
-            State::Opening { until } => {
-                Some(self.restart_due().map_or(until, |due| due.min(until)))
-            }
-            State::Ready { .. } => {
+        self.main_due().into_iter().chain(self.probes_due()).min()
+    }
+
+    /// The next timer of the main connection.
+    fn main_due(&self) -> Option<Instant> {
+        match (self.state, self.stall) {
+            (
+                State::Backoff { until } | State::Locating { until } | State::Opening { until, .. },
+                _,
+            ) => Some(until),
+            (State::Ready { .. }, Some(stall)) => Some(stall.down_at),
+            (State::Ready { .. }, None) => {
                 let silence = self.liveness.next_timeout(self.channel.oldest_sent());
-                let timers = [
-                    silence,
-                    self.backlog_due(),
-                    self.address_check.next_timeout(),
-                ];
-                timers.into_iter().flatten().min()
+                silence.into_iter().chain(self.backlog_due()).min()
             }
         }
     }
 
     /// Handles the timers that have expired by `now`. `peers_heard` is when another node last sent anything. A silent
-    /// connection is closed sooner if other nodes are answering.
+    /// connection stalls sooner if other nodes are answering.
     pub(crate) fn handle_timeout(&mut self, now: Instant, peers_heard: Instant) {
+        if self.is_ready() {
+            match self
+                .liveness
+                .judge(self.channel.oldest_sent(), peers_heard, now)
+            {
+                Verdict::Stalled => self.begin_stall(now),
+                Verdict::FellSilent => self.events.push_back(Event::Silent),
+                Verdict::Unchanged => {}
+            }
+            self.send_backlog(now);
+        }
+        self.poll_probes(now);
+        if self.main_due().is_none_or(|due| due > now) {
+            return;
+        }
         match self.state {
-            State::Backoff { until } if until <= now => self.open(now),
-            State::Locating { until } | State::Opening { until } if until <= now => {
-                self.abort(self.connect_timed_out(now), now);
+            State::Backoff { .. } => self.open(now),
+            State::Opening {
+                is_overdue: false, ..
+            } => self.on_overdue(self.connect_timed_out(now), now),
+            State::Opening { .. } => {
                 self.backoff.on_timeout();
+                self.abort(self.last_fault.clone(), now);
+                self.skip_pause(now);
             }
-            State::Opening { .. } if self.restart_due().is_some_and(|due| due <= now) => {
-                self.restart_attempt(now);
-            }
+            State::Locating { .. } => self.abort(self.connect_timed_out(now), now),
             State::Ready { .. } => {
-                if self
-                    .address_check
-                    .next_timeout()
-                    .is_some_and(|due| due <= now)
-                {
-                    self.release_probed_replies();
+                let next = now.after(self.connect_timeout());
+                if let Some(stall) = &mut self.stall {
+                    stall.down_at = next;
+                    self.on_failed_attempt(self.connect_timed_out(now), now);
                 }
-                let oldest_sent = self.channel.oldest_sent();
-                match self.liveness.judge(oldest_sent, peers_heard, now) {
-                    Verdict::Dead => self.abort(self.liveness.timed_out(), now),
-                    Verdict::FellSilent => self.events.push_back(Event::Silent),
-                    Verdict::Unchanged => {}
-                }
-                self.send_backlog(now);
             }
-            _ => {}
         }
     }
 
@@ -437,7 +525,8 @@ impl Connection {
         }
         let what = match &self.channel {
             Channel::Redis(redis) if redis.has_begun() => "connected, but no answer",
-            _ => "no connection",
+            Channel::Batched(_) => "connected, but no answer",
+            Channel::Redis(_) => "no connection",
         };
         let millis = self.connect_timeout().as_millis();
         Fault::new(FaultKind::Timeout, format!("{what} within {millis} ms"))
@@ -453,15 +542,15 @@ impl Connection {
         self.liveness.heard()
     }
 
-    /// Whether no request waits for a reply.
+    /// Whether no reply is expected soon.
     pub(crate) fn is_idle(&self) -> bool {
-        self.channel.in_flight() == 0
+        self.channel.in_flight() == 0 || self.stall.is_some()
     }
 
     /// Whether a request to leave a lock's queue is still outstanding on a store that takes batches. Unlike Redis, such
     /// a store may take some seconds to notice that the client has disconnected, and keeps the queue entry meanwhile.
     pub(crate) fn is_leaving_a_queue(&self) -> bool {
-        matches!(&self.channel, Channel::Batched(batched) if batched.has_leave())
+        self.is_ready() && matches!(&self.channel, Channel::Batched(batched) if batched.has_leave())
     }
 
     /// The keys that this client has released, and that the node may still have.
@@ -480,7 +569,12 @@ impl Connection {
     /// store.
     pub(crate) fn has_sent(&self) -> bool {
         let connecting = !self.is_ready() && !self.down;
-        if connecting && self.pending_releases.may_delete_a_key() {
+        let is_unanswered = || {
+            self.channel
+                .all_releases()
+                .any(|release| !release.found_nothing)
+        };
+        if connecting && (self.pending_releases.may_delete_a_key() || is_unanswered()) {
             return false;
         }
         match &self.channel {
@@ -489,6 +583,10 @@ impl Connection {
             Channel::Batched(_) => self.is_idle(),
         }
     }
+}
+
+fn is_refused_login(why: &Fault) -> bool {
+    why.kind() == FaultKind::Auth && why.is_permanent()
 }
 
 #[cfg(test)]

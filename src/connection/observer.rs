@@ -14,7 +14,9 @@ impl Connection {
     /// server has been identified again.
     pub(crate) fn begin_taking_locks(&mut self, now: Instant) {
         self.takes_locks = true;
-        if matches!(&self.channel, Channel::Redis(redis) if redis.is_provisional()) {
+        if self.is_ready()
+            && matches!(&self.channel, Channel::Redis(redis) if redis.is_provisional())
+        {
             self.events.push_back(Event::Identifying);
         }
         self.update_observer(now);
@@ -22,6 +24,9 @@ impl Connection {
 
     pub(super) fn update_observer(&mut self, now: Instant) {
         let observer = self.observer(now);
+        for probe in &mut self.probes {
+            probe.set_observer(&observer, now);
+        }
         if let Channel::Redis(redis) = &mut self.channel {
             redis.set_observer(observer, now);
         }

@@ -26,7 +26,13 @@ impl Connection {
         // Only requests that a caller waits for need early detection of a connection that was dropped while idle. An
         // extension is retried until its deadline anyway.
         let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_));
-        if is_awaited && self.is_ready() && self.is_idle() {
+        if !matches!(op, Op::Extend { .. }) {
+            self.awaited.insert(id, matches!(op, Op::Release { .. }));
+        }
+        if is_awaited
+            && self.is_ready()
+            && self.channel.oldest_sent().is_none_or(|sent| sent == now)
+        {
             self.liveness.on_request_while_idle(now);
         }
         match op {
@@ -90,10 +96,11 @@ impl Connection {
                 self.channel.send_release(release, now);
             }
         }
-        if let Op::Extend { ttl_millis, .. } = op {
-            (self.address_check).on_extension(ttl_millis, self.settings.node_timeout, now);
-        } else if let Some(ttl_millis) = op.grant_ttl_millis() {
-            (self.address_check).on_grant(ttl_millis, self.settings.node_timeout, now);
+        if self
+            .address_check
+            .on_request(&op, self.backoff.handshake(), now)
+        {
+            self.start_probe(now);
         }
         if let Some(reply) = self.channel.send_request(id, op, now) {
             self.reply(id, reply);
@@ -112,15 +119,22 @@ impl Connection {
             }
             return;
         }
-        if self.is_ready() && self.channel.unsent() <= MAX_UNSENT {
-            return self.channel.send_release(release, now);
-        }
         if self.down
             && let Some(id) = release.id.take()
         {
             self.reply(id, Reply::Failed(self.last_fault.clone()));
         }
+        // A stalled connection gets the release too, since the server may yet carry out the grant before it.
+        if self.is_connected() && self.channel.unsent() <= MAX_UNSENT {
+            return self.channel.send_release(release, now);
+        }
         self.pending_releases.push(release, now);
+    }
+
+    pub(super) fn send_admin_queue(&mut self, now: Instant) {
+        for Request { id, op } in std::mem::take(&mut self.admin_queue) {
+            self.send(id, op, now);
+        }
     }
 
     /// When [`Connection::send_backlog`] has something to send.

@@ -60,6 +60,15 @@ impl Subscriptions {
             .map(|(key, _)| Arc::clone(key))
     }
 
+    /// The keys whose subscriptions the server has confirmed.
+    pub(super) fn confirmed(&self) -> impl Iterator<Item = Arc<[u8]>> {
+        let confirmed = self
+            .wanted
+            .iter()
+            .filter(|(_, subscription)| subscription.is_confirmed);
+        confirmed.map(|(key, _)| Arc::clone(key))
+    }
+
     /// The wanted keys that begin with `start`.
     pub(super) fn starting_with(&self, start: &[u8]) -> Vec<Arc<[u8]>> {
         let from = (Bound::Included(start), Bound::Unbounded);

@@ -89,6 +89,11 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
             let (node, same_as) = (&names[node], &names[other]);
             warn!(%node, %same_as, "two configured nodes are one server, and have one vote");
         }
+        LogEvent::SeveralServers { node } => warn!(
+            node = %names[node],
+            "the node's address leads to several servers, so two clients can hold one lock: list \
+             each server under an address of its own"
+        ),
         LogEvent::NoInfo { node } => warn!(
             node = %names[node],
             "INFO is not allowed here: the marker alone tells how old the node's data is, and one \

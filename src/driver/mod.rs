@@ -35,6 +35,7 @@ use crate::engine::{Command, EngineConfig, Handle, Random};
 use crate::hub::Hub;
 
 mod barrier;
+mod link;
 mod logs;
 #[cfg(feature = "metrics")]
 mod metrics;

@@ -10,8 +10,8 @@ use redis::Value;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::transport::MAX_ATTEMPTS;
-use crate::net::dial::{DialAttempts, Endpoint, Target, dial, socket_fault};
+use crate::net::attempts::DialAttempts;
+use crate::net::dial::{Endpoint, Route, Target, dial, socket_fault};
 use crate::net::socket::Socket;
 use crate::proto::{Fault, FaultKind};
 use crate::store::redis::{Replies, witness};
@@ -39,17 +39,7 @@ impl SideConnection {
         server: (Target, Endpoint),
         attempts: &Arc<DialAttempts>,
     ) -> Result<Self, Fault> {
-        if Arc::strong_count(attempts) > MAX_ATTEMPTS {
-            let detail = format!("{MAX_ATTEMPTS} attempts to connect have not returned");
-            return Err(Fault::new(FaultKind::Timeout, detail));
-        }
-        let mut dialling = dial(
-            server.0,
-            server.1,
-            TIMEOUT,
-            Handle::current(),
-            Arc::clone(attempts),
-        );
+        let mut dialling = dial(server, Route::Any, TIMEOUT, Handle::current(), attempts)?;
         let (socket, credentials) = match timeout(TIMEOUT, &mut dialling.result).await {
             Ok(Ok(made)) => made?,
             Ok(Err(_)) => return Err(Fault::new(FaultKind::Unreachable, "its thread has ended")),
@@ -108,14 +98,4 @@ impl SideConnection {
             }
         }
     }
-}
-
-/// Opens a fresh connection to `server` and returns the reply to `INFO`, which shows whether the address still leads to
-/// the same primary (P31).
-pub(super) async fn probe(
-    server: (Target, Endpoint),
-    attempts: Arc<DialAttempts>,
-) -> Option<String> {
-    let mut connection = SideConnection::open(server, &attempts).await.ok()?;
-    witness::read_probe(&connection.call(&witness::ask_probe()).await.ok()?)
 }

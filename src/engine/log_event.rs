@@ -25,6 +25,8 @@ pub(crate) enum LogEvent {
     },
     /// Two configured nodes are the same server, which counts only once towards a quorum.
     SameServer { node: usize, other: usize },
+    /// A node's address leads to several independent servers.
+    SeveralServers { node: usize },
     /// The node's age cannot be read, since `INFO` is forbidden.
     NoInfo { node: usize },
     /// A lock was lost before its holder released it.

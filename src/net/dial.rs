@@ -4,19 +4,19 @@
 //! own thread, a blocked call delays only that node, and never the client or its shutdown.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream};
 #[cfg(unix)]
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
+use super::attempts::{DialAttempts, out_of_descriptors, slow_lookup, spawn};
 use super::first_reply::FirstReply;
 use super::hook::{Hooks, Stream};
 #[cfg(unix)]
@@ -100,54 +100,58 @@ impl Dialling {
 
     /// The fault for an attempt that has run out of time. It names the stage that did not finish.
     pub(crate) fn timeout_fault(&self) -> Fault {
-        let (kind, what) = STAGES[usize::from(self.stage.load(Relaxed))];
+        let (kind, what) = match self.stage.load(Relaxed) {
+            READING_CREDENTIALS => (FaultKind::Timeout, "no credentials"),
+            RESOLVING => return slow_lookup(),
+            CONNECTING => (FaultKind::Timeout, "no connection"),
+            // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
+            _ => (
+                FaultKind::Tls,
+                "not a TLS port? Then write redis://. No handshake",
+            ),
+        };
         let limit = self.within.as_millis();
         Fault::new(kind, format!("{what} within {limit} ms"))
     }
 }
 
-/// The stages of an attempt, as indices into [`STAGES`].
+/// The stages of an attempt.
 const READING_CREDENTIALS: u8 = 0;
 const RESOLVING: u8 = 1;
 const CONNECTING: u8 = 2;
 const HANDSHAKING: u8 = 3;
-const STAGES: [(FaultKind, &str); 4] = [
-    (FaultKind::Timeout, "no credentials"),
-    (FaultKind::Timeout, "no address for the host name"),
-    (FaultKind::Timeout, "no connection"),
-    // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
-    (
-        FaultKind::Tls,
-        "not a TLS port? Then write redis://. No handshake",
-    ),
-];
 
-/// State shared by the connection attempts to one node: the result of a name lookup that finished after its attempt had
-/// timed out, and the time when it finished. Each attempt's thread holds an `Arc` of this state, so the reference count
-/// shows how many attempts are running.
-pub(crate) type DialAttempts = Mutex<Option<(Instant, Vec<SocketAddr>)>>;
+/// Which of a host name's addresses an attempt uses.
+#[derive(Clone, Copy)]
+pub(crate) enum Route {
+    /// The first that accepts a connection.
+    Any,
+    /// As `Any`, but this address goes first if the name still has it.
+    Prefer(SocketAddr),
+}
 
-/// How long the result of a timed-out attempt's name lookup may be reused. An older address may belong to another
-/// server.
-const LOOKUP_LIFETIME: Duration = Duration::from_secs(5);
-
-/// Starts a connection attempt. The socket is registered with `reactor`, the runtime of the client's thread.
+/// Starts a connection attempt, which should succeed `within` this time and goes on until it is dropped. The socket is
+/// registered with `reactor`, the runtime of the client's thread.
+///
+/// # Errors
+/// There is no thread for the attempt.
 pub(crate) fn dial(
-    target: Target,
-    endpoint: Endpoint,
+    (target, endpoint): (Target, Endpoint),
+    route: Route,
     within: Duration,
     reactor: Handle,
-    attempts: Arc<DialAttempts>,
-) -> Dialling {
+    attempts: &Arc<DialAttempts>,
+) -> Result<Dialling, Fault> {
     let (mut reply, result) = oneshot::channel();
     let stage = Arc::new(AtomicU8::new(READING_CREDENTIALS));
     let peer = Arc::default();
     let dialler = Dialler {
-        deadline: Instant::now() + within,
+        route,
+        within,
         stage: Arc::clone(&stage),
         peer: Arc::clone(&peer),
         reactor,
-        attempts,
+        attempts: attempts.begin()?,
     };
     let run = move || {
         let runtime = match Builder::new_current_thread().enable_all().build() {
@@ -169,20 +173,18 @@ pub(crate) fn dial(
         // A hook's name lookup cannot be cancelled, so do not wait for it.
         runtime.shutdown_background();
     };
-    // If the thread cannot start, `reply` is dropped, which the driver reports as a fault.
-    let _ = thread::Builder::new()
-        .name("quorumlock-dial".into())
-        .spawn(run);
-    Dialling {
+    spawn("quorumlock-dial", run)?;
+    Ok(Dialling {
         result,
         stage,
         peer,
         within,
-    }
+    })
 }
 
 struct Dialler {
-    deadline: Instant,
+    route: Route,
+    within: Duration,
     stage: Arc<AtomicU8>,
     peer: Arc<OnceLock<SocketAddr>>,
     reactor: Handle,
@@ -233,8 +235,7 @@ impl Dialler {
             self.stage.store(CONNECTING, Relaxed);
             // Each address gets an equal share of the time, and one share is kept for TLS and the login.
             let shares = u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX);
-            let left = self.deadline.saturating_duration_since(Instant::now());
-            let tcp = connect_any(&addresses, left / shares).await?;
+            let tcp = connect_any(&addresses, self.within / shares).await?;
             if let Ok(peer) = tcp.peer_addr() {
                 self.peer.get_or_init(|| peer);
             }
@@ -245,19 +246,9 @@ impl Dialler {
 
     /// Resolves a host name. The lookup may block for a long time, and the attempt counts as running until it returns.
     fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Fault> {
-        let late = || self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, addresses)) = late()
-            .take()
-            .filter(|(at, _)| at.elapsed() < LOOKUP_LIFETIME)
-        {
-            return Ok(addresses);
-        }
-        let addresses = (host, port).to_socket_addrs().map_err(unresolved)?;
-        let (addresses, now): (Vec<_>, _) = (addresses.collect(), Instant::now());
-        if now >= self.deadline {
-            // This attempt has timed out. Save the addresses for the next attempt, which a slow name server would
-            // otherwise make time out too.
-            *late() = Some((now, addresses.clone()));
+        let mut addresses = self.attempts.lookups().resolve(host, port)?;
+        if let Route::Prefer(first) = self.route {
+            addresses.sort_by_key(|address| *address != first);
         }
         Ok(addresses)
     }
@@ -265,7 +256,7 @@ impl Dialler {
     fn register_tcp(&self, tcp: TcpStream) -> Result<tokio::net::TcpStream, Fault> {
         let adopt = || {
             tcp.set_nonblocking(true)?;
-            configure_tcp(&SockRef::from(&tcp))?;
+            configure_tcp(&SockRef::from(&tcp));
             let _reactor = self.reactor.enter();
             tokio::net::TcpStream::from_std(tcp)
         };
@@ -283,14 +274,16 @@ impl Dialler {
 
 /// Disables Nagle's algorithm, and enables keepalive probes, which detect on an idle connection that the server is
 /// gone or that a firewall has dropped its state.
-pub(crate) fn configure_tcp(tcp: &SockRef<'_>) -> io::Result<()> {
+///
+/// Some systems and sandboxes refuse these options. The connection works without them, so that is no error.
+pub(crate) fn configure_tcp(tcp: &SockRef<'_>) {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(5))
         .with_interval(Duration::from_secs(1));
     #[cfg(not(target_os = "openbsd"))]
     let keepalive = keepalive.with_retries(3);
-    tcp.set_tcp_nodelay(true)?;
-    tcp.set_tcp_keepalive(&keepalive)
+    let _ = tcp.set_tcp_nodelay(true);
+    let _ = tcp.set_tcp_keepalive(&keepalive);
 }
 
 /// Tries the addresses in order. Each address except the last gets at most `limit`, so that an address that drops all
@@ -314,13 +307,11 @@ pub(crate) async fn connect_any(
     connected.map_err(|error| socket_fault(why.unwrap_or(error)))
 }
 
-/// The fault for a failed name lookup.
-pub(crate) fn unresolved(error: io::Error) -> Fault {
-    Fault::new(FaultKind::Unresolved, error.to_string())
-}
-
 /// Classifies a socket's error.
 pub(crate) fn socket_fault(error: io::Error) -> Fault {
+    if let Some(fault) = out_of_descriptors(&error) {
+        return fault;
+    }
     let kind = match error.kind() {
         _ if tls::is_tls_error(&error) => FaultKind::Tls,
         io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => FaultKind::ConnectionRefused,

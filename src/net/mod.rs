@@ -1,5 +1,6 @@
 //! Opens connections for every store: name lookup, TCP, TLS, credentials and the user's hooks.
 
+pub(crate) mod attempts;
 pub(crate) mod dial;
 pub(crate) mod discovery;
 pub(crate) mod first_reply;

@@ -135,6 +135,8 @@ pub(crate) enum Cause {
     SlotMigrating,
     /// PostgreSQL's commits wait for a synchronous standby that does not confirm them.
     NoStandby,
+    /// The lookup of the host name is still running.
+    SlowLookup,
 }
 
 /// One node's failure: its kind, and what the server or the system said.

@@ -312,8 +312,8 @@ pub(crate) enum Event {
     Silent,
     /// The node answers again.
     Responsive,
-    /// The connection has ended and the next one is being made, which is usually worth waiting for. Every
-    /// request that was in flight has had its reply.
+    /// The connection has ended or stalled, and the next one is being made, which is usually worth waiting for. If a
+    /// stalled connection recovers, [`Event::Ready`] follows as for a new one, and then the replies to its extensions.
     Disconnected(Fault),
     /// No connection could be made. This is reported after each failed attempt.
     Down(Fault),

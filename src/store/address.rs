@@ -14,7 +14,8 @@ use super::postgres;
 use super::zookeeper;
 use super::{ParsedUrl, Worker};
 use crate::error::ConfigError;
-use crate::net::dial::{DialAttempts, Target};
+use crate::net::attempts::DialAttempts;
+use crate::net::dial::Target;
 use crate::net::tls::{TlsOptions, TlsVerify};
 use crate::net::url::split_scheme;
 

@@ -6,14 +6,14 @@
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::thread;
 use std::time::Duration;
 
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::{Notifier, Store, StoreEvent};
-use crate::net::dial::{DialAttempts, Target};
+use crate::net::attempts::{DialAttempts, LOOKUPS, Lookups, spawn};
+use crate::net::dial::{Target, socket_fault};
 use crate::proto::{Fault, FaultKind, Op};
 
 /// The driver's handle on a store's thread. Dropping it ends the connection and the thread.
@@ -21,6 +21,7 @@ pub(crate) struct Worker {
     batches: UnboundedSender<Vec<Op>>,
     events: UnboundedReceiver<StoreEvent>,
     max_batch: usize,
+    lookups: Arc<Lookups>,
 }
 
 impl Worker {
@@ -39,20 +40,27 @@ impl Worker {
             deferred,
         };
         let (address, target) = (address.clone(), target.clone());
+        let (lookups, on_failure) = (Arc::clone(attempt.lookups()), notifier.clone());
         let run = move || {
-            let _attempt = attempt;
-            if let Err(error) = run::<S>(address, &target, default_ttl, inbox, &notifier) {
-                notifier.disconnected(Fault::new(FaultKind::Unreachable, error.to_string()));
+            let run = || run::<S>(address, &target, default_ttl, inbox, &notifier);
+            if let Err(error) = LOOKUPS.sync_scope(Arc::clone(attempt.lookups()), run) {
+                notifier.disconnected(socket_fault(error));
             }
         };
-        // If no thread can be started, the channels close, and `poll_event` reports that.
-        let thread = thread::Builder::new().name("quorumlock-store".into());
-        let _ = thread.spawn(run);
+        if let Err(why) = spawn("quorumlock-store", run) {
+            on_failure.disconnected(why);
+        }
         Worker {
             batches,
             events,
             max_batch: S::MAX_BATCH,
+            lookups,
         }
+    }
+
+    /// The fault to report for an overdue attempt, if a name lookup is running.
+    pub(crate) fn pending_lookup(&self) -> Option<Fault> {
+        self.lookups.pending()
     }
 
     /// See [`Store::MAX_BATCH`].
@@ -109,8 +117,8 @@ fn run<S: Store>(
             why = serve::<S>(address, target, default_ttl, inbox, notifier) => notifier.disconnected(why),
         }
     });
-    // A name lookup cannot be cancelled. Dropping the runtime waits for a running lookup, so that this thread counts as
-    // an attempt until the lookup returns.
+    // A hook's blocking task cannot be cancelled. Dropping the runtime waits for it, so that this thread counts as an
+    // attempt until the task returns.
     drop(runtime);
     Ok(())
 }

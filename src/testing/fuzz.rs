@@ -44,7 +44,7 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
         witnesses: None,
         node_timeout: Duration::from_secs(1),
         release_grace: Duration::ZERO,
-        long_login: false,
+        address_check: None,
         seed: 1,
     };
     let mut node = Connection::new(settings, now);

@@ -8,13 +8,13 @@ use super::node::Node;
 use super::redis::ConnId;
 use super::server::ClientId;
 use crate::clock::Instant;
-use crate::connection::Connection;
+use crate::connection::Wire;
 use crate::driver::Socket;
 use crate::proto::Fault;
 
 /// Feeds received bytes to a connection.
-pub(super) fn read(node: &mut Connection, mut bytes: &[u8], now: Instant) {
-    while !bytes.is_empty() {
+pub(super) fn read(node: &mut dyn Wire, mut bytes: &[u8], now: Instant) {
+    while !bytes.is_empty() && !node.room().is_empty() {
         let room = node.room();
         let count = room.len().min(bytes.len());
         room[..count].copy_from_slice(&bytes[..count]);

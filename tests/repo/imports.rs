@@ -15,7 +15,10 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("engine", &["clock", "hash", "proto", "quorum", "error"]),
     ("store/redis", &["clock", "proto", "quorum"]),
     ("store", &["clock", "proto", "error", "net"]),
-    ("connection", &["clock", "proto", "quorum", "store/redis"]),
+    (
+        "connection",
+        &["clock", "hash", "proto", "quorum", "store/redis"],
+    ),
     ("hub", &["clock", "proto", "engine", "connection"]),
     ("config", &["proto", "quorum", "error", "net", "store"]),
     (

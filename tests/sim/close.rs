@@ -121,5 +121,5 @@ fn close_reports_an_earlier_failed_release() {
 fn close_resends_an_earlier_failed_release() {
     let (world, outcome) = close_after_failed_release(2, crate::common::heal);
     assert_eq!(outcome, Ok(()));
-    assert!(world.cluster().holders(JOB).len() <= 1);
+    assert!(world.cluster().holders(JOB).iter().all(|nodes| *nodes < 2));
 }

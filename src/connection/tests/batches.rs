@@ -245,20 +245,37 @@ fn unexpected_reply_ends_the_connection() {
 #[test]
 fn login_time_limit_grows_after_timeouts() {
     let mut bench = Bench::new(0);
-    bench.node.settings.long_login = true;
-    let limit = |bench: &mut Bench| match bench.transport().pop() {
-        Some(Transport::Connect { within }) => within,
-        other => panic!("{other:?}"),
-    };
-    for seconds in [2, 4, 8, 8] {
-        assert_eq!(limit(&mut bench), seconds * SECOND);
-        bench.wait(seconds * SECOND);
-        bench.wait(SECOND);
+    assert_eq!(bench.transport(), [connect()]);
+    for seconds in [8, 16, 32, 32] {
+        for _ in 0..seconds {
+            assert_eq!(bench.transport(), []);
+            bench.wait(SECOND);
+        }
+        assert_eq!(bench.transport(), [Transport::Close, connect()]);
     }
-    assert_eq!(limit(&mut bench), 8 * SECOND);
-    bench.wait(3 * SECOND);
-    (bench.node).on_store_ready(NodeIdentity::default(), bench.now);
+}
+
+/// The store logs clients in at once, but needs 2.5 s for each commit. One new connection is tried, and then kept.
+#[test]
+fn slow_commits_do_not_replace_every_connection() {
+    let mut bench = store();
+    bench.ask(1, extend());
+    bench.node.next_batch(1, bench.now).unwrap();
     bench.wait(SECOND);
-    bench.hang_up();
-    assert_eq!(limit(&mut bench), 6 * SECOND);
+    assert!(bench.probes());
+    bench
+        .node
+        .wire(1)
+        .on_store_ready(NodeIdentity::default(), bench.now);
+    bench.wait(Duration::ZERO);
+    assert_eq!(bench.node.poll_switch(), Some(1));
+    bench.events();
+    for id in 2..5 {
+        bench.ask(id, extend());
+        bench.node.next_batch(1, bench.now).unwrap();
+        (0..5).for_each(|_| bench.wait(TIMEOUT));
+        assert!(!bench.probes());
+        serve(&mut bench, vec![Reply::Renewed]);
+        assert_eq!(bench.answers(), [(id, Reply::Renewed)]);
+    }
 }

@@ -342,23 +342,30 @@ fn unresponsive_node_is_sent_only_release_requests() {
 }
 
 #[test]
-fn unresponsive_connection_is_closed_sooner_if_other_nodes_answer() {
+fn unresponsive_connection_stalls_sooner_if_other_nodes_answer() {
     let mut bench = Bench::ready();
     bench.keep_busy(2 * TIMEOUT);
     bench.ask(1, grant());
     bench.wait(TIMEOUT);
     bench.wait(TIMEOUT - MS);
-    assert_eq!(bench.transport(), []);
+    assert!(!bench.probes());
     bench.wait(MS);
-    assert_eq!(bench.transport(), [Transport::Close, connect()]);
+    assert!(bench.probes() && bench.transport().is_empty());
     let mut bench = Bench::ready();
-    // Keep the connection busy, because an idle connection would be closed this early even if the peers were silent.
+    // Keep the connection busy, because an idle connection would stall this early even if the peers were silent.
     bench.keep_busy(2 * TIMEOUT);
     bench.ask(1, grant());
     bench.peers = bench.now.after(MS);
     bench.wait(TIMEOUT);
     assert_eq!(kinds(&bench.answers()), [(1, Some(FaultKind::Timeout))]);
-    assert_eq!(bench.transport(), [Transport::Close, connect()]);
+    assert!(bench.probes() && bench.transport().is_empty());
+    // The request has had its reply, so the late one is dropped.
+    bench.commands();
+    bench.says(&format!("{TIME}+OK\r\n{}", bulk(MARKER)));
+    assert!(matches!(
+        bench.events()[..],
+        [Event::Ready(_), Event::Time { .. }]
+    ));
     // A server with no request outstanding is never reported as silent.
     let mut bench = Bench::ready();
     assert_eq!(bench.node.next_timeout(), None);

@@ -43,7 +43,7 @@ impl Bench {
             witnesses: None,
             node_timeout: TIMEOUT,
             release_grace: Duration::ZERO,
-            long_login: false,
+            address_check: None,
             seed: 7,
         };
         Bench {
@@ -74,6 +74,15 @@ impl Bench {
 
     fn transport(&mut self) -> Vec<Transport> {
         std::iter::from_fn(|| self.node.poll_transport()).collect()
+    }
+
+    /// Whether a probe has been started since the last call.
+    fn probes(&mut self) -> bool {
+        let mut requests = Vec::new();
+        for lane in 1..super::LANES {
+            requests.extend(std::iter::from_fn(|| self.node.wire(lane).poll_transport()));
+        }
+        requests.contains(&connect())
     }
 
     fn events(&mut self) -> Vec<Event> {

@@ -13,13 +13,13 @@ fn after_idling(op: Op) -> Bench {
 }
 
 #[test]
-fn dead_idle_connection_is_replaced_within_a_round() {
+fn silent_idle_connection_is_probed_within_a_round() {
     let mut bench = after_idling(grant());
     assert!(bench.node.next_timeout() < Some(bench.now.after(TIMEOUT)));
     bench.wait(TIMEOUT - MS);
     let answers = bench.answers();
     assert!(matches!(&answers[..], [(1, Reply::Failed(why))] if why.is_after_idle()));
-    assert_eq!(bench.transport(), [Transport::Close, connect()]);
+    assert!(bench.probes() && bench.transport().is_empty());
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn hanging_connection_attempts_alternate_short_and_full_timeouts() {
     let connects = |bench: &mut Bench, steps| {
         let step = |_| {
             bench.wait(100 * MS);
-            usize::from(bench.transport().contains(&connect()))
+            usize::from(bench.transport().contains(&connect()) | bench.probes())
         };
         (0..steps).map(step).sum::<usize>()
     };

@@ -55,7 +55,7 @@ impl Live {
             witnesses: None,
             node_timeout: Duration::from_secs(5),
             release_grace: Duration::ZERO,
-            long_login: false,
+            address_check: None,
             seed: 7,
         };
         let mut node = Connection::new(settings, Clock::Boot.now());

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::not_connected;
 use crate::driver::side_connection::SideConnection;
-use crate::net::dial::DialAttempts;
+use crate::net::attempts::DialAttempts;
 use crate::net::discovery::Discovery;
 use crate::proto::topology::SentinelReport;
 use crate::proto::{Fault, HostPort, Locator};

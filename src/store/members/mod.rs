@@ -8,10 +8,11 @@ use futures::future::{Either, ready};
 use futures::stream::{self, FuturesUnordered, Stream, StreamExt};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::net::dial::{configure_tcp, socket_fault, unresolved};
+use crate::net::attempts::lookup;
+use crate::net::dial::{configure_tcp, socket_fault};
 use crate::net::no_signal::NoSignal;
 use crate::net::tls::{self, TlsOptions};
 use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
@@ -81,10 +82,7 @@ impl Members {
         logins: Logins,
         connect: impl AsyncFn(Endpoint) -> Result<(C, NodeIdentity), Fault>,
     ) -> Result<(C, NodeIdentity), Fault> {
-        let resolve = async |member: &Member| {
-            let addresses = lookup_host((&*member.host, member.port)).await;
-            Ok(addresses.map_err(unresolved)?.collect())
-        };
+        let resolve = async |member: &Member| lookup(&member.host, member.port).await;
         self.race(logins, resolve, connect).await
     }
 
@@ -187,7 +185,7 @@ impl Endpoint {
         let tcp = TcpStream::connect(self.address)
             .await
             .map_err(socket_fault)?;
-        configure_tcp(&SockRef::from(&tcp)).map_err(socket_fault)?;
+        configure_tcp(&SockRef::from(&tcp));
         Ok(match &self.tls {
             Some(options) => {
                 Box::new(tls::handshake(tcp, &self.member.host, options, protocols).await?)

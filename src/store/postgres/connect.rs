@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::address::{Address, Server};
 use super::login::{Endpoint, Login};
 use super::session::Session;
-use crate::net::dial::unresolved;
+use crate::net::attempts::lookup;
 use crate::proto::{Credentials, Fault, FaultKind, NodeIdentity};
 use crate::store::Notifier;
 
@@ -64,8 +64,8 @@ async fn resolve(server: &Server, at_random: bool) -> Result<Vec<Endpoint>, Faul
     if let Some(ip) = server.ip {
         return Ok(vec![Endpoint::Tcp(SocketAddr::new(ip, server.port))]);
     }
-    let found = tokio::net::lookup_host((&*server.host, server.port)).await;
-    let mut endpoints: Vec<_> = found.map_err(unresolved)?.map(Endpoint::Tcp).collect();
+    let found = lookup(&server.host, server.port).await?;
+    let mut endpoints: Vec<_> = found.into_iter().map(Endpoint::Tcp).collect();
     if at_random {
         shuffle(&mut endpoints);
     }

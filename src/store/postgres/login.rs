@@ -238,7 +238,8 @@ async fn dial(socket: SocketAddr, options: Tcp) -> Result<TcpStream, Fault> {
             .with_retries(options.count);
         socket.set_tcp_keepalive(&keepalive)
     };
-    tune(SockRef::from(&tcp)).map_err(socket_fault)?;
+    // Some systems and sandboxes refuse these options, and the connection works without them.
+    let _ = tune(SockRef::from(&tcp));
     Ok(tcp)
 }
 

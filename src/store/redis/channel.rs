@@ -155,6 +155,11 @@ impl RedisChannel {
         }
     }
 
+    /// The id of the server's process, once the handshake has read it.
+    pub(crate) fn run_id(&self) -> Option<&str> {
+        self.identification.run_id.as_deref()
+    }
+
     /// Whether the transport has been opened.
     pub(crate) fn has_begun(&self) -> bool {
         self.login.has_begun()

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{InfoDict, Value, from_redis_value_ref};
+use redis::{Value, from_redis_value_ref};
 
 use super::Keyspace;
 use super::encoding::Words;
@@ -201,26 +201,6 @@ fn address(host: &str, port: u16, own_host: Option<&str>) -> Result<HostPort, Fa
     }
     let host = host.to_ascii_lowercase().into();
     Ok(HostPort { host, port })
-}
-
-/// Asks a server for its `run_id` and its role. All sections are requested, because before Redis 7.0 `INFO` accepts at
-/// most one section name.
-pub(crate) fn ask_probe() -> Vec<u8> {
-    command(&[b"INFO"])
-}
-
-/// Reads the reply to [`ask_probe`].
-pub(crate) fn read_probe(reply: &Value) -> Option<String> {
-    from_redis_value_ref(reply).ok()
-}
-
-/// The `run_id` in the text of a probe, and whether that server is a replica.
-pub(crate) fn probed_server(info: &str) -> Option<(String, bool)> {
-    let info = InfoDict::new(info);
-    let is_replica = info
-        .get::<String>("role")
-        .is_some_and(|role| role == "slave");
-    Some((info.get("run_id")?, is_replica))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::super::rng::Rng;
 use super::super::server::ClientId;
 use crate::api::core::Start;
 use crate::clock::Instant;
-use crate::connection::Transport;
+use crate::connection::{LANES, MAIN, Transport};
 use crate::driver::Setup;
 use crate::engine::{Command, Handle, Random};
 use crate::hub::Hub;
@@ -31,13 +31,13 @@ pub(super) struct Process {
     pub(super) frozen_until: Instant,
 }
 
-/// A hub, and its connection to each server.
+/// A hub, and its connections to each server.
 struct Running {
     hub: Hub,
     commands: UnboundedReceiver<Command>,
     /// Whether the command channel still has senders.
     called: bool,
-    conns: Vec<Option<ConnId>>,
+    conns: Vec<[Option<ConnId>; LANES]>,
 }
 
 impl Process {
@@ -71,7 +71,7 @@ impl Process {
                 settings.seed = self.rng.draw();
                 settings
             });
-            let conns = vec![None; self.nodes.len()];
+            let conns = vec![[None; LANES]; self.nodes.len()];
             let settings = settings.collect();
             let hub = Hub::new(setup.rules, settings, setup.clock, random(&mut self.rng));
             self.running.push(Running {
@@ -106,26 +106,34 @@ impl Process {
 }
 
 impl Running {
+    fn open<'a>(&self, nodes: &'a [Node]) -> impl Iterator<Item = (&'a Node, ConnId)> {
+        let lanes = nodes.iter().zip(&self.conns);
+        lanes.flat_map(|(node, lanes)| lanes.iter().flatten().map(move |conn| (node, *conn)))
+    }
+
     fn due(&self, nodes: &[Node], now: Instant) -> Option<Instant> {
         if self.called && (!self.commands.is_empty() || self.commands.is_closed()) {
             return Some(now);
         }
-        let conns = nodes.iter().zip(&self.conns);
-        let arrivals = conns.filter_map(|(node, conn)| node.server().next_arrival((*conn)?));
+        let arrivals = self
+            .open(nodes)
+            .filter_map(|(node, conn)| node.server().next_arrival(conn));
         arrivals.chain(self.hub.next_timeout()).min()
     }
 
     /// One iteration of the event loop, as in the driver. Returns `false` when the client has ended.
     fn turn(&mut self, id: ClientId, nodes: &[Node], now: Instant) -> bool {
         for (index, mut server) in nodes.iter().map(Node::server).enumerate() {
-            while let Some(item) = self.conns[index].and_then(|conn| server.receive(conn, now)) {
-                let node = self.hub.node(index);
-                match item {
-                    Item::Open => node.connected(Credentials::default(), now),
-                    Item::Bytes(bytes) => read(node, &bytes, now),
-                    Item::End(why) => {
-                        self.conns[index] = None;
-                        node.disconnected(why.into(), now);
+            for (lane, conn) in self.conns[index].iter_mut().enumerate() {
+                while let Some(item) = conn.and_then(|conn| server.receive(conn, now)) {
+                    let wire = self.hub.node(index).wire(lane);
+                    match item {
+                        Item::Open => wire.connected(Credentials::default(), now),
+                        Item::Bytes(bytes) => read(wire, &bytes, now),
+                        Item::End(why) => {
+                            *conn = None;
+                            wire.disconnected(why.into(), now);
+                        }
                     }
                 }
             }
@@ -140,18 +148,24 @@ impl Running {
         let goes_on = self.hub.turn(now);
         for (index, mut server) in nodes.iter().map(Node::server).enumerate() {
             let node = self.hub.node(index);
-            while let Some(wish) = node.poll_transport() {
-                if let Some(conn) = self.conns[index].take() {
-                    server.close(conn, now);
-                }
-                if let Transport::Connect { .. } = wish {
-                    self.conns[index] = Some(server.connect(id, now));
-                }
+            if let Some(lane) = node.poll_switch() {
+                self.conns[index].swap(MAIN, lane);
             }
-            let bytes = node.outgoing().to_vec();
-            if let Some(conn) = self.conns[index].filter(|_| !bytes.is_empty()) {
-                node.sent(bytes.len());
-                server.send(conn, bytes, now);
+            for (lane, conn) in self.conns[index].iter_mut().enumerate() {
+                let wire = node.wire(lane);
+                while let Some(wish) = wire.poll_transport() {
+                    if let Some(conn) = conn.take() {
+                        server.close(conn, now);
+                    }
+                    if let Transport::Connect { .. } = wish {
+                        *conn = Some(server.connect(id, now));
+                    }
+                }
+                let bytes = wire.outgoing().to_vec();
+                if let Some(conn) = conn.filter(|_| !bytes.is_empty()) {
+                    wire.sent(bytes.len());
+                    server.send(conn, bytes, now);
+                }
             }
         }
         self.hub.on_sent();
@@ -160,10 +174,8 @@ impl Running {
     }
 
     fn leave(self, nodes: &[Node], now: Instant) {
-        for (node, conn) in nodes.iter().zip(self.conns) {
-            if let Some(conn) = conn {
-                node.server().close(conn, now);
-            }
+        for (node, conn) in self.open(nodes) {
+            node.server().close(conn, now);
         }
     }
 }

@@ -10,6 +10,7 @@
 //! A client that takes locks relies only on a marker that it has observed on the server, so it does not matter which
 //! client's write succeeded. A client that only inspects locks reaches the same decision, but writes nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
@@ -64,6 +65,8 @@ pub(super) struct Identification {
     /// The finding of the first observation of this identification, before any write by this client.
     first_sight: FirstSight,
     has_succeeded: bool,
+    /// The `run_id` in the last observation, even if the server was refused as a replica.
+    pub(super) run_id: Option<Arc<str>>,
 }
 
 /// The maximum number of attempts to write the marker. The compare-and-set fails only if another client wrote first,
@@ -105,6 +108,7 @@ impl Identification {
             Observation::read(reply).map_err(|why| why.during("identifying the server"))?;
         observation.facts.is_replica |= self.says_replica;
         let facts = &observation.facts;
+        self.run_id = facts.process.as_ref().map(|process| process.run_id.clone());
         let Eligibility::Primary(mut decision) =
             decide(facts, &observer.location, observer.expects_marker)
         else {

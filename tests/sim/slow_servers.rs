@@ -1,0 +1,168 @@
+//! A silent connection is kept until it breaks or a better one is ready (P2, P3, P7, P31).
+
+use std::time::Duration;
+
+use quorumlock::Config;
+use quorumlock::testing::world::{Dial, Task, World};
+
+use crate::common::{
+    JOB, acquire, acquiring, assert_clean, connected, finish, ms, process, run, world,
+};
+
+fn defaults(world: &World) -> Config {
+    world.cluster().config().ttl(ms(10_000)).max_ttl(ms(60_000))
+}
+
+/// Makes a server answer only once in each `period`, as between the slow commands of another program.
+fn keep_busy(world: &World, node: usize, period: Duration) -> Task<()> {
+    let inner = world.clone();
+    world.spawn_outside(async move {
+        for _ in 0..200 {
+            inner.server(node).hang();
+            inner.sleep(period).await;
+            inner.server(node).resume();
+        }
+    })
+}
+
+#[test]
+fn busy_servers_cost_no_lock() {
+    for (nodes, period) in [(1, 940), (1, 2_900), (3, 1_880), (3, 2_700), (5, 2_500)] {
+        let world = world(nodes);
+        let guard = acquire(&world, &connected(&world, defaults(&world)));
+        let busy = |node| keep_busy(&world, node, ms(period + 70 * node as u64));
+        let _tasks: Vec<_> = (0..nodes).map(busy).collect();
+        run(&world, ms(120_000));
+        assert!(guard.is_held(), "{nodes} nodes, {period} ms");
+        world.end();
+    }
+}
+
+/// The only reply comes five seconds late, and no other follows.
+#[test]
+fn late_reply_extends_from_its_request() {
+    let world = world(1);
+    let guard = acquire(&world, &connected(&world, defaults(&world)));
+    world.server(0).hang();
+    run(&world, ms(8_300));
+    world.server(0).resume();
+    world.server(0).hang();
+    run(&world, ms(4_500));
+    assert!(guard.is_held());
+    run(&world, ms(500));
+    assert!(!guard.is_held());
+}
+
+#[test]
+fn stalled_connection_outlasts_failing_dials() {
+    for dial in [
+        Dial::Dropped,
+        Dial::FailedLookup(ms(10)),
+        Dial::SlowLookup(ms(60_000)),
+    ] {
+        let world = world(1);
+        let me = process(&world, ms(60_000));
+        let guard = acquire(&world, &me);
+        world.server(0).dial(dial);
+        world.server(0).hang();
+        run(&world, ms(55_000));
+        world.server(0).resume();
+        run(&world, ms(120_000));
+        let release = world.spawn(me.0, guard.release());
+        assert_eq!(finish(&world, &release, ms(100)), Ok(()), "{dial:?}");
+        assert!(acquiring(&world, &me, ms(0)).is_ok(), "{dial:?}");
+    }
+}
+
+/// Each lookup takes 5 s: at the start, and when a proxy has dropped the connection.
+#[test]
+fn slow_lookup_is_not_abandoned() {
+    let world = world(1);
+    world.server(0).dial(Dial::SlowLookup(ms(5_000)));
+    let me = world.client(defaults(&world)).unwrap();
+    let guard = acquiring(&world, &me, ms(5_200)).unwrap();
+    world.link(me.0, 0).silence();
+    run(&world, ms(30_000));
+    assert!(guard.is_held());
+}
+
+/// The patient attempt is lost in the outage, and must not delay the next.
+#[test]
+fn node_is_used_soon_after_a_long_outage() {
+    for outage in (0..20).map(|step| ms(3_000 + 3_170 * step)) {
+        let world = world(1);
+        let me = connected(&world, defaults(&world));
+        world.link(me.0, 0).swallow();
+        assert!(acquiring(&world, &me, outage).is_err());
+        world.link(me.0, 0).mend();
+        assert!(acquiring(&world, &me, ms(2_100)).is_ok(), "{outage:?}");
+    }
+}
+
+/// The process is frozen as soon as it has its error, and the servers then carry out what it has sent.
+#[test]
+fn failed_acquire_leaves_no_key() {
+    for (nodes, idle, wait) in [(1, 1_500, 1_000), (1, 0, 0), (3, 1_500, 0), (3, 0, 5_000)] {
+        let world = world(nodes);
+        let me = process(&world, ms(900_000));
+        run(&world, ms(idle));
+        (nodes / 2..nodes).for_each(|node| world.server(node).hang());
+        assert!(acquiring(&world, &me, ms(wait)).is_err());
+        world.freeze(me.0, ms(60_000));
+        crate::common::heal(&world);
+        run(&world, ms(100));
+        assert_clean(&world, &format!("{nodes} nodes, wait {wait}"));
+    }
+}
+
+#[test]
+fn try_after_a_freeze_ignores_an_old_outage() {
+    let outages: [fn(&World); 3] = [
+        |world| world.server(0).kill(),
+        |world| world.server(0).hang(),
+        |world| world.link(0, 0).swallow(),
+    ];
+    for outage in outages {
+        let world = world(1);
+        let me = connected(&world, defaults(&world));
+        outage(&world);
+        assert!(acquiring(&world, &me, ms(5_000)).is_err());
+        world.freeze(me.0, ms(5_000));
+        crate::common::heal(&world);
+        assert!(acquiring(&world, &me, ms(0)).unwrap().is_held());
+    }
+}
+
+/// The old connection turns slow with requests in flight, and delivers them while the new one is in use. No request
+/// may be sent after its release, the late ones must not harm the next lease, and no key may stay.
+#[test]
+fn order_holds_while_connections_overlap() {
+    for delay in (0..60).map(|step| ms(400 + 37 * step)) {
+        let world = world(1);
+        let me = connected(&world, defaults(&world));
+        run(&world, ms(1_500));
+        let dials = world.server(0).dials();
+        world
+            .link(me.0, 0)
+            .latency(delay + ms(100), delay + ms(100));
+        let lock = me.1.lock(JOB).wait(ms(5_000));
+        let task = world.spawn(me.0, async move {
+            lock.acquire().await.unwrap().release().await.unwrap();
+            lock.acquire().await.unwrap()
+        });
+        run(&world, ms(1));
+        world.link(me.0, 0).clear();
+        let guard = finish(&world, &task, ms(1_500));
+        assert!(world.server(0).dials() > dials);
+        let owner = world.server(0).owner_of(JOB);
+        run(&world, ms(1_000));
+        assert!(
+            guard.is_held() && world.server(0).owner_of(JOB) == owner,
+            "{delay:?}"
+        );
+        drop(guard);
+        run(&world, ms(3_000));
+        assert_eq!(world.offence(), None);
+        assert_clean(&world, &format!("{delay:?}"));
+    }
+}
