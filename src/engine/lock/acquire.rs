@@ -314,6 +314,11 @@ impl LockContext<'_> {
         if !waiter.has_ticket() {
             self.parts.outbox.count(Meter::GaveUp(Ended::Cancelled));
         }
+        self.end_unwanted_round(now);
+    }
+
+    /// Rolls back the round in flight, if its last caller has left.
+    pub(super) fn end_unwanted_round(&mut self, now: Instant) {
         if self.record.queue.first().is_none()
             && let Some(round) = self.end_round(now)
         {

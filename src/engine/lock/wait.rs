@@ -15,7 +15,6 @@ use crate::engine::parts::Due;
 use crate::engine::record::{Refusal, State};
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, Refused, Sleep, Step, Waiting};
-use crate::engine::wake::answer;
 use crate::error::Vote;
 use crate::quorum::{Contested, Failed, Shortfall};
 
@@ -188,7 +187,10 @@ impl LockContext<'_> {
                 self.record.overdue.push(id);
                 self.parts.timers.set(limit, Due::Waiter(id));
             }
-            _ => self.give_up(id, now),
+            _ => {
+                self.give_up(id, now);
+                self.end_unwanted_round(now);
+            }
         }
     }
 
@@ -251,7 +253,7 @@ impl LockContext<'_> {
             });
         }
         let error = refusal.into_error(&waiter, self.record.lease().is_some(), self.parts, now);
-        answer(waiter.reply, Err(error));
+        self.parts.outbox.fail(waiter.reply, error);
     }
 
     /// Takes a caller out of the queue. If no caller is left, the client stops waiting for the lock.

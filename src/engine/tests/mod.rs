@@ -117,6 +117,7 @@ impl Scene {
         let now = self.now();
         self.engine.event(node, event, now);
         self.engine.begin(now);
+        self.engine.on_sent();
     }
 
     fn after(&mut self, span: Duration) {
@@ -132,6 +133,7 @@ impl Scene {
         }
         self.engine.handle_timeout(now);
         self.engine.begin(now);
+        self.engine.on_sent();
     }
 
     fn acquire(&mut self, wait: Wait) -> Outcome {

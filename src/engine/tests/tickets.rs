@@ -202,6 +202,7 @@ fn resuming_a_lease_fails_as_unavailable_if_no_request_is_sent_in_time() {
     let now = now.after(ms(2000));
     scene.clock.set(now);
     scene.engine.handle_timeout(now);
+    scene.engine.on_sent();
     let error = outcome.try_recv().unwrap().err().unwrap();
     assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
 }
