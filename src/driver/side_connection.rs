@@ -16,9 +16,12 @@ use crate::net::socket::Socket;
 use crate::proto::{Fault, FaultKind};
 use crate::store::redis::{Replies, witness};
 
-/// The timeout for connecting and for each command. It is generous because a late reply is harmless: the answer of a
+/// The timeout for each command. It is generous because a late reply is harmless: the answer of a
 /// sentinel or cluster member is trusted for a fixed time from when the query was sent.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The dial ends just before the node's own attempt does, so that the node's error can name the step that is stuck.
+const DIAL_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// The size limit of a reply. The largest is the slot map of a fragmented cluster.
 const MAX_REPLY: usize = 16 << 20;
@@ -26,6 +29,8 @@ const MAX_REPLY: usize = 16 << 20;
 pub(super) struct SideConnection {
     socket: Box<dyn Socket>,
     replies: Replies,
+    /// Whether a command has been sent, and its reply has not been read.
+    owes_reply: bool,
     /// The IP address and port that were reached, if they are known.
     pub(super) peer: Option<SocketAddr>,
 }
@@ -39,8 +44,14 @@ impl SideConnection {
         server: (Target, Endpoint),
         attempts: &Arc<DialAttempts>,
     ) -> Result<Self, Fault> {
-        let mut dialling = dial(server, Route::Any, TIMEOUT, Handle::current(), attempts)?;
-        let (socket, credentials) = match timeout(TIMEOUT, &mut dialling.result).await {
+        let mut dialling = dial(
+            server,
+            Route::Any,
+            DIAL_TIMEOUT,
+            Handle::current(),
+            attempts,
+        )?;
+        let (socket, credentials) = match timeout(DIAL_TIMEOUT, &mut dialling.result).await {
             Ok(Ok(made)) => made?,
             Ok(Err(_)) => return Err(Fault::new(FaultKind::Unreachable, "its thread has ended")),
             Err(_) => return Err(dialling.timeout_fault()),
@@ -48,6 +59,7 @@ impl SideConnection {
         let mut connection = SideConnection {
             socket,
             replies: Replies::default(),
+            owes_reply: false,
             peer: dialling.peer(),
         };
         if let Some(auth) = witness::auth(&credentials) {
@@ -59,7 +71,7 @@ impl SideConnection {
     /// Sends a command and returns its reply.
     ///
     /// # Errors
-    /// The connection is unusable.
+    /// The connection is unusable, or [stalled](SideConnection::is_stalled).
     pub(super) async fn call(&mut self, command: &[u8]) -> Result<Value, Fault> {
         let late = |_| {
             let detail = format!("no answer for {} ms", TIMEOUT.as_millis());
@@ -71,13 +83,7 @@ impl SideConnection {
     }
 
     async fn exchange(&mut self, mut command: &[u8]) -> Result<Value, Fault> {
-        let (socket, replies) = (&mut self.socket, &mut self.replies);
-        let closed = || {
-            Fault::new(
-                FaultKind::ConnectionLost,
-                "the server closed the connection",
-            )
-        };
+        let socket = &mut self.socket;
         while !command.is_empty() {
             let written = poll_fn(|context| socket.poll_write(context, command)).await;
             match written.map_err(socket_fault)? {
@@ -87,6 +93,24 @@ impl SideConnection {
         }
         let flushed = poll_fn(|context| socket.poll_flush(context)).await;
         flushed.map_err(socket_fault)?;
+        self.owes_reply = true;
+        self.reply().await
+    }
+
+    /// Whether the last command has timed out. The connection can be used again after [`SideConnection::reply`].
+    pub(super) fn is_stalled(&self) -> bool {
+        self.owes_reply
+    }
+
+    /// Waits for the reply to the last command. This is cancel safe.
+    pub(super) async fn reply(&mut self) -> Result<Value, Fault> {
+        let reply = self.read().await;
+        self.owes_reply = false;
+        reply
+    }
+
+    async fn read(&mut self) -> Result<Value, Fault> {
+        let (socket, replies) = (&mut self.socket, &mut self.replies);
         loop {
             if let Some(reply) = replies.next(MAX_REPLY)? {
                 return Ok(reply);
@@ -98,4 +122,11 @@ impl SideConnection {
             }
         }
     }
+}
+
+fn closed() -> Fault {
+    Fault::new(
+        FaultKind::ConnectionLost,
+        "the server closed the connection",
+    )
 }

@@ -195,11 +195,12 @@ impl Witness {
         }
     }
 
-    /// Drops the connection, and pauses if the witness has rejected this client. A node that loses its connection does
+    /// Drops the connection unless it has only stalled, and
+    /// pauses if the witness has rejected this client. A node that loses its connection does
     /// not shorten the pause. The pause does end early while the client holds a lock, whose extension may depend on
     /// this witness.
     async fn on_failure(&mut self, fault: &Fault) {
-        self.session = None;
+        self.session.take_if(|session| !session.is_stalled());
         if let Some(replacement) = self.replacement.take() {
             replacement.abort();
         }
@@ -221,8 +222,10 @@ impl Witness {
     }
 
     async fn connect(&mut self) -> Result<(), Fault> {
-        if self.session.is_none() {
-            self.session = Some(Session::open(Arc::clone(&self.server)).await?);
+        match &mut self.session {
+            Some(session) if session.is_stalled() => session.recover().await?,
+            Some(_) => {}
+            None => self.session = Some(Session::open(Arc::clone(&self.server)).await?),
         }
         Ok(())
     }
@@ -230,7 +233,7 @@ impl Witness {
     /// Opens a second connection to the witness's address if [`Redial`] decides to. The current session stays in use
     /// meanwhile, because other nodes may still need it and the server may refuse new connections.
     fn redial_if_useless(&mut self, answers: &[Option<HostPort>]) {
-        if self.session.is_none() || self.replacement.is_some() {
+        if self.session.as_ref().is_none_or(Session::is_stalled) || self.replacement.is_some() {
             return;
         }
         let connected = self.client.connected_primaries();

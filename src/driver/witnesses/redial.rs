@@ -4,6 +4,9 @@
 //! its cluster or cut off from it, and still answer, while a new connection would reach a healthy server. No single
 //! error identifies such a stale server. So an answer counts as useful only if it names the primary to which the node
 //! is connected. A witness that gives any other answer is dialled again, at growing intervals.
+//!
+//! Witnesses that were replaced together with their primary still agree with each other, so every witness is also
+//! dialled again at a long interval.
 
 use std::time::Duration;
 
@@ -18,11 +21,15 @@ const FIRST_PAUSE: Duration = Duration::from_millis(400);
 /// The longest pause between redials. It limits the rate of new connections from all clients while a shard is down.
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 
+/// The interval between redials while all answers are useful.
+const REFRESH: Duration = Duration::from_secs(30);
+
 #[derive(Debug, Default)]
 pub(super) struct Redial {
     /// `None` while all answers are useful.
     streak: Option<Streak>,
     not_before: Option<Instant>,
+    refresh_at: Option<Instant>,
 }
 
 /// Consecutive rounds with the same answers, of which at least one is useless.
@@ -46,7 +53,8 @@ impl Redial {
     ) -> bool {
         if useful == answers.len() {
             self.streak = None;
-            return false;
+            self.refresh_at.get_or_insert(now.after(REFRESH));
+            return self.refresh_at.take_if(|due| *due <= now).is_some();
         }
         self.streak.take_if(|streak| streak.answers != answers);
         let streak = self.streak.get_or_insert_with(|| Streak {
@@ -102,11 +110,17 @@ mod tests {
     }
 
     #[test]
+    fn useful_witness_is_redialled_twice_a_minute() {
+        let redial = &mut Redial::default();
+        assert_eq!(redials(redial, 0..130, &[named(1)], 1, false), [60, 121]);
+    }
+
+    #[test]
     fn sentinel_naming_a_different_primary_once_causes_no_reconnect() {
         let redial = &mut Redial::default();
         assert_eq!(redials(redial, 0..1, &[named(1)], 0, true), [0; 0]);
-        assert_eq!(redials(redial, 1..99, &[named(1)], 1, true), [0; 0]);
-        assert_eq!(redials(redial, 99..100, &[named(1)], 0, true), [0; 0]);
+        assert_eq!(redials(redial, 1..49, &[named(1)], 1, true), [0; 0]);
+        assert_eq!(redials(redial, 49..50, &[named(1)], 0, true), [0; 0]);
     }
 
     #[test]

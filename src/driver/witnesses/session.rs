@@ -122,6 +122,24 @@ impl Session {
         })
     }
 
+    /// Whether the last question has had no answer in time.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.connection.is_stalled()
+    }
+
+    /// Waits until a stalled session answers or a new one is open, whichever is first. The late answer is discarded.
+    ///
+    /// # Errors
+    /// The connection is broken, or it is still stalled and no new one could be made.
+    pub(super) async fn recover(&mut self) -> Result<(), Fault> {
+        tokio::select! {
+            biased;
+            late = self.connection.reply() => drop(late?),
+            new = Session::open(Arc::clone(&self.server)) => *self = new?,
+        }
+        Ok(())
+    }
+
     /// Asks for the primary of one node.
     ///
     /// # Errors
