@@ -298,7 +298,8 @@ impl Client {
     /// or twice `node_timeout` where that is longer.
     ///
     /// # Errors
-    /// Some releases were not confirmed by a quorum. Their keys expire with their TTL. Closing a
+    /// Some releases were not confirmed by a quorum. These include earlier releases and rollbacks,
+    /// which `close` tries once more. Their keys expire with their TTL. Closing a
     /// client that has already shut down returns `Ok`.
     ///
     /// # Cancel safety

@@ -214,6 +214,11 @@ impl Core {
         slot.unwrap_or(&self.engines[GENERATIONS - 1])
     }
 
+    /// The comparison of the servers behind a node's name, if the node needs one.
+    pub(crate) fn survey(&self, node: usize) -> Option<driver::Survey> {
+        driver::Survey::of(self.setup().nodes.into_iter().nth(node)?)
+    }
+
     fn setup(&self) -> Setup {
         let (settings, source) = (&self.settings, &self.source);
         let timing = settings.timing(None);

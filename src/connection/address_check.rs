@@ -212,7 +212,10 @@ impl AddressCheck {
         // Half of its time is left for a second trip, unless a distant server's handshake needs more and fits.
         let round = (settings.round_limit)(ttl).min(self.node_timeout);
         let needed = Some(handshake + handshake / 8).filter(|needed| *needed < round - round / 8);
-        let patience = needed.unwrap_or_default().max(round / 2);
+        let mut patience = needed.unwrap_or_default().max(round / 2);
+        if current.is_replicated && !is_grant {
+            patience = self.node_timeout;
+        }
         if current.started.after(patience) <= now {
             current.settled = current.started;
         }

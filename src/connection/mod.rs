@@ -290,6 +290,14 @@ impl Connection {
         )
     }
 
+    /// Records why the attempt on the main lane takes long, for the errors of callers that cannot wait for it.
+    pub(crate) fn on_delayed(&mut self, why: Fault) {
+        if !self.is_connected() && !self.down {
+            self.last_fault = why.clone();
+            self.events.push_back(Event::Disconnected(why));
+        }
+    }
+
     /// Reports the node as down, because the attempt on the main lane is stuck at the step that `why` names. The attempt
     /// goes on.
     pub(crate) fn on_overdue(&mut self, why: Fault, now: Instant) {

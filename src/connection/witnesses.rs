@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 use crate::proto::topology::{CONFIRMED_FOR, SentinelReport};
-use crate::proto::{Fault, FaultKind, HostPort, WitnessReply, WitnessState};
+use crate::proto::{Cause, Fault, FaultKind, HostPort, WitnessReply, WitnessState};
 use crate::quorum::eligibility::SentinelReports;
 
 /// The latest reply of each witness of one node, and the server that the connection uses as a result.
@@ -186,7 +186,12 @@ impl Witnesses {
                 Fault::new(fault.kind(), format!("witness {name}: {detail}"))
             }
             Some((name, fault)) => {
-                Fault::new(FaultKind::NotServing, format!("{tally}; {name}: {fault}"))
+                let why = Fault::new(FaultKind::NotServing, format!("{tally}; {name}: {fault}"));
+                if fault.is_slow_lookup() {
+                    why.caused_by(Cause::SlowLookup)
+                } else {
+                    why
+                }
             }
             None => Fault::new(FaultKind::NotServing, tally),
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use crate::clock::{Clock, Instant};
 use crate::connection::{Connection, MAIN, Wire};
@@ -16,6 +17,8 @@ pub(super) struct Link {
     state: State,
     /// When the attempt to connect is reported as overdue, unless the socket is open by then.
     overdue_at: Option<Instant>,
+    /// When a lookup that is still running is reported as slow, for callers that do not wait until `overdue_at`.
+    slow_at: Option<Instant>,
     /// The IP address and port that were reached, if they are known.
     pub(super) peer: Option<SocketAddr>,
     /// Whether written bytes may still be buffered.
@@ -37,10 +40,13 @@ pub(super) enum State {
 const MAX_READS: usize = 16;
 
 impl Link {
-    pub(super) fn new(state: State, overdue_at: Option<Instant>) -> Self {
+    /// `limit` is the time within which the attempt should succeed, if callers wait for it.
+    pub(super) fn new(state: State, limit: Option<Duration>, now: Instant) -> Self {
         Link {
             state,
-            overdue_at,
+            // This is just before the `Connection` would report the attempt, which does not know the step that is stuck.
+            overdue_at: limit.map(|limit| now.after(limit - limit / 64)),
+            slow_at: limit.map(|limit| now.after(limit / 4)),
             peer: None,
             unflushed: false,
             write_fault: None,
@@ -65,6 +71,11 @@ impl Link {
             let (socket, credentials) = result.map_err(panicked)??;
             (self.peer, self.overdue_at) = (dialling.peer(), None);
             self.state = State::Socket(socket, Some(credentials));
+        }
+        if self.slow_at.take_if(|due| *due <= now).is_some()
+            && let Some(why) = self.obstacle().filter(Fault::is_slow_lookup)
+        {
+            node.on_delayed(why);
         }
         if self.overdue_at.take_if(|due| *due <= now).is_some()
             && let Some(why) = self.obstacle()
@@ -140,7 +151,7 @@ impl Link {
     /// When [`Link::receive`] must be called even if no I/O event wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match &self.state {
-            State::Dialling(_) | State::Store(_) => self.overdue_at,
+            State::Dialling(_) | State::Store(_) => self.slow_at.or(self.overdue_at),
             State::Socket(socket, _) => socket.next_arrival(),
         }
     }

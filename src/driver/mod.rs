@@ -26,12 +26,13 @@ use tokio::task::{unconstrained, yield_now};
 use self::barrier::{IS_DRIVER, Waiters};
 use self::logs::Logs;
 use self::spin::SpinPolicy;
+use self::survey::Monitor;
 use self::timer::Timer;
 use self::transport::NodeTransport;
 use self::witnesses::Witnesses;
 use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
-use crate::engine::{Command, EngineConfig, Handle, Random};
+use crate::engine::{Command, EngineConfig, Handle, LogEvent, Random};
 use crate::hub::Hub;
 
 mod barrier;
@@ -41,6 +42,7 @@ mod logs;
 mod metrics;
 mod side_connection;
 mod spin;
+mod survey;
 #[cfg(feature = "test-util")]
 pub(crate) mod task;
 mod timer;
@@ -49,6 +51,7 @@ mod witnesses;
 
 #[cfg(feature = "test-util")]
 pub(crate) use crate::net::socket::Socket;
+pub(crate) use survey::Survey;
 pub(crate) use transport::Peer;
 
 /// Everything that the thread needs to start.
@@ -104,6 +107,8 @@ struct Driver {
     /// The threads that are blocked until the releases have been sent.
     waiters: Waiters,
     links: Vec<NodeTransport>,
+    /// Compare the servers behind the addresses of a name, each for the node with this index.
+    monitors: Vec<(usize, Monitor)>,
     /// The tasks that ask sentinels and cluster members for the primaries. `None` if every node has a fixed address.
     witnesses: Option<Witnesses>,
     timer: Timer,
@@ -144,7 +149,21 @@ impl Driver {
                 _ => None,
             });
         let witnesses = Witnesses::start(&discovered.collect::<Vec<_>>(), &clock);
-        let (peers, nodes): (Vec<_>, _) = nodes.into_iter().unzip();
+        let link = |(peer, _): &(Peer, _)| NodeTransport::new(peer.clone(), Default::default());
+        let links: Vec<_> = nodes.iter().map(link).collect();
+        let monitor = |(index, node): (usize, _)| {
+            Some((
+                index,
+                Monitor::new(Survey::of(node)?, links[index].lookups()),
+            ))
+        };
+        let monitors = nodes
+            .iter()
+            .cloned()
+            .enumerate()
+            .filter_map(monitor)
+            .collect();
+        let nodes = nodes.into_iter().map(|(_, settings)| settings).collect();
         #[cfg_attr(not(feature = "metrics"), allow(unused_mut))]
         let mut hub = Hub::new(rules, nodes, clock.clone(), random);
         // This switches the engine's counters on, so that the first command is counted too.
@@ -157,7 +176,8 @@ impl Driver {
             spin: SpinPolicy::new(std::thread::available_parallelism().map_or(1, usize::from)),
             ended: false,
             waiters,
-            links: peers.into_iter().map(NodeTransport::new).collect(),
+            links,
+            monitors,
             witnesses,
             timer: Timer::new(clock.clone()),
             clock,
@@ -203,6 +223,11 @@ impl Driver {
         }
         let all_sent = || self.commands.is_empty() && self.hub.releases_sent();
         self.waiters.poll(self.has_handles, all_sent, context);
+        for (node, monitor) in &mut self.monitors {
+            if self.hub.node(*node).is_ready() && monitor.poll(context) {
+                self.logs.write(LogEvent::SeveralServers { node: *node });
+            }
+        }
         while let Some(event) = self.hub.poll_log_event() {
             self.logs.write(event);
         }

@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use super::link::{Link, State};
 use crate::clock::Instant;
 use crate::connection::{Connection, LANES, MAIN, Transport};
-use crate::net::attempts::DialAttempts;
+use crate::net::attempts::{DialAttempts, Lookups};
 use crate::net::dial::{Endpoint, Route, Target, dial};
 use crate::net::discovery::Discovery;
 use crate::net::socket::Socket;
@@ -42,11 +42,11 @@ pub(super) struct NodeTransport {
 }
 
 impl NodeTransport {
-    pub(super) fn new(peer: Peer) -> Self {
+    pub(super) fn new(peer: Peer, attempts: Arc<DialAttempts>) -> Self {
         NodeTransport {
             peer,
             links: Default::default(),
-            attempts: Arc::default(),
+            attempts,
             address: None,
             ended: false,
         }
@@ -73,6 +73,10 @@ impl NodeTransport {
             }
         }
         more
+    }
+
+    pub(super) fn lookups(&self) -> Arc<Lookups> {
+        Arc::clone(self.attempts.lookups())
     }
 
     fn close(&mut self, lane: usize) {
@@ -102,11 +106,9 @@ impl NodeTransport {
             while let Some(request) = node.wire(lane).poll_transport() {
                 self.close(lane);
                 if let Transport::Connect { within } = request {
-                    // The link reports an overdue attempt just before the `Connection` would, because only the link
-                    // knows the step at which it is stuck.
-                    let overdue_at = (lane == MAIN).then(|| now.after(within - within / 64));
+                    let limit = (lane == MAIN).then_some(within);
                     match self.connect(node.primary(), within) {
-                        Ok(state) => self.links[lane] = Some(Link::new(state, overdue_at)),
+                        Ok(state) => self.links[lane] = Some(Link::new(state, limit, now)),
                         Err(fault) => node.wire(lane).disconnected(fault, now),
                     }
                     self.address.take_if(|_| lane == MAIN);
@@ -177,7 +179,7 @@ mod tests {
             password: Arc::new(blocks),
             hooks: Default::default(),
         };
-        let link = NodeTransport::new(Peer::Redis(target, endpoint));
+        let link = NodeTransport::new(Peer::Redis(target, endpoint), Arc::default());
         let connect = || link.connect(None, Duration::from_secs(2));
         // An attempt that is dropped would end, so keep them all.
         let attempts: Vec<_> = (0..MAX_ATTEMPTS).map(|_| connect().ok()).collect();

@@ -45,7 +45,9 @@ pub enum AcquireError {
     #[error(transparent)]
     Invalid(#[from] ConfigError),
     /// The operating system could not start the client's thread.
-    #[error("could not start the client's thread")]
+    #[error(
+        "could not start the client's thread: the process is out of threads or file descriptors"
+    )]
     Thread(#[source] Arc<std::io::Error>),
     /// The client was closed.
     #[error("the client is closed")]

@@ -1,8 +1,9 @@
 //! What the attempts to connect to one server share: a limit on their threads, and the state of their name lookups.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -33,6 +34,11 @@ pub(crate) struct DialAttempts {
 pub(crate) struct Lookups {
     running: AtomicUsize,
     late: Mutex<Option<LateAnswer>>,
+    /// The answer to every lookup, for attempts that must reach one particular address.
+    pinned: Option<SocketAddr>,
+    /// The latest addresses of each name, and whether they have changed since they were taken.
+    answers: Mutex<BTreeMap<(String, u16), BTreeSet<SocketAddr>>>,
+    has_changed: AtomicBool,
 }
 
 struct LateAnswer {
@@ -47,6 +53,15 @@ tokio::task_local! {
 }
 
 impl DialAttempts {
+    /// Attempts that go to `address`, if there is one, whatever the server's name leads to.
+    pub(crate) fn pinned(address: Option<SocketAddr>) -> Arc<Self> {
+        let lookups = Arc::new(Lookups {
+            pinned: address,
+            ..Lookups::default()
+        });
+        Arc::new(DialAttempts { lookups })
+    }
+
     /// Counts a new attempt, until the result is dropped.
     ///
     /// # Errors
@@ -73,8 +88,35 @@ impl Lookups {
         (self.running.load(Relaxed) > 0).then(slow_lookup)
     }
 
+    /// All addresses that the server's names have, if they have changed since the last call.
+    pub(crate) fn take_changed(&self) -> Option<Vec<SocketAddr>> {
+        // The client's thread calls this in every turn, and must not wait for another thread.
+        let answers = self
+            .has_changed
+            .load(Relaxed)
+            .then(|| self.answers.try_lock().ok())??;
+        self.has_changed.store(false, Relaxed);
+        Some(answers.values().flatten().copied().collect())
+    }
+
+    fn record(&self, name: (String, u16), addresses: &[SocketAddr]) {
+        let addresses: BTreeSet<_> = addresses.iter().copied().collect();
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        // Witnesses may name ever new primaries.
+        if answers.len() > MAX_LOOKUPS {
+            answers.clear();
+        }
+        if answers.get(&name) != Some(&addresses) {
+            answers.insert(name, addresses);
+            self.has_changed.store(true, Relaxed);
+        }
+    }
+
     /// Resolves a host name. This blocks, and cannot be cancelled.
     pub(crate) fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Fault> {
+        if let Some(address) = self.pinned {
+            return Ok(vec![address]);
+        }
         let (name, started) = ((host.to_owned(), port), Instant::now());
         let late = || self.late.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(answer) = late().take_if(|answer| answer.name == name)
@@ -86,6 +128,7 @@ impl Lookups {
         let found = name.to_socket_addrs();
         self.running.fetch_sub(1, Relaxed);
         let addresses: Vec<_> = found.map_err(unresolved)?.collect();
+        self.record(name.clone(), &addresses);
         if started.elapsed() >= SLOW_LOOKUP {
             let (addresses, arrived) = (addresses.clone(), Instant::now());
             *late() = Some(LateAnswer {

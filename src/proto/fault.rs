@@ -236,6 +236,10 @@ impl Fault {
         Fault { after_idle, ..self }
     }
 
+    pub(crate) fn is_slow_lookup(&self) -> bool {
+        self.known_cause() == Some(&Cause::SlowLookup)
+    }
+
     pub(crate) fn is_after_idle(&self) -> bool {
         self.after_idle
     }

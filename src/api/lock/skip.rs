@@ -10,13 +10,15 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use tokio::sync::oneshot;
 
 use super::{Lock, Part, Target};
 use crate::api::admin::verdict;
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::Guard;
+use crate::engine::Command;
 use crate::error::{AcquireError, Headline};
-use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, key};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, key};
 
 /// How often a refused try is repeated while no holder can be confirmed. The pauses add up to about 3 s.
 const MAX_RETRIES: u32 = 12;
@@ -25,10 +27,15 @@ const MAX_RETRIES: u32 = 12;
 /// read does not mistake them for a holder.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 
+/// How much longer a single try waits for name lookups. A resolver repeats a lost query after 5 s.
+const LOOKUP_WAIT: Duration = Duration::from_secs(10);
+const LOOKUP_POLL: Duration = Duration::from_millis(50);
+
 impl Lock {
     /// Acquires the lock like [`Lock::acquire`], but reports contention only if a quorum of nodes shows a
     /// holder. Use it where contention means that the work is skipped, with `wait(Duration::ZERO)` for a single try.
-    /// [`Job::run`](crate::Job::run) and `quorumlock run --if-held skip` use it.
+    /// [`Job::run`](crate::Job::run) and `quorumlock run --if-held skip` use it. Such work has no second
+    /// chance, so a single try waits up to 10 s longer while the nodes' host names are being looked up.
     ///
     /// # Errors
     /// As for [`Lock::acquire`]. If the lock can be neither acquired nor shown to be held, for example because
@@ -56,6 +63,12 @@ impl Lock {
     /// ```
     pub async fn acquire_unless_held(&self) -> Result<Guard, AcquireError> {
         let mut outcome = self.acquire().await;
+        if let (Err(AcquireError::Unavailable(_)), Some(part)) = (&outcome, self.parts().first())
+            && self.wait_limit().is_zero()
+            && await_lookups(part).await?
+        {
+            outcome = self.acquire().await;
+        }
         let mut retries = 0;
         loop {
             let (mut attempt, core) = match (outcome, self.parts().first()) {
@@ -90,6 +103,25 @@ impl Lock {
             _ => held.contains(&true),
         })
     }
+}
+
+/// Waits while slow name lookups stand in the way of a quorum. Returns whether there were any.
+async fn await_lookups(part: &Part) -> Result<bool, AcquireError> {
+    let nodes = Broadcaster::start(&part.core)?;
+    let (until, mut has_waited) = (nodes.now().after(LOOKUP_WAIT), false);
+    while nodes.now() < until {
+        let (reply, statuses) = oneshot::channel();
+        nodes.handle.send(Command::Nodes(reply));
+        let statuses = statuses.await.unwrap_or_default();
+        let mut faults = statuses.iter().filter_map(|node| node.state.why());
+        let voters = statuses.iter().filter(|node| node.votes()).count();
+        if voters >= nodes.quorum().needed() || !faults.any(Fault::is_slow_lookup) {
+            break;
+        }
+        nodes.sleep(LOOKUP_POLL).await?;
+        has_waited = true;
+    }
+    Ok(has_waited)
 }
 
 async fn is_held(part: &Part) -> Result<bool, AcquireError> {

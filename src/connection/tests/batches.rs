@@ -193,7 +193,7 @@ fn release_is_resent_after_store_disconnects() {
 }
 
 #[test]
-fn silent_store_is_reported_then_disconnected() {
+fn silent_store_is_reported_then_probed() {
     let mut bench = store();
     bench.ask(1, extend());
     assert_eq!(batch(&mut bench), ["E q:{job}"]);
@@ -205,9 +205,9 @@ fn silent_store_is_reported_then_disconnected() {
     let events = bench.events();
     assert!(matches!(
         events[..],
-        [Event::Reply { id: 1, .. }, Event::Disconnected(_)]
+        [Event::Silent, Event::Disconnected(_)]
     ));
-    assert_eq!(bench.transport()[0], Transport::Close);
+    assert!(bench.probes() && bench.transport().is_empty());
 }
 
 #[test]

@@ -164,12 +164,10 @@ fn connection_attempt_times_out() {
     bench.wait(Duration::from_millis(1999));
     assert_eq!(bench.events(), []);
     bench.wait(Duration::from_millis(1));
-    assert_eq!(bench.transport(), [Transport::Close]);
+    assert!(bench.probes() && bench.transport().is_empty());
     assert!(matches!(bench.events()[..], [Event::Down(_)]));
-    // A late report of the abandoned attempt from the transport is ignored.
-    let next = bench.node.next_timeout().unwrap().since(bench.now);
-    assert!(next <= Duration::from_millis(25), "{next:?}");
-    bench.wait(next);
+    // The attempt is abandoned after 8 s, and a late report about it from the transport is ignored.
+    bench.wait(Duration::from_secs(6));
     bench.hang_up();
-    assert_eq!(bench.transport(), [connect()]);
+    assert_eq!(bench.transport(), [Transport::Close, connect()]);
 }

@@ -56,3 +56,34 @@ async fn refusal_is_reported_over_a_later_unreachable_address() {
     let fault = connect_any(&[closed, nowhere], turn).await.unwrap_err();
     assert_eq!(fault.kind(), FaultKind::ConnectionRefused, "{fault}");
 }
+
+/// A Unix socket refuses the options of TCP, as some sandboxes do for every socket.
+#[cfg(unix)]
+#[tokio::test]
+async fn refused_socket_options_are_no_fault() {
+    let (socket, _peer) = UnixStream::pair().unwrap();
+    assert!(SockRef::from(&socket).set_tcp_nodelay(true).is_err());
+    let dialler = Dialler {
+        route: Route::Any,
+        within: Duration::ZERO,
+        stage: Arc::default(),
+        peer: Arc::default(),
+        reactor: Handle::current(),
+        attempts: Arc::default(),
+    };
+    assert!(
+        dialler
+            .register_tcp(std::os::fd::OwnedFd::from(socket).into())
+            .is_ok()
+    );
+}
+
+#[cfg(unix)]
+#[test]
+fn lack_of_descriptors_is_named() {
+    let fault = socket_fault(io::Error::from_raw_os_error(libc::EMFILE));
+    assert!(
+        fault.to_string().contains("no free file descriptor"),
+        "{fault}"
+    );
+}

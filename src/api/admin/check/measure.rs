@@ -8,6 +8,7 @@ use crate::api::client::Client;
 use crate::clock::Instant;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, ServerInfo, key};
 
+mod addresses;
 mod tls;
 
 /// The results of inspecting one node.
@@ -36,6 +37,9 @@ impl Client {
         let mut measurement = Measurement::new(self.names()[node].to_string());
         if let Err(fault) = self.examine(node, &mut measurement).await {
             measurement.report.fault = Some(fault);
+        } else if let Some(survey) = self.core().survey(node) {
+            let finding = addresses::finding(&measurement.report.name, &survey.run().await);
+            measurement.findings.extend(finding);
         }
         let address = self.core().settings().nodes.get(node);
         if let Some(level) = address.and_then(|it| it.tls_verify()) {

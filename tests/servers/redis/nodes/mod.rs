@@ -16,6 +16,7 @@ mod outages;
 mod permissions;
 mod persistence;
 mod restarts;
+mod shared_address;
 mod silent_dns;
 mod states;
 mod timeouts;

@@ -1,11 +1,13 @@
 //! Host names whose address changes or resolves slowly. Like `silent_dns.rs`, these tests run their own name server.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures::executor::block_on;
 use quorumlock::FaultKind;
 
+use super::shared_address::balance;
 use super::silent_dns::in_a_network_of_its_own;
 use support::Server;
 use support::nodes::{MS, SLACK, Said, client, said, settings};
@@ -29,18 +31,68 @@ fn inside() {
 fn late_dns_answer_is_used_by_the_next_connection_attempt() {
     let name = "redis::nodes::moved_name::late_dns_answer_is_used_by_the_next_connection_attempt";
     in_a_network_of_its_own(name, || {
-        serve_names(Arc::new(Mutex::new(Ipv4Addr::LOCALHOST)), 3000 * MS);
+        serve_names(Arc::new(Mutex::new(vec![Ipv4Addr::LOCALHOST])), 3000 * MS);
         let node = Server::start();
         let url = format!("redis://node.example:{}", node.port());
         let client = client(settings([url]).node_timeout(500 * MS));
-        let taken = futures::executor::block_on(client.lock("job").acquire());
+        let taken = block_on(client.lock("job").acquire());
         assert!(taken.expect("an address in the end").is_held());
+    });
+}
+
+#[test]
+#[ignore = "waits for a lookup of 5 s"]
+fn slow_lookup_is_named_and_skips_no_work() {
+    let name = "redis::nodes::moved_name::slow_lookup_is_named_and_skips_no_work";
+    in_a_network_of_its_own(name, || {
+        serve_names(Arc::new(Mutex::new(vec![Ipv4Addr::LOCALHOST])), 4800 * MS);
+        let node = Server::start();
+        let url = format!("redis://node.example:{}", node.port());
+        let client = client(settings([url]).node_timeout(500 * MS));
+        let error = block_on(client.lock("job").wait(1000 * MS).acquire()).unwrap_err();
+        assert!(error.to_string().contains("name server is slow"), "{error}");
+        let lock = client.lock("job").wait(Duration::ZERO);
+        assert!(block_on(lock.acquire_unless_held()).unwrap().is_held());
+    });
+}
+
+/// A name gains a second server, which becomes its first address. The holder stays, and `check` objects.
+#[test]
+fn name_with_two_servers_is_reported() {
+    let name = "redis::nodes::moved_name::name_with_two_servers_is_reported";
+    in_a_network_of_its_own(name, || {
+        let (cluster, ips) = (
+            support::Cluster::start(2),
+            [3, 2].map(|last| Ipv4Addr::new(127, 0, 0, last)),
+        );
+        for (ip, port) in ips.into_iter().zip(cluster.ports()) {
+            balance(TcpListener::bind((ip, 6379)).unwrap(), vec![port]);
+        }
+        let addresses = Arc::new(Mutex::new(vec![ips[0]]));
+        serve_names(Arc::clone(&addresses), Duration::ZERO);
+        let client = client(
+            settings(["redis://node.example"])
+                .node_timeout(1000 * MS)
+                .ttl(2900 * MS)
+                .max_ttl(2900 * MS),
+        );
+        let guard = block_on(client.lock("job").acquire()).unwrap();
+        addresses.lock().unwrap().insert(0, ips[1]);
+        std::thread::sleep(2100 * MS);
+        block_on(guard.extend()).unwrap();
+        let report = block_on(client.check());
+        let is_found = report
+            .findings
+            .iter()
+            .any(|finding| finding.measured.contains("127.0.0.2:6379, 127.0.0.3:6379"));
+        assert!(is_found && !report.good, "{report}");
+        assert_eq!(support::nodes::stored(&cluster.probe(), "job"), 1);
     });
 }
 
 async fn moved() {
     // No server listens at this address.
-    let address = Arc::new(Mutex::new(Ipv4Addr::new(127, 0, 0, 9)));
+    let address = Arc::new(Mutex::new(vec![Ipv4Addr::new(127, 0, 0, 9)]));
     serve_names(Arc::clone(&address), Duration::ZERO);
     let node = Server::start();
     let url = format!("redis://node.example:{}", node.port());
@@ -50,7 +102,7 @@ async fn moved() {
     let refused = Said::Failed(FaultKind::ConnectionRefused);
     assert_eq!(said(&error), [refused], "{error}");
 
-    *address.lock().expect("no panic there") = Ipv4Addr::LOCALHOST;
+    *address.lock().expect("no panic there") = vec![Ipv4Addr::LOCALHOST];
     let begin = Instant::now();
     let lock = client.lock("job").wait(1000 * MS + SLACK);
     let guard = lock.acquire().await.expect("the right address");
@@ -59,12 +111,12 @@ async fn moved() {
 }
 
 /// Starts a name server that answers every A query with `address` and any other query with no records, after `pause`.
-fn serve_names(address: Arc<Mutex<Ipv4Addr>>, pause: Duration) {
+fn serve_names(address: Arc<Mutex<Vec<Ipv4Addr>>>, pause: Duration) {
     let socket = Arc::new(UdpSocket::bind("127.0.0.1:53").expect("the port of name servers"));
     std::thread::spawn(move || {
         let mut question = [0; 512];
         while let Ok((length, from)) = socket.recv_from(&mut question) {
-            let address = *address.lock().expect("no panic there");
+            let address = address.lock().expect("no panic there").clone();
             let (answer, socket) = (answer(&question[..length], address), Arc::clone(&socket));
             std::thread::spawn(move || {
                 std::thread::sleep(pause);
@@ -74,16 +126,17 @@ fn serve_names(address: Arc<Mutex<Ipv4Addr>>, pause: Duration) {
     });
 }
 
-fn answer(question: &[u8], address: Ipv4Addr) -> Vec<u8> {
+fn answer(question: &[u8], mut addresses: Vec<Ipv4Addr>) -> Vec<u8> {
     const HEADER: usize = 12;
     let name = question[HEADER..].iter().position(|byte| *byte == 0);
     let name_end = HEADER + name.expect("a name ends with an empty label") + 1;
     let wants_address = question[name_end..name_end + 2] == [0, 1];
+    addresses.retain(|_| wants_address);
     let mut answer = question[..2].to_vec();
-    // The rest of the header: a response without an error, with one question and with one answer record or none.
-    answer.extend([0x81, 0x80, 0, 1, 0, u8::from(wants_address), 0, 0, 0, 0]);
+    // The rest of the header: a response without an error, with one question and an answer record for each address.
+    answer.extend([0x81, 0x80, 0, 1, 0, addresses.len() as u8, 0, 0, 0, 0]);
     answer.extend(&question[HEADER..name_end + 4]);
-    if wants_address {
+    for address in addresses {
         // The answer record: a pointer to the question's name, type A, class IN, a TTL of zero, and a data length of
         // four bytes.
         answer.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);

@@ -51,7 +51,7 @@ pub fn in_a_network_of_its_own(name: &str, inside: fn()) {
     let output = namespaces("mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"")
         .arg(resolver.path())
         .arg(program)
-        .args(["--exact", name])
+        .args(["--exact", name, "--include-ignored"])
         .env(INSIDE, "1")
         .output()
         .expect("this program runs");
