@@ -1,5 +1,5 @@
-//! Distributed locks with fencing tokens, on Redis or Valkey (independent servers, Sentinel or Cluster),
-//! PostgreSQL, etcd or ZooKeeper.
+//! Distributed locks with fencing tokens: Redlock on independent Redis or Valkey servers, and the same lock on
+//! Sentinel, Cluster, PostgreSQL, etcd or ZooKeeper.
 //!
 //! On independent servers, called nodes here, a lock is yours when a majority has granted it. So a
 //! minority of them may be down, hang or lose their data. The URL selects the store: see [`Node`].
@@ -94,25 +94,36 @@
 //! # }
 //! ```
 //!
-//! # What else there is
+//! # Topics
 //!
-//! | | |
+//! Everything else starts from a [`Client`], a [`Lock`] or a [`Guard`].
+//!
+//! | Common jobs | |
 //! |---|---|
 //! | A job that runs once per period | [`Lock::once_per`], [`Lock::once_for`] |
 //! | Leader election | [`Lock::lead`], [`Client::watch`] |
 //! | Filling a cache once | [`Lock::fill_once`], [`Lock::wait_until_free`] |
+//!
+//! | Other ways to lock | |
+//! |---|---|
 //! | Several locks at once, all or none | [`Client::lock_all`], [`Lock::all`] |
 //! | Semaphores, and any one of several locks | [`Client::semaphore`], [`Lock::any`] |
 //! | Read-write locks, on Redis and Valkey | [`Lock::shared`] |
-//! | Settings, also inside your own config file | [`Config`] |
-//! | Programs without async | [`blocking`] |
 //! | A lock over several requests or processes | [`Guard::detach`], [`Client::attach`] |
+//! | Programs without async | [`blocking`] |
+//!
+//! | In a service | |
+//! |---|---|
+//! | Settings for TTL, drift, retry and restarts, also inside your own config file | [`Config`], [`RestartGuard`] |
+//! | Tunnels to Redis, and passwords that expire | [`Config::connect_with`], [`Config::credentials_with`] |
 //! | A readiness probe | [`Client::ready`] |
+//! | Tests of your service | `testing`, with the feature `test-util` |
+//!
+//! | Operations | |
+//! |---|---|
 //! | Diagnosing nodes and settings | [`Client::check`] |
 //! | Showing who holds a lock, and keeping it for a minimum time | [`Lock::label`], [`Lock::at_least`] |
 //! | Finding and freeing locks | [`Client::status`], [`Client::list`], [`Client::force_release`] |
-//! | Proxies, tunnels, passwords that expire | [`Config::connect_with`], [`Config::credentials_with`] |
-//! | Tests of your service | `testing`, with the feature `test-util` |
 //!
 //! # Guarantees
 //!
