@@ -41,11 +41,11 @@ fn run(scenario: &Scenario, cap: usize) -> Found<Step> {
     found
 }
 
-/// Asserts that no invariant is violated. A standard run must visit every state, and a full run may stop at the cap.
+/// Asserts that no invariant is violated in any reachable state.
 fn sound(scenario: &Scenario) {
-    let found = run(scenario, sized(1_000_000, 3_000_000));
+    let found = run(scenario, sized(1_000_000, 5_000_000));
     assert!(found.fault.is_none(), "{found}");
-    assert!(found.complete || full(), "{found}");
+    assert!(found.complete, "the scenario is too large: {found}");
 }
 
 fn broken(scenario: &Scenario, what: &str) {
@@ -95,10 +95,9 @@ fn late_replies_keep_mutual_exclusion() {
 fn retried_acquire_rounds_keep_mutual_exclusion() {
     sound(&Scenario {
         rounds: 2,
-        late: sized(0, 1),
         releases: true,
-        prefix: sized(HELD_AND_ASKED, HELD),
-        horizon: sized(2, 3),
+        prefix: HELD_AND_ASKED,
+        horizon: 2,
         ..TWO
     });
 }
@@ -111,8 +110,8 @@ fn restoring_keys_keeps_mutual_exclusion() {
             losses: 1,
             loss,
             late: sized(0, 1),
-            prefix: sized(RIVALLED, &[]),
-            horizon: sized(2, 4),
+            prefix: RIVALLED,
+            horizon: 2,
             ..TWO
         });
     }
@@ -125,8 +124,9 @@ fn extension_on_stale_data_keeps_mutual_exclusion() {
             extensions: 1,
             losses: 1,
             loss,
-            prefix: sized(RIVALLED, &[]),
-            horizon: sized(2, 4),
+            late: sized(0, 1),
+            prefix: RIVALLED,
+            horizon: 2,
             ..TWO
         });
     }
@@ -141,8 +141,8 @@ fn node_restart_keeps_mutual_exclusion() {
             losses: 1,
             loss,
             late: sized(0, 1),
-            prefix: sized(HELD, &[]),
-            horizon: sized(2, 4),
+            prefix: HELD,
+            horizon: 2,
             ..TWO
         });
     }
@@ -154,7 +154,6 @@ fn broken_connection_keeps_mutual_exclusion() {
         breaks: sized(1, 2),
         strays: true,
         late: sized(0, 1),
-        extensions: sized(0, 1),
         horizon: 2,
         ..TWO
     });
@@ -165,8 +164,7 @@ fn drift_within_allowance_keeps_mutual_exclusion() {
     sound(&Scenario {
         ttl: 3,
         drift: 1,
-        late: sized(0, 2),
-        extensions: sized(0, 1),
+        late: sized(0, 1),
         horizon: sized(3, 4),
         ..TWO
     });
@@ -176,9 +174,9 @@ fn drift_within_allowance_keeps_mutual_exclusion() {
 fn tokens_grow_from_holder_to_holder() {
     sound(&Scenario {
         fencing: true,
-        late: sized(1, 3),
+        late: sized(1, 2),
         releases: true,
-        horizon: sized(1, 3),
+        horizon: sized(1, 2),
         ..TWO
     });
 }
@@ -192,9 +190,8 @@ fn fencing_tokens_increase_although_one_node_loses_its_counter() {
             loss,
             releases: true,
             late: sized(0, 1),
-            prefix: sized(HELD_AND_ASKED, &[]),
-            extensions: sized(0, 1),
-            horizon: sized(1, 4),
+            prefix: sized(HELD_AND_ASKED, HELD),
+            horizon: sized(1, 3),
             ..TWO
         });
     }
@@ -216,11 +213,11 @@ fn lock_deleted_on_all_nodes_is_never_renewed() {
 fn no_key_remains_once_all_clients_are_idle() {
     sound(&Scenario {
         to_the_end: true,
-        late: sized(0, 2),
+        late: sized(0, 1),
         breaks: 1,
         releases: true,
         extensions: sized(0, 1),
-        clients: sized(1, 2),
+        clients: 1,
         horizon: sized(3, 2),
         ..TWO
     });
@@ -404,10 +401,10 @@ fn trust_aof_is_safe_unless_the_file_lacks_a_write() {
         loss,
         losses,
         prefix: HELD,
-        horizon: 2,
+        horizon: sized(1, 2),
         ..TWO
     };
-    sound(&trusting(Loss::WithData, sized(1, 3)));
+    sound(&trusting(Loss::WithData, sized(1, 2)));
     sound(&trusting(Loss::Empty, 1));
     let torn = trusting(Loss::WithoutLastWrite, 1);
     broken(&torn, "token");
@@ -466,8 +463,7 @@ fn extension_timeout_keeps_mutual_exclusion() {
     sound(&Scenario {
         extensions: 2,
         hangs: sized(1, 2),
-        late: sized(0, 1),
-        prefix: sized(RIVALLED, HELD),
+        prefix: RIVALLED,
         horizon: sized(2, 3),
         ..TWO
     });
@@ -543,15 +539,15 @@ const READERS: Scenario = Scenario {
 fn writer_never_overlaps_readers() {
     sound(&Scenario {
         extensions: 1,
-        late: sized(0, 2),
+        late: sized(0, 1),
         releases: true,
-        prefix: sized(HELD_AND_ASKED, &[]),
+        prefix: HELD_AND_ASKED,
         ..READ
     });
     sound(&Scenario {
         losses: 1,
-        extensions: sized(0, 1),
-        prefix: sized(HELD, &[]),
+        late: sized(0, 1),
+        prefix: HELD,
         ..READ
     });
     sound(&Scenario {

@@ -160,7 +160,11 @@ impl Event {
             Event::AllInTurn | Event::AllInTurnEmpty => restart_in_turn(deployment, INTERLUDE),
             Event::AllInTurnTrusted => restart_in_turn(deployment, 5 * INTERLUDE),
             Event::AllAtOnce | Event::AllAtOnceTrusted | Event::AllAtOnceEmpty => {
-                deployment.servers().iter().for_each(Server::stop);
+                std::thread::scope(|scope| {
+                    for server in deployment.servers() {
+                        scope.spawn(|| server.stop());
+                    }
+                });
                 deployment.servers().iter().for_each(Server::restart);
             }
             Event::PlannedFailover => deployment.fail_over(),
