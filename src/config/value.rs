@@ -277,5 +277,5 @@ macro_rules! choice {
 
 choice! {
     Jitter (off = None) { Full = "full", Equal = "equal", None = "none", }
-    RestartGuard (off = Off) { Auto = "auto", TrustAof = "trust-aof", Strict = "strict", Off = "off", }
+    RestartGuard (off = Off) { Auto = "auto", Strict = "strict", Off = "off", TrustAof = "trust-aof", }
 }
