@@ -1,10 +1,10 @@
 //! The clock that leases are measured with.
 //!
-//! On Linux and Android it is `CLOCK_BOOTTIME`, which keeps counting during a system suspend. A lease expires on the
-//! nodes while a laptop is suspended, so a clock that stops meanwhile (`std::time::Instant`, `tokio::time::Instant`)
-//! would still report the lock as held. Other systems use `std::time::Instant`, which keeps counting during a suspend
-//! on Windows, but not on macOS. So after a Mac has slept, only fencing tokens protect the resource. No local clock
-//! counts the time during which a virtual machine is paused.
+//! A lease expires on the nodes while a laptop is suspended, so a clock that stops meanwhile (`std::time::Instant` on
+//! Linux and macOS, `tokio::time::Instant`) would still report the lock as held. The clock that keeps counting is
+//! `CLOCK_BOOTTIME` on Linux and Android, and `CLOCK_MONOTONIC` on Apple's systems. Other systems use
+//! `std::time::Instant`, which keeps counting on Windows. No local clock counts the time during which a virtual machine
+//! is paused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -154,15 +154,19 @@ impl Clock {
     }
 }
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 fn boot_nanos() -> u64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    #[cfg(not(target_vendor = "apple"))]
+    let clock = rustix::time::ClockId::Boottime;
+    #[cfg(target_vendor = "apple")]
+    let clock = rustix::time::ClockId::Monotonic;
+    let time = rustix::time::clock_gettime(clock);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     seconds.saturating_mul(1_000_000_000).saturating_add(nanos)
 }
 
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 fn boot_nanos() -> u64 {
     use once_cell::race::OnceBox;
     static ORIGIN: OnceBox<std::time::Instant> = OnceBox::new();

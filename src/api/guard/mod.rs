@@ -148,8 +148,7 @@ impl Guard {
     }
 
     /// Whether the lock is still held. Does no I/O: it compares the deadline with a clock that keeps running during a
-    /// system suspend. After a virtual machine was suspended, or a Mac slept, the answer can be wrong until the next
-    /// extension.
+    /// system suspend. After a virtual machine was suspended, the answer can be wrong until the next extension.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.holds().all(|hold| hold.valid_until().is_some())
