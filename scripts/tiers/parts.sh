@@ -8,7 +8,8 @@ unit              unit tests, the public API, logs, metrics, and the examples in
 models            the model checks and the unit tests of the protocol
 simulation        the simulation, and that debug and release builds give the same timelines
 redis             independent Redis servers
-stores            PostgreSQL, etcd, ZooKeeper, TLS, and the contract of all stores
+contract          the contract that every store fulfils, and the order of waiters
+stores            what is specific to PostgreSQL, etcd and ZooKeeper, and TLS
 process           clients that are killed, paused and forked, and the example programs
 limits            each size limit on each store
 command           the command
@@ -35,6 +36,7 @@ soak        --nocapture       ^servers soak::
 limits      -                 ^servers process::limits::
 process     -                 ^servers (process::|.*slow_rslock)
 redis       -                 ^servers redis::
+contract    -                 ^servers (contract|order)::
 stores      -                 ^servers[ ]
 command     -                 ^cli[ ]
 released    -                 ^released[ ]
@@ -108,9 +110,9 @@ repeat_races() {
     return $status
 }
 
-# on_version STORE VERSION: repeats the store's tests on that version of its server.
+# on_version STORE VERSION [EXCEPTIONS]: repeats the store's tests on that version of its server.
 on_version() {
-    local found tests=(step "$1 $2" run_tests) options=('::slow_' --include-ignored)
+    local found tests=(step "$1 $2" run_tests) options=("::slow_${3:+|$3}" --include-ignored)
     if [ "$1" = Redis ] && found=$(find_conda "redis-server=$2"); then
         QUORUMLOCK_SERVER=$found/redis-server "${tests[@]}" "$ON_REDIS" "${options[@]}"
     elif [ "$1" = PostgreSQL ] && [ -n "$QUORUMLOCK_POSTGRES_BIN" ] && found=$(find_conda "postgresql=$2"); then
@@ -182,7 +184,8 @@ run_part() {
             ;;
         etcd-proxy) QUORUMLOCK_ETCD_PROXY=1 step "$1" run_tests '^servers .*etcd::' '' ;;
         oldest)
-            on_version Redis 6.2.5
+            # The in-memory server words a script's errors as Redis 7 does.
+            on_version Redis 6.2.5 in_memory_server_replies_like_a_real_one
             on_version PostgreSQL 12.2
             on_version etcd 3.5.16
             ;;

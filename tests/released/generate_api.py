@@ -234,7 +234,9 @@ class Crate:
             methods.append(f"{head}{self.result(signature['output'])} {{ loop {{}} }}")
         yield f"struct {own}; impl {path} for {own} {{ {' '.join(methods)} }}"
         for block in self.children(trait["implementations"]):
-            implementor = re.sub(r"\bT\b", own, self.type(block["inner"]["impl"]["for"]))
+            implementor = re.sub(
+                r"\bT\b", own, self.type(block["inner"]["impl"]["for"])
+            )
             yield f"implements!({implementor}: {path});"
 
     def definition(self, path: str, item: Json) -> Iterator[str]:

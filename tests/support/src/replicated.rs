@@ -419,6 +419,11 @@ impl ShardedCluster {
             _bus_ports: bus_ports,
         };
         cluster.await_healthy();
+        if server_version().0 < 7 {
+            // Older servers do not count the subcommands of CLUSTER, so a client cannot tell that the cluster is new,
+            // and waits for the restart delay. This outlasts that of the contract suite, whose `max_ttl` is up to 5 s.
+            std::thread::sleep(Duration::from_secs(8));
+        }
         cluster
     }
 
