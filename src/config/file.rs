@@ -8,10 +8,11 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::Config;
 use super::document::{Data, Entry, Item};
+use super::names::canonical;
 use super::reader::{self, set_twice};
 use super::text::{CURLY_QUOTES, is_invisible};
+use super::{Config, NODES};
 use crate::error::{ConfigError, Origin};
 
 impl Config {
@@ -64,7 +65,17 @@ impl Config {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
-        reader::read(&parse_file(path.as_ref())?)
+        let table = parse_file(path.as_ref())?;
+        reader::read(&table).map_err(|error| match find_section(&table) {
+            Some(name) => {
+                let remedy = format!(
+                    "to read only [{name}], use --section {name} or Config::from_file_section"
+                );
+                let value = error.value().unwrap_or_default();
+                ConfigError::new(error.problem(), remedy).of(error.setting(), value, error.origin())
+            }
+            None => error,
+        })
     }
 
     /// Settings from one table of a larger TOML file, such as `"locks"` or `"tool.quorumlock"`. The rest
@@ -85,17 +96,40 @@ impl Config {
     /// ```
     pub fn from_file_section(path: impl AsRef<Path>, section: &str) -> Result<Self, ConfigError> {
         let mut table = parse_file(path.as_ref())?;
+        let hint = find_section(&table).map(|name| format!("did you mean [{name}]?"));
         for key in section.split('.') {
             let entry = table.into_iter().find(|entry| entry.key == key);
             let Some(Data::Table(inner)) = entry.map(|entry| entry.value.data) else {
                 let origin = Origin::File(path.as_ref().display().to_string().into());
-                let error = ConfigError::new("the file has no such table", "");
+                let error =
+                    ConfigError::new("the file has no such table", hint.unwrap_or_default());
                 return Err(error.of(&format!("[{section}]"), "", &origin));
             };
             table = inner;
         }
         reader::read(&table)
     }
+}
+
+/// In a file that has no nodes at its top level, finds the name of a table with nodes and otherwise valid settings.
+fn find_section(table: &[Entry]) -> Option<String> {
+    let has_nodes = |table: &[Entry]| {
+        table
+            .iter()
+            .any(|entry| canonical(&entry.key) == Some(NODES))
+    };
+    if has_nodes(table) {
+        return None;
+    }
+    table
+        .iter()
+        .find_map(|Entry { key, value, .. }| match &value.data {
+            Data::Table(inner) if has_nodes(inner) => {
+                reader::read(inner).is_ok().then(|| key.clone())
+            }
+            Data::Table(inner) => Some(format!("{key}.{}", find_section(inner)?)),
+            _ => None,
+        })
 }
 
 fn parse_file(path: &Path) -> Result<Vec<Entry>, ConfigError> {

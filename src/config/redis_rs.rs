@@ -53,13 +53,35 @@ impl Config {
     pub fn from_redis(
         servers: impl IntoIterator<Item = impl AsConnectionInfo>,
     ) -> Result<Self, ConfigError> {
-        let mut config = Config::default();
+        Config::default().with_redis(servers)
+    }
+
+    /// Replaces the nodes with these servers, as [`Config::from_redis`] reads them, and keeps all other settings. Use it
+    /// for a `Config` that was read from a file or deserialized, which then needs no `nodes`.
+    ///
+    /// # Errors
+    /// As for [`Config::from_redis`].
+    ///
+    /// ```
+    /// use quorumlock::{Client, Config};
+    ///
+    /// let cache = redis::Client::open("redis://cache.example")?;
+    /// let locks = Config::default().prefix("billing:");
+    /// let client = Client::with_config(locks.with_redis([&cache])?)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn with_redis(
+        mut self,
+        servers: impl IntoIterator<Item = impl AsConnectionInfo>,
+    ) -> Result<Self, ConfigError> {
+        self.nodes.clear();
+        self.nodes_origin = Origin::Code;
         for (index, server) in servers.into_iter().enumerate() {
             let named =
                 |error: ConfigError| error.of(&format!("{NODES}[{index}]"), "", &Origin::Code);
-            config = config.node(node(server.as_connection_info()).map_err(named)?);
+            self = self.node(node(server.as_connection_info()).map_err(named)?);
         }
-        Ok(config)
+        Ok(self)
     }
 }
 

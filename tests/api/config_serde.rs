@@ -131,3 +131,19 @@ fn error_in_a_config_section_reports_its_line_in_the_whole_file() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn redis_clients_replace_the_nodes_of_a_deserialized_config() {
+    let cache = redis::Client::open("redis://cache/2").unwrap();
+    let expected = Config::new(["redis://cache/2"]).prefix("shop:");
+    for value in [
+        json!({"prefix": "shop:"}),
+        json!({"prefix": "shop:", "nodes": "redis://a"}),
+    ] {
+        let config = read(value).unwrap().with_redis([&cache]).unwrap();
+        assert_eq!(
+            config.fingerprint().unwrap(),
+            expected.fingerprint().unwrap()
+        );
+    }
+}

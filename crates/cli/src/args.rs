@@ -26,6 +26,9 @@ pub(crate) struct Common {
     /// The configuration file
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Read only this table of the file, such as locks in a service's own settings
+    #[arg(long, global = true, value_name = "TABLE")]
+    pub(crate) section: Option<String>,
     /// A node's URL, instead of the configured ones. Repeat it for each node, all before or all
     /// after the subcommand. Passwords are refused, since other users can read the command line
     #[arg(long, global = true, value_name = "URL")]

@@ -20,7 +20,8 @@ pub(crate) const COMMAND: Sections = &[
   the file of --config, else the one that QUORUMLOCK_CONFIG names
   ./quorumlock.toml
   $XDG_CONFIG_HOME/quorumlock/quorumlock.toml, or ~/.config/quorumlock/…
-  /etc/quorumlock/quorumlock.toml",
+  /etc/quorumlock/quorumlock.toml
+  --section, or else QUORUMLOCK_CONFIG_SECTION, selects one table of that file.",
     ),
     (
         "Environment",

@@ -14,6 +14,9 @@ use super::exit::{self, Failure};
 /// The variable that names the configuration file.
 const VARIABLE: &str = "QUORUMLOCK_CONFIG";
 
+/// The variable that names the table of that file.
+const SECTION_VARIABLE: &str = "QUORUMLOCK_CONFIG_SECTION";
+
 /// The settings, and the file that they were read from.
 pub(crate) struct Loaded {
     pub(crate) config: Config,
@@ -27,9 +30,17 @@ pub(crate) fn find(
     warn: impl Fn(&ConfigError),
 ) -> Result<Loaded, Failure> {
     let file = file(common);
-    let mut config = match &file {
-        Some(path) => Config::from_file(path)?,
-        None => Config::default(),
+    let mut config = match (&file, section(common)) {
+        (Some(path), Some(section)) => Config::from_file_section(path, &section)?,
+        (Some(path), None) => Config::from_file(path)?,
+        (None, Some(_)) => {
+            let text = format!(
+                "--section or {SECTION_VARIABLE} names a table, but there is no file; \
+                 name it with --config or {VARIABLE}"
+            );
+            return Err(Failure::new(exit::USAGE, text));
+        }
+        (None, None) => Config::default(),
     };
     config = config.with_env()?;
     if !common.node.is_empty() {
@@ -117,6 +128,20 @@ fn file(common: &Common) -> Option<PathBuf> {
         .clone()
         .or_else(named)
         .or_else(|| places().into_iter().find(there))
+}
+
+/// The table to read, or `None` for the whole file. Its name may have the brackets of its header, or an env file's quotes.
+fn section(common: &Common) -> Option<String> {
+    let named = || {
+        Some(
+            env::var_os(SECTION_VARIABLE)?
+                .to_string_lossy()
+                .into_owned(),
+        )
+    };
+    let name = common.section.clone().or_else(named)?;
+    let name = name.trim().trim_matches(['"', '\'', '[', ']']);
+    (!name.is_empty()).then(|| name.to_owned())
 }
 
 /// The paths that are searched, in order, if no configuration file was named.

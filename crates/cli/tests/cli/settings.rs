@@ -231,3 +231,42 @@ fn usage_errors_hide_the_password_of_a_url() {
         assert!(!said.is_empty() && !said.contains("hunter2"), "{said}");
     }
 }
+
+#[test]
+fn section_of_a_service_file_is_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = "listen = 80\n[locks]\nnodes = 'redis://127.0.0.1:1'\nprefix = 'a'\n\
+                [tool.quorumlock]\nnodes = 'redis://127.0.0.1:1'\nprefix = 'b'\n";
+    fs::write(dir.path().join("app.toml"), text).expect("a file");
+    let config = |section: &str, args: &str| {
+        let args: Vec<_> = ["config"].into_iter().chain(args.split(' ')).collect();
+        let mut command = command(dir.path(), &args);
+        command.env("QUORUMLOCK_CONFIG_SECTION", section);
+        command
+    };
+    for (variable, args, prefix) in [
+        ("", "--json --config app.toml --section locks", "a"),
+        ("\"[locks]\"\r", "--json --config app.toml", "a"),
+        (
+            "locks",
+            "--json --config app.toml --section tool.quorumlock",
+            "b",
+        ),
+    ] {
+        assert_eq!(
+            row(&shown(config(variable, args)), "prefix")["value"],
+            prefix
+        );
+    }
+    for (args, expected) in [
+        ("--config app.toml", "--section locks"),
+        ("--config app.toml --section lock", "did you mean [locks]?"),
+        (
+            "--section locks --node redis://127.0.0.1:1",
+            "there is no file",
+        ),
+    ] {
+        let done = Running::start(config("", args)).finish();
+        assert!(done.code() == 64 && done.err.contains(expected), "{done:?}");
+    }
+}
