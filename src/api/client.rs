@@ -294,6 +294,9 @@ impl Client {
     /// [`AcquireError::Closed`](crate::AcquireError::Closed), and waits for the nodes to confirm.
     /// The guards report [`Loss::Closed`](crate::Loss::Closed).
     ///
+    /// **Call it after the work under those locks has ended**, and not as soon as a shutdown begins. Another client can
+    /// take the locks at once, while a request that has a guard keeps running.
+    ///
     /// An unresponsive node is awaited until its connection times out: usually within two seconds,
     /// or twice `node_timeout` where that is longer.
     ///

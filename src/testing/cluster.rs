@@ -187,12 +187,27 @@ impl Cluster {
             peers: self.nodes.iter().map(peer).collect(),
             names: self.names(&settings),
             start,
-            // The first server's memory address identifies this cluster. The address cannot be reused while a client
-            // keeps the server alive.
-            set: Arc::as_ptr(&self.nodes[0].server).addr().to_string().into(),
+            set: self.identity(),
             seed: client as u64,
         };
         Ok(Client::over(settings, source))
+    }
+
+    /// The first server's memory address identifies this cluster. The address cannot be reused while a client keeps the
+    /// server alive.
+    fn identity(&self) -> Arc<str> {
+        Arc::as_ptr(&self.nodes[0].server).addr().to_string().into()
+    }
+
+    /// The number of `client`, which [`Cluster::client_by`] has made its seed.
+    #[track_caller]
+    pub(super) fn id_of(&self, client: &Client) -> ClientId {
+        let source = client.core().source();
+        assert!(
+            source.set == self.identity(),
+            "the client belongs to another cluster"
+        );
+        source.seed as ClientId
     }
 
     fn names(&self, settings: &Settings) -> Arc<[Arc<str>]> {

@@ -24,6 +24,7 @@
 mod audit;
 #[doc(hidden)]
 pub mod bare;
+mod client_faults;
 mod clock;
 mod cluster;
 mod data;

@@ -1,5 +1,6 @@
 //! Tests of the public API, on in-memory nodes or without nodes. No test here needs a server.
 
+mod client_faults;
 mod config;
 #[cfg(all(
     feature = "serde",
