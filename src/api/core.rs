@@ -275,6 +275,7 @@ impl Core {
             rules: EngineConfig {
                 names: Arc::clone(&source.names),
                 queue_prefix: settings.has_queue().then(|| Arc::clone(&prefix)),
+                shared: settings.shared(&source.names),
                 guard: settings.restart_guard,
                 restart_delay: settings.vote_delay(),
                 drift: settings.drift,

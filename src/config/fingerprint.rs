@@ -1,8 +1,13 @@
-//! A digest of the settings that all clients of one set of locks must agree on.
+//! The settings that all clients of one set of locks must agree on, and their digest.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use super::address::{Location, NodeAddress};
+use super::value::Value;
 use super::{Config, Settings};
 use crate::error::ConfigError;
+use crate::proto::shared_settings::{Member, SharedSettings};
 use crate::store::Address;
 
 /// The settings besides `nodes` that decide which keys are used, or that the safety of other clients
@@ -78,6 +83,23 @@ fn namespace(store: &Address) -> String {
 }
 
 impl Settings {
+    /// The shared settings as other clients see them, for the nodes with these `names`. Returns `None` for a store that
+    /// decides by itself, where neither a list of nodes nor a restart delay matters.
+    pub(crate) fn shared(&self, names: &[Arc<str>]) -> Option<SharedSettings> {
+        let drift = self.drift.allowance(self.max_ttl) - self.given.drift_margin;
+        (!self.is_store()).then(|| SharedSettings {
+            id: self.fingerprint(),
+            max_ttl: self.max_ttl,
+            drift_factor: self.given.drift_factor,
+            safe_delay: self.max_ttl + drift + Duration::from_secs(1),
+            restart_delay: self.restart_delay,
+            restart_guard: self.restart_guard.show().replace('"', ""),
+            fencing: self.fencing,
+            plain_keys: self.plain_keys,
+            nodes: names.iter().map(|name| Member::new(name)).collect(),
+        })
+    }
+
     /// See [`Config::fingerprint`].
     pub(crate) fn fingerprint(&self) -> String {
         let mut lines: Vec<String> = self.nodes.iter().flat_map(identity).collect();

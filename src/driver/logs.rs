@@ -99,6 +99,9 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
             "INFO is not allowed here: the marker alone tells how old the node's data is, and one \
              server under two addresses cannot be told from two"
         ),
+        LogEvent::Disagreement(difference) => {
+            warn!(%difference, "another client's settings endanger exclusion");
+        }
         LogEvent::Lost { resource, loss } => {
             warn!(resource = %Printable(&resource), %loss, "lock lost");
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::error::Loss;
 use crate::proto::Fault;
+use crate::proto::shared_settings::Disagreement;
 
 /// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]
@@ -29,6 +30,8 @@ pub(crate) enum LogEvent {
     SeveralServers { node: usize },
     /// The node's age cannot be read, since `INFO` is forbidden.
     NoInfo { node: usize },
+    /// Another client of the nodes has settings that endanger exclusion.
+    Disagreement(Box<Disagreement>),
     /// A lock was lost before its holder released it.
     Lost { resource: Arc<[u8]>, loss: Loss },
     /// The result of an extension, for the debug log.

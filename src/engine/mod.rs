@@ -16,6 +16,7 @@
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`watchers`] | callers that follow a key without acquiring it |
+//! | [`announcer`] | the client's entry in the nodes' record of shared settings |
 //! | [`shutdown`] | whether the client is closing, and what that still waits for |
 //! | [`command`], [`hold`], [`spec`], [`pools`], [`alarms`] | what callers share with the engine |
 //!
@@ -35,6 +36,7 @@ use crate::proto::{
 };
 
 mod alarms;
+mod announcer;
 mod command;
 mod hold;
 mod id;
@@ -58,6 +60,7 @@ mod wake;
 mod watchers;
 
 use alarms::Alarms;
+use announcer::Announcer;
 pub(crate) use command::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, WeakClaim, WeakHandle,
 };
@@ -89,6 +92,7 @@ pub(crate) struct Engine {
     queries: FastMap<RequestId, oneshot::Sender<Reply>>,
     alarms: Alarms,
     watchers: Watchers,
+    announcer: Option<Announcer>,
     /// Declared last, so that `close` returns only after everything else has been dropped.
     parts: Parts,
 }
@@ -100,6 +104,7 @@ impl Engine {
             queries: FastMap::default(),
             alarms: Alarms::default(),
             watchers: Watchers::default(),
+            announcer: config.shared.clone().map(Announcer::new),
             parts: Parts::new(config, clock, random),
         }
     }
@@ -151,6 +156,9 @@ impl Engine {
     /// Handles an event from a node.
     pub(crate) fn event(&mut self, node: usize, event: Event, now: Instant) {
         self.watchers.on_event(node, &event);
+        if let Some(announcer) = &mut self.announcer {
+            announcer.on_event(node, &event, &mut self.parts, now);
+        }
         match event {
             Event::Reply { id, reply } => self.on_reply(node, id, reply, now),
             Event::Subscribed(key) => self.on_subscribed(node, &key, now),
@@ -206,6 +214,9 @@ impl Engine {
                 break;
             };
             self.parts.nodes.record_founders(&mut self.parts.outbox);
+            if let Some(announcer) = &mut self.announcer {
+                announcer.on_lock_used(now);
+            }
             let found = match job {
                 Job::Extension(id) => self.with_lock(id, now, |lock| lock.start_extension(now)),
                 Job::Release(id) => self.with_lock(id, now, |lock| lock.send_release(now)),
@@ -217,6 +228,9 @@ impl Engine {
         }
         if self.parts.waiters.len() > 0 {
             self.parts.nodes.report_wait(&mut self.parts.outbox, now);
+        }
+        if let Some(announcer) = &mut self.announcer {
+            announcer.send_if_due(&mut self.parts);
         }
         self.parts.outbox.has_requests()
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use thin_vec::ThinVec;
 
 use crate::proto::key::lock_key;
+use crate::proto::shared_settings::SharedSettings;
 use crate::proto::{slot_of, tag};
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing};
 
@@ -67,6 +68,8 @@ pub(crate) struct EngineConfig {
     pub(crate) names: Arc<[Arc<str>]>,
     /// The prefix of all keys if waiting clients queue on the nodes (P32), and `None` otherwise.
     pub(crate) queue_prefix: Option<Arc<[u8]>>,
+    /// The settings to leave on the nodes for other clients to compare, if the store keeps them.
+    pub(crate) shared: Option<SharedSettings>,
     pub(crate) guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) drift: Drift,

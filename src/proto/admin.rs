@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::record::{Record, RecordWrite};
+use super::shared_settings::{Announcement, Entry};
 use super::{Fault, KeyState, OwnerToken, StoreFinding, WitnessState};
 
 /// What an operator asks of a node.
@@ -49,6 +50,9 @@ pub(crate) enum AdminOp {
     /// Count the clients in the queue of the lock with this key (P32). The reply is [`AdminReply::Count`]. Only
     /// Redis nodes are asked.
     CountWaiters(Vec<u8>),
+    /// Read the record of the clients' shared settings, after storing this client's if they are given. The reply is
+    /// [`AdminReply::Settings`]. Only Redis nodes keep the record.
+    Settings(Option<Arc<Announcement>>),
     /// Read the server's clock. The reply is [`AdminReply::Time`].
     Time,
 }
@@ -98,6 +102,7 @@ pub(crate) enum AdminReply {
     /// The record, or `None` if the key is absent or holds something other than a record.
     Record(Option<Record>),
     Server(Box<ServerInfo>),
+    Settings(Vec<Entry>),
     /// The server's time since the Unix epoch, or `None` if the store does not report its time.
     Time(Option<Duration>),
 }

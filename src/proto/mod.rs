@@ -30,6 +30,7 @@ mod owner;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod register;
+pub(crate) mod shared_settings;
 pub(crate) mod side_keys;
 mod status;
 pub(crate) mod topology;

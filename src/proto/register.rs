@@ -125,6 +125,11 @@ pub(crate) fn founders_key(prefix: &[u8]) -> Vec<u8> {
     beside_marker(prefix, b"founders")
 }
 
+/// The key of the record of the clients' shared settings.
+pub(crate) fn settings_key(prefix: &[u8]) -> Vec<u8> {
+    beside_marker(prefix, b"settings")
+}
+
 /// The key that describes the server on which the node's restart marker was written (P10).
 pub(crate) fn origin_key(prefix: &[u8]) -> Vec<u8> {
     beside_marker(prefix, b"origin")

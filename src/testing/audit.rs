@@ -127,6 +127,7 @@ fn asked<'a>(words: &[&'a [u8]]) -> Option<(Script, &'a [u8], &'a [u8])> {
                 Script::Observe
                 | Script::Mark
                 | Script::Label
+                | Script::Settings
                 | Script::Requeue
                 | Script::Leave => return None,
                 Script::QueueGrant => Script::Grant,

@@ -42,6 +42,7 @@ mod resp;
 mod rng;
 mod scripts;
 mod server;
+mod settings_script;
 mod sorted_sets;
 mod wall_clock;
 #[doc(hidden)]

@@ -167,6 +167,7 @@ impl Node {
                 matches!(entry.value, Value::Text(_))
                     && !key.ends_with(b"since")
                     && !key.ends_with(b"}:founders")
+                    && !key.ends_with(b"}:settings")
                     && !key.windows(9).any(|part| part == b"}:ticket:")
             });
             keys.map(|(key, _)| String::from_utf8_lossy(key).into_owned())

@@ -3,6 +3,7 @@
 use super::queue_scripts::{leave, queue_grant, queue_release, release_batch, requeue};
 use super::redis::{Answer, Error, Redis, Session};
 use super::resp::Reply;
+use super::settings_script::settings;
 use crate::proto::record::Record;
 use crate::store::redis::Script;
 
@@ -28,6 +29,7 @@ pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8
         Some(Script::Share) => share(call, keys, argv),
         Some(Script::Force) => force(call, keys, argv),
         Some(Script::Record) => record(call, keys, argv),
+        Some(Script::Settings) => settings(call, keys, argv),
         Some(Script::Label) => label(call, keys, argv),
         Some(Script::QueueGrant) => queue_grant(call, keys, argv, grant),
         Some(Script::QueueShare) => queue_grant(call, keys, argv, share),

@@ -12,6 +12,7 @@ mod config;
 mod config_forms;
 #[cfg(feature = "serde")]
 mod config_serde;
+mod disagreement;
 mod fuzz;
 mod in_memory;
 mod jobs;

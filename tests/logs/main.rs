@@ -3,6 +3,7 @@
 //! This is a test program of its own because a process has only one global subscriber.
 
 mod capture;
+mod disagreement;
 mod outages;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -18,6 +18,11 @@ pub(crate) fn status(status: &Status) -> String {
             _ => format!("owner {owner}… on {nodes} of {all} nodes, {left}\n"),
         });
     }
+    if let Some(max_ttl) = status.exceeded_max_ttl.map(format_duration) {
+        text.push_str(&format!(
+            "the lease is longer than max_ttl, which is {max_ttl} here: see `quorumlock check`\n"
+        ));
+    }
     match status.waiting {
         None | Some(0) => {}
         Some(1) => text.push_str("1 client waits\n"),

@@ -67,6 +67,13 @@ const MAX_BYTES: usize = 16 << 20;
 /// The time limit for scanning one node's names, and again for reading its keys.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 
+/// The most locks of a listing, and the time for which each node is scanned, and then read.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) locks: usize,
+    pub(super) time: Duration,
+}
+
 /// The maximum number of locks that one request reads, and the maximum total size of their names. Requests must be
 /// small, because extensions on the same connection wait behind them.
 const BATCH: usize = 128;
@@ -107,9 +114,16 @@ impl Client {
     /// # }
     /// ```
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Listing {
-        let prefix = prefix.as_ref();
+        let limits = Limits {
+            locks: MAX_LOCKS,
+            time: TIME_LIMIT,
+        };
+        self.list_within(prefix.as_ref(), limits).await
+    }
+
+    pub(super) async fn list_within(&self, prefix: &[u8], limits: Limits) -> Listing {
         let start = key::lock_key_start(&self.core().settings().prefix, prefix);
-        let found = self.all(|node| self.names_on(node, &start)).await;
+        let found = self.all(|node| self.names_on(node, &start, limits)).await;
         let ends: Vec<bool> = found.iter().map(|(_, end)| *end == Ok(true)).collect();
         let reached_limit = found.iter().any(|(_, end)| *end == Ok(false));
         let mut faults = BTreeMap::new();
@@ -120,9 +134,9 @@ impl Client {
                 faults.insert(node.to_string(), fault);
             }
         }
-        let few = names.len() <= MAX_LOCKS;
-        let names: Vec<_> = names.into_iter().take(MAX_LOCKS).collect();
-        let keys = self.all(|node| self.read_all(node, &names)).await;
+        let few = names.len() <= limits.locks;
+        let names: Vec<_> = names.into_iter().take(limits.locks).collect();
+        let keys = self.all(|node| self.read_all(node, &names, limits)).await;
         let restart_faults = self.restart_faults().await;
         let whole = ends.iter().zip(&restart_faults);
         let whole = whole.filter(|(end, why)| **end && why.is_none()).count();
@@ -168,10 +182,11 @@ impl Client {
         &self,
         node: usize,
         start: &[u8],
+        limits: Limits,
     ) -> (BTreeSet<Vec<u8>>, Result<bool, Fault>) {
-        let until = self.now().after(TIME_LIMIT);
+        let until = self.now().after(limits.time);
         let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
-        while names.len() <= MAX_LOCKS && bytes <= MAX_BYTES && self.now() < until {
+        while names.len() <= limits.locks && bytes <= MAX_BYTES && self.now() < until {
             let start = start.to_vec();
             let (keys, next) = match self.ask(node, AdminOp::List { start, from }).await {
                 Ok(AdminReply::Names { names, next }) => (names, next),
@@ -196,8 +211,8 @@ impl Client {
     }
 
     /// Reads the keys of `names` on one node. It sends no more requests after a failure.
-    async fn read_all(&self, node: usize, names: &[Vec<u8>]) -> Vec<KeyState> {
-        let until = self.now().after(TIME_LIMIT);
+    async fn read_all(&self, node: usize, names: &[Vec<u8>], limits: Limits) -> Vec<KeyState> {
+        let until = self.now().after(limits.time);
         let mut states = Vec::with_capacity(names.len());
         for batch in batches(names) {
             let key = |name: &Vec<u8>| key::lock_key(&self.core().settings().prefix, name);

@@ -87,9 +87,13 @@ impl Client {
         let marks = self.all(|node| self.ask(node, mark.clone()));
         let (keys, marks, waiting) = join3(keys, marks, self.waiting(resource)).await;
         let keys = keys?;
+        let (state, settings) = (verdict::judge(&keys), self.core().settings());
+        // The other stores have no restart delay that depends on `max_ttl`, and some round a lease up.
+        let is_too_long = !settings.is_store() && state.left() > Some(settings.max_ttl);
         Ok(Status {
             resource: resource.to_vec(),
-            state: verdict::judge(&keys),
+            state,
+            exceeded_max_ttl: is_too_long.then_some(settings.max_ttl),
             label: verdict::label(&keys),
             last_run: last_run(&marks),
             waiting,

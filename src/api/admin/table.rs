@@ -19,6 +19,9 @@ impl fmt::Display for Status {
                 write!(f, "lock {name}: reserved for the next waiting client")
             }
             LockState::Unknown => write!(f, "lock {name}: unknown: {}", faults(&self.nodes)),
+            _ if self.exceeded_max_ttl.is_some() => {
+                write!(f, "lock {name}: {}, which exceeds max_ttl", self.state)
+            }
             _ => write!(f, "lock {name}: {}", self.state),
         }
     }

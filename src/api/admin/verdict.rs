@@ -35,6 +35,17 @@ pub struct Status {
     /// needs `+zcard`.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub waiting: Option<usize>,
+    /// This client's `max_ttl`, if the lease on Redis nodes is longer. The holder then has other settings, and this
+    /// client may count a restarted node before the lease has ended.
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            rename = "exceeded_max_ttl_ms",
+            serialize_with = "super::json::millis",
+            skip_serializing_if = "Option::is_none"
+        )
+    )]
+    pub exceeded_max_ttl: Option<Duration>,
     /// How many nodes make a quorum.
     pub needed: usize,
     /// An eight-digit hash of the configured nodes, independent of their order. Services with different fingerprints

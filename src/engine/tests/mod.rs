@@ -68,6 +68,7 @@ impl Scene {
     fn unconnected() -> Self {
         let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
         let rules = EngineConfig {
+            shared: None,
             names: ["a", "b", "c"].map(Arc::from).into(),
             queue_prefix: None,
             guard: RestartGuard::Off,

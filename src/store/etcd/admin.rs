@@ -45,6 +45,7 @@ impl EtcdStore {
                 AdminReply::Done(done.into_iter().all(|done| done))
             }
             AdminOp::Inspect(key) => AdminReply::Server(Box::new(self.inspect(key).await?)),
+            AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
             AdminOp::CountWaiters(key) => {
                 AdminReply::Count(self.api.count(&queue_prefix(key)).await?)
             }

@@ -125,7 +125,7 @@ impl Session {
             }
             AdminOp::Inspect(_) => vec![INSPECT.with(&[])],
             AdminOp::CountWaiters(key) => vec![QUEUE_COUNT.with(&[key, &self.places.client])],
-            AdminOp::Time => Vec::new(),
+            AdminOp::Time | AdminOp::Settings(_) => Vec::new(),
         };
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
@@ -188,6 +188,7 @@ impl Session {
                 let count: i64 = row.try_get(0).map_err(fault)?;
                 AdminReply::Count(usize::try_from(count).unwrap_or(0))
             }
+            AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
             AdminOp::Time => AdminReply::Time(Some(time)),
         })
     }

@@ -11,6 +11,8 @@ use super::restricted::{optional_commands, read_clock};
 use super::{Script, plain};
 use crate::proto::queue::all_clients_channel;
 use crate::proto::record::{DONE, Record};
+use crate::proto::register::settings_key;
+use crate::proto::shared_settings::Entry;
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
 
@@ -139,6 +141,16 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             to.write(&[b"ZCARD", &queue_key(key)]);
             1
         }
+        AdminOp::Settings(None) => {
+            to.call(Script::Settings, &[Some(&settings_key(prefix))], &[]);
+            1
+        }
+        AdminOp::Settings(Some(entry)) => {
+            let lifetime = digits(entry.lifetime.as_millis() as u64);
+            let arguments = [entry.id.as_bytes(), entry.text.as_bytes(), &lifetime];
+            to.call(Script::Settings, &[Some(&settings_key(prefix))], &arguments);
+            1
+        }
         AdminOp::Time => {
             to.write(&[b"TIME"]);
             1
@@ -208,6 +220,10 @@ pub(super) fn answer(
         (AdminOp::WriteRecord(_), [is_ours]) => AdminReply::Done(parse::<i64>(is_ours)? == 1),
         (AdminOp::DeleteRecord(_), [count]) => AdminReply::Done(parse::<i64>(count)? == 1),
         (AdminOp::CountWaiters(_), [count]) => AdminReply::Count(parse(count)?),
+        (AdminOp::Settings(_), [reply]) => {
+            let (now, record) = parse::<(u64, Vec<u8>)>(reply)?;
+            AdminReply::Settings(Entry::decode_all(&record, Duration::from_millis(now)))
+        }
         (AdminOp::Time, _) => AdminReply::Time(read_clock(replies)),
         _ => return Err(FaultKind::Protocol.into()),
     })

@@ -144,7 +144,7 @@ impl Keyspace {
                     ..**write
                 });
             }
-            Op::Admin(AdminOp::Time) | Op::RecordFounders { .. } => {}
+            Op::Admin(AdminOp::Time | AdminOp::Settings(_)) | Op::RecordFounders { .. } => {}
             Op::Grant { key, .. }
             | Op::Raise { key, .. }
             | Op::Extend { key, .. }

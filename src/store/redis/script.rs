@@ -16,6 +16,7 @@ pub(crate) enum Script {
     Force,
     Label,
     Record,
+    Settings,
     QueueGrant,
     QueueShare,
     QueueRelease,
@@ -25,7 +26,7 @@ pub(crate) enum Script {
 }
 
 impl Script {
-    pub(crate) const ALL: [Script; 17] = [
+    pub(crate) const ALL: [Script; 18] = [
         Script::Observe,
         Script::Mark,
         Script::Grant,
@@ -37,6 +38,7 @@ impl Script {
         Script::Force,
         Script::Label,
         Script::Record,
+        Script::Settings,
         Script::QueueGrant,
         Script::QueueShare,
         Script::QueueRelease,
@@ -60,6 +62,7 @@ impl Script {
             include_str!("force.lua"),
             include_str!("label.lua"),
             include_str!("record.lua"),
+            include_str!("settings.lua"),
             include_str!("queue/grant_exclusive.lua"),
             include_str!("queue/grant_shared.lua"),
             include_str!("queue/release.lua"),

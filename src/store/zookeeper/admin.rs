@@ -66,6 +66,7 @@ pub(super) async fn execute(
         AdminOp::Inspect(key) => AdminReply::Server(Box::new(
             super::check::inspect(locks, key, default_ttl).await?,
         )),
+        AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
         AdminOp::CountWaiters(key) => {
             let (_, children) = tokio::try_join!(session.sync(), locks.children(key))?;
             AdminReply::Count(children.entries.len())

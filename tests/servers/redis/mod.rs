@@ -17,6 +17,7 @@ mod plain_keys;
 mod queue_twin;
 mod release;
 mod restricted;
+mod shared_settings;
 mod topology;
 mod wait;
 mod witnesses;

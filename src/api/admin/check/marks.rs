@@ -20,19 +20,14 @@ const SAMPLE: Limits = Limits {
 const MANY: usize = 500;
 
 impl Client {
-    /// Adds the findings about jobs' done marks to `report`. There are none if the user lacks permission to list keys.
-    pub(super) async fn check_marks(&self, report: &mut Report) {
+    /// The findings about jobs' done marks. There are none if the user lacks permission to list keys.
+    pub(super) async fn check_marks(&self, report: &Report) -> Vec<Finding> {
         if report.votes < report.quorum {
-            return;
+            return Vec::new();
         }
         let found = self.find_marks(b"", SAMPLE).await;
         let findings = [in_future(&found.marks), piling_up(&found.marks)];
-        for finding in findings.into_iter().flatten() {
-            report.good &= finding.severity == Severity::Note;
-            let worse = |it: &Finding| it.severity >= finding.severity;
-            let place = report.findings.partition_point(worse);
-            report.findings.insert(place, finding);
-        }
+        findings.into_iter().flatten().collect()
     }
 }
 

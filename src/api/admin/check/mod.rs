@@ -8,10 +8,13 @@
 
 use std::time::Duration;
 
+use futures::future::join;
+
 use crate::api::client::Client;
 
 pub use report::{ClockReading, Finding, NodeReport, Report, Severity};
 
+mod clients;
 mod failover;
 mod findings;
 mod marks;
@@ -35,7 +38,8 @@ impl Client {
     /// Dropping the future ends the measurement.
     ///
     /// # Round trips
-    /// 101 to each node, which are stopped after one second. Sampling the done marks of jobs takes up to another
+    /// 101 to each node, which are stopped after one second. Reading other clients' settings, and sampling leases and the
+    /// done marks of jobs, takes up to another
     /// second.
     ///
     /// ```
@@ -77,7 +81,13 @@ impl Client {
             measurement.report.record_state(status.state);
         }
         let mut report = findings::judge(self.core().settings(), measurements, grace);
-        self.check_marks(&mut report).await;
+        let (clients, marks) = join(self.other_clients(&report), self.check_marks(&report)).await;
+        for finding in clients.into_iter().chain(marks) {
+            report.good &= finding.severity == Severity::Note;
+            let worse = |other: &Finding| other.severity >= finding.severity;
+            let place = report.findings.partition_point(worse);
+            report.findings.insert(place, finding);
+        }
         report
     }
 }

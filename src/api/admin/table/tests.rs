@@ -15,6 +15,7 @@ fn each_lock_state_is_shown_in_one_line() {
         label: None,
         last_run: None,
         waiting: None,
+        exceeded_max_ttl: None,
         fingerprint: String::new(),
         settings_fingerprint: String::new(),
     };

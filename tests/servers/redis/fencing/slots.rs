@@ -79,9 +79,9 @@ async fn number_of_fencing_counters_is_bounded_by_number_of_hash_slots() {
     for server in cluster.iter() {
         let mut probe = server.probe();
         let keys = probe.command(&["DBSIZE"]).int().expect("a number");
-        // Each slot has at most one register. The two extra keys belong to the restart guard: the marker, which dates
-        // the node's data, and the founding record, which lists the nodes of a new set.
-        assert!(keys <= 16_384 + 2, "{keys} keys after {names} names");
+        // Each slot has at most one register. Two extra keys belong to the restart guard: the marker, which dates
+        // the node's data, and the founding record, which lists the nodes of a new set. The third has the settings.
+        assert!(keys <= 16_384 + 3, "{keys} keys after {names} names");
         let register = probe.keys("*}:t").pop().expect("a register");
         let bytes = probe
             .command(&[b"MEMORY".as_slice(), b"USAGE", &register])

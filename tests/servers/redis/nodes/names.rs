@@ -100,11 +100,9 @@ async fn unusual_names_are_distinct_locks() {
         all_differ(&client, &ODD_NAMES).await;
     }
     let probe = cluster.probe();
-    // Ignore the keys that outlive locks by design: the restart guard's marker and founding record, and the fencing
-    // token registers.
-    let stays = |key: &[u8]| {
-        key.ends_with(b"since") || key.ends_with(b"}:t") || key.ends_with(b"}:founders")
-    };
+    // Ignore the keys that outlive locks by design: the restart guard's marker and founding record, the record of
+    // settings, and the fencing token registers.
+    let stays = |key: &[u8]| key.ends_with(b"since") || support::helpers::stays(key);
     let mut left = probe.all_keys();
     left.retain(|(_, key)| !stays(key));
     assert_eq!(left, [], "left behind");

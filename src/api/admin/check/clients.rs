@@ -1,0 +1,96 @@
+//! The findings of `check` about other clients of the same nodes: their shared settings, and the length of their leases.
+
+use std::time::Duration;
+
+use humantime::format_duration;
+
+use super::{Finding, Report, Severity};
+use crate::api::admin::list::Limits;
+use crate::api::client::Client;
+use crate::error::Printable;
+use crate::proto::shared_settings::{NodeView, SharedSettings};
+use crate::proto::{AdminOp, AdminReply};
+
+/// `check` must stay quick on a server with many keys, so it reads only a sample of the locks.
+const SAMPLE: Limits = Limits {
+    locks: 1_000,
+    time: Duration::from_millis(500),
+};
+
+const REMEDY: &str = "give all clients of the same locks the same value, and unrelated applications a prefix each; \
+                      `quorumlock config` shows a host's settings";
+
+impl Client {
+    /// The findings about other clients. `report` has the nodes' measurements.
+    pub(super) async fn other_clients(&self, report: &Report) -> Vec<Finding> {
+        let Some(mut ours) = self.core().settings().shared(self.names()) else {
+            return Vec::new();
+        };
+        for (member, node) in ours.nodes.iter_mut().zip(&report.nodes) {
+            member.set_run_id(node.run_id.as_deref());
+        }
+        let views = self.all(|node| self.view_of(node, report)).await;
+        let found = ours.disagreements(&views).into_iter();
+        let mut findings: Vec<_> = found
+            .map(|found| finding(found.is_dangerous, found.to_string()))
+            .collect();
+        if report.votes >= report.quorum {
+            findings.extend(self.longest_lease(&ours).await);
+        }
+        findings
+    }
+
+    async fn view_of(&self, node: usize, report: &Report) -> NodeView {
+        let measured = &report.nodes[node];
+        if measured.fault.is_some() {
+            return NodeView::default();
+        }
+        let Ok(AdminReply::Settings(entries)) = self.ask(node, AdminOp::Settings(None)).await
+        else {
+            return NodeView::default();
+        };
+        // The uptime is a difference of whole seconds, so it can be almost one too high.
+        let uptime = measured.uptime.unwrap_or_default();
+        NodeView {
+            entries: Some(entries),
+            data_age: uptime.saturating_sub(Duration::from_secs(1)),
+            has_vote: measured.votes,
+        }
+    }
+
+    /// Reports a lease beyond `max_ttl`. This also finds clients that leave no record of their settings.
+    async fn longest_lease(&self, ours: &SharedSettings) -> Option<Finding> {
+        // Plain keys cannot be told from the application's own keys, which may have any expiry.
+        if ours.plain_keys {
+            return None;
+        }
+        let locks = self.list_within(b"", SAMPLE).await.locks;
+        let longest = locks.iter().max_by_key(|lock| lock.state.left())?;
+        let left = longest.state.left().filter(|left| *left > ours.max_ttl)?;
+        // While `max_ttl` is being changed, `restart_delay` covers the longer value.
+        let is_dangerous = ours.has_restart_guard() && left > ours.restart_delay;
+        let effect = if is_dangerous {
+            ": it can get a second holder after nodes restart"
+        } else {
+            ""
+        };
+        let name = Printable(&longest.resource);
+        let [left, max_ttl] = [left, ours.max_ttl].map(format_duration);
+        let measured =
+            format!("lock {name} has a lease of {left}, but max_ttl is {max_ttl} here{effect}");
+        Some(finding(is_dangerous, measured))
+    }
+}
+
+fn finding(is_dangerous: bool, measured: String) -> Finding {
+    Finding {
+        severity: if is_dangerous {
+            Severity::Warning
+        } else {
+            Severity::Note
+        },
+        node: None,
+        measured,
+        remedy: REMEDY.into(),
+    }
+}

@@ -1,0 +1,104 @@
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn servers(list: u8) -> impl Iterator<Item = u8> {
+    (0..8).filter(move |server| list >> server & 1 == 1)
+}
+
+/// A client of the servers whose bits are set in `list`. Each client has addresses of its own for them.
+fn client(id: &str, list: u8) -> SharedSettings {
+    let member = |server| Member {
+        name: format!("{id}-{server}:6379"),
+        process: Some(format!("p{server}")),
+    };
+    SharedSettings {
+        id: id.into(),
+        max_ttl: 60 * SECOND,
+        drift_factor: 0.01,
+        safe_delay: Duration::from_millis(61_600),
+        restart_delay: 62 * SECOND,
+        restart_guard: "auto".into(),
+        fencing: true,
+        plain_keys: false,
+        nodes: servers(list).map(member).collect(),
+    }
+}
+
+fn stored(settings: &SharedSettings) -> Vec<Entry> {
+    let Announcement { id, text, .. } = settings.announcement();
+    Entry::decode_all(
+        format!("{id} 1000 5000 67000 {text}\n").as_bytes(),
+        9 * SECOND,
+    )
+}
+
+/// The views of the servers in `ours`, of which those in `written` have the entry of `other`.
+fn views(ours: u8, other: &SharedSettings, written: u8) -> Vec<NodeView> {
+    let view = |server: u8| NodeView {
+        entries: Some(if written >> server & 1 == 1 {
+            stored(other)
+        } else {
+            Vec::new()
+        }),
+        data_age: Duration::ZERO,
+        has_vote: true,
+    };
+    servers(ours).map(view).collect()
+}
+
+#[test]
+fn entry_round_trips() {
+    let mut settings = client("a", 0b111);
+    settings.nodes[0] = Member::new("unix:/run/a b=c\n.sock");
+    let expected = Entry {
+        settings: settings.clone(),
+        first_seen: 8 * SECOND,
+        last_seen: 4 * SECOND,
+    };
+    assert_eq!(stored(&settings), [expected]);
+}
+
+#[test]
+fn unreadable_lines_are_left_out() {
+    let good = "a 1 1 2 1 60000 1e-2 61600 62000 auto true false n=p";
+    assert_eq!(Entry::decode_all(good.as_bytes(), SECOND).len(), 1);
+    for (from, to) in [("2 1", "2 2"), (" n=p", ""), ("n=p", "n"), ("60000", "-1")] {
+        assert_eq!(
+            Entry::decode_all(good.replace(from, to).as_bytes(), SECOND),
+            []
+        );
+    }
+}
+
+/// Tries all pairs of overlapping lists of six servers, and all ways of dividing the servers between two holders.
+#[test]
+fn lists_are_reported_exactly_if_they_allow_two_holders() {
+    let is_majority = |part: u8, list: u8| 2 * (part & list).count_ones() > list.count_ones();
+    for ours in 1..64 {
+        for theirs in (1..64).filter(|theirs| ours & theirs != 0) {
+            let is_unsafe =
+                (0..64).any(|part| is_majority(part, ours) && is_majority(!part, theirs));
+            let found = client("a", ours).disagreements(&views(ours, &client("b", theirs), theirs));
+            assert_eq!(found.len(), usize::from(is_unsafe), "{ours:b} {theirs:b}");
+        }
+    }
+}
+
+/// Both clients use the same three servers, but the first server lacks the other client's entry.
+#[test]
+fn missing_entry_is_no_other_list() {
+    let (ours, mut theirs) = (client("a", 0b111), client("b", 0b111));
+    let in_flight = views(0b111, &theirs, 0b110);
+    theirs.nodes[0].set_run_id(None);
+    let unreachable = views(0b111, &theirs, 0b110);
+    theirs.nodes[0].set_run_id(Some("old"));
+    let exchanged = views(0b111, &theirs, 0b110);
+    assert_eq!(ours.disagreements(&exchanged).len(), 1);
+    let (mut restarted, mut unread) = (exchanged.clone(), exchanged);
+    restarted[0].has_vote = false;
+    unread[0].entries = None;
+    for views in [in_flight, unreachable, restarted, unread] {
+        assert_eq!(ours.disagreements(&views), []);
+    }
+}
