@@ -111,6 +111,8 @@ struct Current {
     /// When the latest check began. Making the connection counts as the first.
     started: Instant,
     status: Status,
+    /// Whether any probe has begun.
+    has_probed: bool,
     /// The start of the latest check that has ended, or for which replies no longer wait.
     settled: Instant,
     /// The other server that the last probes have found, and how many of them in a row.
@@ -138,7 +140,7 @@ impl Current {
             }
         };
         if due <= now {
-            (self.started, self.status) = (now, Status::Running);
+            (self.started, self.status, self.has_probed) = (now, Status::Running, true);
         }
         due <= now
     }
@@ -166,6 +168,7 @@ impl AddressCheck {
             is_replicated: false,
             started: dialled,
             status: Status::Passed,
+            has_probed: false,
             settled: dialled,
             stranger: None,
             misses: 0,
@@ -204,7 +207,14 @@ impl AddressCheck {
         let mut cover = settings.cover(ttl);
         let mut interval = (cover / 2).min(MAX_INTERVAL);
         if current.is_replicated {
-            let longest = if is_grant { MAX_GRANT_COVER } else { cover };
+            let longest = if is_grant {
+                MAX_GRANT_COVER
+            } else if current.has_probed {
+                cover
+            } else {
+                // The handshake itself covers only grants.
+                Duration::ZERO
+            };
             cover = cover.min(longest).min(ttl / PROBES_PER_TTL);
             interval = interval.min(cover);
         }

@@ -73,11 +73,23 @@ impl Connection {
         !self.is_ready() && !self.down && self.admin_queue.len() < MAX_ADMIN_QUEUE
     }
 
+    /// Whether `op` is an extension that a silent Redis server may still answer in time. A store that takes batches
+    /// gains nothing from it, because it would only delay a fresher one.
+    fn is_worth_queueing(&self, op: &Op, now: Instant) -> bool {
+        let (Op::Extend { ttl_millis, .. }, Channel::Redis(redis)) = (op, &self.channel) else {
+            return false;
+        };
+        let is_recent = |sent| now.since(sent).as_millis() < u128::from(*ttl_millis);
+        self.is_connected()
+            && redis.unsent() <= MAX_UNSENT / 2
+            && redis.oldest_sent().is_some_and(is_recent)
+    }
+
     /// Why `op` cannot be sent now.
     fn refusal(&self, op: &Op, now: Instant) -> Option<Fault> {
-        if !self.is_ready() {
+        if !self.is_ready() && !self.is_worth_queueing(op, now) {
             Some(self.last_fault.clone())
-        } else if self.is_silent() {
+        } else if self.is_silent() && !self.is_worth_queueing(op, now) {
             Some(self.liveness.timed_out())
         } else if self.channel.unsent() > MAX_UNSENT {
             Some(FaultKind::Overloaded.into())

@@ -1,7 +1,8 @@
 //! A connection that has been silent for so long that callers stop waiting for it.
 //!
 //! The server may only be slow, so the connection stays open. Releases still go to it, behind the grants that they
-//! roll back (P3), and the reply to an extension counts whenever it comes (P7). To the engine a stall looks like a
+//! roll back (P3). So do extensions, whose replies count whenever they come (P7).
+//! To the engine a stall looks like a
 //! reconnect, which ends when the server answers or a probe takes over.
 
 use std::collections::hash_map::Entry;
@@ -99,7 +100,7 @@ impl Connection {
         self.fail_awaited(&why);
         self.last_fault = why.clone();
         self.events
-            .extend([Event::Silent, Event::Disconnected(why)]);
+            .extend([Event::Silent, Event::Disconnected(why), Event::Stalled]);
     }
 
     /// Fails the requests that callers wait for. If the connection may only have been dropped while it was idle, the

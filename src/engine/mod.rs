@@ -178,6 +178,7 @@ impl Engine {
             Event::Identifying => {
                 self.change_link(node, ConnectionState::Connecting(None), now, |_| {})
             }
+            Event::Stalled => self.parts.nodes.on_stalled(node),
             Event::Responsive => self.change_link(node, ConnectionState::Ready, now, |_| {}),
             Event::Silent => self.change_link(node, ConnectionState::Silent, now, |engine| {
                 for id in engine.table.ids_where(LockRecord::is_extending) {

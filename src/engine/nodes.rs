@@ -37,6 +37,8 @@ pub(crate) struct Nodes {
     roster: Roster,
     /// The nodes that had a vote at the last call of `voters_changed`.
     last_voters: NodeSet,
+    /// The nodes that are being reconnected while their old connection is still open.
+    stalled: NodeSet,
     /// Compares the nodes' clocks with ours (P5).
     pace: ClockMonitor,
     /// When the client began to connect, or `None` once the start-up is over.
@@ -146,6 +148,7 @@ impl Nodes {
             nodes: (0..quorum.nodes()).map(node).collect(),
             roster: Roster::new(quorum, config.guard, config.restart_delay),
             last_voters: NodeSet::EMPTY,
+            stalled: NodeSet::EMPTY,
             pace: ClockMonitor::new(
                 quorum,
                 config.drift,
@@ -181,6 +184,14 @@ impl Nodes {
     pub(super) fn usable(&self, now: Instant) -> NodeSet {
         let is_usable = |node: &usize| self.skip_reason(*node, now).is_none();
         self.quorum.all().iter().filter(is_usable).collect()
+    }
+
+    /// The nodes that do not answer, but whose connection is open, so that they may answer an extension late.
+    pub(super) fn lagging(&self, now: Instant) -> NodeSet {
+        let silent = self.select(|node| matches!(node.link, ConnectionState::Silent));
+        let is_distinct =
+            |node: &usize| !matches!(self.roster.standing(*node, now), Standing::Twin { .. });
+        silent.or(self.stalled).iter().filter(is_distinct).collect()
     }
 
     /// The nodes that have a vote.
@@ -392,7 +403,14 @@ impl Nodes {
 
 /// Events and time.
 impl Nodes {
+    pub(super) fn on_stalled(&mut self, node: usize) {
+        self.stalled.insert(node);
+    }
+
     pub(super) fn set_link(&mut self, node: usize, link: ConnectionState, now: Instant) {
+        if !matches!(link, ConnectionState::Down(_)) {
+            self.stalled.remove(node);
+        }
         if let ConnectionState::Connecting(_) | ConnectionState::Down(_) = link {
             self.roster.forget_provisional(node, now);
         }

@@ -308,9 +308,11 @@ pub(crate) enum Event {
     /// The node has lost its data while the connection stayed open. This event precedes the replies that the node sent
     /// after the loss.
     Wiped,
-    /// Requests have had no answer for longer than the node timeout: new ones are refused at once,
+    /// Requests have had no answer for longer than the node timeout: new grants are refused at once,
     /// until [`Event::Responsive`], [`Event::Disconnected`] or [`Event::Down`].
     Silent,
+    /// Follows [`Event::Disconnected`] if the connection is still open. Like a silent one, it may take extensions.
+    Stalled,
     /// The node answers again.
     Responsive,
     /// The connection has ended or stalled, and the next one is being made, which is usually worth waiting for. If a

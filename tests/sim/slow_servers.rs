@@ -38,16 +38,33 @@ fn busy_servers_cost_no_lock() {
     }
 }
 
-/// The only reply comes five seconds late, and no other follows.
+/// The nodes are out of phase, and other calls keep them silent, so a quorum never answers at one moment.
+#[test]
+fn nodes_that_stall_in_turns_cost_no_lock() {
+    let world = world(5);
+    let me = connected(&world, defaults(&world));
+    let guard = acquire(&world, &me);
+    let busy = |node| keep_busy(&world, node, ms(3_100 + 430 * node as u64));
+    let mut tasks: Vec<_> = (0..5).map(busy).collect();
+    for _ in 0..300 {
+        let client = me.1.clone();
+        tasks.push(world.spawn(me.0, async move { drop(client.status(JOB).await) }));
+        run(&world, ms(200));
+    }
+    assert!(guard.is_held());
+    world.end();
+}
+
+/// The server answers only once, at 8 s. By then its latest extension is the one that was sent at 6.7 s.
 #[test]
 fn late_reply_extends_from_its_request() {
     let world = world(1);
     let guard = acquire(&world, &connected(&world, defaults(&world)));
     world.server(0).hang();
-    run(&world, ms(8_300));
+    run(&world, ms(8_000));
     world.server(0).resume();
     world.server(0).hang();
-    run(&world, ms(4_500));
+    run(&world, ms(8_200));
     assert!(guard.is_held());
     run(&world, ms(500));
     assert!(!guard.is_held());

@@ -205,7 +205,7 @@ fn silent_store_is_reported_then_probed() {
     let events = bench.events();
     assert!(matches!(
         events[..],
-        [Event::Silent, Event::Disconnected(_)]
+        [Event::Silent, Event::Disconnected(_), Event::Stalled]
     ));
     assert!(bench.probes() && bench.transport().is_empty());
 }

@@ -323,7 +323,7 @@ fn moved_error_replaces_the_connection() {
 }
 
 #[test]
-fn unresponsive_node_is_sent_only_release_requests() {
+fn unresponsive_node_is_sent_no_grants() {
     let mut bench = Bench::ready();
     bench.ask(1, grant());
     bench.commands();
@@ -331,7 +331,7 @@ fn unresponsive_node_is_sent_only_release_requests() {
     assert_eq!(bench.events(), []);
     bench.wait(MS);
     assert_eq!(bench.events(), [Event::Silent]);
-    bench.ask(2, extend());
+    bench.ask(2, grant());
     bench.ask(3, release(bench.now));
     assert_eq!(kinds(&bench.answers()), [(2, Some(FaultKind::Timeout))]);
     assert_eq!(bench.commands(), ["EVAL"]);

@@ -132,6 +132,10 @@ impl PendingExtension {
         self.id
     }
 
+    pub(super) fn until(&self) -> Instant {
+        self.until
+    }
+
     pub(super) fn started(&self) -> Instant {
         self.votes.started()
     }

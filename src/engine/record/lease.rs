@@ -40,6 +40,9 @@ const SPREAD_WIDELY_FROM: usize = 1024;
 /// From this many leases on, new ones fall due on a finer grid, which still fills the batches.
 const FINE_TICKS_FROM: usize = 8192;
 
+/// A silent node gets at most this many extensions of a lease in each TTL.
+const SILENT_EXTENSIONS_PER_TTL: u32 = 6;
+
 type RequestedExtensions = VecDeque<(Option<Timing>, ExtendReply)>;
 
 pub(crate) struct Lease {
@@ -69,9 +72,12 @@ pub(crate) struct Lease {
     attached: bool,
     extension: Option<Box<PendingExtension>>,
     repair: Repair,
-    /// Failed extensions that the late replies of silent nodes can still complete. A silent node gets no further
-    /// extension, so there is at most one for each node.
+    /// Failed extensions that the late replies of silent nodes can still complete.
     overdue: ThinVec<PendingExtension>,
+    /// From when the next extension also goes to the silent nodes.
+    ask_silent_at: Instant,
+    /// Whether a scheduled extension was last seen to wait for a quorum that answers.
+    lacks_quorum: bool,
     /// The extensions that the holder has requested and that have not started, each with an optional TTL. The queue is
     /// boxed because most leases have no such requests.
     requested: Option<Box<RequestedExtensions>>,
@@ -169,6 +175,8 @@ impl Lease {
             extension: None,
             repair: Repair::Done,
             overdue: ThinVec::new(),
+            ask_silent_at: started,
+            lacks_quorum: false,
             requested: None,
             warnings: ThinVec::new(),
             join: None,
@@ -290,7 +298,11 @@ impl Lease {
     /// When [`Lease::poll`] must be called next.
     pub(crate) fn next_due(&self) -> Instant {
         let warning = (self.warnings.last()).map(|(before, _)| self.deadline().before(*before));
-        self.schedule.due().min(warning.unwrap_or(Instant::FAR))
+        let silent = self.lacks_quorum.then_some(self.ask_silent_at);
+        warning
+            .into_iter()
+            .chain(silent)
+            .fold(self.schedule.due(), Instant::min)
     }
 
     /// Wakes the callers whose expiry warning threshold has been reached, and schedules an extension if it is time for
@@ -316,7 +328,28 @@ impl Lease {
             }
             Step::Sleep(_) => {}
         }
+        self.extend_without_quorum(parts, now);
         None
+    }
+
+    /// The scheduler holds extensions back while no quorum answers. Busy nodes that stall in turns may never answer at
+    /// the same moment, so meanwhile they all get extensions that only late replies can complete.
+    fn extend_without_quorum(&mut self, parts: &mut Parts, now: Instant) {
+        let terms = &self.hold.spec().terms;
+        self.lacks_quorum = self.schedule.extending()
+            && terms.extend_every.is_some()
+            && !parts.nodes.quorum_answers();
+        if !self.lacks_quorum || now < self.ask_silent_at {
+            return;
+        }
+        // The lease may have run out since the turn began (P5).
+        let (timing, now) = (terms.timing, parts.latest(now));
+        let open = parts.nodes.usable(now).or(parts.nodes.lagging(now));
+        if parts.quorum.reached_by(open) && now < self.deadline() {
+            let extension = self.send_extension(timing, None, parts, now);
+            self.overdue.push(*extension);
+        }
+        self.ask_silent_at = now.after(timing.ttl() / SILENT_EXTENSIONS_PER_TTL);
     }
 
     /// Wakes the receiver of `reply` once the remaining validity has fallen to `before`, or the lease has ended.
@@ -399,10 +432,32 @@ impl Lease {
                 timing = timing.with_validity(left, parts.config.drift);
             }
         }
+        self.extension = Some(self.send_extension(timing, reply, parts, now));
+        true
+    }
+
+    fn send_extension(
+        &mut self,
+        timing: Timing,
+        reply: Option<ExtendReply>,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> Box<PendingExtension> {
+        let mut lagging = NodeSet::EMPTY;
+        if now >= self.ask_silent_at {
+            let ttl = self.hold.spec().terms.timing.ttl();
+            self.ask_silent_at = now.after(ttl / SILENT_EXTENSIONS_PER_TTL);
+            lagging = parts.nodes.lagging(now);
+        }
+        let deadline = self.deadline();
+        self.overdue
+            .retain(|extension| extension.until() > deadline);
         let (id, quorum) = (parts.outbox.new_id(LockId::of(self.grant)), parts.quorum);
         let (usable, confirmed) = (parts.nodes.usable(now), self.presence.known(quorum));
-        for node in usable.iter() {
-            self.presence.asked(node);
+        usable.iter().for_each(|node| self.presence.asked(node));
+        self.presence.may_be_on(lagging);
+        let asked = usable.or(lagging);
+        for node in asked.iter() {
             let extend = Op::Extend {
                 key: Arc::clone(&self.hold.spec().key),
                 owner: self.owner,
@@ -415,14 +470,11 @@ impl Lease {
             parts.outbox.send(node, id, extend);
         }
         self.keys_expire = self.keys_expire.max(timing.gone(now));
-        self.extension = Some(PendingExtension::new(
-            id,
-            (quorum, usable),
-            timing,
-            reply,
-            now,
-        ));
-        true
+        let mut extension = PendingExtension::new(id, (quorum, asked), timing, reply, now);
+        lagging
+            .iter()
+            .for_each(|node| extension.on_node_silent(node));
+        extension
     }
 
     pub(crate) fn on_extension_reply(

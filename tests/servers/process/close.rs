@@ -155,7 +155,8 @@ fn child_process_drops_its_client_and_guards() {
     let before = end();
     let extended = || end() > before + 100 * MS;
     assert!(eventually(TTL, extended), "it was not extended");
-    assert_eq!(threads(), 1);
+    // A check of a node's address briefly has a thread of its own.
+    assert!(eventually(TTL, || threads() == 1));
     let began = Instant::now();
     drop(last);
     assert!(began.elapsed() < TTL / 2);
