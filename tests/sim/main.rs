@@ -1,7 +1,7 @@
 //! Deterministic simulation of the real client code: one thread, virtual time, and servers and networks that fail.
 //! `invariants/` has one invariant per file. `swarm.rs` draws a random world and its workers, and `swarm/nemesis.rs` the
-//! faults. `single_client.rs` draws worlds with one client, which must never be refused. The other files test specific
-//! scenarios.
+//! faults. `single_client.rs` draws worlds with one client, which must never be refused. `availability/` draws operations over hours,
+//! and demands a cause for each failure. The other files test specific scenarios.
 //!
 //! A failing seed is printed with the command that replays it and with the world's timeline.
 //!
@@ -34,6 +34,7 @@
 //! [`chance`]: quorumlock::testing::world::World::chance
 
 mod acquire;
+mod availability;
 mod cancel;
 mod clocks;
 mod close;

@@ -1,0 +1,182 @@
+//! What administrators, other tenants and networks do to a set of nodes.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorumlock::testing::world::{Dial, ProcessId, Reset};
+
+use super::history::{Comeback, Effect, Fault};
+use super::{Site, pick, secs};
+use crate::common::ms;
+
+/// The longest time that a busy server takes to answer.
+pub const LONGEST_STALL: Duration = secs(5);
+
+/// Each operation affects all nodes, or a random part of them.
+#[derive(Clone, Copy, Debug)]
+pub enum Operation {
+    InTurn(Comeback),
+    AtOnce(Comeback),
+    Busy,
+    BadLookups,
+    Partition,
+    /// A proxy resets all connections, or drops them without notice.
+    DropConnections,
+    Freeze,
+}
+
+impl Operation {
+    pub const WITH_DATA: &[Operation] = &[
+        Operation::InTurn(Comeback::WithData),
+        Operation::AtOnce(Comeback::WithData),
+    ];
+    pub const WITHOUT_DATA: &[Operation] = &[
+        Operation::InTurn(Comeback::Empty),
+        Operation::AtOnce(Comeback::Empty),
+        Operation::InTurn(Comeback::Replaced),
+        // A restart with data must not shorten the wait that an earlier loss began.
+        Operation::InTurn(Comeback::WithData),
+    ];
+    pub const TRANSIENT: &[Operation] = &[
+        Operation::Busy,
+        Operation::Busy,
+        Operation::BadLookups,
+        Operation::Partition,
+        Operation::DropConnections,
+        Operation::Freeze,
+    ];
+
+    pub fn restarts(self) -> bool {
+        matches!(self, Operation::InTurn(_) | Operation::AtOnce(_))
+    }
+
+    pub async fn run(self, site: &Site) {
+        let world = &site.world;
+        let all = world.nodes() as u64;
+        let count = pick(world, &[all, 1 + world.chance(all)]);
+        let first = world.chance(all);
+        let nodes = (first..first + count).map(|node| (node % all) as usize);
+        let span = world.span(ms(100), secs(pick(world, &[3, 40, 40])));
+        // The services are the first processes after the initial job.
+        let process = (1 + world.chance(2) as usize).min(world.processes() - 1);
+        world.note(|| format!("operation: {self:?} on {count} nodes"));
+        match self {
+            Operation::InTurn(comeback) => {
+                let apart = secs(pick(world, &[5, 10, 30, 70]));
+                for node in nodes {
+                    restart(site, node, comeback).await;
+                    world.sleep(apart).await;
+                }
+            }
+            Operation::AtOnce(comeback) => {
+                drop(join_all(nodes.map(|node| restart(site, node, comeback))).await)
+            }
+            Operation::Busy => {
+                let stall = pick(world, &[ms(700), secs(2), LONGEST_STALL]);
+                join_all(nodes.map(|node| busy(site, node, stall, span))).await;
+            }
+            Operation::BadLookups => {
+                drop(join_all(nodes.map(|node| bad_lookups(site, node, span * 3))).await)
+            }
+            Operation::Partition => {
+                drop(join_all(nodes.map(|node| partition(site, process, node, span))).await)
+            }
+            Operation::DropConnections => nodes.for_each(|node| drop_connections(site, node)),
+            Operation::Freeze => freeze(site, process, span * 2),
+        }
+    }
+}
+
+fn record(site: &Site, node: usize, span: Duration, effect: Effect) {
+    let now = site.world.elapsed();
+    let period = now..now + span;
+    site.history.borrow_mut().faults.push(Fault {
+        node,
+        period,
+        effect,
+    });
+}
+
+async fn restart(site: &Site, node: usize, comeback: Comeback) {
+    let (world, effect) = (&site.world, Effect::Restart(comeback));
+    let server = world.server(node);
+    if comeback == Comeback::Replaced {
+        record(site, node, ms(0), effect);
+        return server.move_name();
+    }
+    let down = world.span(ms(50), secs(pick(world, &[1, 1, 4])));
+    record(site, node, down, effect);
+    server.kill();
+    world.sleep(down).await;
+    if comeback == Comeback::WithData {
+        server.restart_with_data();
+    } else {
+        server.restart_empty();
+    }
+}
+
+/// Another tenant runs slow commands, between which the server answers all that has arrived.
+async fn busy(site: &Site, node: usize, stall: Duration, span: Duration) {
+    let (world, server) = (&site.world, site.world.server(node));
+    record(site, node, span, Effect::Busy(stall));
+    let end = world.elapsed() + span;
+    while world.elapsed() < end {
+        server.hang();
+        world
+            .sleep(world.span(stall / 2, stall).min(end - world.elapsed()))
+            .await;
+        server.resume();
+    }
+}
+
+async fn bad_lookups(site: &Site, node: usize, span: Duration) {
+    let (world, server) = (&site.world, site.world.server(node));
+    let lookup = secs(5);
+    // A lookup that begins at the last moment still takes its time.
+    record(site, node, span + lookup, Effect::NoDial);
+    server.dial(pick(
+        world,
+        &[
+            Dial::SlowLookup(lookup),
+            Dial::FailedLookup(ms(1)),
+            Dial::FailedLookup(lookup),
+            Dial::Dropped,
+        ],
+    ));
+    world.sleep(span).await;
+    server.dial(Dial::Works);
+}
+
+async fn partition(site: &Site, process: ProcessId, node: usize, span: Duration) {
+    let link = site.world.link(process, node);
+    record(site, node, span, Effect::Cut(process));
+    if site.world.chance(2) == 0 {
+        link.hold();
+    } else {
+        link.swallow();
+    }
+    site.world.sleep(span).await;
+    link.mend();
+}
+
+fn drop_connections(site: &Site, node: usize) {
+    let silently = site.world.chance(3) > 0;
+    for process in 0..site.world.processes() {
+        record(site, node, ms(0), Effect::Cut(process));
+        let link = site.world.link(process, node);
+        if silently {
+            link.silence();
+        } else {
+            link.reset(Reset::After);
+        }
+    }
+}
+
+pub fn freeze(site: &Site, process: ProcessId, span: Duration) {
+    let now = site.world.elapsed();
+    site.history
+        .borrow_mut()
+        .freezes
+        .push((process, now..now + span));
+    site.world.freeze(process, span);
+}
