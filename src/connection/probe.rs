@@ -14,6 +14,9 @@ use crate::clock::Instant;
 use crate::proto::{Credentials, Event, Fault, FaultKind, NodeIdentity};
 use crate::store::redis::{Keyspace, Observer, Output, RedisChannel};
 
+/// The longest time for which a successful probe waits for a stalled main connection.
+const MAX_GRACE: Duration = Duration::from_millis(50);
+
 /// One lane for probes.
 #[derive(Default)]
 pub(super) struct Probe {
@@ -94,9 +97,16 @@ impl Probe {
     }
 
     /// When [`Probe::finish`] has a result.
-    pub(super) fn next_timeout(&self) -> Option<Instant> {
+    ///
+    /// A busy server that resumes answers all its connections at about the same time. If the probe won that race, the
+    /// replies on the main connection would be lost. So beside one that has stalled, a success waits for a moment.
+    pub(super) fn next_timeout(&self, beside_stall: bool) -> Option<Instant> {
         let handshake = self.handshake.as_ref()?;
         Some(match handshake.outcome {
+            Some(Ok(_)) if beside_stall => {
+                let heard = handshake.heard.unwrap_or(handshake.started);
+                heard.after(MAX_GRACE.min(heard.since(handshake.started) / 4))
+            }
             Some(_) => handshake.started,
             None => handshake.started.after(handshake.limits.longest),
         })
@@ -105,9 +115,10 @@ impl Probe {
     /// Ends the probe if it has succeeded, failed or run out of time.
     pub(super) fn finish(
         &mut self,
+        beside_stall: bool,
         now: Instant,
     ) -> Option<(Box<Handshake>, Result<NodeIdentity, Fault>)> {
-        self.next_timeout().filter(|due| *due <= now)?;
+        self.next_timeout(beside_stall).filter(|due| *due <= now)?;
         let mut handshake = self.close()?;
         let outcome = handshake.outcome.take();
         Some((

@@ -58,7 +58,10 @@ impl Connection {
 
     /// When [`Connection::poll_probes`] must be called.
     pub(super) fn probes_due(&self) -> Option<Instant> {
-        let probes = self.probes.iter().filter_map(Probe::next_timeout);
+        let probes = self
+            .probes
+            .iter()
+            .filter_map(|probe| probe.next_timeout(self.stall.is_some()));
         probes
             .chain(self.redial_due())
             .chain(self.address_check.next_timeout())
@@ -69,7 +72,7 @@ impl Connection {
     /// so a server that resumes and answers on every connection keeps its main one.
     pub(super) fn poll_probes(&mut self, now: Instant) {
         for index in (0..self.probes.len()).rev() {
-            match self.probes[index].finish(now) {
+            match self.probes[index].finish(self.stall.is_some(), now) {
                 Some((probe, Ok(identity))) => self.on_probe_ready(index, *probe, identity, now),
                 Some((probe, Err(why))) => self.on_probe_failed(&probe, why, now),
                 None => {}

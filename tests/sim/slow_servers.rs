@@ -42,6 +42,8 @@ fn busy_servers_cost_no_lock() {
 #[test]
 fn nodes_that_stall_in_turns_cost_no_lock() {
     let world = world(5);
+    // With jitter, the reply to a probe may arrive just before those on the stalled connection.
+    (0..5).for_each(|node| world.server(node).latency(ms(2), ms(3)));
     let me = connected(&world, defaults(&world));
     let guard = acquire(&world, &me);
     let busy = |node| keep_busy(&world, node, ms(3_100 + 430 * node as u64));
