@@ -84,8 +84,14 @@ pub(super) fn send_all(
         let round = spec.terms.timing.node_timeout();
         let (mut acquire, call) = part.call(spec, wait, kind.clone())?;
         acquire.enclosing_wait = limit.and_then(|limit| limit.left_unless_try(round));
+        // A pool's requests have no deadline at which they would pass stopped waiters, so its caller yields only if it
+        // can wait until those have been removed.
+        let needed = match kind {
+            AcquireKind::Any(_) => 2 * MIN_WAIT_TO_YIELD,
+            _ => MIN_WAIT_TO_YIELD,
+        };
         acquire.can_queue_later = wait == Wait::InTurn
-            && limit.is_some_and(|limit| limit.now().after(MIN_WAIT_TO_YIELD) < limit.until);
+            && limit.is_some_and(|limit| limit.now().after(needed) < limit.until);
         match engines.iter_mut().find(|(it, _)| it.is(&call.handle)) {
             Some((_, all)) => all.push(acquire),
             None => engines.push((call.handle.clone(), vec![acquire])),

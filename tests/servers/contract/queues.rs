@@ -164,7 +164,7 @@ pub fn lock_is_taken_behind_stopped_waiters(fixture: &Fixture, signal: i32) {
     }
 }
 
-/// The wait is just long enough for the caller to yield to the queue.
+/// The wait is just long enough for the caller of a lock or set to yield to the queue.
 pub fn call_does_not_time_out_on_a_free_lock(fixture: &Fixture) {
     let (holder, live) = (client(fixture), client(fixture));
     block_on(async {
