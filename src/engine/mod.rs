@@ -23,6 +23,7 @@
 //! The `now` that methods receive is the start of the driver's turn. The thread may have been descheduled
 //! since, so wherever a stale time would be unsafe, the engine reads its [`Clock`] again.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -85,11 +86,17 @@ use wake::{answer, drop_reply};
 pub(crate) use watchers::Signal;
 use watchers::Watchers;
 
+/// The most callers that are told in one turn that their wait is over. The calls of a burst time out together, and
+/// answering them all at once would keep the thread from extending its leases for longer than a short TTL.
+const DEADLINES_PER_TURN: usize = 256;
+
 /// The state machine of one client.
 pub(crate) struct Engine {
     table: LockTable,
     /// Operators' queries that wait for their reply.
     queries: FastMap<RequestId, oneshot::Sender<Reply>>,
+    /// The deadlines of callers that have passed and are left for the next turns, earliest first.
+    passed_deadlines: VecDeque<(Instant, WaiterId)>,
     alarms: Alarms,
     watchers: Watchers,
     announcer: Option<Announcer>,
@@ -102,6 +109,7 @@ impl Engine {
         Engine {
             table: LockTable::default(),
             queries: FastMap::default(),
+            passed_deadlines: VecDeque::new(),
             alarms: Alarms::default(),
             watchers: Watchers::default(),
             announcer: config.shared.clone().map(Announcer::new),
@@ -248,9 +256,20 @@ impl Engine {
 
     /// Handles expired timers. Every reply that has arrived must have been passed to [`Engine::event`] first.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        while let Some((at, due)) = self.parts.timers.due(now) {
+        let mut budget = DEADLINES_PER_TURN;
+        loop {
+            if budget > 0
+                && let Some((_, id)) = self.passed_deadlines.pop_front()
+            {
+                budget -= 1;
+                self.with_waiter(id, now, |lock| lock.on_deadline(id, now));
+                continue;
+            }
+            let Some((at, due)) = self.parts.timers.due(now) else {
+                break;
+            };
             match due {
-                Due::Waiter(id) => self.with_waiter(id, now, |lock| lock.on_deadline(id, now)),
+                Due::Waiter(id) => self.passed_deadlines.push_back((at, id)),
                 Due::Lock(id) if self.table.has_timer(id, at) => {
                     self.with_lock(id, now, |lock| lock.on_timer(now));
                 }
@@ -274,6 +293,7 @@ impl Engine {
             .timers
             .next()
             .into_iter()
+            .chain(self.passed_deadlines.front().map(|(at, _)| *at))
             .chain(self.alarms.next());
         timers.chain(self.parts.nodes.next_change()).min()
     }

@@ -181,3 +181,29 @@ fn waiter_keeps_waiting_through_failover_or_password_change() {
         }
     }
 }
+
+/// A burst of calls times out just before an extension is due. The extension must not wait for all their errors.
+#[test]
+fn mass_timeouts_do_not_delay_an_extension() {
+    let mut scene = Scene::new();
+    let _won = scene.held();
+    let mut calls: Vec<_> = (0..1000)
+        .map(|_| scene.acquire(Wait::For(ms(200))))
+        .collect();
+    scene.after(ms(300));
+    assert_eq!(kinds(&scene.requests()), "EEE");
+    calls.retain_mut(|call| call.try_recv().is_err());
+    assert!(!calls.is_empty(), "one turn answered every call");
+    while scene
+        .engine
+        .next_timeout()
+        .is_some_and(|due| due <= scene.now())
+    {
+        scene.turn();
+    }
+    assert!(
+        calls
+            .iter_mut()
+            .all(|call| matches!(call.try_recv(), Ok(Err(AcquireError::Contended(_)))))
+    );
+}
