@@ -132,7 +132,12 @@ fn socket_write_records_its_byte_and_request_counts() {
     // At least two nodes got a grant and a release, each in a write of its own.
     let requests = meters.wait_for("quorumlock_flush_requests", 4);
     let bytes = meters.wait_for("quorumlock_flush_bytes", requests.len());
-    assert!(requests.iter().all(|count| *count == 1.0), "{requests:?}");
+    // One write to each node may also carry the client's shared settings.
+    let larger: Vec<_> = requests.iter().filter(|count| **count != 1.0).collect();
+    assert!(
+        larger.len() <= 3 && larger.iter().all(|count| **count == 2.0),
+        "{requests:?}"
+    );
     assert!(bytes.iter().all(|bytes| *bytes > 100.0), "{bytes:?}");
     // The third node may have connected only after the release.
     let trips = cluster.ports().into_iter().map(|port| {

@@ -225,7 +225,8 @@ fn queued_extension_is_not_sent_after_expiry() {
     let won = scene.held();
     (0..2).for_each(|node| scene.event(node, Event::Silent));
     scene.after(ms(300));
-    assert_eq!(kinds(&scene.requests()), "", "it waits for a quorum");
+    // Silent nodes may answer late, so they are asked. The scheduled extension still waits for a quorum that answers.
+    assert_eq!(kinds(&scene.requests()), "EEE");
     let turn = scene.now();
     scene.clock.set(turn.after(ms(1000)));
     scene.engine.event(0, Event::Responsive, turn);

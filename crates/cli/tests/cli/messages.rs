@@ -102,9 +102,17 @@ fn assert_names_cause(site: &Site, args: &[&str], text: &str, cause: &str) {
     for guess in ["too few nodes answer", "could not be read", PASSWORD] {
         assert!(!words.contains(guess), "{args:?} says {guess:?}:\n{text}");
     }
-    // Only the tables of `status` and `check` mention the healthy node.
+    // Only the tables of `status` and `check` mention the healthy node, and the note that it has no persistence.
+    let (before, note) = text
+        .split_once("no append-only file on")
+        .unwrap_or((text, ""));
+    let after = note.split_once('→').map_or("", |(_, after)| after);
     let healthy = format!("127.0.0.1:{}", site.cluster[2].port());
-    for line in text.lines().filter(|line| line.contains(&healthy)) {
+    for line in before
+        .lines()
+        .chain(after.lines())
+        .filter(|line| line.contains(&healthy))
+    {
         let is_row =
             line.starts_with(&healthy) && (line.ends_with(" none") || line.contains(" yes "));
         assert!(is_row, "{args:?} blames the healthy node:\n{text}");

@@ -10,9 +10,14 @@ use support::*;
 const TTL: Duration = Duration::from_secs(20);
 
 /// The commands that clients have sent since `monitor` started. Reads of the clock and of the restart guard's marker
-/// key are left out, and so are this test's own queries.
+/// key are left out, and so are this test's own queries and the new connections that probe an address (P31).
 fn requests(monitor: &Monitor) -> Vec<String> {
-    let seen = monitor.seen().into_iter().filter(|seen| seen.from != "lua");
+    let seen = monitor.seen();
+    let logins = seen.iter().filter(|seen| seen.name() == "HELLO");
+    let probes: Vec<_> = logins.map(|seen| &seen.from).collect();
+    let seen = seen
+        .iter()
+        .filter(|seen| seen.from != "lua" && !probes.contains(&&seen.from));
     let names = seen.map(|seen| seen.name());
     let looks = ["TIME", "GETRANGE", "PUBSUB", "ZCARD"];
     names.filter(|name| !looks.contains(&&**name)).collect()
