@@ -4,13 +4,13 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use quorumlock::{ExtendError, Guard, JobError, JobRun, JobStart, Skip, Status};
+use quorumlock::{ExtendError, Guard, JobError, JobRun, JobStart, NodeState, Skip, Status};
 
 use super::super::causes::missing_quorum;
 use super::super::holder::{Holder, describe_holder};
 use super::super::out::Out;
 use super::finish::waive_minimum;
-use super::plan::Plan;
+use super::plan::{MAX_VOTE_WAIT, Plan};
 use super::signals::Signals;
 
 /// A wait that lasts longer than this is reported on standard error.
@@ -53,8 +53,17 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
 async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
     tokio::time::sleep(REPORT_WAIT_AFTER).await;
     if !plan.args.quiet && !plan.once && !plan.args.skips_if_held() {
-        let end = match plan.wait {
-            Some(wait) => format!("gives up in {:.0?}", wait.saturating_sub(REPORT_WAIT_AFTER)),
+        let nodes = plan.client.nodes().await;
+        let restarted = nodes
+            .iter()
+            .filter(|node| matches!(node.state(), NodeState::Restarting { .. }));
+        let needs_votes = 2 * restarted.count() >= nodes.len();
+        let end = match plan.wait.map(|wait| wait.saturating_sub(REPORT_WAIT_AFTER)) {
+            Some(_) if plan.waits_for_votes && needs_votes => {
+                format!("waits up to {MAX_VOTE_WAIT:?} for their votes")
+            }
+            Some(Duration::ZERO) => "gives up now".to_owned(),
+            Some(left) => format!("gives up in {left:.0?}"),
             None => "waits for as long as it takes".to_owned(),
         };
         report_holder(plan, out, "waiting", |holder| {

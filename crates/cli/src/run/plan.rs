@@ -13,7 +13,7 @@ use super::super::settings::{effective, find, with_plain_keys};
 use super::job::Call;
 
 /// The longest wait for restarted nodes to count towards a quorum again. By default that takes 62 s.
-const MAX_VOTE_WAIT: Duration = Duration::from_secs(600);
+pub(super) const MAX_VOTE_WAIT: Duration = Duration::from_secs(600);
 
 /// The validated inputs of a run.
 pub(super) struct Plan<'a> {
@@ -27,6 +27,8 @@ pub(super) struct Plan<'a> {
     pub(super) once: bool,
     /// The `wait` setting, or `None` for "forever".
     pub(super) wait: Option<Duration>,
+    /// Whether the run waits for the votes of restarted nodes beyond `wait`.
+    pub(super) waits_for_votes: bool,
     /// The `max_hold` setting, or `None` for "forever".
     pub(super) max_hold: Option<Duration>,
     /// The time from SIGTERM to SIGKILL.
@@ -91,7 +93,8 @@ impl<'a> Plan<'a> {
         // Restarted nodes do not count towards a quorum for a while, and the run may wait for them beyond `wait`. A
         // wait that is given as a flag is a hard limit, except that a scheduled job exceeds a non-zero wait, because
         // the run for its scheduled time would otherwise be missed.
-        if wait_flag.is_none() || args.is_scheduled() && !at_once {
+        let waits_for_votes = wait_flag.is_none() || args.is_scheduled() && !at_once;
+        if waits_for_votes {
             lock = lock.wait_for_votes(MAX_VOTE_WAIT);
         }
         Ok(Plan {
@@ -101,6 +104,7 @@ impl<'a> Plan<'a> {
             lock,
             once,
             wait,
+            waits_for_votes,
             max_hold,
             grace,
             kill_margin,

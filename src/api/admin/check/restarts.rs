@@ -26,9 +26,16 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
         "a restart costs a node its vote for {delay}; while a majority has none, there are no new locks"
     );
     let (measured, remedy) = match (settings.restart_guard, nodes.iter().all(can_be_trusted)) {
+        _ if nodes.iter().all(|node| node.uptime.is_none()) => (
+            format!(
+                "without INFO, a restart costs a node its vote for {delay} only if it comes back empty"
+            ),
+            "allow +info, so that clients also notice a node that comes back with old data",
+        ),
         (RestartGuard::TrustAof, true) => (
             format!(
-                "a restart costs no vote, unless the node comes back empty: then it waits for {delay}"
+                "a restart costs no vote, unless the node comes back empty or has ever had a replica, \
+                 which includes redis-cli --rdb: then it waits for {delay}"
             ),
             "after a power failure, or with a restored backup, keep the node down for that long",
         ),
