@@ -54,9 +54,9 @@ async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
     tokio::time::sleep(REPORT_WAIT_AFTER).await;
     if !plan.args.quiet && !plan.once && !plan.args.skips_if_held() {
         let nodes = plan.client.nodes().await;
-        let restarted = nodes
-            .iter()
-            .filter(|node| matches!(node.state(), NodeState::Restarting { .. }));
+        let restarted = nodes.iter().filter(
+            |node| matches!(node.state(), NodeState::Restarting { left } if *left <= MAX_VOTE_WAIT),
+        );
         let needs_votes = 2 * restarted.count() >= nodes.len();
         let end = match plan.wait.map(|wait| wait.saturating_sub(REPORT_WAIT_AFTER)) {
             Some(_) if plan.waits_for_votes && needs_votes => {

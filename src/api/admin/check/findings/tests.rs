@@ -88,7 +88,7 @@ fn cost_of_a_restart_follows_the_guard_and_the_persistence() {
     let trusting = config(3).restart_guard(RestartGuard::TrustAof);
     found(&judged(&trusting, 3, |_| {}), "a restart costs no vote");
     let blind = judged(&trusting, 3, |nodes| {
-        nodes.iter_mut().for_each(|node| node.uptime = None)
+        nodes.iter_mut().for_each(|node| node.report.uptime = None)
     });
     found(&blind, "only if it comes back empty");
     let report = judged(&config(3), 3, |_| {});
