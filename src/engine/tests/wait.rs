@@ -41,6 +41,7 @@ fn timeouts_behind_local_holder_send_no_requests() {
         .map(|_| scene.acquire(Wait::For(ms(100))))
         .collect();
     scene.after(ms(100));
+    finish_turns(&mut scene);
     for outcome in &mut waiting {
         let error = outcome.try_recv().unwrap().err().unwrap();
         assert!(
@@ -194,6 +195,16 @@ fn mass_timeouts_do_not_delay_an_extension() {
     assert_eq!(kinds(&scene.requests()), "EEE");
     calls.retain_mut(|call| call.try_recv().is_err());
     assert!(!calls.is_empty(), "one turn answered every call");
+    finish_turns(&mut scene);
+    assert!(
+        calls
+            .iter_mut()
+            .all(|call| matches!(call.try_recv(), Ok(Err(AcquireError::Contended(_)))))
+    );
+}
+
+/// Runs the further turns that a burst of timeouts takes, without advancing the clock.
+fn finish_turns(scene: &mut Scene) {
     while scene
         .engine
         .next_timeout()
@@ -201,9 +212,4 @@ fn mass_timeouts_do_not_delay_an_extension() {
     {
         scene.turn();
     }
-    assert!(
-        calls
-            .iter_mut()
-            .all(|call| matches!(call.try_recv(), Ok(Err(AcquireError::Contended(_)))))
-    );
 }
