@@ -213,6 +213,7 @@ fn child_process_holds_a_lock_with_blocked_telemetry() {
 
 /// A caller with `SCHED_IDLE` priority rarely runs on busy cores, and may be preempted for a long time at any point of
 /// a call. It must not delay the client's other callers, its extensions, or its report of a loss.
+#[cfg(target_os = "linux")]
 #[test]
 fn idle_priority_caller_blocks_no_other_caller() {
     let cluster = Cluster::start(5);

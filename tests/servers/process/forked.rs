@@ -193,6 +193,7 @@ fn child_process_forks_during_its_first_acquire() {
 /// A forked daemon closes its inherited file descriptors, including the one that wakes the client's thread. That
 /// descriptor's number may then be reused for another file, so the child must be able to drop the client without using
 /// it.
+#[cfg(target_os = "linux")]
 #[test]
 fn child_drops_client_after_closing_descriptors() {
     let cluster = Cluster::start(3);
@@ -204,6 +205,7 @@ fn child_drops_client_after_closing_descriptors() {
     parent.hear("the child has lived", LONG);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "runs as a child process of other tests"]
 fn child_process_forks_a_daemon_that_closes_its_descriptors() {

@@ -3,6 +3,7 @@
 mod blocking;
 mod cancel;
 mod check;
+#[cfg(target_os = "linux")]
 mod disconnect;
 mod events;
 mod extension_batches;

@@ -1,8 +1,9 @@
 //! A pseudo-terminal for tests, which types input and records output.
 
+use std::ffi::CStr;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::FromRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
@@ -30,7 +31,7 @@ impl Session {
         command.stdin(slave()).stdout(slave()).stderr(slave());
         let lead = || {
             // SAFETY: the calls are async-signal-safe and touch the calling process alone.
-            let done = unsafe { (libc::setsid(), libc::ioctl(0, libc::TIOCSCTTY, 0)) };
+            let done = unsafe { (libc::setsid(), libc::ioctl(0, libc::TIOCSCTTY as _, 0)) };
             match done.0 < 0 || done.1 < 0 {
                 true => Err(std::io::Error::last_os_error()),
                 false => Ok(()),
@@ -127,20 +128,18 @@ impl Drop for Session {
 }
 
 fn open_master() -> (File, String) {
-    let mut name = [0; 64];
-    // SAFETY: the descriptor is checked, and the name fits into the buffer, or the call fails.
-    let fd = unsafe {
+    /// `ptsname` returns a static buffer, and `ptsname_r` is not available on every system.
+    static NAMING: Mutex<()> = Mutex::new(());
+    let _alone = NAMING.lock();
+    // SAFETY: the descriptor is checked and has no other owner. The name is checked, and copied under the mutex.
+    unsafe {
         let fd = libc::posix_openpt(libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC);
         assert!(fd >= 0, "no terminal");
         assert_eq!(libc::grantpt(fd), 0);
         assert_eq!(libc::unlockpt(fd), 0);
-        assert_eq!(libc::ptsname_r(fd, name.as_mut_ptr(), name.len()), 0);
-        fd
-    };
-    // SAFETY: the descriptor was just opened, and has no other owner.
-    let master = unsafe { File::from_raw_fd(fd) };
-    assert!(master.as_raw_fd() >= 0);
-    let name = name.iter().take_while(|byte| **byte != 0);
-    let name = name.map(|byte| byte.to_ne_bytes()[0] as char).collect();
-    (master, name)
+        let name = libc::ptsname(fd);
+        assert!(!name.is_null(), "the terminal has no name");
+        let name = CStr::from_ptr(name).to_string_lossy().into_owned();
+        (File::from_raw_fd(fd), name)
+    }
 }
