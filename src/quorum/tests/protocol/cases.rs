@@ -8,7 +8,7 @@ use super::*;
 use crate::quorum::search::{Found, full, search};
 
 /// The base scenario: two clients with one round each, and no clock drift.
-const TWO: Scenario = Scenario {
+pub(super) const TWO: Scenario = Scenario {
     rule: Rule::Right,
     clients: 2,
     cold: false,
@@ -34,7 +34,7 @@ const TWO: Scenario = Scenario {
     horizon: 3,
 };
 
-fn run(scenario: &Scenario, cap: usize) -> Found<Step> {
+pub(super) fn run(scenario: &Scenario, cap: usize) -> Found<Step> {
     let begin = std::time::Instant::now();
     let found = search::<World>(scenario, cap);
     println!("{scenario:?}\n  {found} in {:.1?}", begin.elapsed());
@@ -60,7 +60,7 @@ fn sized<T>(everyday: T, whole: T) -> T {
 }
 
 /// A prefix in which two nodes grant the lock to the first client. Standard runs start here to save time.
-const HELD: &[Step] = &[Step::Begin(0), Step::Serve(0, 0), Step::Serve(0, 1)];
+pub(super) const HELD: &[Step] = &[Step::Begin(0), Step::Serve(0, 0), Step::Serve(0, 1)];
 
 /// [`HELD`], after which one tick passes and the second client begins a round.
 const HELD_AND_ASKED: &[Step] = &[
@@ -518,7 +518,7 @@ fn release_without_owner_check_allows_two_holders() {
 }
 
 /// One reader, and a writer that starts later.
-const READ: Scenario = Scenario {
+pub(super) const READ: Scenario = Scenario {
     shared: [true, false, false],
     ..TWO
 };

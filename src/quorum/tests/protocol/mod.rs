@@ -21,6 +21,7 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::quorum::*;
 
+mod capped;
 mod cases;
 mod client;
 mod hold;
