@@ -149,8 +149,6 @@ impl Case<'_> {
     fn votes(&mut self) {
         let (all, needed) = (self.quorum.nodes(), self.quorum.needed());
         let votes = self.nodes.iter().filter(|node| node.votes).count();
-        let soon = self.nodes.iter().filter_map(|node| node.votes_in);
-        let (waiting, longest) = (soon.clone().count(), soon.max().unwrap_or_default());
         let have = if votes == 1 { "has" } else { "have" };
         if let Some(store) = self.settings.store().filter(|_| votes < needed) {
             let measured = format!(
@@ -167,9 +165,11 @@ impl Case<'_> {
             let measured = format!(
                 "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
             );
-            let remedy = match votes + waiting >= needed {
-                true => format!("wait for {}, or fix the nodes named below", short(longest)),
-                false => "fix the nodes named below".to_owned(),
+            let mut waits: Vec<_> = self.nodes.iter().filter_map(|node| node.votes_in).collect();
+            waits.sort_unstable();
+            let remedy = match waits.get(needed - votes - 1) {
+                Some(&wait) => format!("wait for {}, or fix the nodes named below", short(wait)),
+                None => "fix the nodes named below".to_owned(),
             };
             self.find(Severity::Critical, None, measured, remedy);
         } else if votes == needed && votes < all {

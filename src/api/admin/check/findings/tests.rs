@@ -193,6 +193,20 @@ fn check_shows_cause_and_time_left_of_restart_delay() {
 }
 
 #[test]
+fn check_gives_the_time_until_a_quorum_has_a_vote() {
+    let report = judged(&config(5), 5, |measurements| {
+        for (measurement, seconds) in measurements.iter_mut().zip([50, 10, 40, 20]) {
+            let left = seconds * SECOND;
+            measurement
+                .report
+                .record_state(NodeState::Restarting { left });
+        }
+    });
+    let remedy = &found(&report, "no lock can be had").remedy;
+    assert!(remedy.starts_with("wait for 20.0 s"), "{report}");
+}
+
+#[test]
 fn check_gives_severity_and_remedy_by_fault_kind() {
     let advice = |fault: Fault| {
         let report = judged(&config(3), 3, |measurements| {
