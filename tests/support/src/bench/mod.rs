@@ -23,6 +23,7 @@ pub use measure::{
     cpu_time, is_measured, load_average, peak_resident, quantile, resident, seed, setting,
 };
 pub use product::{PATIENT_TIMEOUT, acquire, client, pair, patient_client, plain};
+pub use quorumlock as today;
 pub use raw::{RawFloor, raw_pair};
 pub use report::Report;
 pub use rounds::{Contender, Plan, interleave};
