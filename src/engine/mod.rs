@@ -294,7 +294,8 @@ impl Engine {
             .next()
             .into_iter()
             .chain(self.passed_deadlines.front().map(|(at, _)| *at))
-            .chain(self.alarms.next());
+            .chain(self.alarms.next())
+            .chain(self.parts.scheduler.resume_at());
         timers.chain(self.parts.nodes.next_change()).min()
     }
 

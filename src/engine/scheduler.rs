@@ -20,8 +20,10 @@ use crate::clock::Instant;
 use crate::error::Overload;
 use crate::hash::FastSet;
 
+mod pacer;
 mod window;
 
+use pacer::Pacer;
 pub(super) use window::Sample;
 use window::Window;
 
@@ -70,6 +72,11 @@ pub(crate) struct Scheduler {
     /// The number of jobs in flight in each lane.
     in_flight: [usize; 2],
     window: Window,
+    pacer: Pacer,
+    /// When the pacer lets the extension start that it has just held back.
+    resume_at: Option<Instant>,
+    /// A lease with less validity than this does not wait for the pacer.
+    least_paced_validity: Duration,
     /// The automatic extensions that the held leases need in [`DEMAND_SPAN`]. As an integer, it collects no rounding
     /// errors while leases come and go.
     demand: u64,
@@ -86,11 +93,20 @@ const MIN_RESERVE: usize = 8;
 /// The reserve of calls is one part in this many of the window.
 const CALL_SHARE: usize = 4;
 
+/// It is at least one part in this many of the extensions in flight, whose reserve can be far larger than the window.
+const CALL_SHARE_OF_EXTENSIONS: usize = 32;
+
 /// Extensions are paced at this multiple of the demand.
 const PACING_GAIN: f32 = 2.0;
 
 /// Pacing always allows this many extensions in flight, which is enough to fill the stores' batches.
 const PACING_BURST: usize = 128;
+
+/// The pacer's quantum is one part in this many of the node timeout, which is less than the window takes for a queue.
+const QUANTA_PER_TIMEOUT: u32 = 32;
+
+/// The pacer leaves a lease this many node timeouts for its extension.
+const UNPACED_TIMEOUTS: u32 = 8;
 
 /// An extension is overdue once it has waited for one part in this many of the lease's remaining validity. The rest is
 /// kept for outages.
@@ -109,6 +125,9 @@ impl Scheduler {
             in_flight: [0; 2],
             // A single node may be a database, which works on one batch at a time.
             window: Window::new(node_timeout, nodes > 1),
+            pacer: Pacer::new(node_timeout / QUANTA_PER_TIMEOUT),
+            resume_at: None,
+            least_paced_validity: node_timeout.saturating_mul(UNPACED_TIMEOUTS),
             demand: 0,
             full_at: None,
             overdue_at: None,
@@ -169,6 +188,7 @@ impl Scheduler {
 
     /// Takes the next job. It is in flight until [`Scheduler::finished`] or [`Scheduler::skipped`] is called.
     pub(super) fn next(&mut self, can: Capability, now: Instant) -> Option<Job> {
+        self.resume_at = None;
         // Without a quorum extensions and rounds are not worth sending.
         let extension = can.extend.then(|| self.next_extension(now)).flatten();
         let job = extension.or_else(|| self.next_call(can, now))?;
@@ -176,17 +196,29 @@ impl Scheduler {
         Some(job)
     }
 
+    /// When [`Scheduler::next`] must be called again, even if nothing else happens.
+    pub(super) fn resume_at(&self) -> Option<Instant> {
+        self.resume_at
+    }
+
     fn next_extension(&mut self, now: Instant) -> Option<Job> {
         let Reverse(first) = self.extensions.peek()?;
         let rate = self.demand as f32 / DEMAND_SPAN.as_secs_f32();
         let pace = PACING_BURST + self.window.jobs_at_latency(PACING_GAIN * rate);
-        let is_paced = !first.is_urgent && now < first.overdue_at;
-        if is_paced && self.in_flight[Lane::Extensions as usize] >= pace {
+        let in_flight = self.in_flight[Lane::Extensions as usize];
+        if !first.is_urgent && now < first.overdue_at && in_flight >= pace {
             return None;
         }
+        let is_paced = !first.is_urgent
+            && in_flight >= PACING_BURST
+            && first.deadline.since(now) > self.least_paced_validity;
+        self.resume_at = self.pacer.blocked_until(now).filter(|_| is_paced);
         let reserve = MIN_RESERVE + self.window.reserve(rate);
-        if !self.admits(Lane::Extensions, reserve, now) {
+        if self.resume_at.is_some() || !self.admits(Lane::Extensions, reserve, now) {
             return None;
+        }
+        if is_paced {
+            self.pacer.on_start(self.window.interval(pace), now);
         }
         self.extensions
             .pop()
@@ -200,7 +232,9 @@ impl Scheduler {
             self.overdue_at = Some(now);
         }
         let has_round = !is_behind && self.has_round(can);
-        let reserve = MIN_RESERVE.max(self.window.limit() / CALL_SHARE);
+        let reserve = MIN_RESERVE
+            .max(self.window.limit() / CALL_SHARE)
+            .max(self.in_flight[Lane::Extensions as usize] / CALL_SHARE_OF_EXTENSIONS);
         if !(has_round || self.has_releases()) || !self.admits(Lane::Calls, reserve, now) {
             return None;
         }
@@ -227,9 +261,14 @@ impl Scheduler {
         Some(lock)
     }
 
+    /// Whether an extension has been overdue at any time since `since`.
+    pub(super) fn was_behind_since(&self, since: Instant) -> bool {
+        self.overdue_at >= Some(since)
+    }
+
     /// What has kept rounds from starting since `since`, if it was this client's own load. It holds `held` locks.
     pub(super) fn overload(&self, since: Instant, held: usize) -> Option<Overload> {
-        if self.overdue_at >= Some(since) {
+        if self.was_behind_since(since) {
             Some(Overload::Extensions { held })
         } else {
             (self.full_at >= Some(since)).then_some(Overload::Calls)

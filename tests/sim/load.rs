@@ -109,6 +109,26 @@ fn client_at_its_limit_keeps_its_locks_and_reports_overload() {
 }
 
 #[test]
+fn overload_is_reported_although_an_earlier_round_timed_out() {
+    let (world, me, client) = scene(ms(2), ms(5));
+    let call = |number: usize| {
+        let lock = client.lock(number.to_string()).shared().wait(2 * TTL);
+        world.spawn(me, async move { lock.acquire().await })
+    };
+    let calls: Vec<_> = (0..2_000).map(call).collect();
+    for (round_trip, span) in [(2, 1_000), (600, 600), (2, 20_000)] {
+        set_round_trip(&world, ms(round_trip));
+        run(&world, ms(span));
+    }
+    let errors = calls
+        .into_iter()
+        .filter_map(|call| call.take().unwrap().err());
+    let texts: Vec<_> = errors.map(|error| error.to_string()).collect();
+    assert!(texts.len() > 1_000);
+    assert_eq!(texts.iter().find(|text| !text.contains("overloaded")), None);
+}
+
+#[test]
 fn call_that_times_out_behind_a_burst_reports_overload() {
     let (world, me, client) = scene(ms(2), ms(1));
     let (_, errors) = acquire_all(&world, me, 1_000, ms(1_100), |name| {

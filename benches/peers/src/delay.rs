@@ -22,8 +22,8 @@ const ROUTES: [[u64; 3]; 5] = [
     [180, 30_000, 750],
 ];
 
-/// The round trips that follow each other while the locks are held.
-const HELD_ROUTES: [u64; 3] = [150, 450, 150];
+/// The round trips that follow each other while the locks are held. The second line includes the time to adapt.
+const HELD_ROUTES: [u64; 4] = [150, 450, 450, 150];
 
 #[derive(Clone)]
 enum Library {

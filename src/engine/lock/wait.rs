@@ -232,8 +232,16 @@ impl LockContext<'_> {
         // An earlier refusal does not explain the failure of a caller with a ticket, and it is out of date once no
         // quorum is reachable.
         let still_applies = !has_ticket && nodes.capability(now).grant;
+        // Nor are the nodes to blame for an earlier timeout if overdue extensions have held the next round back since.
+        let is_held_back = |refusal: &Refusal| {
+            matches!(self.record.state, State::Ready)
+                && matches!(refusal.why(), Shortfall::Unavailable)
+                && self.parts.scheduler.was_behind_since(refusal.at())
+        };
         match self.record.refusal.as_deref() {
-            Some(refusal) if still_applies || refusal.at() == now => refusal.clone(),
+            Some(refusal) if still_applies && !is_held_back(refusal) || refusal.at() == now => {
+                refusal.clone()
+            }
             _ => Refusal::no_quorum(nodes, now),
         }
     }

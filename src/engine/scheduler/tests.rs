@@ -143,6 +143,8 @@ struct Model {
     round_trip: Duration,
     service: Duration,
     busy_until: Instant,
+    /// Whether the server answers only when it has worked through all that it has read, as Redis does.
+    answers_in_bulk: bool,
 }
 
 impl Model {
@@ -153,6 +155,7 @@ impl Model {
             round_trip: ms(round_trip),
             service: ms(1000) / jobs_a_second,
             busy_until: START,
+            answers_in_bulk: false,
         }
     }
 
@@ -197,11 +200,17 @@ impl Model {
                 let deadline = client.deadlines[lock.0 as usize];
                 client.scheduler.push_extension(lock, deadline, false, now);
             }
+            let earlier = client.in_flight.len();
             while let Some(job) = client.scheduler.next(ALL, now) {
                 self.busy_until = self.busy_until.max(now).after(self.service);
                 client
                     .in_flight
                     .push_back((job, now, self.busy_until.after(self.round_trip)));
+            }
+            if self.answers_in_bulk {
+                for (_, _, reply) in client.in_flight.range_mut(earlier..) {
+                    *reply = self.busy_until.after(self.round_trip);
+                }
             }
         }
     }
@@ -252,6 +261,36 @@ fn longer_route_costs_no_lock_and_the_rate_recovers() {
             assert!(model.run(4).pairs_a_second > limit * 3 / 4);
         }
     }
+}
+
+/// A round trip of 450 ms leaves a round 50 ms for queues, which is less than the backlog of extensions takes.
+#[test]
+fn backlog_of_extensions_does_not_become_a_burst_in_each_round_trip() {
+    let mut model = Model::new(150, 30_000);
+    model.answers_in_bulk = true;
+    model.add_client(20_000, 50);
+    assert_eq!(model.run(8).newly_held, 20_000);
+    model.round_trip = ms(450);
+    model.run(8);
+    let report = model.run(9);
+    assert!(report.timeouts == 0 && report.pairs_a_second >= 50);
+}
+
+#[test]
+fn paced_extensions_set_a_timer_and_do_not_wait_near_their_deadline() {
+    let mut model = Model::new(300, 50_000);
+    model.add_client(0, 1);
+    model.run(1);
+    let (scheduler, now) = (&mut model.clients[0].scheduler, model.now);
+    for lock in 0..20_000 {
+        scheduler.change_demand(None, Some(EVERY));
+        scheduler.push_extension(LockId(lock), now.after(TTL), false, now);
+    }
+    assert!(start_all(scheduler, now).len() < 400);
+    let resume_at = scheduler.resume_at().expect("a timer");
+    assert!((64..400).contains(&start_all(scheduler, resume_at).len()));
+    assert!(start_all(scheduler, now.after(TTL * 7 / 10)).len() > 1_000);
+    assert_eq!(scheduler.resume_at(), None);
 }
 
 /// Each newcomer takes the queue of the others for distance.

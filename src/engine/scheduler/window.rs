@@ -121,12 +121,18 @@ impl Window {
             return 0;
         }
         let queued = (CATCH_UP * self.latency).min(HIGHEST_TARGET * self.timeout);
-        MAX.min((rate * queued.max(self.base).min(self.timeout)) as usize)
+        let unqueued = CATCH_UP * self.base.min(self.timeout);
+        MAX.min((rate * queued.max(unqueued)) as usize)
     }
 
     /// The jobs in flight that carry `rate` jobs a second at the current latency.
     pub(super) fn jobs_at_latency(&self, rate: f32) -> usize {
         MAX.min((rate * self.latency) as usize)
+    }
+
+    /// The time between jobs at which `jobs` of them fill the base round trip.
+    pub(super) fn interval(&self, jobs: usize) -> Duration {
+        Duration::try_from_secs_f32(self.base / jobs as f32).unwrap_or_default()
     }
 
     /// Adapts the window to a job that has ended. `in_flight` includes that job, and `is_limiting` says whether the
