@@ -53,8 +53,8 @@ async fn release_is_not_overtaken_by_the_next_grant() {
 }
 
 /// Takes and releases a set of 40 locks several times. Returns the number of script calls in the last release.
-async fn script_calls_to_release_a_set(server: &Server) -> u64 {
-    let client = open(patient([server.url()], TTL));
+async fn script_calls_to_release_a_set(server: &Server, url: String) -> u64 {
+    let client = open(patient([url], TTL));
     let mut probe = server.probe();
     let set = client.lock_all((0..40).map(|index| format!("job:{index}")));
     for _ in 0..3 {
@@ -76,8 +76,20 @@ async fn script_calls_to_release_a_set(server: &Server) -> u64 {
 
 #[tokio::test]
 async fn concurrent_releases_share_script_calls() {
-    let calls = script_calls_to_release_a_set(&Server::start()).await;
+    let server = Server::start();
+    let calls = script_calls_to_release_a_set(&server, server.url()).await;
     assert!((1..40).contains(&calls), "{calls}");
+}
+
+#[tokio::test]
+async fn batch_of_releases_logs_no_denial_for_a_user_without_exists() {
+    let server = Server::start();
+    let acl = Vec::from_iter("ACL SETUSER locker on >secret ~* &* +@all -exists".split(' '));
+    assert_eq!(server.probe().command(&acl).error(), None);
+    let url = server.url().replace("://", "://locker:secret@");
+    assert!(script_calls_to_release_a_set(&server, url).await < 40);
+    let log = server.probe().command(&["ACL", "LOG"]);
+    assert!(log.items().expect("a list").is_empty(), "{log:?}");
 }
 
 /// A cluster with one shard works with a `redis://` URL, but rejects a script whose keys are in different slots. So
@@ -89,5 +101,8 @@ async fn releases_are_not_batched_in_cluster_mode() {
     probe.command(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
     let is_up = || probe.command(&["GET", "any"]) == Reply::Nil;
     assert!(eventually_async(Duration::from_secs(30), is_up).await);
-    assert_eq!(script_calls_to_release_a_set(&server).await, 40);
+    assert_eq!(
+        script_calls_to_release_a_set(&server, server.url()).await,
+        40
+    );
 }

@@ -10,12 +10,15 @@ local function release_one(KEYS, ARGV)
   -- include queue/release.lua
 end
 local call, try, count, results, unwanted = redis.call, redis.pcall, #ARGV, {}, {}
+-- One call can show that no lock has a queue. EXISTS is optional for the user, and only Redis 7 can check that quietly.
+local is_known, is_allowed = pcall(redis.acl_check_cmd, 'EXISTS', KEYS[#KEYS])
+local no_queues = is_known and is_allowed and try('EXISTS', unpack(KEYS, count + 1)) == 0
 for index = 1, count do
   local lock, queue = KEYS[index], KEYS[count + index]
   local owner = try('GETRANGE', lock, '0', '40')
   if type(owner) ~= 'string' then
     results[index] = owner
-  elseif owner == ARGV[index] and call('PTTL', queue) == -2 and try('PUBLISH', lock, '1 freed') == 0 then
+  elseif owner == ARGV[index] and (no_queues or call('PTTL', queue) == -2) and try('PUBLISH', lock, '1 freed') == 0 then
     results[index], unwanted[#unwanted + 1] = 1, lock
   else
     results[index] = release_one({ lock, queue }, { ARGV[index] })
