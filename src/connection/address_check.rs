@@ -111,6 +111,8 @@ struct Current {
     /// When the latest check began. Making the connection counts as the first.
     started: Instant,
     status: Status,
+    /// The TTL of a recent request, and the time before which such a request starts no check. It saves arithmetic.
+    quiet: (Duration, Instant),
     /// Whether any probe has begun.
     has_probed: bool,
     /// The start of the latest check that has ended, or for which replies no longer wait.
@@ -168,6 +170,7 @@ impl AddressCheck {
             is_replicated: false,
             started: dialled,
             status: Status::Passed,
+            quiet: (Duration::ZERO, dialled),
             has_probed: false,
             settled: dialled,
             stranger: None,
@@ -188,10 +191,8 @@ impl AddressCheck {
         let (Some(settings), Some(current)) = (&self.settings, &mut self.current) else {
             return false;
         };
-        if current.status == Status::Passed
-            && !current.is_replicated
-            && now < current.started.after(MIN_INTERVAL)
-        {
+        let is_calm = current.status == Status::Passed && !current.is_replicated;
+        if is_calm && now < current.started.after(MIN_INTERVAL) {
             return false;
         }
         let (ttl, is_grant) = match (op, op.grant_ttl_millis()) {
@@ -204,8 +205,12 @@ impl AddressCheck {
                 );
             }
         };
+        if is_calm && ttl == current.quiet.0 && now < current.quiet.1 {
+            return false;
+        }
         let mut cover = settings.cover(ttl);
         let mut interval = (cover / 2).min(MAX_INTERVAL);
+        current.quiet = (ttl, current.started.after(interval));
         if current.is_replicated {
             let longest = if is_grant {
                 MAX_GRANT_COVER

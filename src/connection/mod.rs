@@ -32,13 +32,14 @@ use std::time::Duration;
 
 use self::address_check::AddressCheck;
 pub(crate) use self::address_check::CheckSettings;
+use self::awaited::Awaited;
 use self::backoff::Backoff;
 use self::batched::BatchedChannel;
 use self::channel::Channel;
 use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
 use self::probe::Probe;
-use self::stall::{Awaited, Stall};
+use self::stall::Stall;
 use self::subscriptions::Subscriptions;
 pub(crate) use self::wire::{LANES, MAIN, Transport, Wire};
 use self::witnesses::Witnesses;
@@ -49,6 +50,7 @@ use crate::proto::{
 use crate::store::redis::{Keyspace, RedisChannel};
 
 mod address_check;
+mod awaited;
 mod backoff;
 mod batched;
 mod channel;
@@ -195,10 +197,13 @@ impl Connection {
     /// The next event for the engine.
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         loop {
-            let event = self.address_check.next_event(&mut self.events)?;
-            if let Some(event) = self.awaited.filter(event) {
-                return Some(event);
+            let mut event = self.address_check.next_event(&mut self.events)?;
+            if let Event::Reply { id, reply } = &mut event
+                && !self.awaited.on_reply(*id, reply)
+            {
+                continue;
             }
+            return Some(event);
         }
     }
 
@@ -255,7 +260,7 @@ impl Connection {
         }
         self.identity = Some((identity.clone(), now));
         self.update_observer(now);
-        self.events.push_back(Event::Ready(identity));
+        self.events.push_back(Event::Ready(identity.into()));
         if let State::Opening { .. } = self.state {
             if self.channel.can_notify() {
                 self.subscriptions.start();

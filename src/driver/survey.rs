@@ -100,7 +100,7 @@ impl Survey {
             }
             while let Some(event) = node.poll_event() {
                 match event {
-                    Event::Ready(identity) => return Poll::Ready(Some(identity)),
+                    Event::Ready(identity) => return Poll::Ready(Some(*identity)),
                     Event::Down(_) => return Poll::Ready(None),
                     _ => {}
                 }

@@ -180,7 +180,7 @@ impl Engine {
             Event::Wiped => self.on_data_loss(node, now),
             Event::Ready(identity) => {
                 self.change_link(node, ConnectionState::Ready, now, |engine| {
-                    engine.on_connected(node, identity, now);
+                    engine.on_connected(node, *identity, now);
                 })
             }
             Event::Identifying => {

@@ -286,7 +286,9 @@ pub(crate) enum Event {
     Reply { id: RequestId, reply: Reply },
     /// The connection is ready, and the server has identified itself. [`Event::Time`] follows. After [`Event::Wiped`],
     /// this event is repeated on the same connection.
-    Ready(NodeIdentity),
+    ///
+    /// The identity is boxed, since every reply would otherwise be copied at its size.
+    Ready(Box<NodeIdentity>),
     /// The client is writing the server's restart marker, which it had left unwritten while it only inspected locks.
     /// [`Event::Ready`] follows with the final identity.
     Identifying,

@@ -38,7 +38,7 @@ fn handshake_without_password_is_pipelined() {
         sent: bench.now,
         time: Duration::from_micros(2_000_000_050),
     };
-    assert_eq!(bench.events(), [Event::Ready(identity), time]);
+    assert_eq!(bench.events(), [Event::Ready(identity.into()), time]);
 }
 
 #[test]

@@ -148,10 +148,10 @@ fn try_fails_once_two_of_three_nodes_report_a_restart() {
         founded: ms(1_000_000),
         ..NodeIdentity::default()
     };
-    scene.event(1, Event::Ready(restarted(1)));
+    scene.event(1, Event::Ready(restarted(1).into()));
     let mut outcome = scene.acquire(Wait::For(ms(0)));
     assert!(outcome.try_recv().is_err(), "the third may have a vote");
-    scene.event(2, Event::Ready(restarted(2)));
+    scene.event(2, Event::Ready(restarted(2).into()));
     let error = outcome.try_recv().unwrap().err().unwrap();
     assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
 }
@@ -209,7 +209,7 @@ fn open_round_succeeds_when_a_nodes_restart_delay_ends() {
             founded: ms(1_000_000),
             ..NodeIdentity::default()
         };
-        scene.event(node, Event::Ready(identity));
+        scene.event(node, Event::Ready(identity.into()));
     }
     let mut outcome = scene.acquire(Wait::Forever);
     let requests = scene.requests();

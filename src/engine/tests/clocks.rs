@@ -46,7 +46,7 @@ fn pause_is_detected_across_node_restarts() {
             ..NodeIdentity::default()
         };
         scene.event(node, Event::Disconnected(refused()));
-        scene.event(node, Event::Ready(identity));
+        scene.event(node, Event::Ready(identity.into()));
         scene.event(node, Event::Time { sent, time });
     }
     assert_eq!(won.claim.hold.loss(), Some(Loss::Frozen));

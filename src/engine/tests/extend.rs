@@ -206,7 +206,7 @@ fn lease_survives_restart_of_a_quorum() {
             ..NodeIdentity::default()
         };
         scene.event(node, Event::Disconnected(refused()));
-        scene.event(node, Event::Ready(identity));
+        scene.event(node, Event::Ready(identity.into()));
         let extensions = scene.requests();
         assert_eq!(kinds(&extensions), "EEE");
         scene.answer(&extensions, |asked, _| match asked == node {

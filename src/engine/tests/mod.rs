@@ -111,7 +111,7 @@ impl Scene {
         let sent = self.now();
         let time = Duration::from_secs(1_000);
         self.event(node, Event::Time { sent, time });
-        self.event(node, Event::Ready(identity));
+        self.event(node, Event::Ready(identity.into()));
     }
 
     fn event(&mut self, node: usize, event: Event) {

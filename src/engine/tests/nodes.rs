@@ -43,7 +43,7 @@ fn stale_clock_reading_does_not_shorten_the_restart_delay() {
         founded: ms(1_000_000),
         ..NodeIdentity::default()
     };
-    scene.engine.event(1, Event::Ready(identity), turn);
+    scene.engine.event(1, Event::Ready(identity.into()), turn);
     let nodes = &mut scene.engine.parts.nodes;
     assert!(!nodes.voters(turn.after(ms(1009))).contains(1));
     assert!(nodes.voters(turn.after(ms(1010))).contains(1));

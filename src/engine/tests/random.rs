@@ -332,7 +332,7 @@ impl Play {
                 founded: ms(1_000_000),
                 ..NodeIdentity::default()
             };
-            self.scene.event(index, Event::Ready(identity));
+            self.scene.event(index, Event::Ready(identity.into()));
         }
     }
 
