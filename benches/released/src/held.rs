@@ -10,7 +10,7 @@ use crate::version::{Released, Today, Version};
 const TASKS: usize = 1_000;
 
 /// The longest time for taking the locks.
-const TAKING: Duration = Duration::from_secs(20);
+const TAKING: Duration = Duration::from_secs(60);
 
 /// Longer than the TTL, so that a lock which is not extended shows as lost.
 const HOLDING: Duration = Duration::from_secs(12);

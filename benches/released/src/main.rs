@@ -48,9 +48,10 @@ fn redis() {
 }
 
 fn postgres() {
-    let server = Postgres::start();
+    let server = Postgres::on_tcp();
     server.psql(release::POSTGRES_TABLE);
-    compare_one_server("PostgreSQL", &server.url("postgres"), server.port());
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port());
+    compare_one_server("PostgreSQL", &url, server.port());
 }
 
 fn etcd() {

@@ -45,15 +45,20 @@ impl Postgres {
 
     /// A new server with nothing in it. Panics with its log if it does not come up.
     pub fn start() -> Postgres {
-        Postgres::with(None)
+        Postgres::with(None, false)
+    }
+
+    /// Starts a server that listens on a port, without TLS.
+    pub fn on_tcp() -> Postgres {
+        Postgres::with(None, true)
     }
 
     /// Starts a server that uses TLS with this certificate and key.
     pub fn secure(certificate: &Path, key: &Path) -> Postgres {
-        Postgres::with(Some([certificate, key]))
+        Postgres::with(Some([certificate, key]), true)
     }
 
-    fn with(tls: Option<[&Path; 2]>) -> Postgres {
+    fn with(tls: Option<[&Path; 2]>, on_tcp: bool) -> Postgres {
         let bin = programs();
         let dir = tempfile::Builder::new()
             .prefix("pg")
@@ -66,12 +71,16 @@ impl Postgres {
             program: bin.join("postgres"),
             account,
             child: Mutex::default(),
-            port: tls.map(|_| ReservedPort::any().expect("a port")),
+            port: on_tcp.then(|| ReservedPort::any().expect("a port")),
         };
         // These settings go into the file and not on the command line, so that `ALTER SYSTEM` can change them.
         let settings = server.dir.path().join("data/postgresql.conf");
-        fs::write(settings, "fsync = off\nsynchronous_commit = off\n")
-            .expect("the server's settings");
+        let ssl = tls.map_or("off", |_| "on");
+        fs::write(
+            settings,
+            format!("fsync = off\nsynchronous_commit = off\nssl = {ssl}\n"),
+        )
+        .expect("the server's settings");
         for (file, name) in tls.into_iter().flatten().zip(["server.crt", "server.key"]) {
             server
                 .account
@@ -96,7 +105,7 @@ impl Postgres {
         }
         if let Some(port) = &self.port {
             let port = port.number();
-            postgres.args(["-c", "ssl=on", "-c", "listen_addresses=127.0.0.1"]);
+            postgres.args(["-c", "listen_addresses=127.0.0.1"]);
             postgres.arg("-c").arg(format!("port={port}"));
         }
         let mut log = fs::File::options();
@@ -222,9 +231,9 @@ impl Postgres {
         String::from_utf8_lossy(&psql.stdout).trim().to_owned()
     }
 
-    /// The port of a server that speaks TLS.
+    /// The port of a server that listens on one.
     pub fn port(&self) -> u16 {
-        self.port.as_ref().expect("a server with TLS").number()
+        self.port.as_ref().expect("a server with a port").number()
     }
 
     /// The URL of `database` on this server.
