@@ -113,6 +113,10 @@ async fn next(watcher: &Mutex<Watcher>) -> Leadership {
 pub fn election_watcher_sees_each_leaders_value_and_resignation(fixture: &Fixture) {
     let (candidate, other) = (observer(fixture), observer(fixture));
     block_on(async {
+        if let Fixture::Sharded(_) = fixture {
+            // A new cluster of Redis 6.2 has no votes for `restart_delay`, and its leader is unknown meanwhile.
+            drop(other.lock("first").wait(60 * TTL).await.unwrap());
+        }
         let watcher = Mutex::new(other.watch("primary").unwrap());
         assert_eq!(next(&watcher).await, Leadership::Nobody);
         for _ in 0..2 {
