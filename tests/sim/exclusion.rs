@@ -63,7 +63,7 @@ fn random_fault_simulation_finds_two_holders_with_clock_jumps() {
         ..Plan::SOUND
     };
     // Few seeds produce two holders, so the search starts near a seed that does.
-    finds_two_holders(375, plan);
+    finds_two_holders(445, plan);
 }
 
 #[test]

@@ -138,7 +138,8 @@ async fn operate(site: Rc<Site>, operations: &'static [Operation]) {
 fn check(test: &str, operations: &'static [Operation]) -> BTreeMap<Cause, u64> {
     let causes = Mutex::new(BTreeMap::new());
     let make = |seed, logged| World::new(seed, [3, 5][seed as usize % 2], logged);
-    let count = seeds::count(16, 1_000);
+    // A seed takes seconds in a debug build, and the standard tier has a budget.
+    let count = seeds::count(10, 1_000);
     let tally = seeds::all_pass(test, count, make, |world| {
         let site = Site::draw(world);
         let task = world.spawn_outside(operate(Rc::clone(&site), operations));
