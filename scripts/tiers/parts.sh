@@ -21,7 +21,9 @@ valkey-failovers  failovers, on Valkey
 etcd-proxy        etcd behind its gRPC proxy
 oldest            the oldest Redis, PostgreSQL and etcd that are tested
 newest            the newest Redis and PostgreSQL
-soak              long histories under random faults
+soak              long histories under random faults, on Redis
+soak-sets         the same with lock sets and semaphores
+soak-stores       the same on PostgreSQL, etcd and ZooKeeper
 load              the heaviest loads, one test at a time; needs an idle machine
 races             the regression tests of races, 20 times; keeps all cores busy
 network           networks of containers'
@@ -32,6 +34,8 @@ BATCHES='load        --test-threads=1  ^servers .*(wait::bursts|matrix::grid|sto
 events      --nocapture       ^servers redis::events::
 failovers   --test-threads=6  ^servers soak::failover
 failovers   -                 ^servers .*(on_sentinel|on_cluster|redis::topology|redis::witnesses)
+soak-sets   --nocapture       ^servers soak::sets::
+soak-stores --nocapture       ^servers soak::stores::
 soak        --nocapture       ^servers soak::
 limits      -                 ^servers process::limits::
 process     -                 ^servers (process::|.*slow_rslock)
