@@ -105,6 +105,22 @@ fn slow_lookup_is_not_abandoned() {
     assert!(guard.is_held());
 }
 
+/// The last node was slow earlier, so its connection times out after the others, in the round that repeats the try.
+#[test]
+fn try_succeeds_if_dropped_connections_time_out_one_after_another() {
+    let world = world(5);
+    for (node, latency) in [1, 1, 10, 10, 1].map(ms).into_iter().enumerate() {
+        world.server(node).latency(latency, latency);
+    }
+    let me = connected(&world, defaults(&world));
+    world.server(4).latency(ms(200), ms(200));
+    drop(acquiring(&world, &me, ms(0)).unwrap());
+    run(&world, ms(5_000));
+    world.server(4).latency(ms(1), ms(1));
+    (1..5).for_each(|node| world.link(me.0, node).silence());
+    acquiring(&world, &me, ms(0)).unwrap();
+}
+
 /// The patient attempt is lost in the outage, and must not delay the next.
 #[test]
 fn node_is_used_soon_after_a_long_outage() {

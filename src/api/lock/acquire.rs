@@ -11,6 +11,7 @@ use super::{Lock, Names, Part, Target, all, any};
 use crate::api::guard::Guard;
 use crate::engine::{Acquired, Secret};
 use crate::error::{AcquireError, Headline, Loss, RunError, Vote};
+use crate::quorum::NodeSet;
 use crate::quorum::Wait;
 
 impl Lock {
@@ -32,7 +33,8 @@ impl Lock {
             validity = Empty,
         );
         let mut on_cancel = CancelRecorder(Some(&span));
-        let mut may_repeat = wait == Wait::For(Duration::ZERO);
+        let is_single_try = wait == Wait::For(Duration::ZERO);
+        let mut dropped = NodeSet::EMPTY;
         let mut may_await_votes = true;
         let outcome = loop {
             let outcome = match &self.target {
@@ -54,7 +56,7 @@ impl Lock {
                 }
                 Target::Invalid(error) => Err(error.clone().into()),
             };
-            if std::mem::take(&mut may_repeat) && met_dropped_connection(&outcome) {
+            if is_single_try && met_dropped_connection(&outcome, &mut dropped) {
                 continue;
             }
             if let Err(AcquireError::Unavailable(attempt)) = &outcome
@@ -86,13 +88,19 @@ impl Lock {
 }
 
 /// Whether an acquisition failed on a connection that had been idle, and that a proxy may have dropped. Such a failure
-/// does not show that the node is down, so a single try is repeated once.
-fn met_dropped_connection(outcome: &Result<Guard, AcquireError>) -> bool {
+/// does not show that the node is down, so a single try is repeated. Connections time out at different times, so each node
+/// may cause one repetition, and is then added to `known`.
+fn met_dropped_connection(outcome: &Result<Guard, AcquireError>, known: &mut NodeSet) -> bool {
     let Err(AcquireError::Unavailable(attempt)) = outcome else {
         return false;
     };
-    let mut votes = attempt.votes().iter();
-    votes.any(|node| matches!(&node.vote, Vote::Failed(fault) if fault.is_after_idle()))
+    let before = *known;
+    for (index, node) in attempt.votes().iter().enumerate() {
+        if matches!(&node.vote, Vote::Failed(fault) if fault.is_after_idle()) {
+            known.insert(index);
+        }
+    }
+    *known != before
 }
 
 /// Returns the guard, or an error if the lock was lost between the grant and its delivery to the caller.
