@@ -75,7 +75,9 @@ impl Audit {
             return;
         }
         let released = self.released.get(&(client, owner.to_vec()));
-        if !self.twice && released.is_some_and(|&released| released < order) {
+        // A record may wait for a connection and follow the release. It never sets or extends the lock's key.
+        let is_ordered = !self.twice && script != Script::Record;
+        if is_ordered && released.is_some_and(|&released| released < order) {
             let what = format!("c{client} asks for a token after its release: {script:?}");
             self.offence.get_or_insert(what);
         }
