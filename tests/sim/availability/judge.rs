@@ -112,7 +112,7 @@ impl<'a> Judge<'a> {
             }
             self.quorum(process, &period, |node| {
                 let link = self.link(process, node, &period, ms(0));
-                link.or(self.no_vote(node, &period))
+                link.or(self.no_vote(process, node, &period))
             })
         };
         best_chance(began..began + call.wait.saturating_sub(needed), chance)
@@ -153,7 +153,7 @@ impl<'a> Judge<'a> {
                         (span / 2).saturating_sub(needed / 4),
                     );
                     link.or(self
-                        .no_vote(node, &period)
+                        .no_vote(*process, node, &period)
                         .filter(|_| !self.has_kept_key(node, hold)))
                 })
             });
@@ -241,11 +241,35 @@ impl<'a> Judge<'a> {
             .min()
     }
 
-    fn no_vote(&self, node: usize, period: &Period) -> Option<Cause> {
+    fn no_vote(&self, process: ProcessId, node: usize, period: &Period) -> Option<Cause> {
         let mut restarts = self.restarts.iter().filter(|restart| restart.node == node);
         restarts
-            .any(|restart| overlap(&restart.without_vote, period))
+            .any(|restart| {
+                overlap(&restart.without_vote, period)
+                    || self
+                        .own_wait(process, restart)
+                        .is_some_and(|wait| overlap(&wait, period))
+            })
             .then_some(Cause::NoVote)
+    }
+
+    /// A client that was idle during a replacement gets an answer from the old server at its next call. It has then seen
+    /// both servers run side by side, and waits for the whole delay (P10).
+    fn own_wait(&self, process: ProcessId, restart: &Restart) -> Option<Period> {
+        let (moved, delay) = (restart.unseen.start, self.site.restart_delay());
+        let calls = || {
+            self.history
+                .calls
+                .iter()
+                .filter(|call| call.process == process)
+                .map(|call| call.period.start)
+        };
+        if restart.comeback != Comeback::Replaced || calls().all(|at| at > moved) {
+            return None;
+        }
+        let next = calls().filter(|&at| at > moved && self.can_connect(process, restart.node, at));
+        next.min()
+            .map(|at| at..at + self.recovery + delay + secs(1))
     }
 
     /// Whether `node` took part in the grant, and has had the key since. It then needs no vote to extend it.
@@ -257,7 +281,7 @@ impl<'a> Judge<'a> {
             fault.effect == Effect::Restart(Comeback::WithData) && outage < self.site.ttl / 2
         };
         self.link(hold.process, node, &granted, ms(0)).is_none()
-            && self.no_vote(node, &granted).is_none()
+            && self.no_vote(hold.process, node, &granted).is_none()
             && self.faults(node, &hold.period).all(harmless)
     }
 
