@@ -8,7 +8,8 @@ unit              unit tests, the public API, logs, metrics, and the examples in
 models            the model checks and the unit tests of the protocol
 simulation        the simulation, and that debug and release builds give the same timelines
 redis             independent Redis servers
-contract          the contract that every store fulfils, and the order of waiters
+contract          the contract that every store fulfils
+order             the order of waiters, and how long a lock stays free behind stopped ones
 stores            what is specific to PostgreSQL, etcd and ZooKeeper, and TLS
 process           clients that are killed, paused and forked, and the example programs
 limits            each size limit on each store
@@ -40,7 +41,8 @@ soak        --nocapture       ^servers soak::
 limits      -                 ^servers process::limits::
 process     -                 ^servers (process::|.*slow_rslock)
 redis       -                 ^servers redis::
-contract    -                 ^servers (contract|order)::
+contract    -                 ^servers contract::
+order       -                 ^servers order::
 stores      -                 ^servers[ ]
 command     -                 ^cli[ ]
 released    -                 ^released[ ]
