@@ -118,7 +118,7 @@ fn try_succeeds_if_dropped_connections_time_out_one_after_another() {
     run(&world, ms(5_000));
     world.server(4).latency(ms(1), ms(1));
     (1..5).for_each(|node| world.link(me.0, node).silence());
-    acquiring(&world, &me, ms(0)).unwrap();
+    assert!(acquiring(&world, &me, ms(0)).unwrap().is_held());
 }
 
 /// The patient attempt is lost in the outage, and must not delay the next.
