@@ -191,8 +191,8 @@ impl AddressCheck {
         let (Some(settings), Some(current)) = (&self.settings, &mut self.current) else {
             return false;
         };
-        let is_calm = current.status == Status::Passed && !current.is_replicated;
-        if is_calm && now < current.started.after(MIN_INTERVAL) {
+        let may_skip = current.status == Status::Passed && !current.is_replicated;
+        if may_skip && now < current.started.after(MIN_INTERVAL) {
             return false;
         }
         let (ttl, is_grant) = match (op, op.grant_ttl_millis()) {
@@ -205,7 +205,7 @@ impl AddressCheck {
                 );
             }
         };
-        if is_calm && ttl == current.quiet.0 && now < current.quiet.1 {
+        if may_skip && ttl == current.quiet.0 && now < current.quiet.1 {
             return false;
         }
         let mut cover = settings.cover(ttl);

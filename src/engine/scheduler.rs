@@ -102,7 +102,7 @@ const PACING_GAIN: f32 = 2.0;
 /// Pacing always allows this many extensions in flight, which is enough to fill the stores' batches.
 const PACING_BURST: usize = 128;
 
-/// The pacer's quantum is one part in this many of the node timeout, which is less than the window takes for a queue.
+/// The pacer's quantum is one part in this many of the node timeout, so that its bursts do not shrink the window.
 const QUANTA_PER_TIMEOUT: u32 = 32;
 
 /// The pacer leaves a lease this many node timeouts for its extension.

@@ -346,8 +346,8 @@ fn node_timeout_must_cover_two_round_trips() {
             .all(|it| it.severity == Severity::Critical),
         "{two}"
     );
-    let mended = slow(&config(3).node_timeout(1220 * MS), 2);
-    assert!(is_unremarkable(&mended), "{mended}");
+    let patient = slow(&config(3).node_timeout(1220 * MS), 2);
+    assert!(is_unremarkable(&patient), "{patient}");
 }
 
 #[test]
