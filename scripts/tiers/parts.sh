@@ -2,11 +2,13 @@
 # The parts of the full tier. When one takes more than 20 minutes after the build, split it.
 
 # Those that can fail within minutes come first.
-PARTS='lints             format, linters, documentation, licences, and each feature alone
+PARTS='lints             format, linters, documentation and licences
+features          the build with each feature alone, with none and with all
 platforms         the builds for the oldest Rust, macOS and Windows
 unit              unit tests, the public API, logs, metrics, and the examples in the documentation
 models            the model checks and the unit tests of the protocol
-simulation        the simulation, and that debug and release builds give the same timelines
+swarm             the simulation of mutual exclusion under random faults
+simulation        the other simulations, and that debug and release builds give the same timelines
 redis             independent Redis servers
 contract          the contract that every store fulfils
 order             the order of waiters, and how long a lock stays free behind stopped ones
@@ -46,6 +48,7 @@ order       -                 ^servers order::
 stores      -                 ^servers[ ]
 command     -                 ^cli[ ]
 released    -                 ^released[ ]
+swarm       -                 ^sim exclusion::
 simulation  -                 ^sim[ ]
 models      -                 ^lib (quorum::|.*model)
 unit        -                 .'
@@ -142,10 +145,10 @@ find_redis_py() {
 run_part() {
     local valkey
     case $1 in
-        lints | platforms | network) ;;
+        lints | features | platforms | network) ;;
         unit | races) prepare --tests ;;
         models) prepare --lib ;;
-        simulation) prepare --test sim ;;
+        swarm | simulation) prepare --test sim ;;
         command) prepare --test cli ;;
         released) prepare --test released ;;
         *) prepare --test servers ;;
@@ -155,8 +158,8 @@ run_part() {
             text_checks
             compiler_checks
             dependency_checks
-            step "features" scripts/features
             ;;
+        features) step "$1" scripts/features ;;
         platforms)
             oldest_rust
             other_systems
