@@ -276,7 +276,12 @@ impl Fixture {
             #[cfg(feature = "etcd")]
             Fixture::Etcd(members) => members.restart(member % members.len()),
             #[cfg(feature = "zookeeper")]
-            Fixture::Zookeeper(members) => members.restart(member % members.len()),
+            Fixture::Zookeeper(members) => {
+                members.restart(member % members.len());
+                // A member takes seconds to start. Further crashes meanwhile would keep the ensemble down: an elected
+                // leader whose follower dies waits for `initLimit`, 20 s.
+                members.await_members();
+            }
             _ => {
                 let _ = member;
                 self.restart();
