@@ -20,29 +20,38 @@ fn reload(server: &Postgres, setting: &str, value: &str) {
 
 #[test]
 fn leases_survive_a_crash_with_asynchronous_commit() {
-    let server = Postgres::start();
+    let server = Postgres::on_tcp();
+    let proxy = Proxy::in_front_of(server.port());
+    // A holder that sees the restart extends at once, which would hide a lost extension.
+    let crash = || {
+        proxy.refuse();
+        server.restart();
+    };
     // The WAL writer would otherwise flush an asynchronous commit within 600 ms.
     reload(&server, "wal_writer_delay", "10s");
     reload(&server, "synchronous_commit", "on");
     server.psql(quorumlock::POSTGRES_TABLE);
-    let client = || open(patient([server.url("postgres")], LONG));
+    let url = |port| format!("postgres://postgres@127.0.0.1:{port}/postgres");
+    let client = |port| open(patient([url(port)], LONG));
     let ends = || server.psql("SELECT until FROM quorumlock_lease WHERE name LIKE '%{job}'");
     block_on(async {
-        let holder = client();
+        let holder = client(proxy.port());
         let _connected = take(&holder, "other").await;
         reload(&server, "synchronous_commit", "off");
         let lock = holder.lock("job").auto_extend(false);
         let guard = lock.acquire().await.expect("a free lock");
-        server.restart();
-        let refused = client().lock("job").try_acquire().await.unwrap_err();
+        crash();
+        let rival = client(server.port());
+        let refused = rival.lock("job").try_acquire().await.unwrap_err();
         assert!(matches!(refused, AcquireError::Contended(_)), "{refused}");
 
         reload(&server, "synchronous_commit", "on");
+        proxy.reopen();
         soon(async || guard.extend().await.is_ok()).await;
         reload(&server, "synchronous_commit", "off");
         guard.extend().await.expect("still held");
         let extended = ends();
-        server.restart();
+        crash();
         assert_eq!(ends(), extended);
     });
 }

@@ -84,8 +84,8 @@ fn redis_only_setting_is_a_warning() {
     assert!(error.contains("decides by itself"), "{error}");
 }
 
-/// A lock must still be held after the server has crashed and restarted. The holder never extends the lock, so it
-/// cannot have written the lease again.
+/// A lock must still be held after the server has crashed and restarted. An extension never creates a lease on
+/// PostgreSQL, so the holder cannot have restored it.
 #[test]
 fn grant_survives_a_server_crash() {
     let Fixture::Postgres(server) = Fixture::postgres() else {
