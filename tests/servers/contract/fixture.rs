@@ -276,16 +276,20 @@ impl Fixture {
             #[cfg(feature = "etcd")]
             Fixture::Etcd(members) => members.restart(member % members.len()),
             #[cfg(feature = "zookeeper")]
-            Fixture::Zookeeper(members) => {
-                members.restart(member % members.len());
-                // A member takes seconds to start. Further crashes meanwhile would keep the ensemble down: an elected
-                // leader whose follower dies waits for `initLimit`, 20 s.
-                members.await_members();
-            }
+            Fixture::Zookeeper(members) => members.restart(member % members.len()),
             _ => {
                 let _ = member;
                 self.restart();
             }
+        }
+    }
+
+    /// Waits until a crashed member of ZooKeeper serves again, which takes seconds. Further crashes meanwhile would keep
+    /// the ensemble down: an elected leader whose follower dies waits for `initLimit`, 20 s.
+    pub fn await_recovery(&self) {
+        #[cfg(feature = "zookeeper")]
+        if let Fixture::Zookeeper(members) = self {
+            members.await_members();
         }
     }
 

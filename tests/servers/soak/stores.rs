@@ -39,9 +39,13 @@ fn soaked(fixture: &Fixture) {
                 std::thread::sleep(dice.span(2 * TTL));
                 fixture.resume();
             }
-            _ => fixture.crash(dice.below(1000) as usize),
+            _ => {
+                fixture.await_recovery();
+                fixture.crash(dice.below(1000) as usize);
+            }
         }
     }
+    fixture.await_recovery();
     let began = Instant::now();
     let client = open(patient(fixture.urls(), TTL));
     block_on(async { drop(take(&client, NAME).await) });
