@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 use std::env;
-use std::io::{self, PipeWriter, Read, Write};
+use std::io::{self, PipeWriter, Read};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -22,37 +22,17 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, getpid};
 
 mod process;
+mod protocol;
 
 pub(crate) use process::{is_requested, watch};
+pub(super) use protocol::TICK;
+use protocol::{ARM, FOREIGN, GROUP, NAME, OVER, READY, UNTIL, is_readable, now, send};
 
-/// The `argv[0]` that makes this program run as a watchdog. It differs from `quorumlock`, so that killing the command
-/// by name does not kill the watchdog.
-const NAME: &str = "lock-watchdog";
-
-/// The message types. `FOREIGN` carries a process group that does not belong to the job, and `ARM` follows the last of
-/// these. Then `GROUP` carries the child's process group, or zero once that is empty, and `UNTIL` carries a deadline in
-/// nanoseconds. `OVER` says that the job has finished.
-const GROUP: u64 = 0;
-const UNTIL: u64 = 1;
-const OVER: u64 = 2;
-const FOREIGN: u64 = 3;
-const ARM: u64 = 4;
-
-/// The longest interval between the watchdog's clock checks, and between updates of its deadline.
-pub(super) const TICK: Duration = Duration::from_secs(1);
-
-/// The byte that the watchdog writes to its standard output in answer to `ARM`. It must do so within `START_TIMEOUT`.
-const READY: u8 = 6;
+/// How long the watchdog may take to report that it is ready.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Writes one message to the watchdog. It allocates nothing, because the child calls it between fork and exec.
-fn send(mut pipe: &PipeWriter, what: u64, value: u64) -> io::Result<()> {
-    pipe.write_all([what, value].map(u64::to_ne_bytes).as_flattened())
-}
 
 /// A watchdog process that guards no job yet. It is started before the wait for the lock, so that its start does not
 /// add to the time for which the lock is held.
@@ -214,22 +194,6 @@ fn await_ready(watchdog: &mut Child, program: &Path) -> io::Result<()> {
             format!("{program} was not ready within {START_TIMEOUT:?}; the command was not started")
         }
     }))
-}
-
-/// The time since boot. This clock is the same for all processes, and on Linux it keeps running during a suspend.
-fn now() -> Duration {
-    #[cfg(target_os = "linux")]
-    let clock = ClockId::CLOCK_BOOTTIME;
-    #[cfg(not(target_os = "linux"))]
-    let clock = ClockId::CLOCK_MONOTONIC;
-    clock_gettime(clock).map_or(Duration::ZERO, Duration::from)
-}
-
-/// Waits up to `within` for data or the end of the file.
-fn is_readable(pipe: &impl AsFd, within: Duration) -> bool {
-    let pause = within.as_nanos().div_ceil(1_000_000) as u16;
-    let mut told = [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)];
-    poll(&mut told, PollTimeout::from(pause)) == Ok(1)
 }
 
 #[cfg(test)]

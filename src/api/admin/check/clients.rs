@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use humantime::format_duration;
 
-use super::{Finding, Report, Severity};
+use super::report::{Finding, Report, Severity};
 use crate::api::admin::list::Limits;
 use crate::api::client::Client;
 use crate::error::Printable;

@@ -11,7 +11,7 @@ use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{Pid, getpgrp, getppid};
 
 use super::super::descendants;
-use super::{ARM, FOREIGN, GROUP, NAME, OVER, READY, TICK, is_readable, now};
+use super::protocol::{ARM, FOREIGN, GROUP, NAME, OVER, READY, TICK, is_readable, now};
 
 /// Whether this process was started as a watchdog.
 pub(crate) fn is_requested() -> bool {
