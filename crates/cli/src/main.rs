@@ -4,7 +4,7 @@
 //!   args ─► settings (file ◄ environment ◄ arguments) ─► Client ─► run | inspect | release | config
 //! ```
 //!
-//! It uses only the library's public API.
+//! It uses the library's public API, and a few functions that are hidden from its documentation.
 #![deny(unsafe_code)]
 #![warn(unreachable_pub)]
 #![cfg_attr(
