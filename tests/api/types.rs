@@ -250,3 +250,11 @@ fn failure_to_spawn_a_thread_is_an_error() {
         String::from_utf8_lossy(&output.stderr)
     );
 }
+
+/// Tokio adds 104 bytes to a task and rounds up to a multiple of 128, so one more byte costs each waiting task 128.
+#[test]
+fn task_that_waits_for_a_lock_fits_in_512_bytes() {
+    let lock = Client::in_memory(1).lock("a");
+    let size = size_of_val(&async move { drop(lock.acquire().await) });
+    assert!(size <= 512 - 104, "the future has {size} bytes");
+}

@@ -15,75 +15,81 @@ use crate::quorum::NodeSet;
 use crate::quorum::Wait;
 
 impl Lock {
-    pub(super) async fn claim(
+    /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
+    pub(super) fn claim(
         &self,
         wait: Wait,
         adopts: Option<&Secret>,
-    ) -> Result<Guard, AcquireError> {
-        if let Some(options) = &self.options {
-            options.check(self)?;
-        }
-        let span = debug_span!(
-            "acquire",
-            resource = %self.names(),
-            outcome = Empty,
-            rounds = Empty,
-            votes = Empty,
-            wait = Empty,
-            validity = Empty,
-        );
-        let mut on_cancel = CancelRecorder(Some(&span));
+    ) -> impl Future<Output = Result<Guard, AcquireError>> {
         let is_single_try = wait == Wait::For(Duration::ZERO);
-        let mut dropped = NodeSet::EMPTY;
-        let mut may_await_votes = true;
-        let outcome = loop {
-            let outcome = match &self.target {
-                Target::One(part) => 'one: {
-                    let call = match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
-                        Ok(call) => call,
-                        Err(error) => break 'one Err(error),
-                    };
-                    call.await.map(|acquired| part.guard(acquired, &span))
-                }
-                // Boxed, so that the future of a plain lock stays small.
-                Target::All(parts) => {
-                    Box::pin(all::acquire(parts, &self.overrides, wait).instrument(span.clone()))
+        async move {
+            if let Some(options) = &self.options {
+                options.check(self)?;
+            }
+            let span = debug_span!(
+                "acquire",
+                resource = %self.names(),
+                outcome = Empty,
+                rounds = Empty,
+                votes = Empty,
+                wait = Empty,
+                validity = Empty,
+            );
+            let mut on_cancel = CancelRecorder(Some(&span));
+            let mut dropped = NodeSet::EMPTY;
+            let mut may_await_votes = true;
+            let outcome = loop {
+                let outcome = match &self.target {
+                    Target::One(part) => 'one: {
+                        let call = match span.in_scope(|| part.send(&self.overrides, wait, adopts))
+                        {
+                            Ok(call) => call,
+                            Err(error) => break 'one Err(error),
+                        };
+                        call.await.map(|acquired| part.guard(acquired, &span))
+                    }
+                    // Boxed, so that the future of a plain lock stays small.
+                    Target::All(parts) => {
+                        Box::pin(
+                            all::acquire(parts, &self.overrides, wait).instrument(span.clone()),
+                        )
                         .await
+                    }
+                    Target::Any(pool) => {
+                        Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone()))
+                            .await
+                    }
+                    Target::Invalid(error) => Err(error.clone().into()),
+                };
+                if is_single_try && met_dropped_connection(&outcome, &mut dropped) {
+                    continue;
                 }
-                Target::Any(pool) => {
-                    Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone()))
-                        .await
+                if let Err(AcquireError::Unavailable(attempt)) = &outcome
+                    && std::mem::take(&mut may_await_votes)
+                    && Box::pin(self.await_votes(attempt)).await
+                {
+                    continue;
                 }
-                Target::Invalid(error) => Err(error.clone().into()),
+                break outcome;
             };
-            if is_single_try && met_dropped_connection(&outcome, &mut dropped) {
-                continue;
+            let outcome = match (outcome, &self.options) {
+                (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
+                (outcome, _) => outcome,
+            };
+            // Enter the span once more, because some subscribers take its last exit as its end.
+            let _entered = span.enter();
+            let outcome = outcome.and_then(still_held);
+            on_cancel.0 = None;
+            match &outcome {
+                Ok(guard) if !span.is_disabled() => {
+                    span.record("outcome", "granted");
+                    span.record("validity", field::debug(guard.remaining()));
+                }
+                Ok(_) => {}
+                Err(error) => record_error(&span, error),
             }
-            if let Err(AcquireError::Unavailable(attempt)) = &outcome
-                && std::mem::take(&mut may_await_votes)
-                && Box::pin(self.await_votes(attempt)).await
-            {
-                continue;
-            }
-            break outcome;
-        };
-        let outcome = match (outcome, &self.options) {
-            (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
-            (outcome, _) => outcome,
-        };
-        // Enter the span once more, because some subscribers take its last exit as its end.
-        let _entered = span.enter();
-        let outcome = outcome.and_then(still_held);
-        on_cancel.0 = None;
-        match &outcome {
-            Ok(guard) if !span.is_disabled() => {
-                span.record("outcome", "granted");
-                span.record("validity", field::debug(guard.remaining()));
-            }
-            Ok(_) => {}
-            Err(error) => record_error(&span, error),
+            outcome
         }
-        outcome
     }
 }
 
