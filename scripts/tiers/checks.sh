@@ -26,12 +26,12 @@ text_checks() {
 }
 
 compiler_checks() {
-    step "lints" "$CARGO" clippy --workspace --exclude quorumlock-released-api --all-targets --all-features \
+    step "lints" compile clippy --workspace --exclude quorumlock-released-api --all-targets --all-features \
         -- -D warnings
     # With an example the dependencies have the same features as for the lints, and are not checked again.
     RUSTDOCFLAGS="${RUSTDOCFLAGS:-} -D warnings" step "documentation" \
-        "$CARGO" doc --no-deps --all-features --lib --example shared_file
-    step "bare build" "$CARGO" check -p quorumlock-released-api
+        compile doc --no-deps --all-features --lib --example shared_file
+    step "bare build" compile check -p quorumlock-released-api
 }
 
 # Advisories are left to the hosted CI, since they need the network.

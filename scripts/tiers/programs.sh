@@ -41,9 +41,19 @@ find_stores() {
     say "$("$CARGO" --version); $QUORUMLOCK_SERVER; ${QUORUMLOCK_POSTGRES_BIN:-no PostgreSQL}"
 }
 
+# compile CARGO_ARGUMENT...: rustc allocates with jemalloc, and is faster on transparent huge pages. Redis reads the same
+# variable, so this is only for commands that run no test.
+compile() {
+    if [ -d /sys/kernel/mm/transparent_hugepage ]; then
+        MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always} "$CARGO" "$@"
+    else
+        "$CARGO" "$@"
+    fi
+}
+
 # cargo_build OPTION...: prints the name, the package directory and the path of each test program that it has built.
 cargo_build() {
-    "$CARGO" test --no-run "${BUILD[@]}" --message-format json-render-diagnostics "$@" </dev/null | awk -v OFS='\t' '
+    compile test --no-run "${BUILD[@]}" --message-format json-render-diagnostics "$@" </dev/null | awk -v OFS='\t' '
         function field(key, text) {
             match($0, "\"" key "\":[[]?\"[^\"]*")
             text = substr($0, RSTART, RLENGTH)
@@ -76,7 +86,7 @@ must_build() {
 
 # Spares the tests of the example programs a call of cargo.
 build_examples() {
-    "$CARGO" build "${BUILD[@]}" "${FEATURES[@]}" --examples </dev/null
+    compile build "${BUILD[@]}" "${FEATURES[@]}" --examples </dev/null
     export QUORUMLOCK_EXAMPLES_BUILT=1
 }
 
