@@ -1,5 +1,5 @@
-# What a change is held to. `.ci/run` is the whole suite, the same as for people: format, lints,
-# tests on real servers, documentation, the build without features. The jobs beside it tell the
+# What a change is held to. `.ci/run` is the standard tier, the same as for people: format, lints
+# and tests on real servers. The jobs beside it check the documentation and the features, tell the
 # common mistakes sooner, and look at what one Linux machine with one toolchain cannot show.
 #
 # Actions are pinned to a major version; toolchains come from rustup, which the runners have.

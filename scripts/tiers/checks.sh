@@ -25,9 +25,13 @@ text_checks() {
     step_with promtool "alerts" promtool test rules docs/observability/alerts_test.yml
 }
 
-compiler_checks() {
+rust_lints() {
     step "lints" compile clippy --workspace --exclude quorumlock-released-api --all-targets --all-features \
         -- -D warnings
+}
+
+# Each compiles the library once more, so the standard tier leaves them out. The hosted CI has a job for each.
+other_builds() {
     # With an example the dependencies have the same features as for the lints, and are not checked again.
     RUSTDOCFLAGS="${RUSTDOCFLAGS:-} -D warnings" step "documentation" \
         compile doc --no-deps --all-features --lib --example shared_file

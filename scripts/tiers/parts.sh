@@ -2,7 +2,7 @@
 # The parts of the full tier. When one takes more than 20 minutes after the build, split it.
 
 # Those that can fail within minutes come first.
-PARTS='lints             format, linters, documentation and licences
+PARTS='lints             format, linters, documentation, the build without features, and licences
 features          the build with each feature alone, with none and with all
 platforms         the builds for the oldest Rust, macOS and Windows
 unit              unit tests, the public API, logs, metrics, and the examples in the documentation
@@ -156,7 +156,8 @@ run_part() {
     case $1 in
         lints)
             text_checks
-            compiler_checks
+            rust_lints
+            other_builds
             dependency_checks
             ;;
         features) step "$1" scripts/features ;;
