@@ -8,7 +8,7 @@ use quorumlock::testing::world::{ProcessId, Reset, Task, World};
 use quorumlock::{Client, Config, Guard};
 
 use crate::common::{
-    JOB, acquire, assert_clean, finish, ms, process, run, served, settings, world,
+    JOB, acquire, assert_clean, connected, finish, ms, process, run, served, settings, world,
 };
 
 const TTL: Duration = ms(3_000);
@@ -47,6 +47,29 @@ fn waiter_sends_nothing_until_notified() {
     run(&world, ms(500));
     assert_clean(&world, "after the last holder");
     assert_eq!(listeners(&world), [0; 5]);
+}
+
+/// A confirmed subscription counts as a release until the node refuses an attempt. The refusals of the slowest nodes
+/// arrive after the round has ended, and must count too, or the first real release completes a quorum.
+#[test]
+fn release_on_a_minority_does_not_wake_the_waiter() {
+    for nodes in [3, 5] {
+        let world = world(nodes);
+        // A client in the queue asks soon after any node has announced its turn (P32).
+        let client = || connected(&world, settings(&world, TTL).queue(false));
+        let (holder, me) = (client(), client());
+        let guard = acquire(&world, &holder);
+        let waiting = waiter(&world, &me);
+        run(&world, ms(400));
+        let majority = || nodes / 2..nodes;
+        majority().for_each(|node| world.link(holder.0, node).latency(ms(40), ms(40)));
+        let requests = || -> u64 { majority().map(|node| world.server(node).served()).sum() };
+        let before = requests();
+        drop(guard);
+        run(&world, ms(35));
+        assert_eq!(requests(), before, "{nodes} nodes");
+        drop(finish(&world, &waiting, ms(5) + TRIP * 4));
+    }
 }
 
 /// Each refused waiter sends a rollback to the nodes whose refusals came too late to count, which are different nodes

@@ -168,10 +168,6 @@ impl LockContext<'_> {
     }
 
     pub(super) fn on_vote(&mut self, node: usize, reply: Reply, now: Instant) {
-        if let (Reply::Held { .. } | Reply::Queued { .. }, Some(waiting)) = (&reply, self.waiting())
-        {
-            waiting.on_node_refused(node);
-        }
         let Some(round) = self.record.round_mut() else {
             return broken("a vote is routed to its round");
         };

@@ -128,6 +128,10 @@ impl LockContext<'_> {
 
     /// Passes every reply about the lock to the lock's waiting state, including replies to rounds that have ended.
     pub(super) fn track_reply(&mut self, node: usize, id: RequestId, reply: &Reply, now: Instant) {
+        if let (Reply::Held { .. } | Reply::Queued { .. }, Some(waiting)) = (reply, self.waiting())
+        {
+            waiting.on_node_refused(node);
+        }
         let is_stray = matches!(reply, Reply::Queued { .. })
             && self.record.round().is_none_or(|round| round.id() != id);
         self.with_waiting(now, |waiting, env| {

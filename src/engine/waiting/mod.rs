@@ -296,7 +296,8 @@ impl Waiting {
         }
     }
 
-    /// Records that `node` has refused the current round. The refusal supersedes the node's earlier notifications.
+    /// Records that `node` has refused a round, which may have ended. The refusal supersedes the node's earlier
+    /// notifications.
     pub(crate) fn on_node_refused(&mut self, node: usize) {
         self.notifications.refused(node);
     }
