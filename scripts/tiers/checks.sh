@@ -30,7 +30,7 @@ rust_lints() {
         -- -D warnings
 }
 
-# Each compiles the library once more, so the standard tier leaves them out. The hosted CI has a job for each.
+# Each compiles the library once more, so on Linux they are left to the full tier and to jobs of the hosted CI.
 other_builds() {
     # With an example the dependencies have the same features as for the lints, and are not checked again.
     RUSTDOCFLAGS="${RUSTDOCFLAGS:-} -D warnings" step "documentation" \

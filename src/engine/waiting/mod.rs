@@ -296,8 +296,7 @@ impl Waiting {
         }
     }
 
-    /// Records that `node` has refused a round, which may have ended. The refusal supersedes the node's earlier
-    /// notifications.
+    /// Records that `node` has refused a request, however late. Its earlier release notifications no longer count.
     pub(crate) fn on_node_refused(&mut self, node: usize) {
         self.notifications.refused(node);
     }

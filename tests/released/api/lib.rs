@@ -1,6 +1,6 @@
 //! The released API as a program sees it that turns on one feature, or none.
 //!
-//! Tests cannot check this, because their dependencies turn features on. `scripts/test` checks this crate
+//! Tests cannot check this, because their dependencies turn features on. `scripts/test --full lints` checks this crate
 //! without features, and `scripts/features` with each.
 
 macro_rules! needs {
