@@ -47,6 +47,7 @@ pub(super) struct Redis {
     pub(super) version: String,
     /// Whether the server reports that it keeps an append-only file.
     pub(super) append_only: bool,
+    pub(super) has_replica: bool,
     /// The commands that the statistics of this process show, besides `INFO`.
     pub(super) has_run: BTreeSet<&'static str>,
     /// Whether the server refuses subscriptions.
@@ -80,6 +81,7 @@ impl Redis {
             run_id,
             version: String::from("7.0.15"),
             append_only: false,
+            has_replica: false,
             has_run: BTreeSet::new(),
             mute: false,
             injected_fault: None,
@@ -296,13 +298,18 @@ impl Redis {
         let (version, run_id) = (&self.version, &self.run_id);
         let uptime = (self.now / 1_000_000_000) as i64 - self.started_at as i64;
         let aof = u8::from(self.append_only);
+        let replicas = if self.has_replica {
+            "connected_slaves:1\r\nslave0:ip=replica,port=6379,state=online,offset=0,lag=0\r\n"
+        } else {
+            ""
+        };
         let calls = |command| format!("cmdstat_{command}:calls=1\r\n");
         let commands: String = self.has_run.iter().chain(&["info"]).map(calls).collect();
         format!(
             "# Server\r\nredis_version:{version}\r\nrun_id:{run_id}\r\n\
              uptime_in_seconds:{uptime}\r\n# Memory\r\nmaxmemory:0\r\n\
              maxmemory_policy:noeviction\r\n# Persistence\r\naof_enabled:{aof}\r\n\
-             # Replication\r\nrole:master\r\nmaster_replid:{run_id}\r\n\
+             # Replication\r\nrole:master\r\n{replicas}master_replid:{run_id}\r\n\
              # Cluster\r\ncluster_enabled:0\r\n# Commandstats\r\n{commands}"
         )
     }

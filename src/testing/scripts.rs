@@ -314,6 +314,7 @@ fn observe(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
         "run_id",
         "uptime_in_seconds",
         "role",
+        "connected_slaves",
         "master_replid",
         "aof_enabled",
         "cmdstat_",

@@ -34,6 +34,8 @@ pub(super) struct Conn {
     pub(super) client: ClientId,
     pub(super) machine: MachineId,
     session: Session,
+    /// The service time that the connection's first packet still costs, even if the client has left by then.
+    handshake: Duration,
     pub(super) to_server: Direction,
     pub(super) to_client: Direction,
     /// Whether a packet was lost. The connection then delivers nothing more, and neither side is notified.
@@ -56,6 +58,9 @@ pub(crate) struct Server {
     pub(super) lost_data: bool,
     pub(super) rng: Rng,
     pub(super) conns: BTreeMap<ConnId, Conn>,
+    /// An index of the packets on their way here, by whether they need the process and by their sequence number.
+    /// It may still list packets that a fault has dropped.
+    inbound: BTreeMap<(bool, u64), ConnId>,
     /// The process is paused: connections are still accepted, but no command is executed.
     pub(super) hung: bool,
     pub(super) refusing: bool,
@@ -64,6 +69,10 @@ pub(crate) struct Server {
     pub(super) latency: Latency,
     /// The service time of each command.
     pub(super) service: Duration,
+    /// The service time of each new connection.
+    pub(super) handshake: Duration,
+    /// The sum of all service times so far.
+    pub(super) cpu_time: Duration,
     pub(super) busy_until: Instant,
     pub(super) paths: BTreeMap<ClientId, Path>,
     /// Per-client overrides of `latency`.
@@ -89,11 +98,14 @@ impl Server {
             lost_data: false,
             rng,
             conns: BTreeMap::new(),
+            inbound: BTreeMap::new(),
             hung: false,
             refusing: false,
             cut: false,
             latency: Latency::default(),
             service: Duration::ZERO,
+            handshake: Duration::ZERO,
+            cpu_time: Duration::ZERO,
             busy_until: Instant::from_nanos(0),
             paths: BTreeMap::new(),
             latencies: BTreeMap::new(),
@@ -113,6 +125,7 @@ impl Server {
             client,
             machine: self.name.resolve(),
             session: Session::new(id),
+            handshake: self.handshake,
             to_server: Direction::default(),
             to_client: Direction::default(),
             silent: self.name.dial == Dial::Dropped,
@@ -162,6 +175,7 @@ impl Server {
         }
         let arrives = now.after(latency);
         if to_server && !conn.server_left {
+            self.inbound.insert((item != Item::Open, self.order), id);
             conn.to_server.push(arrives, self.order, item);
             self.audit.on_in_flight(conn.to_server.bytes);
         } else if !to_server && !conn.client_left {
@@ -204,17 +218,30 @@ impl Server {
 
     /// The time, sequence number and connection of the next packet to process.
     fn next(&self) -> Option<(Instant, u64, ConnId)> {
-        let due = |(id, conn): (&ConnId, &Conn)| {
-            let first = conn.to_server.first(self.path(conn.client))?;
-            let due = match first.item {
-                // The kernel accepts connections even if the process is paused or busy.
-                Item::Open => first.arrives,
-                _ if self.hung && conn.machine == self.name.current => return None,
-                _ => first.arrives.max(self.busy_until),
+        let mut next = None;
+        for (&(needs_process, order), &id) in &self.inbound {
+            if needs_process && self.hung && self.name.former.is_empty() {
+                break;
+            }
+            let Some(conn) = self.conns.get(&id) else {
+                continue;
             };
-            Some((due, first.order, *id))
-        };
-        self.conns.iter().filter_map(due).min()
+            let first = conn.to_server.first(self.path(conn.client));
+            let due = match first.filter(|first| first.order == order) {
+                // The kernel accepts connections even if the process is paused or busy.
+                Some(first) if !needs_process => first.arrives,
+                Some(first) if !self.hung || conn.machine != self.name.current => {
+                    first.arrives.max(self.busy_until)
+                }
+                _ => continue,
+            };
+            next = next.into_iter().chain([(due, order, id)]).min();
+            // No packet that was sent later can be due earlier.
+            if needs_process && due == self.busy_until {
+                break;
+            }
+        }
+        next
     }
 
     /// The next time at which [`Server::run`] has a packet to process.
@@ -227,6 +254,14 @@ impl Server {
         while let Some((due, _, id)) = self.next().filter(|(due, ..)| *due <= now) {
             self.take(id, due, usize::MAX);
         }
+        while let Some(entry) = self.inbound.first_entry()
+            && self
+                .conns
+                .get(entry.get())
+                .is_none_or(|conn| conn.to_server.is_empty())
+        {
+            entry.remove();
+        }
     }
 
     /// Processes the next item of a connection. Executes at most `most` commands, and returns how many it did.
@@ -238,6 +273,8 @@ impl Server {
             return 0;
         };
         self.events += 1;
+        self.inbound
+            .remove(&(packet.item != Item::Open, packet.order));
         let mut count = 0;
         match packet.item {
             Item::Open if self.refusing => {
@@ -246,7 +283,8 @@ impl Server {
             }
             Item::Open => self.put(id, Item::Open, at, false),
             Item::Bytes(bytes) => {
-                let machine = conn.machine;
+                let (machine, handshake) = (conn.machine, mem::take(&mut conn.handshake));
+                self.spend(handshake, at);
                 count = self.on_machine(machine, |server| {
                     server.serve(id, &bytes, packet.order, at, most)
                 });
@@ -286,7 +324,7 @@ impl Server {
                 ends = true;
             }
             count += 1;
-            self.busy_until = self.busy_until.max(at).after(self.service);
+            self.spend(self.service, at);
         }
         self.served += count as u64;
         self.events += count as u64;
@@ -307,6 +345,11 @@ impl Server {
             self.end(id, at);
         }
         count
+    }
+
+    fn spend(&mut self, time: Duration, at: Instant) {
+        self.busy_until = self.busy_until.max(at).after(time);
+        self.cpu_time += time;
     }
 
     /// Wakes every client, because a packet may now be ready earlier than the client last computed.

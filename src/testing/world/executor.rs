@@ -29,19 +29,23 @@ struct Inner {
     sleepers: BTreeMap<(Instant, u64), Waker>,
 }
 
-/// The queue of woken tasks. It needs a mutex only because wakers must be `Send`.
+/// The queue of woken tasks or processes. It needs a mutex only because wakers must be `Send`.
 #[derive(Default)]
-struct Ready(Mutex<VecDeque<TaskId>>);
+pub(super) struct Ready(Mutex<VecDeque<TaskId>>);
 
 impl Ready {
-    fn push(&self, id: TaskId) {
+    pub(super) fn waker(self: Arc<Self>, id: TaskId) -> Waker {
+        Waker::from(Arc::new(TaskWaker { id, ready: self }))
+    }
+
+    pub(super) fn push(&self, id: TaskId) {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !queue.contains(&id) {
             queue.push_back(id);
         }
     }
 
-    fn pop(&self, wanted: impl Fn(TaskId) -> bool) -> Option<TaskId> {
+    pub(super) fn pop(&self, wanted: impl Fn(TaskId) -> bool) -> Option<TaskId> {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let place = queue.iter().position(|&id| wanted(id))?;
         queue.remove(place)
@@ -99,7 +103,7 @@ impl Executor {
         };
         // A task may be woken after it was dropped.
         let Some(mut body) = body else { return true };
-        let waker = Waker::from(Arc::new(TaskWaker { id, ready }));
+        let waker = ready.waker(id);
         let poll = body.as_mut().poll(&mut Context::from_waker(&waker));
         let mut inner = self.0.borrow_mut();
         match poll {

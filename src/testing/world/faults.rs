@@ -114,6 +114,22 @@ impl Server {
         self.act("is slow", |server, _| server.service = busy);
     }
 
+    /// Sets the service time of each new connection, as for TLS. An abandoned connection costs it too.
+    pub fn slow_handshakes(&self, busy: Duration) {
+        self.act("", |server, _| server.handshake = busy);
+    }
+
+    /// The service time that the server has spent on commands and handshakes.
+    #[must_use]
+    pub fn cpu_time(&self) -> Duration {
+        self.act("", |server, _| server.cpu_time)
+    }
+
+    /// Sets whether the server reports a replica that is in sync.
+    pub fn replicated(&self, has_replica: bool) {
+        self.act("", |server, _| server.redis.has_replica = has_replica);
+    }
+
     /// Sets the clock's drift in parts per million. A negative value slows the clock.
     pub fn run_fast(&self, millionths: i64) {
         self.act("", |server, now| {

@@ -17,6 +17,7 @@
 //! - a test's own random choices: [`World::chance`].
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ mod faults;
 mod process;
 mod time;
 
-use executor::Executor;
+use executor::{Executor, Ready};
 pub use executor::{Sleep, Task};
 pub use faults::{Link, Server};
 use process::Process;
@@ -73,6 +74,10 @@ struct Inner {
     journal: Journal,
     executor: Executor,
     processes: RefCell<Vec<Process>>,
+    /// When processes have work, so that a step need not ask each of them. An entry may be too early.
+    agenda: RefCell<BTreeSet<(Instant, ProcessId)>>,
+    /// The processes that may have work earlier than the agenda says.
+    woken: Arc<Ready>,
     rng: RefCell<Rng>,
     checks: RefCell<Vec<Check>>,
     /// The number of steps since the clock last advanced.
@@ -113,6 +118,8 @@ impl World {
             journal,
             executor: Executor::default(),
             processes: RefCell::default(),
+            agenda: RefCell::default(),
+            woken: Arc::default(),
             rng: RefCell::new(rng),
             checks: RefCell::default(),
             steps: Cell::new(0),
@@ -130,6 +137,7 @@ impl World {
         let (process, start) = Process::new(id, Arc::clone(&self.0.cluster.nodes), seed);
         let client = self.0.cluster.client_by(id, &config, start)?;
         processes.push(process);
+        self.0.woken.push(id as u64);
         Ok((id, client))
     }
 
@@ -228,6 +236,7 @@ impl World {
     pub fn freeze(&self, process: ProcessId, span: Duration) {
         let until = self.now().after(span);
         self.note(|| format!("c{process} stands still for {span:?}"));
+        self.0.woken.push(process as u64);
         if let Some(process) = self.0.processes.borrow_mut().get_mut(process) {
             process.frozen_until = process.frozen_until.max(until);
         }

@@ -2,6 +2,7 @@
 //! thread of its own.
 
 use std::sync::Arc;
+use std::task::{Context, Waker};
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -93,10 +94,29 @@ impl Process {
         true
     }
 
+    /// Registers `waker` for the next command or packet. Only empty channels are polled, so nothing is consumed.
+    pub(super) fn wait(&mut self, waker: &Waker) {
+        let context = &mut Context::from_waker(waker);
+        if self.start_requests.is_empty() {
+            let _ = self.start_requests.poll_recv(context);
+        }
+        for running in &mut self.running {
+            if running.commands.is_empty() {
+                let _ = running.commands.poll_recv(context);
+            }
+            for (node, conn) in running.open(&self.nodes) {
+                node.server().wait(conn, waker);
+            }
+        }
+    }
+
     /// The next time at which this process has work, as far as is known at `now`.
     pub(super) fn due(&self, now: Instant) -> Option<Instant> {
         if self.frozen_until > now {
             return Some(self.frozen_until);
+        }
+        if !self.start_requests.is_empty() {
+            return Some(now);
         }
         self.running
             .iter()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Clock, Step, Task, World};
+use super::{Clock, ProcessId, Step, Task, World};
 use crate::clock::Instant;
 
 /// More steps than this without the clock advancing count as an endless loop.
@@ -41,8 +41,9 @@ impl World {
                 return Step::Served;
             }
         }
-        for process in self.0.processes.borrow_mut().iter_mut() {
-            if process.turn(now) {
+        while let Some((_, id)) = self.next_process(now).filter(|(due, _)| *due == now) {
+            self.0.woken.push(id as u64);
+            if self.0.processes.borrow_mut()[id].turn(now) {
                 return Step::Turned;
             }
         }
@@ -57,14 +58,36 @@ impl World {
         }
     }
 
+    /// The process that has work first, and when. Of those that have work at `now`, it is the one with the lowest id.
+    fn next_process(&self, now: Instant) -> Option<(Instant, ProcessId)> {
+        let (mut processes, mut agenda) =
+            (self.0.processes.borrow_mut(), self.0.agenda.borrow_mut());
+        while let Some(id) = self.0.woken.pop(|_| true) {
+            if let Some(process) = processes.get_mut(id as ProcessId) {
+                process.wait(&self.0.woken.clone().waker(id));
+                agenda.insert((now, id as ProcessId));
+            }
+        }
+        loop {
+            let (noted, id) = *agenda.first()?;
+            let due = processes
+                .get(id)
+                .and_then(|process| Some(process.due(now)?.max(now)));
+            if due == Some(noted) {
+                return Some((noted, id));
+            }
+            agenda.pop_first();
+            agenda.extend(due.map(|due| (due, id)));
+        }
+    }
+
     /// The time of the next scheduled event.
     fn next_moment(&self, now: Instant) -> Option<Instant> {
-        let processes = self.0.processes.borrow();
-        let hubs = processes.iter().filter_map(|process| process.due(now));
+        let hub = self.next_process(now).map(|(due, _)| due);
         let nodes = self.0.cluster.nodes.iter();
         let servers = nodes.filter_map(|node| node.server().due());
         let sleepers = self.0.executor.next_sleeper();
-        hubs.chain(servers).chain(sleepers).min()
+        servers.chain(hub).chain(sleepers).min()
     }
 
     /// Runs for exactly `span`.
