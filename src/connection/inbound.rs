@@ -47,7 +47,10 @@ impl Connection {
                 sent,
             } => self.on_reply(id, op, reply, sent, now)?,
             Output::Released(release, reply) => self.on_release_reply(release, reply, now)?,
-            Output::Retry(release) => self.pending_releases.push(release, now),
+            Output::Retry(release) => {
+                self.releases_resent = Some(now);
+                self.channel.send_release(release, now);
+            }
             Output::Queue(key, message) => self.emit(Event::Queue { key, message }, false),
             Output::Identified(identity) => self.on_identity(identity, now),
             Output::Replicated => {

@@ -311,8 +311,8 @@ fn order_survives_a_flush_of_the_script_cache() {
     let world = world(3);
     let (guard, _clients, tasks) = line_up(&world, 3);
     (0..3).for_each(|node| world.server(node).forget_scripts());
-    // The first release by `EVALSHA` fails, and the client sends it again with the script's text after 100 ms.
-    assert_served_in_order(&world, guard, &tasks, ms(100) + HAND_OVER * 2);
+    // The first release by `EVALSHA` fails, and the client sends it again with the script's text.
+    assert_served_in_order(&world, guard, &tasks, HAND_OVER * 3);
 }
 
 #[test]

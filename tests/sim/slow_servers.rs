@@ -134,13 +134,16 @@ fn node_is_used_soon_after_a_long_outage() {
     }
 }
 
-/// The process is frozen as soon as it has its error, and the servers then carry out what it has sent.
+/// The process is frozen as soon as it has its error, and the servers then carry out what it has sent. They
+/// no longer know the digest of the release script.
 #[test]
 fn failed_acquire_leaves_no_key() {
     for (nodes, idle, wait) in [(1, 1_500, 1_000), (1, 0, 0), (3, 1_500, 0), (3, 0, 5_000)] {
         let world = world(nodes);
         let me = process(&world, ms(900_000));
-        run(&world, ms(idle));
+        drop(acquire(&world, &me));
+        run(&world, ms(idle + 20));
+        (0..nodes).for_each(|node| world.server(node).forget_scripts());
         (nodes / 2..nodes).for_each(|node| world.server(node).hang());
         assert!(acquiring(&world, &me, ms(wait)).is_err());
         world.freeze(me.0, ms(60_000));

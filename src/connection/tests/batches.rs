@@ -73,9 +73,9 @@ fn batches_run_one_at_a_time_with_one_request_per_lock() {
 }
 
 /// A program may exit as soon as `has_sent` is true. With 60 releases, `has_sent` must stay false after they are
-/// written, and become true once the server has answered most of them.
+/// written, and become true once the server has answered them, since it may reject their digest.
 #[test]
-fn burst_of_releases_is_reported_as_flushed_once_most_are_answered() {
+fn burst_of_releases_is_reported_as_flushed_once_answered() {
     let mut bench = Bench::ready();
     for id in 0..60 {
         bench.ask(id, release_of(&format!("{id}"), bench.now));
@@ -83,7 +83,7 @@ fn burst_of_releases_is_reported_as_flushed_once_most_are_answered() {
     assert!(!bench.node.has_sent());
     assert_eq!(bench.commands().len(), 60);
     assert!(!bench.node.has_sent());
-    bench.says(&":1\r\n".repeat(52));
+    bench.says(&":1\r\n".repeat(60));
     assert!(bench.node.has_sent());
 }
 

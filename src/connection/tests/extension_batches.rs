@@ -15,7 +15,10 @@ fn extend_as(bench: &mut Bench, id: RequestId, name: &str, ttl_millis: u64) {
 
 /// Takes the outgoing commands, and returns the keys of each script call.
 fn calls(bench: &mut Bench) -> Vec<String> {
-    let calls = bench.words().into_iter().filter(|words| words[0] == "EVAL");
+    let calls = bench
+        .words()
+        .into_iter()
+        .filter(|words| words[0].starts_with("EVAL"));
     let keys = |words: Vec<String>| words[3..][..words[2].parse().unwrap()].join(" ");
     calls.map(keys).collect()
 }

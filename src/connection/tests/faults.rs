@@ -33,7 +33,7 @@ fn data_loss_is_reported_before_affected_replies() {
         assert_eq!(events.len(), 3);
         // The loss is reported once, and the client identifies the node again.
         bench.ask(3, grant());
-        assert_eq!(bench.commands(), ["EVAL", "TIME", "SET", "GETRANGE"]);
+        assert_eq!(bench.commands(), ["EVALSHA", "TIME", "SET", "GETRANGE"]);
         let new = "1 abc 2000 2000";
         bench.says(&format!("{}{TIME}+OK\r\n{}", introduction(new), bulk(new)));
         let events = bench.events();
@@ -125,7 +125,7 @@ fn unsent_release_is_answered_after_reconnect() {
     assert_eq!(kinds(&bench.answers()), [(3, refused)]);
     bench.wait(25 * MS);
     bench.connect();
-    assert_eq!(bench.commands(), ["EVAL", "EVAL"]);
+    assert_eq!(bench.commands(), ["EVAL", "EVALSHA"]);
 }
 
 #[test]
@@ -154,11 +154,11 @@ fn failed_release_is_retried_until_key_expires() {
         assert_eq!(answers.len(), 2);
         // The next grant of the key sends the pending release ahead of itself, without waiting for the retry delay.
         bench.ask(3, grant());
-        assert_eq!(bench.commands(), ["EVAL", "SET", "GETRANGE"]);
+        assert_eq!(bench.commands(), ["EVALSHA", "SET", "GETRANGE"]);
         bench.says(&format!("-{code} x\r\n-{code} x\r\n{}", bulk(MARKER)));
         assert_eq!(bench.node.next_timeout(), Some(bench.now.after(100 * MS)));
         bench.wait(100 * MS);
-        assert_eq!(bench.commands(), ["EVAL", "EVAL"]);
+        assert_eq!(bench.commands(), ["EVALSHA", "EVALSHA"]);
         bench.says(&format!(":1\r\n-{code} x\r\n"));
         bench.wait(100 * MS);
         assert_eq!(bench.commands(), ["EVALSHA"]);
@@ -196,22 +196,18 @@ fn release_that_found_no_key_is_retried_once() {
     assert_eq!(bench.events(), []);
 }
 
-/// After more than a second without requests, a release uses `EVAL` instead of `EVALSHA`. The server's script cache may
-/// have been flushed meanwhile, and a program that exits right after its release cannot resend it after `NOSCRIPT`.
+/// The server's script cache may have been flushed, so the process must stay for the reply to a release by digest.
 #[test]
-fn script_text_is_resent_after_an_idle_time() {
+fn release_by_digest_delays_the_exit() {
     let mut bench = Bench::ready();
-    for (pause, by) in [
-        (0, "EVAL"),
-        (500, "EVALSHA"),
-        (900, "EVALSHA"),
-        (1_100, "EVAL"),
-    ] {
-        bench.wait(pause * MS);
+    for (by, may_exit) in [("EVAL", true), ("EVALSHA", false)] {
+        bench.wait(1_100 * MS);
         bench.commands();
         bench.ask(1, release(bench.now.after(TIMEOUT)));
-        assert_eq!(bench.commands(), [by], "after {pause} ms");
+        assert_eq!(bench.commands(), [by]);
+        assert_eq!(bench.node.has_sent(), may_exit);
         bench.says(":1\r\n");
+        assert!(bench.node.has_sent());
     }
 }
 
@@ -244,6 +240,7 @@ fn grant_is_resent_after_failed_release() {
         assert_eq!(answers.len(), 3);
         // Later releases use the command that worked.
         bench.ask(4, release(until));
+        let by = if error == "NOSCRIPT" { "EVALSHA" } else { by };
         assert_eq!(bench.commands(), [by]);
     }
 }
@@ -264,7 +261,7 @@ fn grant_is_resent_after_retried_release() {
     bench.commands();
     bench.says("-BUSY x\r\n");
     bench.wait(100 * MS);
-    assert_eq!(bench.commands(), ["EVAL"]);
+    assert_eq!(bench.commands(), ["EVALSHA"]);
     bench.says(&format!("$-1\r\n{}", bulk(MARKER)));
     assert_eq!(bench.commands(), ["TIME", "SET", "GETRANGE"]);
     bench.says(&format!(":1\r\n{TIME}+OK\r\n{}", bulk(MARKER)));
@@ -288,7 +285,7 @@ fn grant_is_not_resent_after_its_own_release() {
         bench.ask(1, release(owner(2)));
         bench.ask(2, grant());
         bench.ask(3, release(own));
-        assert_eq!(bench.commands(), ["EVAL", "SET", "EVAL", "GETRANGE"]);
+        assert_eq!(bench.commands(), ["EVAL", "SET", "EVALSHA", "GETRANGE"]);
         bench.says("-BUSY x\r\n$-1\r\n");
         assert!(!bench.commands().contains(&"SET".to_owned()));
     }

@@ -112,6 +112,7 @@ fn reply(words: &[String]) -> String {
         ("GETRANGE", _) => bulk(&text(owner(1))),
         ("SUBSCRIBE", _) => channel("subscribe"),
         ("UNSUBSCRIBE", _) => channel("unsubscribe"),
+        ("EVALSHA", Some(sha)) if sha == Script::Observe.digest() => introduction(MARKER),
         ("EVALSHA", _) => ":1\r\n".to_owned(),
         ("EVAL", Some(text)) if text == Script::Observe.text() => introduction(MARKER),
         ("EVAL", _) => ":1\r\n".to_owned(),

@@ -74,11 +74,10 @@ fn releases_are_sent_singly_if_the_server_refuses_a_trial_batch() {
 
 #[test]
 fn refused_batch_is_resent_as_single_releases() {
-    for code in ["NOSCRIPT", "NOPERM", "CROSSSLOT", "ERR"] {
+    for code in ["NOPERM", "CROSSSLOT", "ERR"] {
         let mut bench = with_batch_in_flight();
         bench.says(&format!("-{code} refused\r\n"));
         assert_eq!(bench.answers(), [], "{code}");
-        bench.wait(TIMEOUT / 4);
         assert_eq!(first_keys(&mut bench), ["q:{c}", "q:{d}"], "{code}");
         bench.says(":1\r\n:1\r\n");
         assert_eq!(bench.answers().len(), 2, "{code}");
@@ -111,4 +110,22 @@ fn batched_releases_are_resent_after_a_disconnect() {
             "{reply}"
         );
     }
+}
+
+#[test]
+fn flushed_script_is_sent_once_for_all_rejected_calls() {
+    let mut bench = with_batch_in_flight();
+    release_as(&mut bench, 5, "e");
+    release_as(&mut bench, 6, "f");
+    assert_eq!(bench.commands(), ["EVALSHA"]);
+    for command in ["EVAL", "EVALSHA"] {
+        bench.says("-NOSCRIPT x\r\n");
+        assert_eq!(bench.commands(), [command]);
+    }
+    // This server caches nothing.
+    bench.says("*2\r\n:1\r\n:1\r\n-NOSCRIPT x\r\n");
+    assert_eq!(bench.commands(), ["EVAL"]);
+    release_as(&mut bench, 7, "g");
+    release_as(&mut bench, 8, "h");
+    assert_eq!(bench.commands(), ["EVAL"]);
 }

@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use redis::{PushKind, Value};
 
-use super::errors::{Redirect, code, fault, redirect};
+use super::errors::{Redirect, fault, redirect};
 use super::extensions::Extensions;
 use super::identity::{Identification, Observer};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
 use super::releases::Releases;
 use super::restricted::{self, Restrictions};
-use super::{Keyspace, identity, plain, queue, requests, wrong_url};
+use super::{Keyspace, identity, plain, requests, wrong_url};
 use crate::clock::Instant;
 use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
@@ -44,22 +44,13 @@ pub(crate) enum Output {
         sent: Instant,
     },
     Released(PendingRelease, Reply),
-    /// The release was not carried out, and must be sent again.
+    /// The release was not carried out, and must be sent again at once.
     Retry(PendingRelease),
     /// The server has confirmed the subscription to this key.
     Subscribed(Vec<u8>),
     Notification(Vec<u8>, Notification),
     /// A message about the queue of the lock with this key.
     Queue(Vec<u8>, QueueMessage),
-}
-
-impl Output {
-    fn of_release(release: PendingRelease, reply: Option<Reply>) -> Self {
-        match reply {
-            Some(reply) => Output::Released(release, reply),
-            None => Output::Retry(release),
-        }
-    }
 }
 
 /// The state that begins and ends with one connection to a Redis server.
@@ -333,6 +324,7 @@ impl RedisChannel {
 
     pub(crate) fn send_release(&mut self, release: PendingRelease, now: Instant) {
         self.extensions.flush(&self.keyspace, &mut self.pipeline);
+        self.pipeline.resend_scripts_if_late(now);
         let (is_direct, to) = (self.login.is_resp3(), &mut self.pipeline);
         (self.releases).send(release, is_direct, &self.keyspace, to, now);
     }
@@ -397,9 +389,10 @@ impl RedisChannel {
         events: &mut VecDeque<Event>,
         now: Instant,
     ) -> Result<Option<Output>, Fault> {
-        while let Some(incoming) = self.pipeline.next()? {
+        while let Some(incoming) = self.pipeline.next(now)? {
             let output = match incoming {
                 Incoming::Push(kind, data) => self.on_push(&kind, data)?,
+                Incoming::DigestRejected(purpose, sent) => self.repeat(purpose, sent, now),
                 Incoming::Replies(purpose, sent, replies) => {
                     self.stalled = Duration::ZERO;
                     let output = self.on_replies(purpose, sent, &replies, events, now)?;
@@ -435,12 +428,6 @@ impl RedisChannel {
                 self.pipeline.write(&[b"SENTINEL", b"MASTERS"]);
                 self.pipeline.expect(1, Purpose::Login(Step::Services), now);
             }
-            Purpose::Work(Work::Request(id, Op::Queue { key, op }))
-                if queue::rejects_digest(first) =>
-            {
-                (self.pipeline).on_digest_rejected(queue::script(&op), code(first) != "NOSCRIPT");
-                return Ok(self.resend(id, Op::Queue { key, op }, sent, now));
-            }
             Purpose::ExtensionInBatch(id, op) => {
                 return Ok(match self.extensions.on_batch_reply(id, first) {
                     Some(reply) => Some(Output::Reply {
@@ -463,18 +450,16 @@ impl RedisChannel {
                 }));
             }
             Purpose::Work(Work::Release(release)) => {
-                let reply = self.releases.on_single_reply(&release, false, first, now);
-                return Ok(Some(Output::of_release(release, reply)));
-            }
-            Purpose::ReleaseByDigest(release) => {
-                let reply = self.releases.on_single_reply(&release, true, first, now);
-                return Ok(Some(Output::of_release(release, reply)));
+                let reply = requests::read_release(first);
+                return Ok(Some(Output::Released(release, reply)));
             }
             Purpose::ReleaseInBatch(release) => {
-                let reply = self.releases.on_batch_reply(first, now);
-                return Ok(Some(Output::of_release(release, reply)));
+                return Ok(Some(match self.releases.on_batch_reply(first) {
+                    Some(reply) => Output::Released(release, reply),
+                    None => Output::Retry(release),
+                }));
             }
-            Purpose::BatchProbe => self.releases.on_probe_reply(first, now),
+            Purpose::BatchProbe => self.releases.on_probe_reply(first),
             // A subscription is confirmed by a push, so this reply is a refusal. Waiters then poll.
             Purpose::Work(Work::Subscription { .. }) => {}
             Purpose::Login(step) => {
@@ -509,13 +494,34 @@ impl RedisChannel {
         Ok(None)
     }
 
+    /// Repeats a call whose digest the server has rejected.
+    fn repeat(&mut self, purpose: Purpose, sent: Instant, now: Instant) -> Option<Output> {
+        match purpose {
+            Purpose::Work(Work::Release(release)) | Purpose::ReleaseInBatch(release) => {
+                Some(Output::Retry(release))
+            }
+            Purpose::Work(Work::Request(id, op)) | Purpose::ExtensionInBatch(id, op) => {
+                self.resend(id, op, sent, now)
+            }
+            // The only other call by digest is that of `observe.lua`.
+            _ => {
+                self.identify(now);
+                None
+            }
+        }
+    }
+
     /// Sends a request again, after the server has rejected the digest of its script, or its batch has not confirmed it.
     ///
     /// A grant or an extension must not arrive after its own release (P2). So if that release is already in flight, the
     /// request is not repeated, and is reported as not sent.
     fn resend(&mut self, id: RequestId, op: Op, sent: Instant, now: Instant) -> Option<Output> {
         let is_released = match &op {
-            Op::Extend { owner, .. }
+            // The intent may have been cleared since. If not, the writer's next round sets it.
+            Op::SetWriterIntent { .. } => true,
+            Op::Grant { owner, .. }
+            | Op::Raise { owner, .. }
+            | Op::Extend { owner, .. }
             | Op::Queue {
                 op: QueueOp::Grant { owner, .. },
                 ..
@@ -597,9 +603,7 @@ impl RedisChannel {
                     sent,
                 })
             }
-            Purpose::Work(Work::Release(release))
-            | Purpose::ReleaseByDigest(release)
-            | Purpose::ReleaseInBatch(release) => {
+            Purpose::Work(Work::Release(release)) | Purpose::ReleaseInBatch(release) => {
                 Some(Output::Released(release, Reply::Failed(why)))
             }
             // The redirect may concern another key of the batch.
@@ -609,7 +613,7 @@ impl RedisChannel {
                 None
             }
             Purpose::BatchProbe => {
-                self.releases.on_probe_reply(&Value::Nil, sent);
+                self.releases.on_probe_reply(&Value::Nil);
                 None
             }
             Purpose::Work(Work::Subscription { .. }) | Purpose::Time | Purpose::Replication => None,

@@ -71,14 +71,13 @@ impl Extensions {
         }
     }
 
-    /// The script is sent as text. It is short beside its arguments, and the call then cannot fail with `NOSCRIPT`.
     fn write_batch(&mut self, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {
         let leases = self.collected.iter().filter_map(|(_, op)| match op {
             Op::Extend { key, owner, .. } => Some((key, owner)),
             _ => None,
         });
         let count = self.collected.len();
-        let mut words = to.begin_call(Script::ExtendBatch, false, count, count + 1);
+        let mut words = to.begin_call(Script::ExtendBatch, count, count + 1);
         for (key, _) in leases.clone() {
             let (prefix, rest) = keyspace.stored_parts(key);
             words = match keyspace.is_plain().then(|| plain::name_of(key)).flatten() {

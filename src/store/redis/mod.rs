@@ -5,7 +5,8 @@
 //! | `channel` | one connection's requests and replies, and the check for a loss of data (P10) |
 //! | `login`, `identity` | the handshake: protocol version, credentials, and the facts that decide a vote (P10) |
 //! | `requests`, `admin`, `script` | the stored format (P13). Each atomic step is a script |
-//! | `releases`, `extensions` | releases by digest, and several releases or extensions in one script call |
+//! | `script_cache` | whether a call carries its script's text or its digest |
+//! | `releases`, `extensions` | several releases or extensions in one script call |
 //! | `keyspace`, `witness` | the names of keys on a cluster, and the queries that find a primary |
 //! | `plain` | lock keys that other Redlock libraries share (P39) |
 //! | `restricted`, `wrong_url` | servers that lack commands (P38), or are not what their URL says |
@@ -29,6 +30,7 @@ mod replies;
 mod requests;
 mod restricted;
 mod script;
+mod script_cache;
 pub(crate) mod witness;
 mod wrong_url;
 

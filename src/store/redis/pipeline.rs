@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::mem;
+use std::time::Duration;
 
 use redis::{PushKind, Value};
 
@@ -11,6 +12,7 @@ use super::errors::fault;
 use super::login::Step;
 use super::redaction::screen;
 use super::replies::Replies;
+use super::script_cache::{Generation, ScriptCache};
 use super::{Script, plain};
 use crate::clock::Instant;
 use crate::proto::{Fault, FaultKind, Op, PendingRelease, RequestId, Work};
@@ -29,8 +31,6 @@ pub(super) enum Purpose {
     /// A request, release or subscription that the connection has submitted. A subscription is confirmed by a push, and
     /// has a reply only if it fails.
     Work(Work),
-    /// A release that was sent with `EVALSHA`. It fails if the server does not know the script's digest.
-    ReleaseByDigest(PendingRelease),
     /// A release that shares its script call with others.
     ReleaseInBatch(PendingRelease),
     /// An extension that shares its script call with others.
@@ -48,12 +48,16 @@ struct InFlight {
     /// On the first entry of a batch, the number of entries in that batch, and otherwise zero. A single array reply
     /// answers all of them.
     batch: usize,
+    /// Set if a script was called by its digest.
+    digest: Option<Generation>,
 }
 
 /// A complete message from the server.
 pub(super) enum Incoming {
     /// All replies to a group of commands, with their purpose and the time when they were written.
     Replies(Purpose, Instant, Vec<Value>),
+    /// The server has not run a script that was called by its digest.
+    DigestRejected(Purpose, Instant),
     Push(PushKind, Vec<Value>),
 }
 
@@ -69,9 +73,11 @@ pub(super) struct Pipeline {
     /// The elements of a batch's array reply that have not been processed yet.
     unpacked: VecDeque<Value>,
     in_flight: VecDeque<InFlight>,
-    /// The scripts whose text [`Pipeline::call_cached`] has sent.
-    cached: [bool; Script::ALL.len()],
-    digests_denied: bool,
+    scripts: ScriptCache,
+    /// [`InFlight::digest`] for the commands that are being written.
+    digest: Option<Generation>,
+    /// How long the latest reply took. It is `None` from when a reply is found to be late until the next reply.
+    round_trip: Option<Duration>,
     /// Whether notifications use the sharded pub/sub of a cluster.
     sharded: bool,
     /// Whether `restricted.lua` is prepended to every script, for a server that forbids some commands.
@@ -94,6 +100,9 @@ const KEPT_CAPACITY: usize = 64 << 10;
 /// How many requests fit into the 16 KiB that Redis reads at once.
 const READ_AT_ONCE: usize = 8;
 
+/// A reply is late after twice the latest round trip and this time.
+const LATE: Duration = Duration::from_millis(100);
+
 impl Pipeline {
     pub(super) fn new(sharded: bool, plain: bool) -> Self {
         Pipeline {
@@ -111,22 +120,22 @@ impl Pipeline {
     /// Switches to the variant of the scripts for servers that forbid some commands. Returns `false` if it was already
     /// in use.
     pub(super) fn restrict(&mut self) -> bool {
-        !std::mem::replace(&mut self.restricted, true)
-    }
-
-    /// The text of a script for this server.
-    pub(super) fn text(&self, script: Script) -> &'static [u8] {
-        match self.sharded || self.restricted {
-            true => script.adapted(self.sharded, self.restricted).0.as_bytes(),
-            false => script.text().as_bytes(),
+        if !self.restricted {
+            self.scripts.forget();
         }
+        !mem::replace(&mut self.restricted, true)
     }
 
-    /// The digest of [`Pipeline::text`].
-    pub(super) fn digest(&self, script: Script) -> &'static [u8] {
-        match self.sharded || self.restricted {
-            true => script.adapted(self.sharded, self.restricted).1.as_bytes(),
-            false => script.digest().as_bytes(),
+    /// Makes the next calls carry their scripts' texts if a reply is late. The process may be gone by the time that
+    /// such a server rejects a digest.
+    pub(super) fn resend_scripts_if_late(&mut self, now: Instant) {
+        let waited = now.since(self.oldest_sent().unwrap_or(now));
+        if self
+            .round_trip
+            .is_some_and(|usual| waited > 2 * usual + LATE)
+        {
+            self.round_trip = None;
+            self.scripts.forget();
         }
     }
 
@@ -174,17 +183,6 @@ impl Pipeline {
 
     /// Writes a call of a script. Keys that are `None` are left out.
     pub(super) fn call(&mut self, script: Script, keys: &[Option<&[u8]>], arguments: &[&[u8]]) {
-        self.call_as(script, false, keys, arguments);
-    }
-
-    /// As [`Pipeline::call`], but with the script's digest in place of its text if `by_digest` is set.
-    pub(super) fn call_as(
-        &mut self,
-        script: Script,
-        by_digest: bool,
-        keys: &[Option<&[u8]>],
-        arguments: &[&[u8]],
-    ) {
         // A script's first key is the lock's own, if it has one.
         let mut keys = keys.iter().copied().flatten();
         let first = keys.next().map(|key| self.name_of(key));
@@ -193,7 +191,7 @@ impl Pipeline {
             .into_iter()
             .chain(keys.map(|key| -> &[u8] { key }));
         let count = keys.clone().count();
-        self.begin_call(script, by_digest, count, arguments.len())
+        self.begin_call(script, count, arguments.len())
             .all(keys.chain(arguments.iter().copied()));
     }
 
@@ -201,36 +199,17 @@ impl Pipeline {
     pub(super) fn begin_call(
         &mut self,
         script: Script,
-        by_digest: bool,
         keys: usize,
         arguments: usize,
     ) -> Words<'_> {
-        let (command, script): (&[u8], _) = match by_digest {
-            true => (b"EVALSHA", self.digest(script)),
-            false => (b"EVAL", self.text(script)),
+        let (text, digest) = script.adapted(self.sharded, self.restricted);
+        self.digest = self.scripts.on_call(script);
+        let (command, script): (&[u8], _) = match self.digest {
+            Some(_) => (b"EVALSHA", digest),
+            None => (b"EVAL", text),
         };
-        let words = self.command(3 + keys + arguments);
-        words.word(command).word(script).number(keys as u64)
-    }
-
-    /// As [`Pipeline::call`], but the text is sent only once on a connection. The reply must be checked for
-    /// a rejected digest.
-    pub(super) fn call_cached(
-        &mut self,
-        script: Script,
-        keys: &[Option<&[u8]>],
-        arguments: &[&[u8]],
-    ) {
-        let by_digest =
-            mem::replace(&mut self.cached[script as usize], true) && !self.digests_denied;
-        self.call_as(script, by_digest, keys, arguments);
-    }
-
-    /// Records that the server has rejected the digest of `script`. Either it no longer has the script cached, or, if
-    /// `denied` is set, it does not allow `EVALSHA`.
-    pub(super) fn on_digest_rejected(&mut self, script: Script, denied: bool) {
-        self.cached[script as usize] = false;
-        self.digests_denied |= denied;
+        let words = self.command(3 + keys + arguments).word(command);
+        words.word(script.as_bytes()).number(keys as u64)
     }
 
     /// Records that the commands written last have `replies` replies.
@@ -240,13 +219,17 @@ impl Pipeline {
             sent: now,
             replies,
             batch: 0,
+            digest: self.digest.take(),
         });
     }
 
     /// Records that the command written last is answered by a list with one reply for each of `purposes`.
     pub(super) fn expect_batch(&mut self, purposes: impl Iterator<Item = Purpose>, now: Instant) {
-        let first = self.in_flight.len();
-        purposes.for_each(|purpose| self.expect(1, purpose, now));
+        let (first, digest) = (self.in_flight.len(), self.digest);
+        for purpose in purposes {
+            self.digest = digest;
+            self.expect(1, purpose, now);
+        }
         let count = self.in_flight.len() - first;
         if let Some(first) = self.in_flight.get_mut(first) {
             first.batch = count;
@@ -259,9 +242,11 @@ impl Pipeline {
 
     /// Whether the server will execute all commands even if the client exits now. A server discards unread input when
     /// its client disconnects. So everything must have been sent, and the unanswered requests must be few enough to fit
-    /// into one read by the server.
+    /// into one read by the server. A call by digest may yet have to be repeated.
     pub(super) fn is_delivered(&self) -> bool {
-        self.outgoing().is_empty() && self.in_flight.len() <= READ_AT_ONCE
+        self.outgoing().is_empty()
+            && self.in_flight.len() <= READ_AT_ONCE
+            && self.in_flight.iter().all(|call| call.digest.is_none())
     }
 
     pub(super) fn sent(&mut self, count: usize) {
@@ -289,7 +274,7 @@ impl Pipeline {
     ///
     /// # Errors
     /// The bytes are not RESP, a reply is too large, or no command waits for it.
-    pub(super) fn next(&mut self) -> Result<Option<Incoming>, Fault> {
+    pub(super) fn next(&mut self, now: Instant) -> Result<Option<Incoming>, Fault> {
         loop {
             let oldest = self.in_flight.front();
             let limit = match oldest.map(|oldest| &oldest.purpose) {
@@ -319,10 +304,17 @@ impl Pipeline {
                 continue;
             }
             self.values.push(value);
-            if self.values.len() == oldest.replies {
+            if self.values.len() == oldest.replies
+                && let Some(call) = self.in_flight.pop_front()
+            {
                 let values = mem::take(&mut self.values);
-                let oldest = self.in_flight.pop_front();
-                return Ok(oldest.map(|it| Incoming::Replies(it.purpose, it.sent, values)));
+                self.round_trip = Some(now.since(call.sent));
+                if let Some(generation) = call.digest
+                    && self.scripts.on_replies(generation, &values)
+                {
+                    return Ok(Some(Incoming::DigestRejected(call.purpose, call.sent)));
+                }
+                return Ok(Some(Incoming::Replies(call.purpose, call.sent, values)));
             }
         }
     }
@@ -372,15 +364,16 @@ impl Pipeline {
             sent,
             replies: 1,
             batch: 0,
+            digest: None,
         });
     }
 
     /// The releases in flight.
     pub(super) fn releases(&self) -> impl Iterator<Item = &PendingRelease> {
         self.in_flight.iter().filter_map(|it| match &it.purpose {
-            Purpose::Work(Work::Release(release))
-            | Purpose::ReleaseByDigest(release)
-            | Purpose::ReleaseInBatch(release) => Some(release),
+            Purpose::Work(Work::Release(release)) | Purpose::ReleaseInBatch(release) => {
+                Some(release)
+            }
             _ => None,
         })
     }
@@ -395,9 +388,7 @@ impl Pipeline {
         let work = |it: InFlight| match it.purpose {
             Purpose::Work(work) => Some(work),
             Purpose::ExtensionInBatch(id, op) => Some(Work::Request(id, op)),
-            Purpose::ReleaseByDigest(release) | Purpose::ReleaseInBatch(release) => {
-                Some(Work::Release(release))
-            }
+            Purpose::ReleaseInBatch(release) => Some(Work::Release(release)),
             _ => None,
         };
         self.in_flight.drain(..).filter_map(work).collect()

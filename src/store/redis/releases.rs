@@ -1,10 +1,8 @@
-//! How one connection sends releases: by digest where it can, and several in one script call.
+//! How one connection sends several releases in one script call.
 //!
 //! The overhead of a script call costs the server about as much as the release itself. So consecutive releases are
 //! collected, and written as one call before the next other request. The order of requests on the connection is
 //! preserved (P2).
-
-use std::time::Duration;
 
 use redis::Value;
 
@@ -14,10 +12,6 @@ use super::{Keyspace, Script, requests};
 use crate::clock::Instant;
 use crate::proto::side_keys::QUEUE_SUFFIX;
 use crate::proto::{PendingRelease, Reply, Work};
-
-/// How long a script is assumed to stay in the server's cache. The time is short because a process may exit right after
-/// a release, and then cannot resend the script's text after a `NOSCRIPT`.
-const SCRIPT_CACHED: Duration = Duration::from_secs(1);
 
 /// The maximum number of releases in one call. A larger batch would be no cheaper per release, and would keep the
 /// server's other clients waiting.
@@ -39,12 +33,6 @@ pub(super) struct Releases {
     collected: Vec<PendingRelease>,
     collected_at: Option<Instant>,
     batching: Batching,
-    /// When the server last ran a script for a single release, and when it last ran the batch script. For
-    /// `SCRIPT_CACHED` after that, the script is called by its digest.
-    single_ran: Option<(Script, Instant)>,
-    batch_ran: Option<Instant>,
-    /// Whether the server did not know a digest, or does not allow `EVALSHA`.
-    no_digests: bool,
 }
 
 impl Releases {
@@ -67,7 +55,7 @@ impl Releases {
             && !release.found_nothing;
         if !fits_batch || self.batching == Batching::Refused {
             self.flush(keyspace, to);
-            return self.write_single(release, keyspace, to, now);
+            return write_single(release, keyspace, to, now);
         }
         self.collected.push(release);
         self.collected_at.get_or_insert(now);
@@ -88,7 +76,7 @@ impl Releases {
         }
         let mut collected = std::mem::take(&mut self.collected);
         for release in collected.drain(..) {
-            self.write_single(release, keyspace, to, now);
+            write_single(release, keyspace, to, now);
         }
         self.collected = collected;
         if is_several && self.batching == Batching::Unknown {
@@ -96,29 +84,9 @@ impl Releases {
         }
     }
 
-    fn write_single(
-        &self,
-        release: PendingRelease,
-        keyspace: &Keyspace,
-        to: &mut Pipeline,
-        now: Instant,
-    ) {
-        let script = requests::release_script(&release.owner);
-        let ran = self.single_ran.filter(|(ran, _)| *ran == script);
-        let by_digest = self.is_cached(ran.map(|(_, at)| at), now);
-        let stored = keyspace.stored(&release.key);
-        let key = stored.as_deref().unwrap_or(&release.key);
-        requests::write_release(key, &release.owner, by_digest, to);
-        let purpose = match by_digest {
-            true => Purpose::ReleaseByDigest(release),
-            false => Purpose::Work(Work::Release(release)),
-        };
-        to.expect(1, purpose, now);
-    }
-
     fn write_batch(&mut self, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {
-        let (count, by_digest) = (self.collected.len(), self.is_cached(self.batch_ran, now));
-        let mut words = to.begin_call(Script::ReleaseBatch, by_digest, 2 * count, count);
+        let count = self.collected.len();
+        let mut words = to.begin_call(Script::ReleaseBatch, 2 * count, count);
         for suffix in [b"", QUEUE_SUFFIX] {
             for release in &self.collected {
                 let (prefix, rest) = keyspace.stored_parts(&release.key);
@@ -134,50 +102,24 @@ impl Releases {
     /// Tests whether the server accepts batches, by calling the batch script with the keys of two locks and nothing to
     /// release. If the server refuses this probe, no real release is delayed.
     fn write_probe(&mut self, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {
-        let words = to.begin_call(Script::ReleaseBatch, false, 2, 0);
+        let words = to.begin_call(Script::ReleaseBatch, 2, 0);
         let words = words.joined([keyspace.prefix(), b"{a}"]);
         words.joined([keyspace.prefix(), b"{b}"]);
         to.expect(1, Purpose::BatchProbe, now);
         self.batching = Batching::Probing;
     }
 
-    fn is_cached(&self, ran: Option<Instant>, now: Instant) -> bool {
-        !self.no_digests && ran.is_some_and(|at| now.since(at) < SCRIPT_CACHED)
-    }
-
-    pub(super) fn on_probe_reply(&mut self, reply: &Value, now: Instant) {
-        (self.batching, self.batch_ran) = match reply {
-            Value::Array(_) => (Batching::Accepted, Some(now)),
-            _ => (Batching::Refused, None),
+    pub(super) fn on_probe_reply(&mut self, reply: &Value) {
+        self.batching = match reply {
+            Value::Array(_) => Batching::Accepted,
+            _ => Batching::Refused,
         };
-    }
-
-    /// Reads the reply to a release that was sent alone. `None` if it must be sent again, with the script's text.
-    pub(super) fn on_single_reply(
-        &mut self,
-        release: &PendingRelease,
-        by_digest: bool,
-        reply: &Value,
-        now: Instant,
-    ) -> Option<Reply> {
-        if by_digest && rejects_call(reply) {
-            self.no_digests = true;
-            return None;
-        }
-        let reply = requests::read_release(reply);
-        if let Reply::Released { .. } | Reply::Superseded = reply {
-            self.single_ran = Some((requests::release_script(&release.owner), now));
-        }
-        Some(reply)
     }
 
     /// Reads the reply to one release of a batch. Returns `None` if the release must be resent on its own, because the
     /// server's refusal may concern the key of another release in the batch.
-    pub(super) fn on_batch_reply(&mut self, reply: &Value, now: Instant) -> Option<Reply> {
-        if let Value::Int(_) = reply {
-            self.batch_ran = Some(now);
-        } else if rejects_call(reply) || code(reply) == "CROSSSLOT" {
-            self.no_digests |= code(reply) == "NOSCRIPT";
+    pub(super) fn on_batch_reply(&mut self, reply: &Value) -> Option<Reply> {
+        if matches!(code(reply), "CROSSSLOT" | "NOPERM" | "ERR") {
             self.batching = Batching::Refused;
             return None;
         }
@@ -194,8 +136,9 @@ impl Releases {
     }
 }
 
-/// Whether the error may concern the way in which the script was called (by digest, or as a batch) rather than the
-/// release itself.
-fn rejects_call(reply: &Value) -> bool {
-    matches!(code(reply), "NOSCRIPT" | "NOPERM" | "ERR")
+fn write_single(release: PendingRelease, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {
+    let stored = keyspace.stored(&release.key);
+    let key = stored.as_deref().unwrap_or(&release.key);
+    requests::write_release(key, &release.owner, to);
+    to.expect(1, Purpose::Work(Work::Release(release)), now);
 }

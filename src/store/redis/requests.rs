@@ -132,20 +132,15 @@ pub(super) fn write(op: &Op, prefix: &[u8], zadd_gt: bool, to: &mut Pipeline) ->
     1
 }
 
-/// Writes a release, with the digest of its script or with the text.
-pub(super) fn write_release(key: &[u8], owner: &OwnerToken, by_digest: bool, to: &mut Pipeline) {
+pub(super) fn write_release(key: &[u8], owner: &OwnerToken, to: &mut Pipeline) {
     let readers = readers_key_of(key, owner);
     let queue = owner.wakes_queue().then(|| queue_key(key));
     let keys = [Some(key), readers.as_deref(), queue.as_deref()];
-    to.call_as(release_script(owner), by_digest, &keys, &[&owner.hex()]);
-}
-
-/// The script that releases a lock of `owner`.
-pub(super) fn release_script(owner: &OwnerToken) -> Script {
-    match owner.wakes_queue() {
-        true => Script::QueueRelease,
-        false => Script::Release,
-    }
+    let script = match queue {
+        Some(_) => Script::QueueRelease,
+        None => Script::Release,
+    };
+    to.call(script, &keys, &[&owner.hex()]);
 }
 
 /// The key of the set of readers, if `owner` is a reader.

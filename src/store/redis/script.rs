@@ -74,13 +74,12 @@ impl Script {
     }
 
     /// The SHA-1 digest under which a server caches the script.
+    #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn digest(self) -> &'static str {
-        static DIGESTS: OnceBox<[redis::Script; Script::ALL.len()]> = OnceBox::new();
-        let digests = || Box::new(Script::ALL.map(|script| redis::Script::new(script.text())));
-        DIGESTS.get_or_init(digests)[self as usize].get_hash()
+        self.adapted(false, false).1
     }
 
-    /// The text and digest for a cluster, for a restricted server, or for both.
+    /// The text and digest for a server that may be part of a cluster, or restricted.
     ///
     /// On a cluster the scripts use sharded pub/sub, since a plain `PUBLISH` would go to every member. On a server
     /// without sharded pub/sub those calls fail. The scripts ignore the failure, and waiters poll instead.

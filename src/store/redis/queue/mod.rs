@@ -4,7 +4,6 @@ use redis::Value;
 
 use super::Script;
 use super::encoding::digits;
-use super::errors::code;
 use super::pipeline::Pipeline;
 use super::requests::{granted, held};
 use crate::proto::queue::{Place, QueueOp, client_channel};
@@ -16,7 +15,7 @@ use crate::proto::{Fault, Reply};
 const NO_KEY: i64 = -2;
 
 /// The script that carries out `op`. A peek is a plain command, for which the result has no meaning.
-pub(super) fn script(op: &QueueOp) -> Script {
+fn script(op: &QueueOp) -> Script {
     match op {
         QueueOp::Grant { owner, .. } if owner.is_shared() => Script::QueueShare,
         QueueOp::Grant { .. } => Script::QueueGrant,
@@ -35,7 +34,7 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
         });
         let mut arguments = arguments.to_vec();
         arguments.extend(place.iter().flat_map(|(a, b, c)| [&a[..], b, c]));
-        to.call_cached(script(op), keys, &arguments);
+        to.call(script(op), keys, &arguments);
     };
     match op {
         QueueOp::Grant {
@@ -110,13 +109,4 @@ pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
         });
     }
     granted(replies, owner, *proposal)
-}
-
-/// Whether the server did not run a script because it does not know its digest, or does not allow `EVALSHA`.
-pub(super) fn rejects_digest(reply: &Value) -> bool {
-    let Value::ServerError(error) = reply else {
-        return false;
-    };
-    let names_command = |text: &str| text.to_ascii_lowercase().contains("evalsha");
-    code(reply) == "NOSCRIPT" || error.details().is_some_and(names_command)
 }
