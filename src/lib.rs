@@ -235,9 +235,10 @@ pub use tokio_postgres;
 #[cfg(not(any(unix, windows)))]
 compile_error!("quorumlock needs sockets and threads: it runs on Unix and Windows only");
 
-/// Runs the README's code as doc tests.
+/// Runs the code of the README and the guide as doc tests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
+#[doc = include_str!("../docs/guide.md")]
 struct Readme;
 
 /// Runs the recipes' code as doc tests.

@@ -7,7 +7,7 @@ use super::event::Event;
 use super::expected::{Exception, Expected, HeldLock, NewLocks, expected};
 use super::setup::Setup;
 
-/// The rows of the table in `docs/redis.md`, with the set-ups that each stands for.
+/// The rows of the table in `docs/replicas.md`, with the set-ups that each stands for.
 const ROWS: [(&str, &[Setup]); 6] = [
     (
         "3 or 5 independent servers",
@@ -35,7 +35,7 @@ const COLUMNS: [(&str, Event); 6] = [
     ("`FLUSHALL`", Event::FlushAll),
 ];
 
-/// The rows of the second table, on restarts of all independent nodes: in turn, and at once.
+/// The rows of the table in `docs/redis.md`, on restarts of all independent nodes: in turn, and at once.
 const RESTARTS: [(&str, [Event; 2]); 3] = [
     (
         "with AOF, and `restart_guard = \"trust-aof\"`",
@@ -102,12 +102,12 @@ fn failover_table_in_redis_docs_matches_the_tested_outcomes() {
         );
         table += &format!("| {name} | {} |\n", cells(&setups[0]).join(" | "));
     }
-    let page = page("redis.md");
+    let page = page("replicas.md");
     let lines = page.lines().skip_while(|line| !line.starts_with('|'));
     let first: Vec<_> = lines.take_while(|line| line.starts_with('|')).collect();
     assert!(
         first.join("\n") == table.trim_end(),
-        "docs/redis.md must open with\n{table}"
+        "docs/replicas.md must open with\n{table}"
     );
 }
 
