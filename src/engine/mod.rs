@@ -3,6 +3,7 @@
 //! The engine is given commands from callers, events from nodes and the time, and it says which requests to
 //! send. This file only dispatches: it finds the lock that an input concerns, and lends its record to a
 //! [`LockContext`], whose methods are the state transitions. To follow one lock, start at [`lock`].
+//! Redlock's fan-out is `PendingRound::send`, and its rollback is `LockContext::roll_back`.
 //!
 //! | module | what it owns |
 //! |---|---|

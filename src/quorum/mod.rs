@@ -1,4 +1,7 @@
-//! The rules of the protocol, as pure functions and small state machines.
+//! The rules of Redlock and of our additions to it, as pure functions and small state machines.
+//!
+//! Redlock's majority is [`Round::verdict`], its drift allowance [`Timing::validity`], and its retry
+//! [`Acquisition::failed`]. The engine does the fan-out and the rollback.
 //!
 //! ```text
 //!  now, votes, readings, random numbers
@@ -23,7 +26,7 @@
 //!
 //! **Invariant:** nothing in this folder reads a clock, a socket, an environment variable or a random source.
 //! Every result depends on its arguments alone, so that the models in `tests/` can check each rule
-//! exhaustively. `tests/repo/tidy.rs` enforces this. The rules are numbered as in docs/protocol.md.
+//! exhaustively. `tests/repo/imports.rs` enforces this. The rules are numbered as in docs/protocol.md.
 
 pub(crate) mod acquisition;
 pub(crate) mod backoff;
