@@ -2,7 +2,7 @@
 //! nightly toolchain.
 //!
 //! A failure saves its input under `target/fuzz/`. Commit it to `tests/fuzz/corpus/` with the fix, as a regression
-//! test. Each target gets a few thousand inputs, or a million with QUORUMLOCK_FULL=1. QUORUMLOCK_FUZZ_INPUTS overrides
+//! test. Each target gets a few thousand inputs, or a million in the full tier. QUORUMLOCK_FUZZ_INPUTS overrides
 //! the number, and QUORUMLOCK_FUZZ_SEED the seed.
 
 use std::fs;

@@ -114,13 +114,14 @@ fn base_port(test: u16) -> u16 {
     15_000 + (std::process::id() % 500) as u16 * 20 + 5 * test
 }
 
+#[support::tier(full, "runs scripts/cluster")]
 #[test]
 fn cluster_script_controls_processes() {
     check_cluster_script(base_port(0), "processes");
 }
 
+#[support::tier(full, "needs a Docker engine")]
 #[test]
-#[ignore = "needs a Docker engine: scripts/network"]
 fn cluster_script_controls_containers() {
     let port = base_port(1);
     cluster(port, "compose", "up").unwrap();
@@ -168,8 +169,8 @@ impl Drop for Compose {
     }
 }
 
+#[support::tier(full, "needs a Docker engine")]
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a Docker engine: scripts/network"]
 async fn held_lock_survives_compose_down_and_up() {
     let nodes = Compose::up(base_port(2));
     let guard = nodes.newcomer().lock("job").acquire().await.unwrap();
@@ -187,8 +188,8 @@ async fn held_lock_survives_compose_down_and_up() {
 
 /// Shows an exception that docs/guarantees.md warns of: if all nodes lose their data, a new client takes them for a new
 /// set and gets a lock that is still held.
+#[support::tier(full, "needs a Docker engine")]
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a Docker engine: scripts/network"]
 async fn wiping_all_nodes_allows_a_second_holder() {
     let nodes = Compose::up(base_port(3));
     // The lease is left to a ticket, because a connected holder would restore its keys.
@@ -217,6 +218,7 @@ impl Drop for SixServers {
     }
 }
 
+#[support::tier(full, "runs scripts/cluster")]
 #[tokio::test]
 async fn cluster_script_starts_sentinel_and_cluster() {
     // Each Redis Cluster node also listens on its port plus 10,000, for the cluster bus.

@@ -15,8 +15,8 @@ const TTL: Duration = Duration::from_secs(2);
 const MAX_TTL: Duration = Duration::from_secs(3);
 
 /// There is never a second holder, a holder learns of a loss in time, and all workers recover by themselves.
+#[support::tier(full, "needs a Docker engine")]
 #[test]
-#[ignore = "needs a Docker engine: scripts/network"]
 fn lock_is_safe_under_partitions_and_restarts() {
     let network = Network::start();
     let mut workers = Workers::start(&network);

@@ -40,6 +40,7 @@ async fn use_names(client: Client, who: usize, count: usize) {
 
 /// Each client proposes fencing tokens without knowing the other clients' proposals, and different locks share the
 /// registers in which nodes store the last token. Even so, at most 0.5 % of the grants may need a second round trip.
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn fencing_token_of_a_free_lock_rarely_needs_a_second_round_trip() {
     let meters = Meters::start();
@@ -50,6 +51,7 @@ fn fencing_token_of_a_free_lock_rarely_needs_a_second_round_trip() {
     assert!(share <= 0.005, "{share}");
 }
 
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn fencing_token_of_a_contended_lock_rarely_needs_a_second_round_trip() {
     let meters = Meters::start();

@@ -122,6 +122,7 @@ fn node_state_gauge_shows_one_state_and_clears_on_close() {
 }
 
 /// This test uses real servers, since only the socket driver records flushes.
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn socket_write_records_its_byte_and_request_counts() {
     let meters = Meters::start();

@@ -214,9 +214,9 @@ impl Fleet {
     }
 }
 
+#[support::tier(full, "builds the releases")]
 #[test]
-#[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_old_and_new_versions_interoperate_on_redis() {
+fn old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
     let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
@@ -231,24 +231,24 @@ fn slow_old_and_new_versions_interoperate_on_redis() {
     );
 }
 
+#[support::tier(full, "builds the releases")]
 #[test]
-#[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_old_and_new_versions_interoperate_on_postgres() {
+fn old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
     Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &[server.url("postgres")]).assert_compatible();
 }
 
+#[support::tier(full, "builds the releases")]
 #[test]
-#[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_old_and_new_versions_interoperate_on_etcd() {
+fn old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
     Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &urls("etcd", &etcd.hosts())).assert_compatible();
 }
 
+#[support::tier(full, "builds the releases")]
 #[test]
-#[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_old_and_new_versions_interoperate_on_zookeeper() {
+fn old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
     Fleet::new(
         &[V0_1_0, V0_1_1, V0_1_2],
@@ -257,9 +257,9 @@ fn slow_old_and_new_versions_interoperate_on_zookeeper() {
     .assert_compatible();
 }
 
+#[support::tier(full, "builds the releases")]
 #[test]
-#[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_versions_interoperate_across_sentinel_failover() {
+fn versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
     let fleet = Fleet::new(&[V0_1_1, V0_1_2], &[service.url()]);
     fleet.assert_compatible();
@@ -268,9 +268,9 @@ fn slow_versions_interoperate_across_sentinel_failover() {
     fleet.assert_every_node_votes();
 }
 
+#[support::tier(full, "builds the releases")]
 #[test]
-#[ignore = "builds the releases: runs in scripts/test --full"]
-fn slow_versions_interoperate_across_cluster_failover() {
+fn versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
     let fleet = Fleet::new(&[V0_1_1, V0_1_2], &[cluster.url()]);
     fleet.assert_compatible();

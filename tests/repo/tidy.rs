@@ -21,17 +21,29 @@ fn git(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), said)
 }
 
-/// The names and contents of all text files that git does not ignore.
+/// The names and contents of all text files, except build output and the hidden files of editors and other tools.
 pub fn files() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (works, names) = git(&["ls-files", "--cached", "--others", "--exclude-standard"]);
-    assert!(works, "{names}");
-    let names = names.lines().map(str::to_owned);
-    let read = |name: String| Some((fs::read_to_string(root.join(&name)).ok()?, name));
-    names
-        .filter_map(read)
-        .map(|(text, name)| (name, text))
-        .collect()
+    let mut files = Vec::new();
+    let mut directories = vec![String::new()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(root.join(&directory)).unwrap() {
+            let entry = entry.unwrap();
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_ours =
+                [".ci", ".config", ".github"].contains(&&*name) || name.ends_with(".toml");
+            let is_output = name == "target" || entry.path().join("CACHEDIR.TAG").exists();
+            if is_output || name.ends_with(".log") || name.starts_with('.') && !is_ours {
+                continue;
+            }
+            if entry.file_type().unwrap().is_dir() {
+                directories.push(format!("{directory}{name}/"));
+            } else if let Ok(text) = fs::read_to_string(entry.path()) {
+                files.push((format!("{directory}{name}"), text));
+            }
+        }
+    }
+    files
 }
 
 #[test]
@@ -47,16 +59,9 @@ fn no_file_names_a_path_of_a_developers_machine() {
     }
 }
 
-#[test]
-fn only_one_file_reads_the_env_variable_for_full_test_runs() {
-    let variable = concat!("(\"QUORUMLOCK", "_FULL\")");
-    let files = files().into_iter();
-    let readers = files.filter_map(|(name, text)| text.contains(variable).then_some(name));
-    assert_eq!(readers.collect::<Vec<_>>(), ["tests/support/src/tier.rs"]);
-}
-
 /// Each patch that plants a fault must still apply. A stale patch would otherwise go unnoticed until
 /// `scripts/plant-bugs` runs.
+#[support::tier(standard, "needs git")]
 #[test]
 fn mutation_testing_patches_still_apply() {
     let patches = files()

@@ -88,22 +88,22 @@ fn run_cases(fixture: &Fixture, second: Option<Fixture>) {
     }
 }
 
+#[support::tier(full, "waits for several TTLs")]
 #[test]
-#[ignore = "waits for several TTLs"]
-fn slow_make_before_break_on_redis() {
+fn make_before_break_on_redis() {
     run_cases(&Fixture::redis(1), Some(Fixture::redis(1)));
 }
 
+#[support::tier(full, "waits for several TTLs")]
 #[test]
-#[ignore = "waits for several TTLs"]
-fn slow_make_before_break_on_sentinels() {
+fn make_before_break_on_sentinels() {
     run_cases(&Fixture::sentinel(), None);
 }
 
 #[cfg(feature = "postgres")]
+#[support::tier(full, "waits for several TTLs")]
 #[test]
-#[ignore = "waits for several TTLs"]
-fn slow_make_before_break_on_postgres() {
+fn make_before_break_on_postgres() {
     // Only a server with a certificate listens on TCP.
     let files = crate::contract::fixture::certificates().join("postgres");
     let start = || {
@@ -118,16 +118,16 @@ fn slow_make_before_break_on_postgres() {
 }
 
 #[cfg(feature = "etcd")]
+#[support::tier(full, "waits for several TTLs")]
 #[test]
-#[ignore = "waits for several TTLs"]
-fn slow_make_before_break_on_etcd() {
+fn make_before_break_on_etcd() {
     let start = || Fixture::Etcd(crate::contract::fixture::etcd(1, &[]));
     run_cases(&start(), Some(start()));
 }
 
 #[cfg(feature = "zookeeper")]
+#[support::tier(full, "waits for several TTLs")]
 #[test]
-#[ignore = "waits for several TTLs"]
-fn slow_make_before_break_on_zookeeper() {
+fn make_before_break_on_zookeeper() {
     run_cases(&Fixture::zookeeper(), None);
 }

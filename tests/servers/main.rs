@@ -1,5 +1,5 @@
 //! Tests that need real servers. They form one test binary, because each binary takes a long time to link.
-//! `cargo test --test servers redis::wait` runs one module, and `QUORUMLOCK_FULL=1` makes some tests run longer.
+//! `cargo test --all-features --test servers redis::wait` runs one module, and the full tier makes some tests run longer.
 //!
 //! `contract` is the suite that every store must pass, and each store has a module for its specific behaviour.
 //! `process` kills, stops and forks clients, and `soak` checks long histories under random faults.

@@ -41,57 +41,57 @@ macro_rules! on_stores {
                 queues::set_and_semaphore_wait_for_the_first_waiters_turn(&$on_tcp);
             }
 
+            #[support::tier(full, "waits for missed turns with each kind of lock")]
             #[test]
-            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
-            fn slow_lock_is_taken_behind_paused_waiters() {
+            fn lock_is_taken_behind_paused_waiters() {
                 queues::lock_is_taken_behind_stopped_waiters(&$on_tcp, libc::SIGSTOP);
             }
 
+            #[support::tier(full, "waits for missed turns with each kind of lock")]
             #[test]
-            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
-            fn slow_lock_is_taken_behind_dead_waiters() {
+            fn lock_is_taken_behind_dead_waiters() {
                 queues::lock_is_taken_behind_stopped_waiters(&$on_tcp, libc::SIGKILL);
             }
 
+            #[support::tier(full, "waits for missed turns with each kind of lock")]
             #[test]
-            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
-            fn slow_call_does_not_time_out_on_a_free_lock() {
+            fn call_does_not_time_out_on_a_free_lock() {
                 queues::call_does_not_time_out_on_a_free_lock(&$on_tcp);
             }
 
+            #[support::tier(full, "waits for missed turns with each kind of lock")]
             #[test]
-            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
-            fn slow_expired_permit_is_taken_behind_dead_waiters() {
+            fn expired_permit_is_taken_behind_dead_waiters() {
                 queues::expired_permit_is_taken_behind_dead_waiters(&$on_tcp);
             }
 
+            #[support::tier(full, "waits for missed turns with each kind of lock")]
             #[test]
-            #[ignore = "waits for missed turns with each kind of lock; runs in scripts/test --full"]
-            fn slow_lock_is_taken_after_all_waiters_reconnect() {
+            fn lock_is_taken_after_all_waiters_reconnect() {
                 queues::lock_is_taken_after_all_waiters_reconnect(&$on_tcp);
             }
 
+            #[support::tier(full, "takes many round trips of 250 ms")]
             #[test]
-            #[ignore = "takes many round trips of 250 ms; runs in scripts/test --full"]
-            fn slow_distant_waiter_keeps_its_turn() {
-                distant_waiter_keeps_its_turn(&$on_tcp);
+            fn distant_waiter_keeps_its_turn() {
+                super::distant_waiter_keeps_its_turn(&$on_tcp);
             }
 
+            #[support::tier(full, "takes many round trips of 250 ms")]
             #[test]
-            #[ignore = "takes many round trips of 250 ms; runs in scripts/test --full"]
-            fn slow_close_returns_after_leaving_the_queue() {
+            fn close_returns_after_leaving_the_queue() {
                 close_leaves_the_queue(&$on_tcp);
             }
 
+            #[support::tier(full, "takes hundreds of handovers")]
             #[test]
-            #[ignore = "takes hundreds of handovers; runs in scripts/test --full"]
-            fn slow_two_clients_that_drop_their_guards_take_turns() {
+            fn two_clients_that_drop_their_guards_take_turns() {
                 two_clients_take_turns(&$fixture);
             }
 
+            #[support::tier(full, "takes hundreds of handovers")]
             #[test]
-            #[ignore = "takes hundreds of handovers; runs in scripts/test --full"]
-            fn slow_queueing_and_non_queueing_clients_all_get_the_lock() {
+            fn queueing_and_non_queueing_clients_all_get_the_lock() {
                 inside_and_outside_the_queue(&$fixture);
             }
         }

@@ -1,5 +1,5 @@
 //! A future or guard that is dropped at any step of the simulation leaves no key behind. By default the tests sample
-//! the steps, and with `QUORUMLOCK_FULL=1` they try every step.
+//! the steps, and in the full tier they try every step.
 
 use std::future::pending;
 use std::time::Duration;
@@ -162,7 +162,7 @@ fn drop_after(steps: usize, trouble: Trouble, body: Body, span: &Span) -> bool {
     went_on
 }
 
-/// For each fault, drops `body` at every `stride`-th step of `span`, or at every step with `QUORUMLOCK_FULL=1`. Asserts
+/// For each fault, drops `body` at every `stride`-th step of `span`, or at every step in the full tier. Asserts
 /// that the future ran for more than `least` steps.
 fn drop_at_every_step(body: Body, span: Span, least: usize, stride: usize) {
     for trouble in TROUBLES {

@@ -27,6 +27,7 @@ fn random_fault_simulation_violates_no_invariant() {
 
 /// If nodes evict keys, mutual exclusion cannot hold, but the other invariants must: the holder learns of its loss, no
 /// key is left, and every waiter eventually acquires the lock.
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn evictions_violate_no_invariant_except_exclusion() {
     let plan = Plan {

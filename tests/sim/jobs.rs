@@ -61,6 +61,7 @@ async fn host_tick(world: World, host: Host, may_die: Rc<Cell<bool>>) -> Vec<&'s
     log.take()
 }
 
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn periodic_job_completes_and_repeats_only_if_runner_dies() {
     let world = World::new(7, 5, false);

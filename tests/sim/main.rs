@@ -19,8 +19,8 @@
 //! - **random choices of a test or the swarm**: these use [`chance`], the world's own generator. It is implemented in
 //!   this repository, so it gives the same numbers in every release and on every machine.
 //! - **hash maps**: wherever the order of iteration could affect the timeline, the map is an ordered one.
-//! - **addresses, environment**: nothing depends on a pointer's value. The variables `QUORUMLOCK_SEED`, `_SEEDS`,
-//!   `_FIRST_SEED` and `_FULL` select which seeds are run, but do not change the run of a seed.
+//! - **addresses, environment**: nothing depends on a pointer's value. The variables `QUORUMLOCK_SEED`, `_SEEDS`
+//!   and `_FIRST_SEED` select which seeds are run, but do not change the run of a seed.
 //!
 //! The swarm draws these faults. Links have random latencies, and are delayed, held, blackholed, or cut and restored in
 //! random order; a process is partitioned from some nodes. Connections go silent, also in the middle of a reply. They

@@ -25,17 +25,17 @@ fn is_as_committed(name: &str, chart: &Chart) {
     );
 }
 
+#[support::tier(full, "simulates hundreds of worlds")]
 #[test]
-#[ignore = "simulates hundreds of worlds: runs in scripts/test --full"]
-fn slow_plots_of_waiting_are_current() {
+fn plots_of_waiting_are_current() {
     let [time, requests] = figures::waiting();
     is_as_committed("waiting", &time);
     is_as_committed("requests", &requests);
 }
 
+#[support::tier(full, "simulates hundreds of worlds")]
 #[test]
-#[ignore = "simulates hundreds of worlds: runs in scripts/test --full"]
-fn slow_plot_of_node_timeout_is_current() {
+fn plot_of_node_timeout_is_current() {
     is_as_committed("node_timeout", &figures::node_timeout());
 }
 

@@ -542,6 +542,7 @@ fn release_by_a_non_queueing_client_wakes_the_queue() {
     }
 }
 
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn queueing_and_non_queueing_clients_do_not_starve() {
     for &(old, new) in support::pick(&[(1, 6), (6, 1)][..], &[(1, 6), (6, 1), (4, 4)]) {

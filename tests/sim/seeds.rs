@@ -32,7 +32,7 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap())
 }
 
-/// The number of seeds: `QUORUMLOCK_SEEDS` if it is set, otherwise `long` with `QUORUMLOCK_FULL=1` and `short` without.
+/// The number of seeds: `QUORUMLOCK_SEEDS` if it is set, otherwise `long` in the full tier and `short` below it.
 pub fn count(short: u64, long: u64) -> u64 {
     number(SEEDS).unwrap_or(support::pick(short, long))
 }

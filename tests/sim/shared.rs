@@ -275,6 +275,7 @@ fn shared_lease_can_be_passed_by_ticket() {
 
 /// Fifty readers each hold the lock for 20 ms in a loop, so that their holds always overlap, and one writer wants the
 /// lock too. Neither the writer nor any reader may starve.
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn one_writer_and_fifty_readers_are_all_served() {
     const HOLD: Duration = ms(20);

@@ -259,6 +259,7 @@ fn take_turns(world: &World, processes: usize, time: Duration, how: fn(Config) -
     turns
 }
 
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn processes_take_turns_with_short_gaps_and_few_requests() {
     for &processes in support::pick(&[2, 4][..], &[2, 8, 16]) {

@@ -487,6 +487,7 @@ fn assert_two_holders(rule: Rule, change: Change) {
     assert!(found.fault.is_some(), "{found}");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn failover_and_migration_keep_mutual_exclusion() {
     // Six ticks outlast the switchover and `restart_delay`, so the new primary gets its vote. Two failovers multiply
@@ -508,31 +509,37 @@ fn failover_and_migration_keep_mutual_exclusion() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn trusting_a_single_sentinel_about_the_primary_allows_two_holders() {
     assert_two_holders(Rule::OneWitness, Change::Failover);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn extending_on_a_just_promoted_primary_allows_two_holders() {
     assert_two_holders(Rule::NoSwitchover, Change::Failover);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn restart_delay_without_a_failover_margin_allows_two_holders() {
     assert_two_holders(Rule::DelayWithoutSwitchover, Change::Failover);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn trusting_run_id_alone_allows_two_holders() {
     assert_two_holders(Rule::RunIdAlone, Change::FailoverAndBack);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn following_ask_redirects_allows_two_holders() {
     assert_two_holders(Rule::FollowAsk, Change::Migration);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn treating_promoted_replica_as_new_allows_two_holders() {
     assert_two_holders(Rule::PromotedIsNew, Change::FailoverWithoutMarker);
@@ -541,6 +548,7 @@ fn treating_promoted_replica_as_new_allows_two_holders() {
 /// A slot migration is cancelled after the lock's key has moved. The search must find two holders even under the
 /// correct rules, because on the source a key that has moved away looks like a released key. This is a documented
 /// exception to mutual exclusion.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn cancelled_cluster_slot_migration_allows_two_holders() {
     assert_two_holders(Rule::Right, Change::AbandonedMigration);

@@ -195,6 +195,7 @@ fn granted(stored: u64) -> Reply {
     Reply::Granted { stored }
 }
 
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn grant_works_by_commands_and_by_script() {
     let mut live = Live::start(&[]);
@@ -236,6 +237,7 @@ fn grant_works_by_commands_and_by_script() {
     assert!(stored > 1_700_000_000 << 20 && stored % 128 == 0);
 }
 
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn only_the_owner_can_extend_release_or_advance_the_fencing_counter() {
     let mut live = Live::start(&[]);
@@ -292,6 +294,7 @@ fn only_the_owner_can_extend_release_or_advance_the_fencing_counter() {
     assert_eq!(live.get(&key("job")), Value::Nil);
 }
 
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn foreign_values_are_left_untouched() {
     let mut live = Live::start(&[]);
@@ -340,6 +343,7 @@ fn foreign_values_are_left_untouched() {
     }
 }
 
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn subscriber_is_notified_of_grants_and_releases() {
     let mut live = Live::start(&[]);
@@ -373,6 +377,7 @@ fn subscriber_is_notified_of_grants_and_releases() {
     );
 }
 
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn handshake_reports_the_age_of_the_data() {
     let mut live = Live::start(&[]);
@@ -416,6 +421,7 @@ fn handshake_reports_the_age_of_the_data() {
 }
 
 /// The handshake must succeed on a node that is out of memory, because releases free some of it.
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn handshake_succeeds_when_out_of_memory() {
     let mut live = Live::start(&[]);
@@ -430,6 +436,7 @@ fn handshake_succeeds_when_out_of_memory() {
 
 /// The server's script cache is flushed, so a release fails with `NOSCRIPT`. The grant that is pipelined behind the
 /// release must still succeed.
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn release_still_precedes_grant_after_script_flush() {
     let mut live = Live::start(&[]);
@@ -451,6 +458,7 @@ fn release_still_precedes_grant_after_script_flush() {
     }
 }
 
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn login_uses_given_user_password_and_database() {
     let who = |username: Option<&str>, password: &str| Credentials {
@@ -486,6 +494,7 @@ fn login_uses_given_user_password_and_database() {
 }
 
 /// On a node that is out of memory, extensions of both exclusive and shared locks must succeed.
+#[support::tier(standard, "needs Redis")]
 #[test]
 fn extension_succeeds_when_out_of_memory() {
     let mut live = Live::start(&[]);

@@ -526,6 +526,7 @@ const NONE_QUEUES: &[bool] = &[false, false, false];
 const HOLDER_OUTSIDE: &[bool] = &[false, true, true];
 const WAITER_OUTSIDE: &[bool] = &[true, true, false];
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn free_lock_is_taken_soon_after_a_cancel_or_reconnect() {
     for queues in [ALL_QUEUE, NONE_QUEUES, HOLDER_OUTSIDE, WAITER_OUTSIDE] {
@@ -534,6 +535,7 @@ fn free_lock_is_taken_soon_after_a_cancel_or_reconnect() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn free_lock_is_taken_despite_a_paused_waiter() {
     assert_holds(scenario(ALL_QUEUE, Event::Pause));
@@ -547,6 +549,7 @@ fn free_lock_is_taken_despite_a_paused_waiter() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn free_lock_is_taken_at_the_next_check_after_a_lost_message() {
     for queues in [ALL_QUEUE, NONE_QUEUES] {
@@ -556,6 +559,7 @@ fn free_lock_is_taken_at_the_next_check_after_a_lost_message() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn model_checker_finds_each_injected_lost_wakeup_bug() {
     for (bug, sound) in [

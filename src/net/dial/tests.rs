@@ -24,6 +24,7 @@ fn silent() -> (SocketAddr, Vec<Socket>) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn hanging_address_leaves_time_for_the_next() {
     let (dead, _kept) = silent();
     let turn = Duration::from_millis(250);
@@ -44,6 +45,7 @@ async fn empty_address_list_is_reported_as_unresolved() {
 /// The first address refuses the connection, and the second is on a network that this machine cannot reach. The
 /// reported fault must be the refusal.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn refusal_is_reported_over_a_later_unreachable_address() {
     // A socket that is bound and does not listen refuses connections, and no other test can get its port.
     let bound = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -60,6 +62,7 @@ async fn refusal_is_reported_over_a_later_unreachable_address() {
 /// A Unix socket refuses the options of TCP, as some sandboxes do for every socket.
 #[cfg(unix)]
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 async fn refused_socket_options_are_no_fault() {
     let (socket, _peer) = UnixStream::pair().unwrap();
     assert!(SockRef::from(&socket).set_tcp_nodelay(true).is_err());

@@ -1,8 +1,7 @@
 //! Tests of a host name that resolves to two addresses. One address leads to a real server that accepts connections but
 //! cannot serve requests, so the client must move on to the second address.
 //!
-//! The client needs its own hosts file, so it runs in a mount namespace. The tests are skipped if the system does not
-//! allow namespaces.
+//! The client needs its own hosts file, so it runs in a mount namespace.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -60,13 +59,13 @@ async fn forward(listener: TcpListener, server: String) -> io::Result<()> {
 
 impl NamedStore {
     /// Starts the client process, and a forwarder to each of `servers`. `url` has the placeholder `HOST` in place of
-    /// the host and port. Returns `None` if the system does not allow namespaces.
-    fn start(url: &str, servers: [String; 2]) -> Option<NamedStore> {
+    /// the host and port.
+    fn start(url: &str, servers: [String; 2]) -> NamedStore {
         let allowed = in_namespace("true").output();
-        if !allowed.is_ok_and(|output| output.status.success()) {
-            support::skip("this system grants no namespaces");
-            return None;
-        }
+        assert!(
+            allowed.is_ok_and(|output| output.status.success()),
+            "this test needs user namespaces"
+        );
         let forwarders = tokio::runtime::Runtime::new().expect("a runtime");
         let (port, listeners) = listen();
         for (listener, server) in listeners.into_iter().zip(servers) {
@@ -89,12 +88,12 @@ impl NamedStore {
         command.env("WORKER_URLS", url).stdin(Stdio::piped());
         command.stdout(Stdio::null()).stderr(Stdio::piped());
         let mut client = spawn_tied(command).expect("a client");
-        Some(NamedStore {
+        NamedStore {
             lines: BufReader::new(client.stderr.take().expect("a pipe")).lines(),
             client,
             _forwarders: forwarders,
             _hosts: hosts,
-        })
+        }
     }
 
     /// Makes the client process take and release a lock.
@@ -130,9 +129,7 @@ fn child_process_takes_each_lock_named_on_stdin() {
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 fn followers_hang_in_turn(url: &str, hosts: &[String], leader: usize, signal: impl Fn(usize, i32)) {
     let followers = [1, 2].map(|offset| (leader + offset) % 3);
-    let Some(mut store) = NamedStore::start(url, followers.map(|it| hosts[it].clone())) else {
-        return;
-    };
+    let mut store = NamedStore::start(url, followers.map(|it| hosts[it].clone()));
     for follower in followers {
         signal(follower, libc::SIGSTOP);
         TcpStream::connect(&hosts[follower]).expect("it accepts connections");
@@ -172,11 +169,9 @@ fn client_skips_a_postgres_standby_among_the_addresses_of_a_host() {
     let standby = primary.standby();
     let sockets = [&standby, &primary].map(|it| format!("{}/.s.PGSQL.5432", it.dir().display()));
     let start = || NamedStore::start("postgres://postgres@HOST/postgres", sockets.clone());
-    let Some(mut store) = start() else {
-        return;
-    };
+    let mut store = start();
     store.assert_serves("beside a standby");
     standby.pause();
-    let mut store = start().expect("a second namespace");
+    let mut store = start();
     store.assert_serves("beside a standby that hangs");
 }

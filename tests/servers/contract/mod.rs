@@ -19,11 +19,10 @@ use fixture::Fixture;
 macro_rules! suite {
     ($($file:ident: $($case:ident)*;)*) => {
         suite!(@ redis_five Fixture::redis(5); $($file: $($case)*;)*);
-        // These stores take seconds to start for each case, so they run in the full tier only.
-        suite!(@ on_sentinel Fixture::sentinel(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
-        suite!(@ on_cluster Fixture::sharded(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
+        suite!(@ on_sentinel Fixture::sentinel(), #[support::tier(full, "takes seconds to start")]; $($file: $($case)*;)*);
+        suite!(@ on_cluster Fixture::sharded(), #[support::tier(full, "takes seconds to start")]; $($file: $($case)*;)*);
         #[cfg(feature = "postgres")]
-        suite!(@ on_postgres_pooler Fixture::pooled(), #[ignore = "runs in scripts/test --full"]; $($file: $($case)*;)*);
+        suite!(@ on_postgres_pooler Fixture::pooled(), #[support::tier(full, "takes seconds to start")]; $($file: $($case)*;)*);
         suite!(@ redis_one Fixture::redis(1); $($file: $($case)*;)*);
         #[cfg(feature = "test-util")]
         suite!(@ memory Fixture::memory(5); $($file: $($case)*;)*);
@@ -42,8 +41,8 @@ macro_rules! suite {
             use super::*;
 
             $($(
-                #[test]
                 #[$tier]
+                #[test]
                 fn $case() {
                     $file::$case(&$fixture);
                 }

@@ -475,9 +475,9 @@ fn extending_to_a_longer_ttl_moves_all_keys_to_the_new_etcd_lease() {
     });
 }
 
+#[support::tier(full, "takes many round trips of 250 ms")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
-fn slow_link_of_250_ms_works_with_default_settings() {
+fn link_of_250_ms_works_with_default_settings() {
     let etcd = etcd(1, &[]);
     let port = etcd.endpoints()[0]
         .rsplit_once(':')

@@ -267,9 +267,9 @@ fn check_stores_nothing_and_leaves_locks_alone() {
 /// The synchronous standby is paused but stays connected, so the catalogs show no problem. `check` must still name the
 /// standby. A commit that waits for the standby occupies its server process even after the client has disconnected, so
 /// repeated checks must not each leave such a process behind.
+#[support::tier(full, "starts a standby, and waits for timeouts")]
 #[test]
-#[ignore = "starts a standby, and waits for timeouts"]
-fn slow_check_names_a_stalled_synchronous_standby() {
+fn check_names_a_stalled_synchronous_standby() {
     let server = server();
     let standby = server.standby();
     server.psql("ALTER SYSTEM SET synchronous_standby_names = '*'");

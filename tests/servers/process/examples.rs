@@ -12,7 +12,7 @@ use support::{Cluster, Postgres, eventually, send_signal, spawn_tied};
 /// this test's features and profile.
 ///
 /// `scripts/test` builds all examples in advance and sets `QUORUMLOCK_EXAMPLES_BUILT` to skip this build, which would
-/// otherwise have to wait for the linter that the script runs.
+/// take the cores from the tests beside it.
 fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("this program");
     let directory = test
@@ -50,6 +50,7 @@ fn program(name: &str) -> PathBuf {
 /// The features that this test was built with. Building an example with the same features reuses the compiled library.
 fn features() -> Vec<&'static str> {
     let all = [
+        ("_standard-tier", true),
         ("etcd", cfg!(feature = "etcd")),
         ("fence-redis", cfg!(feature = "fence-redis")),
         ("metrics", cfg!(feature = "metrics")),

@@ -202,20 +202,20 @@ macro_rules! on {
         mod $store {
             use super::*;
 
-            on!(@ $fixture; slow_store_recovers_from_longest_name_prefix_and_label "name", slow_store_recovers_from_largest_lock_set "set",
-                slow_store_recovers_from_largest_semaphore "permits", slow_store_recovers_from_locks_over_listing_count_limit "count",
-                slow_store_recovers_from_locks_over_listing_size_limit "bytes");
+            on!(@ $fixture; store_recovers_from_longest_name_prefix_and_label "name", store_recovers_from_largest_lock_set "set",
+                store_recovers_from_largest_semaphore "permits", store_recovers_from_locks_over_listing_count_limit "count",
+                store_recovers_from_locks_over_listing_size_limit "bytes");
 
+            #[support::tier(full, "starts servers for one limit")]
             #[test]
-            #[ignore = "starts servers for one limit"]
-            fn slow_maximum_ttl_is_granted_or_refused_with_a_reason() {
+            fn maximum_ttl_is_granted_or_refused_with_a_reason() {
                 lock_for_ten_years(&$fixture);
             }
         }
     };
     (@ $fixture:expr; $($test:ident $case:literal),*) => {$(
+        #[support::tier(full, "waits for the leases of a killed client")]
         #[test]
-        #[ignore = "waits for the leases of a killed client"]
         fn $test() {
             kill_at_the_limit(&$fixture, $case);
         }
@@ -233,8 +233,8 @@ on!(
 #[cfg(feature = "zookeeper")]
 on!(on_zookeeper, Fixture::zookeeper());
 
+#[support::tier(full, "starts 32 servers")]
 #[test]
-#[ignore = "starts 32 servers"]
-fn slow_locks_work_on_the_maximum_of_32_nodes() {
+fn locks_work_on_the_maximum_of_32_nodes() {
     kill_at_the_limit(&Fixture::redis(32), "name");
 }

@@ -133,15 +133,15 @@ fn start_axum(nodes: &Cluster) -> (Service, String) {
     (service, address)
 }
 
+#[support::tier(full, "builds examples/services")]
 #[test]
-#[ignore = "builds examples/services: runs in scripts/test --full"]
-fn slow_examples_pass_their_own_tests() {
+fn examples_pass_their_own_tests() {
     cargo("test");
 }
 
+#[support::tier(full, "builds examples/services")]
 #[test]
-#[ignore = "builds examples/services: runs in scripts/test --full"]
-fn slow_axum_example_reports_readiness_and_steps_down_on_sigterm() {
+fn axum_example_reports_readiness_and_steps_down_on_sigterm() {
     let nodes = Cluster::start(3);
     let (mut first, _) = start_axum(&nodes);
     first.says("sends the digest");
@@ -161,9 +161,9 @@ fn slow_axum_example_reports_readiness_and_steps_down_on_sigterm() {
     second.end();
 }
 
+#[support::tier(full, "builds examples/services")]
 #[test]
-#[ignore = "builds examples/services: runs in scripts/test --full"]
-fn slow_axum_example_maps_lock_outcomes_to_http_statuses() {
+fn axum_example_maps_lock_outcomes_to_http_statuses() {
     let nodes = Cluster::start(5);
     let (mut service, address) = start_axum(&nodes);
     let address = &*address;
@@ -204,9 +204,9 @@ fn slow_axum_example_maps_lock_outcomes_to_http_statuses() {
     service.end();
 }
 
+#[support::tier(full, "builds examples/services")]
 #[test]
-#[ignore = "builds examples/services: runs in scripts/test --full"]
-fn slow_cron_example_runs_once_per_period_among_three_processes() {
+fn cron_example_runs_once_per_period_among_three_processes() {
     let program = program("cron");
     let nodes = Cluster::start(5);
     let host = |name: &str| {
@@ -240,10 +240,10 @@ fn slow_cron_example_runs_once_per_period_among_three_processes() {
     hosts.iter_mut().for_each(Service::end);
 }
 
-#[test]
 #[cfg(feature = "postgres")]
-#[ignore = "builds examples/services: runs in scripts/test --full"]
-fn slow_sqlx_example_refuses_a_late_write() {
+#[support::tier(full, "builds examples/services")]
+#[test]
+fn sqlx_example_refuses_a_late_write() {
     let program = program("sqlx");
     let (nodes, database) = (Cluster::start(1), support::Postgres::start());
     let mut command = Command::new(program);

@@ -50,9 +50,9 @@ async fn extensions_of_plain_keys_are_batched() {
 }
 
 /// Under a `redis://` URL the locks lie in different slots, so the server refuses every batch.
+#[support::tier(full, "a cluster takes seconds to form")]
 #[tokio::test]
-#[ignore = "a cluster takes seconds to form"]
-async fn slow_extensions_on_a_cluster_are_batched_only_within_a_slot() {
+async fn extensions_on_a_cluster_are_batched_only_within_a_slot() {
     let cluster = ShardedCluster::one_shard(&Server::builder(), 10 * TTL);
     let server = &cluster.servers[0];
     let config = |url| patient([url], TTL).restart_guard(quorumlock::RestartGuard::Off);

@@ -179,16 +179,16 @@ async fn assert_mutual_exclusion(program: impl Fn() -> Command, nodes: &Cluster)
     assert_eq!((&*said, next.wait().unwrap().success()), ("held", true));
 }
 
+#[support::tier(full, "builds examples/services")]
 #[tokio::test]
-#[ignore = "builds examples/services: runs in scripts/test --full"]
-async fn slow_rslock_and_quorumlock_exclude_each_other() {
+async fn rslock_and_quorumlock_exclude_each_other() {
     let program = crate::process::services::program("rslock");
     assert_mutual_exclusion(|| Command::new(&program), &Cluster::start(3)).await;
 }
 
+#[support::tier(full, "needs redis-py")]
 #[tokio::test]
-#[ignore = "needs redis-py, which scripts/test --full installs"]
-async fn slow_redis_py_and_quorumlock_exclude_each_other() {
+async fn redis_py_and_quorumlock_exclude_each_other() {
     const PROGRAM: &str = "
 import os, sys, redis
 lock = redis.Redis.from_url(os.environ['QUORUMLOCK_NODES']).lock('nightly', timeout=60)

@@ -184,9 +184,9 @@ async fn missing_sentinel_password_names_its_setting() {
 
 /// A sentinel rejects the client's password, and the client must reconnect less and less often. Without the back-off
 /// there would be seven attempts in ten seconds. A busy machine can only lower the count.
+#[support::tier(full, "waits for several redials")]
 #[tokio::test]
-#[ignore = "runs in scripts/test --full"]
-async fn slow_client_backs_off_when_a_sentinel_rejects_its_password() {
+async fn client_backs_off_when_a_sentinel_rejects_its_password() {
     let witness = Server::builder().args(["--requirepass", "right"]).start();
     let proxy = support::Proxy::in_front_of(witness.port());
     let url = format!("redis+sentinel://127.0.0.1:{}/main", proxy.port());
@@ -287,9 +287,9 @@ async fn promoted_replica_without_a_restart_marker_has_no_vote() {
     assert!(first_try("off:", RestartGuard::Off).await);
 }
 
+#[support::tier(full, "waits for failovers")]
 #[tokio::test]
-#[ignore = "runs in scripts/test --full"]
-async fn slow_old_failover_delays_locks_only_if_its_age_is_unknown() {
+async fn old_failover_delays_locks_only_if_its_age_is_unknown() {
     let service = service();
     service.fail_over();
     // With this `max_ttl`, the switchover to a new primary and `restart_delay` together take just over five seconds.
@@ -345,9 +345,9 @@ async fn replica_promoted_before_first_sync_waits_restart_delay() {
     assert_waits_for_its_first_vote(&open(Config::new([service.url()]))).await;
 }
 
+#[support::tier(full, "waits for failovers")]
 #[tokio::test]
-#[ignore = "runs in scripts/test --full"]
-async fn slow_only_the_promoted_shard_waits_to_vote() {
+async fn only_the_promoted_shard_waits_to_vote() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
     let slot = ShardedCluster::SLOTS[0];
     cluster.fail_over(slot);
@@ -358,6 +358,7 @@ async fn slow_only_the_promoted_shard_waits_to_vote() {
     drop(all.lock("job").acquire().await.expect("two new slots"));
 }
 
+/// These tests need a server that was built with TLS.
 #[cfg(feature = "tls")]
 mod tls {
     use super::*;
@@ -367,33 +368,6 @@ mod tls {
         let node = Node::url(url).ca_file(file("ca.pem"));
         node.client_cert_file(file("client.pem"))
             .client_key_file(file("client.key"))
-    }
-
-    /// Whether the server's program was built with TLS, which is optional.
-    fn server_has_tls() -> bool {
-        let file = |name| {
-            crate::contract::fixture::certificates()
-                .join(name)
-                .display()
-                .to_string()
-        };
-        let (ca, certificate, key) = (file("ca.pem"), file("server.pem"), file("server.key"));
-        let reply = Server::start().probe().command(&[
-            "CONFIG",
-            "SET",
-            "tls-ca-cert-file",
-            &ca,
-            "tls-cert-file",
-            &certificate,
-            "tls-key-file",
-            &key,
-            "tls-replication",
-            "yes",
-        ]);
-        if let Some(error) = reply.error() {
-            support::skip(&format!("the server has no TLS: {error}"));
-        }
-        reply.error().is_none()
     }
 
     /// Takes a lock over TLS, using both the `rediss+` and the `valkeys+` form of the URL. In the full tier, the lock
@@ -445,18 +419,12 @@ mod tls {
 
     #[tokio::test]
     async fn sentinel_works_over_tls_with_client_certificates() {
-        if !server_has_tls() {
-            return;
-        }
         let service = SentinelService::start(&Server::builder().tls(), NEVER);
         assert_locks_over_tls(service.url(), || service.fail_over()).await;
     }
 
     #[tokio::test]
     async fn cluster_works_over_tls_with_client_certificates() {
-        if !server_has_tls() {
-            return;
-        }
         let cluster = ShardedCluster::start(&Server::builder().tls(), support::full(), NEVER);
         let slot = ShardedCluster::SLOTS[0];
         assert_locks_over_tls(cluster.url(), || cluster.fail_over(slot)).await;

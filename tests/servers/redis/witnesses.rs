@@ -62,9 +62,9 @@ async fn client_redials_its_seed_address_when_that_cluster_member_is_removed() {
 
 /// An isolated sentinel never answers with an error, and keeps naming the old primary, which the client cannot reach.
 /// The client must dial its endpoint again to reach another sentinel.
+#[support::tier(full, "waits for a Sentinel election")]
 #[tokio::test]
-#[ignore = "waits for a Sentinel election"]
-async fn slow_client_redials_its_seed_address_when_that_sentinel_is_isolated() {
+async fn client_redials_its_seed_address_when_that_sentinel_is_isolated() {
     let service = SentinelService::start(&Server::builder(), NEVER);
     let endpoint = Proxy::in_front_of(service.sentinels[0].port());
     let client = client(format!(
@@ -82,9 +82,9 @@ async fn slow_client_redials_its_seed_address_when_that_sentinel_is_isolated() {
 
 /// One slot loses its primary, so the client dials its endpoint again, and the endpoint refuses new connections. The
 /// client must keep its old connection, which it needs to confirm the primaries of the other two slots.
+#[support::tier(full, "waits for several redials")]
 #[tokio::test]
-#[ignore = "waits for several redials"]
-async fn slow_client_keeps_its_cluster_seed_connection_if_redials_are_refused() {
+async fn client_keeps_its_cluster_seed_connection_if_redials_are_refused() {
     let server = Server::builder().args(["--cluster-require-full-coverage", "no"]);
     let cluster = ShardedCluster::start(&server, false, NEVER);
     let endpoint = Proxy::in_front_of(cluster.servers[0].port());

@@ -64,8 +64,7 @@ fn history_is_linearizable_under_faults() {
 
 #[test]
 fn tokens_increase_despite_clock_jumps() {
-    let clocks: Option<Vec<_>> = (0..NODES).map(|_| Clock::new()).collect();
-    let Some(clocks) = clocks else { return };
+    let clocks = (0..NODES).map(|_| Clock::new()).collect();
     let book = Book::new();
     let mut scene = Scene::new(WORKER, 4, book.path(), Some(clocks));
     scene.run_until(span(), |scene| {

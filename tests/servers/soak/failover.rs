@@ -192,8 +192,8 @@ fn partition_a_service() {
 }
 
 /// Runs planned failovers under load. Every second failover returns to the former primary, which has kept its `run_id`.
+#[support::tier(full, "waits for failovers")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
 fn sentinel_is_linearizable_under_planned_failovers() {
     side_by_side(faults(), 4, |share| {
         let service = SentinelService::start(&Server::builder(), PATIENT);
@@ -207,8 +207,8 @@ fn sentinel_is_linearizable_under_planned_failovers() {
     });
 }
 
+#[support::tier(full, "waits for failovers")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
 fn sentinel_is_linearizable_under_primary_crashes() {
     side_by_side(faults(), 3, |share| {
         for _ in 0..share {
@@ -240,8 +240,8 @@ fn on_clusters(
 
 /// Each slot fails over and straight back. The second failover follows as soon as the cluster allows, well within
 /// `restart_delay`.
+#[support::tier(full, "waits for failovers")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
 fn cluster_is_linearizable_under_failover_and_failback() {
     // The cluster's primaries vote for a failover of the same shard only once in two node timeouts, so that timeout is
     // short here.
@@ -251,8 +251,8 @@ fn cluster_is_linearizable_under_failover_and_failback() {
     });
 }
 
+#[support::tier(full, "waits for failovers")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
 fn cluster_is_linearizable_under_primary_crashes() {
     on_clusters(&Server::builder().aof(true), PATIENT, |cluster, slot| {
         cluster.await_healthy();

@@ -4,7 +4,7 @@
 //! without their data, and workers are killed and paused. Each worker records its calls and their results by the boot
 //! clock, which all processes of a machine share. `linearizability.rs` then checks that history.
 //!
-//! A soak lasts a few seconds, or five minutes with QUORUMLOCK_FULL=1. QUORUMLOCK_SOAK_SECONDS overrides that.
+//! A soak lasts a few seconds, or five minutes in the full tier. QUORUMLOCK_SOAK_SECONDS overrides that.
 //! `scripts/soak HOURS --real` spends half of its time here.
 
 mod checker_tests;

@@ -62,17 +62,17 @@ fn common_and_revoked_certificates_agree_with_psql() {
     check(COMMON.iter().chain(REVOCATION), &["verify-full"]);
 }
 
+#[support::tier(full, "makes 800 connections")]
 #[test]
-#[ignore = "makes 800 connections"]
-fn slow_each_certificate_agrees_with_psql_in_every_sslmode() {
+fn each_certificate_agrees_with_psql_in_every_sslmode() {
     check(all_cases(), &MODES);
 }
 
 /// Applies the changes of two cases at once. One change often hides or undoes the other, so the table cannot predict
 /// the result, and psql's result is the reference instead.
+#[support::tier(full, "tries thousands of chains")]
 #[test]
-#[ignore = "tries 300 chains, and 3,000 with QUORUMLOCK_FULL=1"]
-fn slow_combined_certificate_cases_agree_with_psql() {
+fn combined_certificate_cases_agree_with_psql() {
     let cases: Vec<_> = all_cases().collect();
     let listed = cases.iter().filter_map(|case| match case.1 {
         Outcome::Stricter(text) => Some(text),

@@ -151,9 +151,9 @@ fn certificates_are_verified_on_zookeeper() {
     });
 }
 
+#[support::tier(full, "needs a server that was built with TLS")]
 #[test]
-#[ignore = "needs a server that was built with TLS"]
-fn slow_certificates_are_verified_on_redis_with_native_tls() {
+fn certificates_are_verified_on_redis_with_native_tls() {
     check_table("rediss://HOST?", |files| {
         let [chain, key] = ["server.pem", "server.key"].map(|it| files.path(it));
         let options = ["--tls-cert-file", &chain, "--tls-key-file", &key];
@@ -162,9 +162,9 @@ fn slow_certificates_are_verified_on_redis_with_native_tls() {
     });
 }
 
+#[support::tier(full, "starts a server for each certificate")]
 #[test]
-#[ignore = "starts a server for each certificate"]
-fn slow_certificates_are_verified_on_etcd_with_native_tls() {
+fn certificates_are_verified_on_etcd_with_native_tls() {
     check_table("etcds://HOST?", |files| {
         let [chain, key] = ["server.pem", "server.key"].map(|it| files.path(it));
         let clients = file("second-ca.pem");
@@ -183,9 +183,9 @@ fn slow_certificates_are_verified_on_etcd_with_native_tls() {
     });
 }
 
+#[support::tier(full, "starts a server for each certificate")]
 #[test]
-#[ignore = "starts a server for each certificate"]
-fn slow_certificates_are_verified_on_zookeeper_with_native_tls() {
+fn certificates_are_verified_on_zookeeper_with_native_tls() {
     check_table("zookeepers://HOST?", |files| {
         std::fs::copy(file("second-ca.pem"), files.path("second-ca.pem")).expect("a copy");
         let (server, host) = Zookeeper::start_with_tls(files.0.path());

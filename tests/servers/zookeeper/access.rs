@@ -116,9 +116,9 @@ fn locks_work_over_tls_with_a_client_certificate() {
 
 /// Whenever a quota makes an acquire fail, `check` must fail too and name the quota. The quotas leave room for none,
 /// some or all of the znodes and bytes that a lock needs.
+#[support::tier(full, "starts a server with quotas")]
 #[test]
-#[ignore = "starts a server with quotas"]
-fn slow_check_fails_whenever_a_quota_refuses_a_lock() {
+fn check_fails_whenever_a_quota_refuses_a_lock() {
     let server = Zookeeper::start_with(1, "enforceQuota=true");
     let quotas = [
         "-N 2", "-N 3", "-N 4", "-N 5", "-B 1", "-B 40", "-B 60", "-B 1000",

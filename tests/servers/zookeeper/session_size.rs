@@ -68,9 +68,9 @@ fn session_size_and_count_are_bounded() {
 /// The ensemble must survive the expiry of a client's full sessions. In a single session these locks would take 3 MB,
 /// and no server could read the transaction that closes it. The followers would then leave the ensemble, and no server
 /// could load its log again.
+#[support::tier(full, "waits for sessions to expire")]
 #[test]
-#[ignore = "waits for sessions to expire; runs in scripts/test --full"]
-fn slow_ensemble_restarts_after_full_sessions_expire() {
+fn ensemble_restarts_after_full_sessions_expire() {
     let ensemble = Zookeeper::start(3);
     let proxies = proxies(&ensemble);
     let client = open(patient(through(&proxies), 20 * TTL));

@@ -65,9 +65,9 @@ fn ticket_with_long_ttl_attaches_at_the_connection_limit() {
     });
 }
 
+#[support::tier(full, "takes many round trips of 250 ms")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
-fn slow_link_of_250_ms_works_with_default_settings() {
+fn link_of_250_ms_works_with_default_settings() {
     let ensemble = Ensemble::any();
     let links = proxies(&ensemble);
     links.iter().for_each(|link| link.delay(125 * MS));
@@ -93,9 +93,9 @@ fn slow_link_of_250_ms_works_with_default_settings() {
 
 /// With ticks of 8 s the leader pings its followers only every 4 s. A session of 34 s then cannot guarantee a TTL of
 /// 30 s, so the client must move the lock to a longer session.
+#[support::tier(full, "waits for long ticks")]
 #[test]
-#[ignore = "runs in scripts/test --full"]
-fn slow_long_tick_time_makes_client_use_a_longer_session() {
+fn long_tick_time_makes_client_use_a_longer_session() {
     let ensemble = Zookeeper::start_with(2, "tickTime=8000\n4lw.commands.whitelist=*");
     let follower = 1 - ensemble.leader().expect("a leader");
     let host = &ensemble.hosts()[follower..=follower];

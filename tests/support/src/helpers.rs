@@ -259,7 +259,7 @@ impl Busy {
         Busy((0..2 * cores).map(spin).collect())
     }
 
-    /// Runs `test` once. With `QUORUMLOCK_FULL=1`, runs it again with all cores busy.
+    /// Runs `test` once. In the full tier, runs it again with all cores busy.
     pub fn and_idle(test: impl Fn()) {
         test();
         if pick(false, true) {

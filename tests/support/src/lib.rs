@@ -32,9 +32,9 @@ mod proxy_loop;
 mod replicated;
 mod resp;
 mod servers;
+mod size;
 mod stub;
 mod stub_reply;
-mod tier;
 mod witness;
 mod zookeeper;
 
@@ -48,14 +48,15 @@ pub use probe::Probe;
 pub use process::{is_alive, send_signal, spawn_tied, state_of};
 pub use program::server_version;
 pub use proxy::Proxy;
+pub use quorumlock_test_tier::tier;
 pub use replicated::{
     SentinelService, ShardedCluster, cut_replication, primary_and_replica, replicate,
 };
 pub use resp::{Reply, encode, parse};
 pub use servers::{Server, ServerBuilder};
+pub use size::{full, pick};
 pub use stub::{Received, Stub};
 pub use stub_reply::StubReply;
-pub use tier::{full, pick, skip};
 pub use witness::{Claim, Summary, Violation, Witness, boot_nanos, check};
 pub use zookeeper::{TICK, Zookeeper};
 

@@ -79,10 +79,7 @@ fn faketime() -> Option<String> {
 /// Neither wall clock affects which host runs the job, or how long the key stays.
 #[test]
 fn job_runs_once_per_period_despite_clock_skew() {
-    let Some(library) = faketime() else {
-        support::skip("libfaketime is not installed");
-        return;
-    };
+    let library = faketime().expect("this test needs libfaketime");
     let site = Site::start(5);
     let (periods, together) = pick((6, 6), (200, 10));
     let periods: Vec<_> = (0..periods).collect();

@@ -30,9 +30,7 @@ fn has_namespaces() -> bool {
 /// answers. SIGTERM and SIGINT must end each subcommand with 128 plus the signal's number.
 #[test]
 fn subcommands_end_on_term_and_int_as_pid_1() {
-    if !has_namespaces() {
-        return skip("no user and PID namespaces");
-    }
+    assert!(has_namespaces(), "this test needs user namespaces");
     let site = Site::start(1);
     let commands: [&[&str]; 6] = [
         &["watch", "job"],
@@ -56,9 +54,7 @@ fn subcommands_end_on_term_and_int_as_pid_1() {
 
 #[test]
 fn holder_as_pid_1_forwards_term_and_releases() {
-    if !has_namespaces() {
-        return skip("no user and PID namespaces");
-    }
+    assert!(has_namespaces(), "this test needs user namespaces");
     let site = Site::start(1);
     let job = "trap 'exit 7' TERM; touch started; for i in $(seq 3000); do sleep 0.01; done";
     let (running, pid) = start_as_init(&site, &["run", "job", "sh", "-c", job]);

@@ -1,6 +1,6 @@
 //! End-to-end tests of the command, with real processes and real servers.
 //!
-//! Each case runs once by default. `QUORUMLOCK_FULL=1` adds repetitions and longer runs.
+//! Each case runs once by default. The full tier adds repetitions and longer runs.
 
 mod at_least;
 mod blocked_output;

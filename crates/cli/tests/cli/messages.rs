@@ -211,9 +211,9 @@ fn subcommands_report_nodes_that_are_read_only_replicas() {
 
 /// After a failover all servers are healthy, but the new primary may not grant locks until its restart delay has
 /// passed. `run`, `watch` and `status` must all say so.
+#[support::tier(full, "waits for a failover")]
 #[test]
-#[ignore = "waits for a failover"]
-fn slow_subcommands_report_the_delay_after_a_failover() {
+fn subcommands_report_the_delay_after_a_failover() {
     let (site, service) = (
         Site::start(1),
         SentinelService::start(&Server::builder(), 20 * LIMIT),

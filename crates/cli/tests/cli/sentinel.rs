@@ -62,9 +62,9 @@ fn check_warns_of_min_replicas_without_a_spare_replica() {
 
 /// The primary is down for almost as long as `check` says that `run` tolerates, and all jobs must keep their locks.
 /// Their starts are staggered, so that the outage begins just before one job's extension.
+#[support::tier(full, "waits for an outage and a TTL")]
 #[test]
-#[ignore = "waits for an outage and a TTL"]
-fn slow_jobs_survive_a_primary_outage_that_check_calls_tolerable() {
+fn jobs_survive_a_primary_outage_that_check_calls_tolerable() {
     let site = Site::start();
     let (_, text) = site.finding("under `run`");
     let figure = text

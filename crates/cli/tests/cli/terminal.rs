@@ -416,10 +416,10 @@ fn ctrl_c_in_a_container_signals_only_the_job() {
     let allowed = Command::new("sh")
         .args(["-c", &format!("{container} true")])
         .status();
-    if !allowed.is_ok_and(|status| status.success()) {
-        support::skip("this system grants no namespaces");
-        return;
-    }
+    assert!(
+        allowed.is_ok_and(|status| status.success()),
+        "this test needs user namespaces"
+    );
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
     session.type_in(&format!(

@@ -541,6 +541,7 @@ const SETUPS: [Setup; 4] = [
     Setup::Fixed,
 ];
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn vote_eligibility_is_safe_when_clients_may_run_info() {
     for setup in SETUPS {
@@ -553,6 +554,7 @@ fn vote_eligibility_is_safe_when_clients_may_run_info() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn dating_the_restart_of_an_independent_node_is_safe() {
     assert_holds(Scenario {
@@ -561,6 +563,7 @@ fn dating_the_restart_of_an_independent_node_is_safe() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn vote_eligibility_is_safe_with_mixed_permissions() {
     for setup in SETUPS {
@@ -568,6 +571,7 @@ fn vote_eligibility_is_safe_with_mixed_permissions() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn vote_eligibility_is_safe_alongside_version_0_1_1_clients() {
     const FLEETS: [&[Client]; 4] = [
@@ -588,6 +592,7 @@ fn vote_eligibility_is_safe_alongside_version_0_1_1_clients() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn model_checker_refutes_each_weakened_vote_eligibility_rule() {
     let cases = [

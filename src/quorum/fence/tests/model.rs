@@ -520,6 +520,7 @@ fn broken(rule: Rule, trips: u8, loses: bool) {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn tokens_grow_from_holder_to_holder() {
     sound(Rule::Right, if full() { 7 } else { 4 }, 1, false);
@@ -528,6 +529,7 @@ fn tokens_grow_from_holder_to_holder() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn fencing_tokens_increase_although_nodes_lose_their_counters() {
     let (top, trips) = if full() { (5, 1) } else { (3, 0) };
@@ -536,11 +538,13 @@ fn fencing_tokens_increase_although_nodes_lose_their_counters() {
 
 /// The holder of a lock set uses the largest token of its locks for all of them (P16). Tokens must still grow from
 /// holder to holder on each lock.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn fencing_tokens_increase_when_a_multi_lock_shares_its_largest_token() {
     sound(Rule::Joins, if full() { 5 } else { 4 }, 0, false);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn model_checker_refutes_each_weakened_fencing_token_rule() {
     for rule in [
@@ -560,6 +564,7 @@ fn model_checker_refutes_each_weakened_fencing_token_rule() {
     broken(Rule::JoinsUnchecked, 0, false);
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn model_checker_refutes_each_weakened_rule_for_lost_fencing_counters() {
     for rule in [Rule::NoGuard, Rule::BareKey, Rule::InsideBlock] {

@@ -199,6 +199,7 @@ fn assert_fault(found: &Found<Step>, what: &str) {
     assert!(fault.is_some_and(|it| it.0.contains(what)), "{found}");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn later_client_gives_votes_to_original_nodes_but_not_to_wiped_ones() {
     for (nodes, losses, sparse) in [(3, 2, false), (3, 1, true), (5, 2, false), (5, 1, true)] {
@@ -207,17 +208,20 @@ fn later_client_gives_votes_to_original_nodes_but_not_to_wiped_ones() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn not_recording_the_initial_nodes_delays_votes_or_allows_two_holders() {
     assert_fault(&run(Rule::NoRecord, 5, 0, false), "has no vote");
     assert_fault(&run(Rule::NoRecord, 3, 1, true), "two holders");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn recording_initial_nodes_without_restart_markers_allows_two_holders() {
     assert_fault(&run(Rule::RecordWithoutMarkers, 3, 1, false), "two holders");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn ignoring_other_nodes_lists_of_initial_members_allows_two_holders() {
     assert_fault(&run(Rule::OwnRecordOnly, 3, 1, false), "two holders");

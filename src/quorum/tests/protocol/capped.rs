@@ -17,9 +17,9 @@ const OPEN: Scenario = Scenario {
     ..TWO
 };
 
+#[support::tier(full, "searches millions of states")]
 #[test]
-#[ignore = "searches millions of states"]
-fn slow_data_loss_has_no_short_counterexample() {
+fn data_loss_has_no_short_counterexample() {
     for loss in [
         Loss::Empty,
         Loss::Flushed,
@@ -45,9 +45,9 @@ fn slow_data_loss_has_no_short_counterexample() {
     }
 }
 
+#[support::tier(full, "searches millions of states")]
 #[test]
-#[ignore = "searches millions of states"]
-fn slow_network_and_clock_faults_have_no_short_counterexample() {
+fn network_and_clock_faults_have_no_short_counterexample() {
     sound_up_to_cap(&Scenario {
         rounds: 2,
         late: 1,
@@ -90,9 +90,9 @@ fn slow_network_and_clock_faults_have_no_short_counterexample() {
     });
 }
 
+#[support::tier(full, "searches millions of states")]
 #[test]
-#[ignore = "searches millions of states"]
-fn slow_shared_locks_have_no_short_counterexample() {
+fn shared_locks_have_no_short_counterexample() {
     sound_up_to_cap(&Scenario {
         extensions: 1,
         late: 2,

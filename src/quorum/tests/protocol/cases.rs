@@ -1,7 +1,6 @@
 //! The scenarios that are searched, and the result that each must have.
 //!
-//! The standard tier uses small scenarios. `QUORUMLOCK_FULL=1` searches larger ones, which are best run in a release
-//! build: `QUORUMLOCK_FULL=1 cargo test --release --lib quorum::tests::protocol -- --nocapture`.
+//! The standard tier uses small scenarios. `scripts/test --full models` searches larger ones.
 
 use super::world::World;
 use super::*;
@@ -81,6 +80,7 @@ const RIVALLED: &[Step] = &[
     Step::Serve(1, 2),
 ];
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn late_replies_keep_mutual_exclusion() {
     sound(&Scenario {
@@ -91,6 +91,7 @@ fn late_replies_keep_mutual_exclusion() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn retried_acquire_rounds_keep_mutual_exclusion() {
     sound(&Scenario {
@@ -102,6 +103,7 @@ fn retried_acquire_rounds_keep_mutual_exclusion() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn restoring_keys_keeps_mutual_exclusion() {
     for loss in [Loss::Empty, Loss::Flushed] {
@@ -117,6 +119,7 @@ fn restoring_keys_keeps_mutual_exclusion() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn extension_on_stale_data_keeps_mutual_exclusion() {
     for loss in [Loss::WithData, Loss::WithoutLastWrite] {
@@ -132,6 +135,7 @@ fn extension_on_stale_data_keeps_mutual_exclusion() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn node_restart_keeps_mutual_exclusion() {
     let losses = [Loss::Empty, Loss::WithoutLastWrite, Loss::Flushed];
@@ -148,6 +152,7 @@ fn node_restart_keeps_mutual_exclusion() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn broken_connection_keeps_mutual_exclusion() {
     sound(&Scenario {
@@ -159,6 +164,7 @@ fn broken_connection_keeps_mutual_exclusion() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn drift_within_allowance_keeps_mutual_exclusion() {
     sound(&Scenario {
@@ -170,6 +176,7 @@ fn drift_within_allowance_keeps_mutual_exclusion() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn tokens_grow_from_holder_to_holder() {
     sound(&Scenario {
@@ -181,6 +188,7 @@ fn tokens_grow_from_holder_to_holder() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn fencing_tokens_increase_although_one_node_loses_its_counter() {
     for loss in [Loss::Empty, Loss::WithoutLastWrite, Loss::Flushed] {
@@ -197,6 +205,7 @@ fn fencing_tokens_increase_although_one_node_loses_its_counter() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn lock_deleted_on_all_nodes_is_never_renewed() {
     sound(&Scenario {
@@ -209,6 +218,7 @@ fn lock_deleted_on_all_nodes_is_never_renewed() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn no_key_remains_once_all_clients_are_idle() {
     sound(&Scenario {
@@ -225,6 +235,7 @@ fn no_key_remains_once_all_clients_are_idle() {
 
 /// A request from a closed connection may run after its rollback. The client cannot prevent that orphaned key, which
 /// expires with its TTL.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn request_of_closed_connection_may_orphan_a_key() {
     let stray = Scenario {
@@ -237,6 +248,7 @@ fn request_of_closed_connection_may_orphan_a_key() {
     broken(&stray, "a key is left");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn missing_restart_guard_allows_two_holders() {
     let rule = Rule::NoRestartGuard;
@@ -251,6 +263,7 @@ fn missing_restart_guard_allows_two_holders() {
     );
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn restart_delay_below_ttl_allows_two_holders() {
     let guarded = |rule| Scenario {
@@ -263,6 +276,7 @@ fn restart_delay_below_ttl_allows_two_holders() {
     sound(&guarded(Rule::Right));
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn trusting_restart_marker_of_an_earlier_server_run_allows_two_holders() {
     let restarted = |rule| Scenario {
@@ -277,6 +291,7 @@ fn trusting_restart_marker_of_an_earlier_server_run_allows_two_holders() {
     sound(&restarted(Rule::Right));
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn not_checking_for_a_flushed_node_allows_two_holders() {
     let flushed = |rule| Scenario {
@@ -290,6 +305,7 @@ fn not_checking_for_a_flushed_node_allows_two_holders() {
     sound(&flushed(Rule::Right));
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn counting_late_extension_revives_a_lease() {
     let late = |rule| Scenario {
@@ -304,6 +320,7 @@ fn counting_late_extension_revives_a_lease() {
 
 /// If an extension counts a restored key on a node that has lost its data and has no vote, the search must find two
 /// holders. Another client may have been granted the lock on that node before the loss.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn extending_on_voteless_node_allows_two_holders() {
     let healed = |loss| Scenario {
@@ -321,6 +338,7 @@ fn extending_on_voteless_node_allows_two_holders() {
 
 /// Why a lock that was granted during a rolling restart cannot rest on the node that was waiting then. A paused client
 /// still counts a grant that this node has lost, and its delayed request finds another node free later.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn extending_a_grant_without_a_vote_allows_two_holders() {
     let rolling = |rule| Scenario {
@@ -346,6 +364,7 @@ fn extending_a_grant_without_a_vote_allows_two_holders() {
 }
 
 /// The third node loses a rival's grant, and an extension then sets the holder's key there.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn ticket_on_a_bare_quorum_without_votes_allows_two_holders() {
     let attached = |rule| Scenario {
@@ -375,6 +394,7 @@ fn ticket_on_a_bare_quorum_without_votes_allows_two_holders() {
     sound(&attached(Rule::Right));
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn dating_a_restart_by_the_last_contact_allows_two_holders() {
     let late = |rule| Scenario {
@@ -393,6 +413,7 @@ fn dating_a_restart_by_the_last_contact_allows_two_holders() {
     sound(&late(Rule::Right));
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn trust_aof_is_safe_unless_the_file_lacks_a_write() {
     let trusting = |loss, losses| Scenario {
@@ -417,6 +438,7 @@ fn trust_aof_is_safe_unless_the_file_lacks_a_write() {
     );
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn restoring_every_key_revives_a_deleted_lock() {
     broken(
@@ -431,6 +453,7 @@ fn restoring_every_key_revives_a_deleted_lock() {
     );
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn rolling_back_only_confirmed_grants_orphans_a_key() {
     broken(
@@ -444,6 +467,7 @@ fn rolling_back_only_confirmed_grants_orphans_a_key() {
     );
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn release_that_is_not_resent_orphans_a_key() {
     let broke = |rule| Scenario {
@@ -458,6 +482,7 @@ fn release_that_is_not_resent_orphans_a_key() {
     sound(&broke(Rule::Right));
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn extension_timeout_keeps_mutual_exclusion() {
     sound(&Scenario {
@@ -469,12 +494,14 @@ fn extension_timeout_keeps_mutual_exclusion() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn validity_from_decision_time_allows_two_holders() {
     let rule = Rule::ValidityFromDecision;
     broken(&Scenario { rule, ..TWO }, "two holders");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn quorum_of_reachable_nodes_allows_two_holders() {
     let rule = Rule::QuorumOfReachable;
@@ -489,6 +516,7 @@ fn quorum_of_reachable_nodes_allows_two_holders() {
     );
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn drift_without_allowance_allows_two_holders() {
     broken(
@@ -503,6 +531,7 @@ fn drift_without_allowance_allows_two_holders() {
 }
 
 /// A client that has lost the lock releases late, and deletes the keys of the next holder.
+#[support::tier(standard, "checks a model")]
 #[test]
 fn release_without_owner_check_allows_two_holders() {
     broken(
@@ -535,6 +564,7 @@ const READERS: Scenario = Scenario {
     ..TWO
 };
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn writer_never_overlaps_readers() {
     sound(&Scenario {
@@ -556,6 +586,7 @@ fn writer_never_overlaps_readers() {
     });
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn downgraded_writer_never_overlaps_a_writer() {
     for second in [false, true] {
@@ -570,6 +601,7 @@ fn downgraded_writer_never_overlaps_a_writer() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn writing_during_downgrade_overlaps_a_reader() {
     let down = Scenario {
@@ -583,12 +615,14 @@ fn writing_during_downgrade_overlaps_a_reader() {
     broken(&down, "two holders");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn reader_deleting_shared_key_admits_a_writer() {
     let rule = Rule::ReaderOpensGate;
     broken(&Scenario { rule, ..READERS }, "two holders");
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn expiring_a_reader_by_another_readers_ttl_admits_a_writer() {
     for rule in [Rule::OneEndForAll, Rule::ReadersByAskersTtl] {
@@ -596,6 +630,7 @@ fn expiring_a_reader_by_another_readers_ttl_admits_a_writer() {
     }
 }
 
+#[support::tier(standard, "checks a model")]
 #[test]
 fn reader_without_quorum_or_restart_guard_overlaps_a_writer() {
     let rule = Rule::ReaderNeedsOneNode;

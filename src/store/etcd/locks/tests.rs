@@ -115,6 +115,7 @@ fn token(lock: u8, owner: u8) -> OwnerToken {
 }
 
 /// A retry of the grant uses the same lease id, so a refused grant must revoke its lease.
+#[support::tier(standard, "starts etcd")]
 #[tokio::test]
 async fn refused_grant_leaves_no_lease_behind() {
     const LOCKS: u8 = 64;
@@ -151,6 +152,7 @@ async fn refused_grant_leaves_no_lease_behind() {
 
 /// A grant is delayed, as when its member loses the leader, and its release arrives first through another member. The
 /// late grant must fail because its fencing token is too low.
+#[support::tier(standard, "starts etcd")]
 #[tokio::test]
 async fn grant_arriving_after_its_release_has_no_effect() {
     let server = Server::start();
@@ -175,6 +177,7 @@ async fn grant_arriving_after_its_release_has_no_effect() {
 }
 
 /// A longer TTL needs a new lease, to which the label and the waiter mark must move.
+#[support::tier(standard, "starts etcd")]
 #[tokio::test]
 async fn holder_label_and_has_waiters_key_move_to_a_replacement_lease() {
     let server = Server::start();
@@ -218,6 +221,7 @@ async fn holder_label_and_has_waiters_key_move_to_a_replacement_lease() {
 
 /// An extension is delayed on an old connection, while the lock is extended over a new connection. The delayed
 /// extension must then fail to replace the lock's lease.
+#[support::tier(standard, "starts etcd")]
 #[tokio::test]
 async fn late_extension_does_not_replace_a_newer_lease() {
     let server = Server::start();
@@ -246,6 +250,7 @@ async fn late_extension_does_not_replace_a_newer_lease() {
 }
 
 /// A waiter mark shares the lock's lease, so beside a key without a lease it would stay forever.
+#[support::tier(standard, "starts etcd")]
 #[tokio::test]
 async fn has_waiters_key_is_not_written_for_a_foreign_key_without_a_lease() {
     let server = Server::start();
@@ -259,6 +264,7 @@ async fn has_waiters_key_is_not_written_for_a_foreign_key_without_a_lease() {
 }
 
 /// Each holder's fencing token exceeds the previous holder's, even if the proposed token is lower.
+#[support::tier(standard, "starts etcd")]
 #[tokio::test]
 async fn fencing_token_increases_even_if_the_client_proposes_a_lower_one() {
     let server = Server::start();

@@ -5,9 +5,9 @@
 //! `expected.rs` defines the expected outcome of each cell, and `docs.rs` checks that the documentation agrees with it.
 //!
 //! ```text
-//! cargo test --all-features --test servers -- --ignored --nocapture events::slow_            # all cells
-//! cargo test --all-features --test servers -- --ignored --nocapture events::slow_sentinel_has_expected_outcomes_of_faults_and_admin_actions    # one set-up
-//! QUORUMLOCK_EVENT=Crash,FlushAll cargo test ...                                             # some events
+//! scripts/test --full events                                                          # all cells
+//! cargo test --all-features --test servers -- --ignored --nocapture events::sentinel  # one set-up
+//! QUORUMLOCK_EVENT=Crash,FlushAll cargo test ...                                      # some events
 //! ```
 
 mod cell;
@@ -95,9 +95,9 @@ fn assert_row(setup: Setup) {
 }
 
 /// The holder notices the flush only at its next extension, two seconds later. By then the new client has the lock.
+#[support::tier(full, "runs a whole cell")]
 #[test]
-#[ignore = "runs a whole cell"]
-fn slow_event_matrix_detects_two_holders() {
+fn event_matrix_detects_two_holders() {
     let outcome = run_cells(Setup::OneServer, &[Event::FlushAll], SIDE_BY_SIDE / 2).remove(0);
     let outcome = outcome.expect("no panic");
     assert!(outcome.had_two_holders, "{outcome}");
@@ -105,8 +105,8 @@ fn slow_event_matrix_detects_two_holders() {
 
 macro_rules! rows {
     ($($test:ident: $setup:ident,)*) => {$(
+        #[support::tier(full, "waits for failovers and restart delays")]
         #[test]
-        #[ignore = "waits for failovers and restart delays"]
         fn $test() {
             assert_row(Setup::$setup);
         }
@@ -114,11 +114,11 @@ macro_rules! rows {
 }
 
 rows! {
-    slow_single_server_has_expected_outcomes_of_faults_and_admin_actions: OneServer,
-    slow_three_servers_have_expected_outcomes_of_faults_and_admin_actions: ThreeServers,
-    slow_five_servers_have_expected_outcomes_of_faults_and_admin_actions: FiveServers,
-    slow_failover_endpoint_has_expected_outcomes_of_faults_and_admin_actions: OneAddress,
-    slow_sentinel_has_expected_outcomes_of_faults_and_admin_actions: Sentinel,
-    slow_one_shard_cluster_has_expected_outcomes_of_faults_and_admin_actions: OneShard,
-    slow_three_shard_cluster_has_expected_outcomes_of_faults_and_admin_actions: ThreeShards,
+    single_server_has_expected_outcomes_of_faults_and_admin_actions: OneServer,
+    three_servers_have_expected_outcomes_of_faults_and_admin_actions: ThreeServers,
+    five_servers_have_expected_outcomes_of_faults_and_admin_actions: FiveServers,
+    failover_endpoint_has_expected_outcomes_of_faults_and_admin_actions: OneAddress,
+    sentinel_has_expected_outcomes_of_faults_and_admin_actions: Sentinel,
+    one_shard_cluster_has_expected_outcomes_of_faults_and_admin_actions: OneShard,
+    three_shard_cluster_has_expected_outcomes_of_faults_and_admin_actions: ThreeShards,
 }

@@ -12,10 +12,10 @@ use tempfile::TempDir;
 
 use support::ServerBuilder;
 
-/// Compiles `clock.c` on the first call, and returns the path of the preload library, or `None` if the build fails.
-fn library() -> Option<&'static PathBuf> {
-    static BUILT: OnceLock<Option<(TempDir, PathBuf)>> = OnceLock::new();
-    let built = BUILT.get_or_init(|| {
+/// Compiles `clock.c` on the first call, and returns the path of the preload library.
+fn library() -> &'static PathBuf {
+    static BUILT: OnceLock<(TempDir, PathBuf)> = OnceLock::new();
+    let (_, library) = BUILT.get_or_init(|| {
         let dir = tempfile::tempdir().expect("a directory");
         let library = dir.path().join("clock.so");
         let source = concat!(
@@ -26,17 +26,12 @@ fn library() -> Option<&'static PathBuf> {
             .args(["-shared", "-fPIC", "-O1", "-o"])
             .arg(&library)
             .arg(source)
-            .output();
-        match built {
-            Ok(output) if output.status.success() => Some((dir, library)),
-            other => {
-                eprintln!("{other:?}");
-                support::skip("faults of server clocks need a C compiler on Linux");
-                None
-            }
-        }
+            .output()
+            .expect("this test needs a C compiler");
+        assert!(built.status.success(), "{built:?}");
+        (dir, library)
     });
-    built.as_ref().map(|(_, library)| library)
+    library
 }
 
 /// The clock of one server.
@@ -45,13 +40,11 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Returns `None` if the preload library cannot be built.
-    pub fn new() -> Option<Clock> {
-        library()?;
+    pub fn new() -> Clock {
         let dir = tempfile::tempdir().expect("a directory");
         let clock = Clock { dir };
         fs::write(clock.file(), 0i64.to_ne_bytes()).expect("a file for the clock");
-        Some(clock)
+        clock
     }
 
     fn file(&self) -> PathBuf {
@@ -60,9 +53,8 @@ impl Clock {
 
     /// Configures `server` to use this clock.
     pub fn of(&self, server: ServerBuilder) -> ServerBuilder {
-        let library = library().expect("built, since there is a clock");
         let server = server.env("TEST_CLOCK_OFFSET", self.file());
-        server.env("LD_PRELOAD", library)
+        server.env("LD_PRELOAD", library())
     }
 
     /// Sets the clock's offset from real time, in seconds.

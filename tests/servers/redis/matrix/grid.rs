@@ -27,20 +27,16 @@ fn cells() -> Vec<Cell> {
     cells
 }
 
-/// Runs cells from the shared list until it is empty. Returns the number of skipped cells, and the failed cells.
-async fn work(cells: Arc<Mutex<Vec<Cell>>>) -> (usize, Vec<(Cell, Failure)>) {
+/// Runs cells from the shared list until it is empty. Returns the failed cells.
+async fn work(cells: Arc<Mutex<Vec<Cell>>>) -> Vec<(Cell, Failure)> {
     let mut site = Site::start().await;
-    let (mut left_out, mut wrong) = (0, Vec::new());
+    let mut wrong = Vec::new();
     loop {
         let Some(cell) = cells.lock().expect("no panic in here").pop() else {
-            return (left_out, wrong);
+            return wrong;
         };
-        if cell.fault.step().is_some() && !site.has_clocks() {
-            left_out += 1;
-        } else {
-            let outcome = cell.run(&mut site).await;
-            wrong.extend(outcome.err().map(|told| (cell, told)));
-        }
+        let outcome = cell.run(&mut site).await;
+        wrong.extend(outcome.err().map(|told| (cell, told)));
     }
 }
 
@@ -55,17 +51,11 @@ async fn each_node_fault_in_each_lock_phase_has_its_expected_outcome() {
     let sites: Vec<_> = (0..SITES)
         .map(|_| tokio::spawn(work(Arc::clone(&cells))))
         .collect();
-    let (mut left_out, mut wrong) = (0, Vec::new());
+    let mut wrong = Vec::new();
     for site in sites {
-        let (without, told) = site.await.expect("a site to its end");
-        left_out += without;
-        wrong.extend(told);
+        wrong.extend(site.await.expect("a site to its end"));
     }
-    println!(
-        "fault matrix: {} of {count} cells run, {left_out} left out, in {:.1?}",
-        count - left_out,
-        begin.elapsed()
-    );
+    println!("fault matrix: {count} cells in {:.1?}", begin.elapsed());
     // A busy machine can miss a cell's time limits, so a slow cell is repeated once, alone. A wrong result is final,
     // because a race may show only once.
     let mut failures = Vec::new();

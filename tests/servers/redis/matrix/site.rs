@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use quorumlock::{Client, Config, RestartGuard};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
 use super::clock::Clock;
 use super::fault::Fault;
@@ -33,13 +32,13 @@ const OF_AGE: Duration = RESTART_DELAY.saturating_add(Duration::from_millis(200)
 pub struct Site {
     cluster: Cluster,
     proxies: Vec<Proxy>,
-    clocks: Option<Vec<Clock>>,
+    clocks: Vec<Clock>,
     /// The offset of a healthy clock from real time, in seconds.
     base: i64,
     /// Connections that were opened before any password change, and so stay authenticated.
     admins: Mutex<Vec<Probe>>,
-    /// When a node last started or lost its data, or `None` once all nodes have outlasted the restart delay.
-    born: Option<Instant>,
+    /// Whether a node has started or lost its data since the clocks were last advanced.
+    is_young: bool,
 }
 
 impl Site {
@@ -47,14 +46,8 @@ impl Site {
     /// computes the age of the node's data.
     pub async fn start() -> Site {
         let start = || {
-            let clocks: Option<Vec<_>> = (0..NODES).map(|_| Clock::new()).collect();
-            let cluster = Cluster::with(NODES, |node, server| {
-                let server = server.aof(true);
-                match &clocks {
-                    Some(clocks) => clocks[node].of(server),
-                    None => server,
-                }
-            });
+            let clocks: Vec<_> = (0..NODES).map(|_| Clock::new()).collect();
+            let cluster = Cluster::with(NODES, |node, server| clocks[node].of(server.aof(true)));
             (clocks, cluster)
         };
         let (clocks, cluster) = spawn_blocking(start).await.expect("servers");
@@ -64,16 +57,11 @@ impl Site {
             cluster,
             clocks,
             base: 0,
-            born: Some(Instant::now()),
+            is_young: true,
         };
         let first = Client::with_config(site.config(SHORT, RestartGuard::Off)).expect("settings");
         site.meets_all(&first, "first").await;
         site
-    }
-
-    /// Whether the clocks can be set.
-    pub fn has_clocks(&self) -> bool {
-        self.clocks.is_some()
     }
 
     pub fn config(&self, ttl: Duration, guard: RestartGuard) -> Config {
@@ -84,15 +72,11 @@ impl Site {
             .restart_guard(guard)
     }
 
-    /// Makes every node old enough to vote under the restart guard, by advancing the clocks if possible and otherwise
-    /// by sleeping.
+    /// Makes every node old enough to vote under the restart guard, by advancing the clocks.
     pub async fn come_of_age(&mut self) {
-        let Some(born) = self.born.take() else { return };
-        if self.has_clocks() {
+        if std::mem::take(&mut self.is_young) {
             self.base += 2 * OF_AGE.as_secs().cast_signed();
             (0..NODES).for_each(|node| self.step(node, 0));
-        } else {
-            sleep(OF_AGE.saturating_sub(born.elapsed())).await;
         }
     }
 
@@ -161,8 +145,7 @@ impl Site {
 
     /// Sets the node's clock to this offset from the healthy time, in seconds.
     pub fn step(&self, node: usize, seconds: i64) {
-        let clocks = self.clocks.as_ref().expect("a site with clocks");
-        clocks[node].set(self.base + seconds);
+        self.clocks[node].set(self.base + seconds);
     }
 
     fn tell(&self, node: usize, command: &[&str]) {
@@ -189,7 +172,7 @@ impl Site {
             for server in self.cluster.iter() {
                 assert!(eventually(SLACK, || is_met(server)), "no client came back");
             }
-            self.born = Some(Instant::now());
+            self.is_young = true;
         }
     }
 }

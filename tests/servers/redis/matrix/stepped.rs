@@ -12,11 +12,11 @@ use support::{Server, eventually_async};
 
 const HOUR: i64 = 3600;
 
-/// Starts five nodes that are older than the restart delay. Returns `None` if clocks cannot be stepped on this machine.
-async fn site() -> Option<Site> {
+/// Starts five nodes that are older than the restart delay.
+async fn site() -> Site {
     let mut site = Site::start().await;
     site.come_of_age().await;
-    Some(site).filter(Site::has_clocks)
+    site
 }
 
 fn client(site: &Site, extend_every: Duration) -> Client {
@@ -51,7 +51,7 @@ async fn extended(held: &Guard) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clock_jump_on_a_minority_suspends_their_votes_and_keeps_the_lock() {
-    let Some(site) = site().await else { return };
+    let site = site().await;
     let holder = client(&site, Duration::from_millis(300));
     let rival = client(&site, Duration::from_millis(300));
     site.meets_all(&rival, "rival").await;
@@ -83,7 +83,7 @@ async fn clock_jump_on_a_minority_suspends_their_votes_and_keeps_the_lock() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn old_holder_is_fenced_after_majority_clock_jump() {
-    let Some(site) = site().await else { return };
+    let site = site().await;
     let holder = client(&site, Duration::from_millis(1800));
     let rival = client(&site, Duration::from_millis(1800));
     site.meets_all(&rival, "rival").await;
@@ -113,7 +113,7 @@ async fn old_holder_is_fenced_after_majority_clock_jump() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clock_jump_before_first_extension_is_detected() {
-    let Some(site) = site().await else { return };
+    let site = site().await;
     let holder = client(&site, Duration::from_millis(300));
     let lock = holder.lock("job").auto_extend(false);
     let mut held = lock.acquire().await.expect("a free lock");
@@ -141,7 +141,7 @@ async fn clock_jump_before_first_extension_is_detected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn release_reports_loss_if_majority_of_keys_expired() {
-    let Some(site) = site().await else { return };
+    let site = site().await;
     let client = client(&site, Duration::from_millis(1800));
     let held = client.lock("job").acquire().await.expect("a free lock");
     let everywhere = || stored(&site.probe(), "job").len() == NODES;

@@ -40,8 +40,8 @@ fn late_dns_answer_is_used_by_the_next_connection_attempt() {
     });
 }
 
+#[support::tier(full, "waits for a lookup of 5 s")]
 #[test]
-#[ignore = "waits for a lookup of 5 s"]
 fn slow_lookup_is_named_and_skips_no_work() {
     let name = "redis::nodes::moved_name::slow_lookup_is_named_and_skips_no_work";
     in_a_network_of_its_own(name, || {

@@ -64,12 +64,10 @@ async fn idle_holder_restores_its_key_after_an_empty_restart() {
     assert!(held.is_held() && held.remaining() < validity);
 }
 
+/// This needs Redis 7, because Redis 6 can only be probed with invalid calls.
 #[tokio::test]
 async fn healthy_client_adds_nothing_to_the_error_statistics() {
     let cluster = Cluster::start(1);
-    if cluster[0].probe().info("server")["redis_version"].starts_with("6.") {
-        return support::skip("Redis 6 can only be probed with invalid calls");
-    }
     let before = cluster[0].probe().info("errorstats");
     let lock = open(&cluster, RestartGuard::Auto).lock("job");
     let held = lock.acquire().await.expect("a free lock");

@@ -1,7 +1,6 @@
 //! A name server that never answers.
 //!
-//! The test needs its own network with a name server on port 53, so it reruns itself inside Linux namespaces. It is
-//! skipped if the system does not allow them.
+//! The test needs its own network with a name server on port 53, so it reruns itself inside Linux namespaces.
 
 use std::io::Write;
 use std::net::UdpSocket;
@@ -41,10 +40,10 @@ pub fn in_a_network_of_its_own(name: &str, inside: fn()) {
         return inside();
     }
     let allowed = namespaces("true").output();
-    if !allowed.is_ok_and(|output| output.status.success()) {
-        support::skip("this system grants no namespaces");
-        return;
-    }
+    assert!(
+        allowed.is_ok_and(|output| output.status.success()),
+        "this test needs user namespaces"
+    );
     let mut resolver = tempfile::NamedTempFile::new().expect("a file");
     writeln!(resolver, "nameserver 127.0.0.1").expect("written");
     let program = std::env::current_exe().expect("this program");

@@ -278,13 +278,14 @@ fn simulate_all(seeds: std::ops::Range<u64>, days: usize) {
 }
 
 /// The simulation begins in November, so 135 days include the start of summer time.
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn scheduled_jobs_run_once_per_tick_over_135_simulated_days() {
     simulate_all(0..1, 135);
 }
 
+#[support::tier(full, "simulates each schedule for three years")]
 #[test]
-#[ignore = "simulates each schedule for three years: runs in scripts/test --full"]
-fn slow_scheduled_jobs_run_once_per_tick_over_simulated_years() {
+fn scheduled_jobs_run_once_per_tick_over_simulated_years() {
     simulate_all(1..4, 366);
 }
