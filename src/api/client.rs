@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use crate::api::core::{Core, Source};
 use crate::api::guard::Guard;
 use crate::api::lock::Lock;
+use crate::api::refusal::refused;
 use crate::api::ticket::LeaseTicket;
 use crate::api::ticket_record;
 use crate::config::{Config, Settings};
@@ -17,21 +18,6 @@ use crate::error::{AttachError, ConfigError};
 use crate::proto::{NodeState, NodeStatus};
 
 /// A client of a set of nodes. Cheap to clone; all clones are one client.
-///
-/// Creating a client does no I/O and needs no runtime: it can be built while every node is down, kept in a
-/// `static`, and used from one runtime after another. The first acquisition starts the client's own
-/// thread, which keeps one connection to each node and holds the leases. The thread ends when the
-/// last clone, the last [`Lock`] and the last guard are gone.
-///
-/// Call [`Client::close`] before the program ends: it waits until the nodes have confirmed all releases.
-/// Without that call, the program waits up to 500 ms for releases to be sent when the last clone is dropped. On Linux
-/// with glibc it also waits when the main thread exits after dropping a guard. In other cases, such as a `static`
-/// client whose guards another thread drops, the last locks may stay until they expire.
-///
-/// After a `fork`, the child starts its own thread at its first acquisition, and the parent keeps
-/// its locks. Guards that the child inherits do not work there, and never see a release. As in any Rust program, a
-/// child that is forked while a thread starts or ends may be unable to start threads. The client starts threads when it
-/// connects, so fork before the first acquisition if you can.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -45,6 +31,24 @@ use crate::proto::{NodeState, NodeStatus};
 /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
 /// # }
 /// ```
+///
+/// Creating a client does no I/O and needs no runtime: it can be built while every node is down, kept in a
+/// `static`, and used from one runtime after another. The first acquisition starts the client's own
+/// thread, which holds the leases and keeps a connection to each node. Now and then it opens another to probe the
+/// node's address, which also calls [`Config::connect_with`] and [`Config::credentials_with`]. The thread ends when the
+/// last clone, the last [`Lock`] and the last guard are gone.
+///
+/// # Exit
+/// Call [`Client::close`] before the program ends: it waits until the nodes have confirmed all releases.
+/// Without that call, the program waits up to 500 ms for releases to be sent when the last clone is dropped. On Linux
+/// with glibc it also waits when the main thread exits after dropping a guard. In other cases, such as a `static`
+/// client whose guards another thread drops, the last locks may stay until they expire.
+///
+/// # Fork
+/// After a `fork`, the child starts its own thread at its first acquisition, and the parent keeps
+/// its locks. Guards that the child inherits do not work there, and never see a release. As in any Rust program, a
+/// child that is forked while a thread starts or ends may be unable to start threads. The client starts threads when it
+/// connects, so fork before the first acquisition if you can.
 #[derive(Clone)]
 pub struct Client {
     core: Arc<Core>,
@@ -101,7 +105,7 @@ impl Client {
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
     pub fn with_config(config: Config) -> Result<Self, ConfigError> {
-        let settings = config.check()?;
+        let settings = config.check().map_err(refused)?;
         for warning in config.warnings() {
             tracing::warn!("{warning}");
         }
@@ -184,7 +188,7 @@ impl Client {
     ///
     /// # Round trips
     /// One or two while at least half of the permits are free, and more when few are. A caller that waits for a permit
-    /// does not poll.
+    /// is woken by a release, and also reads the permits regularly.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -239,6 +243,10 @@ impl Client {
     /// ```
     pub async fn attach(&self, ticket: &LeaseTicket) -> Result<Guard, AttachError> {
         let mut lock = self.lock(&ticket.resource).ttl(ticket.ttl);
+        // The holder that detached the lease was allowed its length.
+        if ticket.ttl > self.core.settings().max_ttl {
+            lock = lock.long_leases(true);
+        }
         if ticket.secret.owner.is_shared() {
             lock = lock.shared();
         }

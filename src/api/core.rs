@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::lock::Overrides;
 use crate::clock::Clock;
 use crate::config::{Location, Settings};
 use crate::connection;
@@ -72,6 +73,10 @@ pub(crate) struct Core {
     seeds: AtomicU64,
     /// The validated lock settings (TTL, extension, retry) for locks that override none of the client's settings.
     terms: Result<Arc<Terms>, ConfigError>,
+    /// ZooKeeper's `maxSessionTimeout` in milliseconds, once it has refused a longer TTL, and zero until then.
+    pub(super) session_limit: AtomicU64,
+    /// Whether the log has said that a lock has shorter leases than its TTL.
+    pub(super) has_shortened: AtomicBool,
 }
 
 /// The engine of one process. Each process has its own slot, because a forked child inherits the parent's slot with its
@@ -101,7 +106,7 @@ const MAX_STORE_OUTAGE: Duration = Duration::from_secs(600);
 
 impl Core {
     pub(crate) fn new(settings: Settings, source: Source) -> Self {
-        let terms = terms(&settings, None, None, None);
+        let terms = Overrides::default().terms(&settings, None);
         Core {
             settings: Arc::new(settings),
             seeds: AtomicU64::new(source.seed),
@@ -109,6 +114,8 @@ impl Core {
             engines: Default::default(),
             closed: AtomicBool::new(false),
             terms,
+            session_limit: AtomicU64::new(0),
+            has_shortened: AtomicBool::new(false),
         }
     }
 
@@ -305,24 +312,6 @@ fn random() -> Random {
         }),
         jitter: Box::new(move || jitter.random()),
     }
-}
-
-/// Validates the settings of one lock. Each override that is `None` falls back to the client's setting.
-pub(crate) fn terms(
-    settings: &Settings,
-    ttl: Option<Duration>,
-    auto_extend: Option<bool>,
-    max_hold: Option<Duration>,
-) -> Result<Arc<Terms>, ConfigError> {
-    let auto_extend = auto_extend.unwrap_or(settings.auto_extend);
-    let (timing, extend_every) = settings.terms(ttl, auto_extend)?;
-    Ok(Arc::new(Terms {
-        timing,
-        retry: settings.retry,
-        extend_every,
-        max_hold: max_hold.or(settings.max_hold),
-        cohort: settings.cohort,
-    }))
 }
 
 /// Lists the Redis nodes that have fixed TCP addresses. Error messages use the list to suggest a single Sentinel or

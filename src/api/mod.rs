@@ -10,5 +10,6 @@ pub(crate) mod guard;
 pub(crate) mod jobs;
 pub(crate) mod lock;
 pub(crate) mod ready;
+mod refusal;
 pub(crate) mod ticket;
 mod ticket_record;

@@ -63,8 +63,8 @@ pub(super) async fn store(core: &Core, ticket: &LeaseTicket) {
             version: (token.into(), 0),
             text: owner.text(),
         },
-        // A detached lease expires within `max_ttl` unless it is extended, so the record outlasts it.
-        lasts: Some(core.settings().max_ttl.saturating_mul(2)),
+        // A detached lease expires within `max_ttl` or its own TTL unless it is extended, so the record outlasts it.
+        lasts: Some(core.settings().max_ttl.max(ticket.ttl) * 2),
     }));
     let written = pin!(nodes.write(&write, nodes.quorum().needed()));
     select(written, pin!(nodes.sleep(nodes.node_timeout))).await;

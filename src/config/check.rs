@@ -31,17 +31,13 @@ impl Config {
         let single_store = nodes.iter().any(NodeAddress::is_store);
         let (restart_guard, restart_delay) = given.restart(&nodes, single_store, drift)?;
         given.check_plain_keys(&nodes)?;
-        let max_ttl = given.max_ttl;
-        let settings = Settings {
+        let mut settings = Settings {
             nodes,
             hooks: self.hooks.clone(),
             prefix: given.prefix.clone(),
-            // The default TTL is capped by `max_ttl`.
-            ttl: match given.origin("ttl") {
-                Origin::Default => given.ttl.min(max_ttl),
-                _ => given.ttl,
-            },
-            max_ttl,
+            ttl: given.ttl(),
+            max_ttl: given.max_ttl,
+            long_leases: given.long_leases,
             wait: given.wait.0.map_or(Wait::Forever, Wait::For),
             node_timeout: given.node_timeout,
             drift,
@@ -61,7 +57,7 @@ impl Config {
             plain_keys: given.plain_keys,
             given: given.clone(),
         };
-        settings.terms(None, settings.auto_extend)?;
+        settings.ttl = settings.terms(None, settings.auto_extend)?.0.ttl();
         Ok(settings)
     }
 
@@ -174,6 +170,14 @@ impl Values {
                     "write 0.01 or \"1%\" for one percent",
                 )
             }
+        }
+    }
+
+    /// The TTL that was asked for. Its default is capped by `max_ttl`.
+    pub(super) fn ttl(&self) -> Duration {
+        match self.origin("ttl") {
+            Origin::Default => self.ttl.min(self.max_ttl),
+            _ => self.ttl,
         }
     }
 
@@ -337,7 +341,8 @@ mod tests {
     fn default_ttl_is_capped_by_max_ttl() {
         assert_eq!(check(three().max_ttl(secs(2))).ttl, secs(2));
         assert_eq!(check(three().max_ttl(secs(20))).ttl, secs(10));
-        assert!(three().max_ttl(secs(2)).ttl(secs(10)).check().is_err());
+        let longer = three().max_ttl(secs(2)).ttl(secs(10));
+        assert!(longer.auto_extend(false).check().is_err());
     }
 
     #[test]

@@ -82,7 +82,13 @@ const NODES: &str = "nodes";
 /// let config = Config::new(["redis://a:6379", "redis://b:6379", "redis://c:6379"])
 ///     .prefix("billing:")
 ///     .ttl(Duration::from_secs(5))
-///     .wait(Duration::from_secs(10));
+///     // Set 2 % of each lease and 5 ms aside for clock drift.
+///     .drift_factor(0.02)
+///     .drift_margin(Duration::from_millis(5))
+///     // Three tries, up to 200 ms apart.
+///     .retry_attempts(3)
+///     .retry_delay(Duration::from_millis(200))
+///     .retry_max_delay(Duration::from_millis(200));
 /// let client = Client::with_config(config)?;
 /// # Ok::<(), quorumlock::ConfigError>(())
 /// ```

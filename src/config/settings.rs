@@ -12,14 +12,20 @@ use crate::proto::topology::CONFIRMED_FOR;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
 use crate::store;
 
+/// A lock's timing, and the interval from each grant or extension to the next extension. The interval is `None` if
+/// `auto_extend` is off.
+type LeaseTimes = (Timing, Option<Duration>);
+
 /// The validated settings of a client. Only a TTL that an individual lock overrides still needs to be checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) nodes: Vec<NodeAddress>,
     pub(crate) hooks: Hooks,
     pub(crate) prefix: String,
+    /// The length of a lease with the client's own settings. It is less than [`Settings::asked_ttl`] if it was shortened.
     pub(crate) ttl: Duration,
     pub(crate) max_ttl: Duration,
+    pub(crate) long_leases: bool,
     pub(crate) wait: Wait,
     /// `None` if it is derived from the TTL.
     pub(crate) node_timeout: Option<Duration>,
@@ -48,6 +54,55 @@ impl Settings {
         self.queue && !self.plain_keys
     }
 
+    /// The TTL that a lock asks for: its `own`, or else the client's.
+    pub(crate) fn asked_ttl(&self, own: Option<Duration>) -> Duration {
+        own.unwrap_or_else(|| self.given.ttl())
+    }
+
+    /// The client's TTL as a scale for timeouts and polls, which must not grow with a TTL of hours.
+    pub(crate) fn time_scale(&self) -> Duration {
+        self.ttl.min(self.max_ttl)
+    }
+
+    /// The longest lease that a lock may have. `max_ttl` exists so that a restarted node's wait outlasts every lease
+    /// (P10), so it limits only the leases that rely on that wait.
+    pub(crate) fn lease_limit(&self, long_leases: bool) -> Option<Duration> {
+        (self.restart_guard != RestartGuard::Off && !long_leases).then_some(self.max_ttl)
+    }
+
+    /// Checks a lease that nobody need extend, and that therefore cannot be shortened. `call` asks for it.
+    pub(crate) fn check_lease(
+        &self,
+        call: &str,
+        lease: Duration,
+        long_leases: bool,
+    ) -> Result<(), ConfigError> {
+        // Only the server knows ZooKeeper's limit, and its refusal of a minimum hold time comes after the grant.
+        let is_zookeeper = self
+            .store()
+            .is_some_and(|store| store.kind() == store::StoreKind::Zookeeper);
+        let is_limited = self.restart_guard != RestartGuard::Off || is_zookeeper;
+        let checked = if is_limited && !long_leases && lease > self.max_ttl {
+            Err(self.too_long())
+        } else {
+            Range::OrZero.check(lease)
+        };
+        checked.map_err(|error| error.of(call, &lease.show(), &Origin::Code))
+    }
+
+    /// The error for a lease that needs `long_leases`.
+    pub(crate) fn too_long(&self) -> ConfigError {
+        if self.is_store() {
+            let remedy = "lower it, or raise that limit on the servers and set long_leases";
+            return ConfigError::new("may be longer than maxSessionTimeout", remedy);
+        }
+        let (max_ttl, origin) = (show(self.max_ttl), self.given.origin("max_ttl"));
+        let problem = format!("is longer than max_ttl, which is {max_ttl} ({origin})");
+        let remedy = "lower it, or set long_leases, which accepts a second holder of this lock if nodes \
+                      lose their data";
+        ConfigError::new(problem, remedy)
+    }
+
     /// Derives a lock's timing from its `own` TTL, or from the client's TTL if `own` is `None`.
     ///
     /// # Errors
@@ -66,19 +121,6 @@ impl Settings {
             format!("a ttl of {ttl} gives a validity of {validity}, and this must be less")
         };
         let (names, problem, remedy) = match timing {
-            _ if ttl > self.max_ttl => {
-                let (max_ttl, origin) = (show(self.max_ttl), self.given.origin("max_ttl"));
-                let problem = format!("is longer than max_ttl, which is {max_ttl} ({origin})");
-                let with_price = "lower ttl, or raise max_ttl on every client of these nodes, which makes restarted \
-                              nodes wait that long for their vote. A client with its own prefix can have its \
-                              own max_ttl";
-                let remedy = if self.restart_guard == RestartGuard::Off {
-                    "lower ttl, or raise max_ttl on every client of these nodes"
-                } else {
-                    with_price
-                };
-                ("ttl", problem, remedy)
-            }
             Ok(timing) => return Ok(timing),
             Err(TimingError::NodeTimeout { .. }) => {
                 ("node_timeout", too_long(), "lower it, or raise ttl")
@@ -97,16 +139,45 @@ impl Settings {
         Err(self.attribute(own, names, ConfigError::new(problem, remedy)))
     }
 
-    /// Returns a lock's timing, and the interval from each grant or extension to the next extension. The interval is
-    /// `None` if `auto_extend` is off.
-    ///
-    /// # Errors
-    /// As for [`Settings::timing`], and if an extension could finish after the validity has ended.
+    /// [`Settings::terms_within`] the client's own limit.
     pub(crate) fn terms(
         &self,
         own: Option<Duration>,
         auto_extend: bool,
-    ) -> Result<(Timing, Option<Duration>), ConfigError> {
+    ) -> Result<LeaseTimes, ConfigError> {
+        self.terms_within(own, auto_extend, self.lease_limit(self.long_leases))
+    }
+
+    /// Returns the times of a lock whose leases last at most `limit`. A longer TTL is chosen to cover the work, and
+    /// automatic extension does that with shorter leases.
+    ///
+    /// # Errors
+    /// As for [`Settings::timing`]; if an extension could finish after the validity has ended; or if the TTL exceeds
+    /// `limit`, and shorter leases cannot replace it.
+    pub(crate) fn terms_within(
+        &self,
+        own: Option<Duration>,
+        auto_extend: bool,
+        limit: Option<Duration>,
+    ) -> Result<LeaseTimes, ConfigError> {
+        let asked = self.asked_ttl(own);
+        let as_asked =
+            self.exact_terms(own.or((asked != self.ttl).then_some(asked)), auto_extend)?;
+        let Some(limit) = limit.filter(|limit| *limit < asked) else {
+            return Ok(as_asked);
+        };
+        match self.exact_terms(Some(limit), auto_extend) {
+            // `extend_every` was chosen for the longer TTL, and may leave no time to retry.
+            Ok((timing, Some(every))) => Ok((timing, Some(every.min(limit / 3)))),
+            _ => Err(self.attribute(own, "ttl", self.too_long())),
+        }
+    }
+
+    fn exact_terms(
+        &self,
+        own: Option<Duration>,
+        auto_extend: bool,
+    ) -> Result<LeaseTimes, ConfigError> {
         let timing = self.timing(own)?;
         if !auto_extend {
             return Ok((timing, None));
@@ -169,7 +240,7 @@ impl Settings {
     pub(super) fn values(&self) -> Result<Values, ConfigError> {
         let (timing, every) = self.terms(None, self.auto_extend)?;
         let mut values = self.given.clone();
-        values.ttl = self.ttl;
+        values.ttl = self.given.ttl();
         values.retry_delay = self.retry.delay;
         values.retry_max_delay = self.retry.max_delay;
         values.node_timeout = Some(timing.node_timeout());

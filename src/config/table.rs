@@ -111,15 +111,20 @@ settings! {
     /// is used unchanged, and is reported by [`Config::warnings`].
     "prefix" prefix(impl Into<String>): String = "quorumlock:".to_owned(), OrZero, ["key_prefix", "namespace"];
 
-    /// How long a lease lasts unless it is extended, up to `max_ttl`. It is rounded up to whole milliseconds. A holder
-    /// that dies blocks its lock for this long. Default: 10 s, or `max_ttl` if that is shorter.
+    /// How long a lease lasts unless it is extended, rounded up to whole milliseconds. A holder that dies blocks its
+    /// lock for this long. Default: 10 s, or `max_ttl` if that is shorter. For a TTL above `max_ttl`, see
+    /// [`Lock::long_leases`](crate::Lock::long_leases).
     "ttl" ttl(Duration): Duration = ms(10_000), Stored, [
         "lock_ttl", "default_ttl", "expiry", "expire", "lease", "lease_ttl", "lease_time", "lease_duration"
     ];
 
-    /// The longest TTL that any client of these nodes may use. It must be the same for all clients, since
-    /// `restart_delay` depends on it. Default: 60 s.
+    /// The longest lease that is protected when Redis nodes lose their data. It must be the same for all clients,
+    /// since `restart_delay` depends on it. Default: 60 s.
     "max_ttl" max_ttl(Duration): Duration = ms(60_000), Stored, [];
+
+    /// Whether a lease may be longer than `max_ttl` where restarted nodes wait for their vote, at the risk that
+    /// [`Lock::long_leases`](crate::Lock::long_leases) describes. Clients need not agree on it. Default: no.
+    "long_leases" long_leases(bool): bool = false, OrZero, [];
 
     /// How long [`Lock::acquire`](crate::Lock::acquire) waits for a lock that is not free; zero for a
     /// single round. Independent of `ttl`. Default: 30 s.
@@ -142,13 +147,17 @@ settings! {
     /// The minimum validity of a new lease. A lock granted with less validity is released again. Default: 0.
     "min_validity" min_validity(Duration): Duration = ms(0), OrZero, [];
 
-    /// The first delay between two rounds, before jitter; it doubles with each round, up to `retry.max_delay`.
-    /// Default: 20 ms, or `retry.max_delay` if that is shorter.
+    /// The first delay between two attempts of a caller that polls, before jitter. It doubles with each attempt, up to
+    /// `retry.max_delay`. Default: 20 ms, or `retry.max_delay` if that is shorter.
+    ///
+    /// A caller polls if `retry.attempts` is set, while nodes fail, and where the store cannot notify it. Otherwise the
+    /// release wakes it, and this delay is not used.
     "retry.delay" retry_delay(Duration): Duration = ms(20), Positive, [
         "retry_interval", "retry_min_delay", "backoff"
     ];
 
-    /// The longest delay between two rounds. Default: 500 ms, or `retry.delay` if that is longer.
+    /// The longest delay between two attempts of a caller that polls.
+    /// Default: 500 ms, or `retry.delay` if that is longer.
     "retry.max_delay" retry_max_delay(Duration): Duration = ms(500), Positive, [];
 
     /// How much of a delay is random. Default: [`Jitter::Full`].

@@ -52,6 +52,10 @@ impl Spec {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Terms {
     pub(crate) timing: Timing,
+    /// The TTL that the caller asked for, if the leases are shorter.
+    pub(crate) shortened_from: Option<Duration>,
+    /// Whether the holder may ask for a lease beyond `max_ttl`.
+    pub(crate) long_leases: bool,
     pub(crate) retry: Retry,
     /// The interval of automatic extensions, or `None` if the holder extends manually.
     pub(crate) extend_every: Option<Duration>,

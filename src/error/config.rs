@@ -38,20 +38,17 @@ impl fmt::Display for Origin {
 /// A setting that cannot be used. Nothing has been sent to any node.
 ///
 /// The message names the setting, its value, the value's origin, the problem and the remedy. It never contains a
-/// password.
+/// password. A call that is refused with it is also logged as a warning, once for each cause in a process.
 ///
 /// ```
-/// use std::time::Duration;
 /// use quorumlock::{Config, Origin};
 ///
-/// let config = Config::new(["redis://a:6379"]).ttl(Duration::from_secs(90));
-/// let error = config.validate().unwrap_err();
-/// assert_eq!((error.setting(), error.value()), ("ttl", Some("\"90s\"")));
+/// let error = Config::new(["redis://a:6379"]).retry_attempts(0).validate().unwrap_err();
+/// assert_eq!((error.setting(), error.value()), ("retry.attempts", Some("0")));
 /// assert_eq!(error.origin(), &Origin::Code);
 /// assert_eq!(
 ///     error.to_string(),
-///     "ttl = \"90s\" (set in code): is longer than max_ttl, which is 60s (default); lower ttl, or \
-///      raise max_ttl on every client of these nodes"
+///     "retry.attempts = 0 (set in code): an acquire makes at least one attempt; write 1 for no retry, or \"unlimited\""
 /// );
 /// ```
 #[derive(Clone, thiserror::Error)]

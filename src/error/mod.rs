@@ -27,8 +27,9 @@ pub enum AcquireError {
     /// Another client holds the lock or is trying to get it. Try again later.
     #[error("{0}")]
     Contended(Box<Attempt>),
-    /// Too few nodes answered, so it is unknown whether the lock is held. Try again, and check the
-    /// nodes. This is also the error of a client that was too overloaded to ask them, and its message then says so.
+    /// Too few nodes answered and had a vote, so it is unknown whether the lock is held. All may have answered, if they
+    /// have just restarted. Try again, and check the nodes. This is also the error of a client that was too overloaded
+    /// to ask them, and its message then says so.
     #[error("{0}")]
     Unavailable(Box<Attempt>),
     /// Too many nodes refuse this client, because of wrong credentials, missing permissions, or because they are
@@ -106,7 +107,7 @@ pub enum AttachError {
     /// already.
     #[error("{0}")]
     Lost(Box<Attempt>),
-    /// Too few nodes answered, or the database did not.
+    /// Too few nodes could confirm the lease, or the database did not answer.
     #[error("{0}")]
     Unavailable(Box<Attempt>),
     /// Any other reason for which a lock cannot be acquired.
@@ -219,7 +220,7 @@ pub enum ExtendError {
     /// The lock is not held any more.
     #[error("the lock is lost: {0}")]
     Lost(Loss),
-    /// The new TTL cannot be used. Nothing was sent.
+    /// The new TTL cannot be used, or the lock cannot be downgraded. Nothing was sent.
     #[error(transparent)]
     Invalid(#[from] ConfigError),
 }
@@ -231,7 +232,7 @@ pub enum DetachError {
     /// The lock is not held any more.
     #[error("the lock is lost: {0}")]
     Lost(Loss),
-    /// The guard holds several locks. They are released.
+    /// The guard holds several locks, or its TTL needs [`long_leases`](crate::Lock::long_leases). It is released.
     #[error(transparent)]
     Invalid(ConfigError),
 }

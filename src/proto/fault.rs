@@ -137,6 +137,9 @@ pub(crate) enum Cause {
     NoStandby,
     /// The lookup of the host name is still running.
     SlowLookup,
+    /// The TTL is longer than ZooKeeper's `maxSessionTimeout`.
+    #[cfg_attr(not(feature = "zookeeper"), allow(dead_code))]
+    SessionLimit { millis: u64 },
 }
 
 /// One node's failure: its kind, and what the server or the system said.
@@ -217,6 +220,12 @@ impl Fault {
     /// Changes the kind, and keeps the detail and the cause.
     pub(crate) fn with_kind(self, kind: FaultKind) -> Self {
         Fault { kind, ..self }
+    }
+
+    /// Replaces the detail with a text of our own, which is not shortened.
+    pub(crate) fn with_detail(self, detail: String) -> Self {
+        let detail = Some(detail.into());
+        Fault { detail, ..self }
     }
 
     /// Marks the fault as transient, even if its kind is permanent.

@@ -173,9 +173,10 @@ impl Acquisition {
     }
 }
 
-/// The longest time that a waiter lets pass before it checks the lock again.
+/// The longest time that a waiter lets pass before it checks the lock again. The upper bound limits how long a lost
+/// notification, or the intent of a dead writer, delays a lock with a TTL of hours.
 pub(crate) fn check_interval(ttl: Duration) -> Duration {
-    POLL.max(ttl / 3)
+    (ttl / 3).clamp(POLL, Duration::from_secs(20))
 }
 
 /// Returns when to check a held lock again if no notification arrives. Nodes send no notification when a key expires,

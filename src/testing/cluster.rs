@@ -152,8 +152,7 @@ impl Cluster {
     ///
     /// let cluster = Cluster::new(5);
     /// assert!(cluster.client_with(cluster.config().ttl(Duration::from_secs(2))).is_ok());
-    /// let longer_than_max_ttl = cluster.config().ttl(Duration::from_secs(3600));
-    /// assert!(cluster.client_with(longer_than_max_ttl).is_err());
+    /// assert!(cluster.client_with(cluster.config().ttl(Duration::ZERO)).is_err());
     /// ```
     pub fn client_with(&self, config: Config) -> Result<Client, ConfigError> {
         let client = self.clients.fetch_add(1, Ordering::Relaxed);

@@ -63,7 +63,7 @@ fn invalid_settings_from_code_are_refused() {
         ("ttl", config().ttl(ms(0))),
         ("ttl", config().ttl(Duration::from_micros(400))),
         ("ttl", config().ttl(Duration::MAX)),
-        ("ttl", config().ttl(ms(60_001))),
+        ("ttl", config().ttl(ms(60_001)).auto_extend(false)),
         ("ttl", config().ttl(ms(2))),
         ("max_ttl", config().max_ttl(Duration::MAX)),
         ("wait", config().wait(Duration::MAX)),

@@ -115,7 +115,13 @@ async fn lease_beyond_max_ttl_is_reported() {
     let status = client.status("job").await.unwrap();
     assert_eq!(status.exceeded_max_ttl, Some(secs(60)));
     assert!(status.to_string().contains("max_ttl"), "{status}");
-    let found = findings(&client, Severity::Warning).await;
+    let warnings = findings(&client, Severity::Warning).await;
+    assert!(
+        warnings.contains("max_ttl is 1m here, but 10m"),
+        "{warnings}"
+    );
+    // The lease itself is only a note, since `long_leases` leaves the same key.
+    let found = findings(&client, Severity::Note).await;
     assert!(
         found.contains("\"job\" has a lease of 10m, but max_ttl is 1m"),
         "{found}"

@@ -7,6 +7,7 @@ mod disagreement;
 mod outages;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod settings;
 mod spans;
 
 use std::fmt::Write;

@@ -2,8 +2,9 @@
 //! late.
 
 use quorumlock::RestartGuard;
+use quorumlock::testing::world::World;
 
-use crate::common::{JOB, finish, ms, process, settings, world};
+use crate::common::{JOB, acquiring, finish, ms, process, restart_delay, settings, world};
 use crate::seeds::{Tally, all_pass, count, search};
 use crate::swarm::{Plan, run, world_of};
 
@@ -36,6 +37,53 @@ fn evictions_violate_no_invariant_except_exclusion() {
     };
     let test = "exclusion::evictions";
     all_pass(test, count(15, 5_000), world_of, |world| run(world, plan));
+}
+
+#[test]
+fn long_ttls_violate_no_invariant() {
+    let plan = Plan {
+        long_ttls: true,
+        ..Plan::SOUND
+    };
+    all_pass(
+        "exclusion::long_ttls",
+        count(15, 5_000),
+        world_of,
+        |world| run(world, plan),
+    );
+}
+
+/// A holder with a long TTL is cut off, and a majority of the nodes then loses its data. Returns whether the holder
+/// still counts on its lock when a rival gets it.
+fn data_loss_gives_two_holders(seed: u64, long_leases: bool) -> bool {
+    let (world, max_ttl) = (World::new(seed, 5, true), ms(2_000));
+    let (holder, rival) = (process(&world, max_ttl), process(&world, max_ttl));
+    let lock = holder
+        .1
+        .lock(JOB)
+        .ttl(world.span(max_ttl * 10, max_ttl * 60));
+    let task = world.spawn(holder.0, lock.long_leases(long_leases).into_future());
+    let guard = finish(&world, &task, ms(1_000)).unwrap();
+    world.run_for(world.span(ms(0), max_ttl * 2)).unwrap();
+    assert!(guard.is_held());
+    (0..5).for_each(|node| world.link(holder.0, node).swallow());
+    for node in world.chance(3) as usize..5 {
+        world.server(node).restart_empty();
+    }
+    // The wait for the restarted nodes does not grow with the holder's TTL.
+    let theirs = acquiring(&world, &rival, restart_delay(max_ttl) * 2).unwrap();
+    assert!(theirs.fencing_token() > guard.fencing_token());
+    let is_held_twice = guard.is_held();
+    world.end();
+    is_held_twice
+}
+
+#[test]
+fn only_long_leases_outlast_the_restart_delay() {
+    for seed in 0..count(10, 500) {
+        assert!(!data_loss_gives_two_holders(seed, false), "seed {seed}");
+        assert!(data_loss_gives_two_holders(seed, true), "seed {seed}");
+    }
 }
 
 /// Asserts that the swarm finds two holders under a plan that breaks the library's assumptions.

@@ -26,6 +26,8 @@ pub struct Plan {
     pub stepped_clocks: bool,
     /// Whether servers evict unexpired keys, which breaks mutual exclusion for any lock.
     pub evictions: bool,
+    /// Whether guards that extend themselves draw TTLs above `max_ttl`.
+    pub long_ttls: bool,
 }
 
 impl Plan {
@@ -34,6 +36,7 @@ impl Plan {
         guard: None,
         stepped_clocks: false,
         evictions: false,
+        long_ttls: false,
     };
 
     /// Whether the assumptions for increasing fencing tokens hold.
@@ -185,7 +188,11 @@ impl Worker {
         while self.storm.get() {
             world.sleep(world.span(ms(0), ms(150))).await;
             let (lock, alone) = self.lock();
-            let lock = lock.auto_extend(world.chance(4) > 0);
+            let extends = world.chance(4) > 0;
+            let mut lock = lock.auto_extend(extends);
+            if self.seen.plan.long_ttls && extends && world.chance(3) > 0 {
+                lock = lock.ttl(world.span(self.seen.longest, self.seen.longest * 60));
+            }
             let wait = [ms(0), ms(300), ms(1_500)][world.chance(3) as usize];
             let lock = lock.wait(wait);
             let patience = match world.chance(4) {

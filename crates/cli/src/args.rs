@@ -175,9 +175,13 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
     /// Keep the lock for at least this long, even if the command ends sooner: so only one of many hosts
-    /// runs a short job, although their clocks differ. At most max_ttl
+    /// runs a short job, although their clocks differ. Above max_ttl see --long-leases
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) at_least: Option<Duration>,
+    /// Allow leases above max_ttl where restarted Redis nodes wait, and accept a second holder if nodes lose their data.
+    /// Without it, a longer --ttl is held by extending leases of max_ttl, and a longer --at-least is refused
+    #[arg(long)]
+    pub(crate) long_leases: bool,
     /// Run the command once per PERIOD across all hosts, and end with 0 if it has already run. A run
     /// counts only if it succeeds: otherwise a host that is still waiting (--wait) takes over
     #[arg(long, value_name = "PERIOD", value_parser = duration, group = "job")]

@@ -56,7 +56,8 @@ impl Client {
     /// was still in flight, the keys expire after a TTL.
     ///
     /// # Errors
-    /// [`ExtendError::Invalid`] if `left` is longer than `max_ttl`. [`ExtendError::Lost`] if the lock is no longer
+    /// [`ExtendError::Invalid`] if `left` needs [`long_leases`](crate::Lock::long_leases).
+    /// [`ExtendError::Lost`] if the lock is no longer
     /// held. [`ExtendError::Unconfirmed`] if no quorum has confirmed the new expiry: the keys then expire with the TTL
     /// at the latest.
     ///

@@ -88,12 +88,12 @@ impl Client {
         let (keys, marks, waiting) = join3(keys, marks, self.waiting(resource)).await;
         let keys = keys?;
         let (state, settings) = (verdict::judge(&keys), self.core().settings());
-        // The other stores have no restart delay that depends on `max_ttl`, and some round a lease up.
-        let is_too_long = !settings.is_store() && state.left() > Some(settings.max_ttl);
+        let limit = settings.lease_limit(false);
+        let exceeded_max_ttl = limit.filter(|limit| state.left() > Some(*limit));
         Ok(Status {
             resource: resource.to_vec(),
             state,
-            exceeded_max_ttl: is_too_long.then_some(settings.max_ttl),
+            exceeded_max_ttl,
             label: verdict::label(&keys),
             last_run: last_run(&marks),
             waiting,

@@ -35,8 +35,8 @@ pub struct Status {
     /// needs `+zcard`.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub waiting: Option<usize>,
-    /// This client's `max_ttl`, if the lease on Redis nodes is longer. The holder then has other settings, and this
-    /// client may count a restarted node before the lease has ended.
+    /// This client's `max_ttl`, if restarted nodes wait and the lease is longer. The holder then has `long_leases` or
+    /// another `max_ttl`, and this client may count a restarted node before the lease has ended.
     #[cfg_attr(
         feature = "serde",
         serde(

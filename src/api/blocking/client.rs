@@ -70,8 +70,7 @@ impl Client {
     ///
     /// let config = Config::new(["redis://a", "redis://b", "redis://c"]);
     /// let client = Client::with_config(config.clone().ttl(Duration::from_secs(5)))?;
-    /// let longer_than_max_ttl = config.ttl(Duration::from_secs(3600));
-    /// assert!(Client::with_config(longer_than_max_ttl).is_err());
+    /// assert!(Client::with_config(config.ttl(Duration::ZERO)).is_err());
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
     pub fn with_config(config: Config) -> Result<Self, ConfigError> {

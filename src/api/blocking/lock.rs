@@ -147,6 +147,11 @@ impl Lock {
         self.lock.auto_extend(yes).into()
     }
 
+    /// Sets whether leases may be longer than `max_ttl`: see [`Lock::long_leases`](crate::Lock::long_leases).
+    pub fn long_leases(self, yes: bool) -> Self {
+        self.lock.long_leases(yes).into()
+    }
+
     /// Sets the longest time for which the guard may hold the lock: see [`Lock::max_hold`](crate::Lock::max_hold).
     ///
     /// ```

@@ -5,13 +5,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{Guard, HeldPart};
+use crate::api::refusal::refused;
 use crate::config::{check_shared, whole_millis};
 use crate::engine::Command;
 use crate::error::{ConfigError, ExtendError, Loss, Origin};
-use crate::quorum::Timing;
 
 impl Guard {
-    /// Extends the lock to a full TTL from now. Not needed while the guard extends the lock automatically.
+    /// Extends the lock to a full lease from now. Not needed while the guard extends the lock automatically.
     ///
     /// # Errors
     /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline still applies.
@@ -36,14 +36,15 @@ impl Guard {
     /// ```
     #[doc(alias("renew", "refresh"))]
     pub async fn extend(&self) -> Result<(), ExtendError> {
-        self.ask(|_| Ok(None)).await
+        self.ask(None).await
     }
 
     /// Like [`Guard::extend`], but with the given TTL, rounded up to whole milliseconds. The lease is never shortened:
     /// if `ttl` is less than [`Guard::remaining`], the deadline does not change.
     ///
     /// # Errors
-    /// As for [`Guard::extend`], and [`ExtendError::Invalid`] for a TTL that cannot be used.
+    /// As for [`Guard::extend`], and [`ExtendError::Invalid`] for a TTL that cannot be used. One above `max_ttl` may
+    /// need [`Lock::long_leases`](crate::Lock::long_leases).
     ///
     /// # Cancel safety
     /// As for [`Guard::extend`].
@@ -62,8 +63,17 @@ impl Guard {
     /// ```
     pub async fn extend_to(&self, ttl: Duration) -> Result<(), ExtendError> {
         let ttl = whole_millis(ttl);
-        self.ask(|part| part.core.settings().timing(Some(ttl)).map(Some))
-            .await
+        self.check_lease("ttl", ttl)?;
+        self.ask(Some(ttl)).await
+    }
+
+    /// Checks that each lock may have the fixed `lease` that `call` asks for.
+    pub(super) fn check_lease(&self, call: &str, lease: Duration) -> Result<(), ConfigError> {
+        let check = |HeldPart { claim, core }: &HeldPart| {
+            let long_leases = claim.hold.spec().terms.long_leases;
+            core.settings().check_lease(call, lease, long_leases)
+        };
+        self.parts().try_for_each(check).map_err(refused)
     }
 
     /// Turns an exclusive lock into a [shared](crate::Lock::shared) one atomically: no writer can
@@ -102,9 +112,9 @@ impl Guard {
             let count = format!("{} locks", self.parts().count());
             let remedy = "give the lock that is to be shared a guard of its own";
             let error = ConfigError::new("only one lock can be downgraded", remedy);
-            return Err(error.of("downgrade", &count, &Origin::Code).into());
+            return Err(refused(error.of("downgrade", &count, &Origin::Code)).into());
         }
-        check_shared(self.first.core.settings())?;
+        check_shared(self.first.core.settings()).map_err(refused)?;
         if let Some(loss) = self.loss() {
             return Err(ExtendError::Lost(loss));
         }
@@ -118,11 +128,10 @@ impl Guard {
         outcome.await.unwrap_or_else(lost)
     }
 
-    async fn ask(
-        &self,
-        timing: impl Fn(&HeldPart) -> Result<Option<Timing>, ConfigError>,
-    ) -> Result<(), ExtendError> {
-        let timings: Vec<_> = self.parts().map(timing).collect::<Result<_, _>>()?;
+    async fn ask(&self, ttl: Option<Duration>) -> Result<(), ExtendError> {
+        let timing = |part: &HeldPart| ttl.map(|_| part.core.settings().timing(ttl)).transpose();
+        let timings: Result<Vec<_>, _> = self.parts().map(timing).collect();
+        let timings = timings.map_err(refused)?;
         if let Some(loss) = self.loss() {
             return Err(ExtendError::Lost(loss));
         }

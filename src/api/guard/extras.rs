@@ -19,7 +19,7 @@ const KEPT: &str = "kept by at_least";
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) struct Extras {
-    writer: Arc<LabelWriter>,
+    pub(super) writer: Arc<LabelWriter>,
     /// The minimum hold time, if one is set. It is cleared whenever the guard gives up the lock.
     minimum: Mutex<Option<Minimum>>,
 }
@@ -99,7 +99,8 @@ impl Guard {
     /// release. A later call replaces the minimum, and a call with zero cancels it.
     ///
     /// # Errors
-    /// [`ExtendError::Invalid`] if `minimum` is longer than `max_ttl`, and [`ExtendError::Lost`] if the lock
+    /// [`ExtendError::Invalid`] if `minimum` needs [`long_leases`](crate::Lock::long_leases), and
+    /// [`ExtendError::Lost`] if the lock
     /// is not held. [`ExtendError::Unconfirmed`] if no quorum has extended the keys within half a TTL; the
     /// release then tries again.
     ///
@@ -122,10 +123,13 @@ impl Guard {
     /// # }
     /// ```
     pub async fn keep_at_least(&self, minimum: Duration) -> Result<(), ExtendError> {
+        self.check_lease("at_least", minimum)?;
         let extras = self.extras().await.map_err(ExtendError::Lost)?;
         let nodes = extras.writer.nodes();
         let until = nodes.now().after(minimum);
-        let give_up = nodes.now().after(self.first.core.settings().ttl / 2);
+        let give_up = nodes
+            .now()
+            .after(self.first.core.settings().time_scale() / 2);
         let mut delay = RETRY_DELAY;
         let is_secured = loop {
             if self.cover(until.since(nodes.now())).await? {
@@ -159,8 +163,9 @@ impl Guard {
         if self.remaining() >= span {
             return Ok(true);
         }
-        // Extend by at least the configured TTL, because a shorter one may fail validation against the other settings.
-        let ttl = span.max(self.first.core.settings().ttl);
+        // Extend by at least a usual TTL, because a shorter one may fail validation against the other settings.
+        let own = self.first.claim.hold.spec().terms.timing.ttl();
+        let ttl = span.max(own.min(self.first.core.settings().time_scale()));
         match self.extend_to(ttl).await {
             Ok(()) => Ok(true),
             Err(ExtendError::Unconfirmed) => Ok(false),

@@ -18,6 +18,7 @@ use super::{Guard, Held};
 use crate::api::background;
 use crate::api::broadcast::Broadcaster;
 use crate::api::core::Core;
+use crate::config::whole_millis;
 use crate::error::Loss;
 use crate::proto::record::{Record, RecordWrite, leader_key};
 use crate::proto::{AdminOp, OwnerId, OwnerToken};
@@ -30,7 +31,7 @@ pub(crate) const MAX_LABEL_BYTES: usize = 256;
 /// not change, [`Lock::label`](crate::Lock::label) is simpler.
 ///
 /// Once written, the label lasts as long as the guard holds the lock. After [`Guard::detach`] it stays for
-/// up to 2 × `max_ttl`. A [shared](crate::Lock::shared) lock has no label: no node stores it.
+/// the rest of the lease. A [shared](crate::Lock::shared) lock has no label: no node stores it.
 #[derive(Clone)]
 #[must_use = "nothing is written before `write`"]
 pub struct Label {
@@ -120,8 +121,8 @@ pub(super) struct LabelWriter {
     /// The guard's locks, grouped by client. There is at least one group.
     groups: Vec<Group>,
     held: Held,
-    /// How long Redis keeps a label that is not refreshed.
-    lasts: Duration,
+    /// The longer of `max_ttl` and the lock's TTL.
+    longest_ttl: Duration,
     refresh_every: Duration,
     /// How often the label has been changed so far.
     revision: AtomicU64,
@@ -163,11 +164,12 @@ impl LabelWriter {
             nodes: Broadcaster::new(&part.core, part.claim.look().handle),
             locks: locks.into(),
         });
+        let ttl = guard.first.claim.hold.spec().terms.timing.ttl();
         Ok(Arc::new(LabelWriter {
             groups: groups.collect(),
             held: guard.held(),
-            lasts: guard.first.core.settings().max_ttl.saturating_mul(2),
-            refresh_every: guard.first.claim.hold.spec().terms.timing.ttl() / 2,
+            longest_ttl: guard.first.core.settings().max_ttl.max(ttl),
+            refresh_every: ttl / 2,
             revision: AtomicU64::new(0),
             current: Mutex::default(),
         }))
@@ -181,6 +183,20 @@ impl LabelWriter {
     pub(super) fn owner_of(&self, key: &[u8]) -> Option<OwnerToken> {
         let mut locks = self.groups.iter().flat_map(|group| group.locks.iter());
         locks.find_map(|(own, owner)| (**own == *key).then_some(*owner))
+    }
+
+    /// How long Redis keeps a label that is not refreshed. It must outlast the lease, which may be detached.
+    fn lasts(&self) -> Duration {
+        whole_millis(self.longest_ttl.max(self.held.remaining())) * 2
+    }
+
+    /// Writes the label again if the lease was extended beyond its usual length, and so may outlast the label.
+    pub(super) fn cover_lease(&self) {
+        if self.held.remaining() > self.longest_ttl
+            && let Some(text) = self.text()
+        {
+            drop(self.send(&self.advance(Some(&text)).0, Await::Quorum));
+        }
     }
 
     fn first_lock(&self) -> (Arc<[u8]>, OwnerToken) {
@@ -289,7 +305,7 @@ impl LabelWriter {
 
     /// Sends `state` immediately. The future counts the nodes that confirm it.
     fn send(&self, state: &State, wait: Await) -> impl Future<Output = usize> + use<> {
-        let label = self.send_label(state.text.as_deref(), self.lasts, false, wait);
+        let label = self.send_label(state.text.as_deref(), self.lasts(), false, wait);
         let record = self.announce(state, self.nodes().quorum().needed());
         async move {
             let labelled = label.await;
@@ -349,7 +365,7 @@ impl LabelWriter {
             lock,
             owner,
             record: announcement.into_record(),
-            lasts: Some(self.lasts),
+            lasts: Some(self.lasts()),
         }));
         Some(self.nodes().write(&op, enough))
     }

@@ -10,8 +10,10 @@ use thin_vec::ThinVec;
 use tokio::sync::oneshot;
 
 use crate::api::core::Core;
+use crate::api::refusal::refused;
 use crate::api::ticket::LeaseTicket;
 use crate::api::ticket_record;
+use crate::config::{show, whole_millis};
 use crate::engine::{Claim, Command, Hold, Secret};
 use crate::error::{ConfigError, DetachError, Loss, Origin, Printable};
 use crate::quorum::FencingToken;
@@ -228,11 +230,13 @@ impl Guard {
 
     /// Gives up the guard without releasing the lock. The lock stays held for [`Guard::remaining`],
     /// and the ticket's owner can take it over with [`Client::attach`](crate::Client::attach). To
-    /// leave more time, call [`Guard::extend_to`] first.
+    /// leave more time, call [`Guard::extend_to`] first. If that leaves more than `max_ttl`, it becomes the TTL of the
+    /// next guard.
     ///
     /// # Errors
     /// [`DetachError::Lost`] if the lock is already lost. [`DetachError::Invalid`] if the guard
-    /// holds several locks, because a ticket covers only one; the locks are then released.
+    /// holds several locks, because a ticket covers only one, or if its TTL needs
+    /// [`Lock::long_leases`](crate::Lock::long_leases); the locks are then released.
     ///
     /// # Cancel safety
     /// If the future is dropped before it returns the ticket, the lock is released or expires with its TTL.
@@ -259,20 +263,23 @@ impl Guard {
                 "give each lock a guard of its own",
             );
             let error = error.of("detach", &count, &Origin::Code);
-            return Err(DetachError::Invalid(error));
+            return Err(DetachError::Invalid(refused(error)));
         }
-        self.take_minimum();
         let core = Arc::clone(&self.first.core);
+        if let Some(asked) = self.first.claim.hold.spec().terms.shortened_from {
+            let error = core.settings().too_long();
+            let error = error.of("a ticket's ttl", &show(asked), &Origin::Code);
+            return Err(DetachError::Invalid(refused(error)));
+        }
+        if let Some(extras) = self.extras.get() {
+            extras.take_minimum();
+            extras.writer.cover_lease();
+        }
         // Detach first, and store the fencing token afterwards. Until the lease is detached it can be handed to the
         // next caller, so only then is its token final.
         let ticket = self.first.detach().await?;
         ticket_record::store(&core, &ticket).await;
         Ok(ticket)
-    }
-
-    /// Cancels the minimum hold time of [`Lock::at_least`](crate::Lock::at_least), and returns its remaining duration.
-    fn take_minimum(&self) -> Option<Duration> {
-        self.extras.get()?.take_minimum()
     }
 
     /// Runs `work`, and drops it if the lock is lost first.
@@ -285,7 +292,7 @@ impl Guard {
 
     /// Detaches all locks without a release, so that they stay held for [`Guard::remaining`].
     pub(crate) async fn leave(self) -> Result<(), Loss> {
-        self.take_minimum();
+        self.extras.get().and_then(Extras::take_minimum);
         for part in std::iter::once(self.first).chain(self.others) {
             part.detach().await?;
         }
@@ -319,6 +326,11 @@ impl HeldPart {
         if let Some(loss) = hold.loss() {
             return Err(loss);
         }
+        // The next holder assumes that the keys end within `max_ttl` or the ticket's TTL.
+        let mut ttl = hold.spec().terms.timing.ttl();
+        if hold.remaining() > self.core.settings().max_ttl {
+            ttl = ttl.max(whole_millis(hold.remaining()));
+        }
         let (reply, secret) = oneshot::channel();
         let id = self.claim.id;
         self.claim.end(Command::Secret {
@@ -330,7 +342,7 @@ impl HeldPart {
             Ok(secret) => Ok(LeaseTicket {
                 resource: hold.spec().resource().to_vec(),
                 secret,
-                ttl: hold.spec().terms.timing.ttl(),
+                ttl,
             }),
             Err(_) => Err(hold.loss().unwrap_or(Loss::Closed)),
         }

@@ -8,6 +8,7 @@ use tracing::{debug, info};
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::{Held, Label, MAX_LABEL_BYTES};
 use crate::api::lock::Lock;
+use crate::api::refusal::refused;
 use crate::error::{AcquireError, ConfigError, Origin, Printable, PublishError, ReleaseError};
 use crate::quorum::FencingToken;
 
@@ -121,7 +122,7 @@ impl Lock {
             if !resource.core.settings().fencing {
                 let problem = "an election needs fencing tokens as its terms";
                 let error = ConfigError::new(problem, "leave fencing on");
-                return Err(error.of("fencing", "false", &Origin::Code).into());
+                return Err(refused(error.of("fencing", "false", &Origin::Code)).into());
             }
             let name = Printable(&resource.name);
             loop {
@@ -161,5 +162,6 @@ fn check_value(value: &str) -> Result<(), ConfigError> {
     }
     let problem = "a leader's value has at most 256 bytes and no NUL character";
     let error = ConfigError::new(problem, "publish an address or a name");
-    Err(error.of("value", &format!("{} bytes", value.len()), &Origin::Code))
+    let length = format!("{} bytes", value.len());
+    Err(refused(error.of("value", &length, &Origin::Code)))
 }

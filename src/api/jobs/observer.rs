@@ -72,7 +72,7 @@ impl Observer {
             lock: Arc::clone(&resource.key),
             interest,
             signal,
-            recheck: (resource.core.settings().ttl / 3).max(Duration::from_secs(2)),
+            recheck: (resource.core.settings().time_scale() / 3).max(Duration::from_secs(2)),
         })
     }
 

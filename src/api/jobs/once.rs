@@ -20,6 +20,7 @@ use super::tick::{RETRY_DELAY, Retry, Tick, still_held};
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::{Guard, Held};
 use crate::api::lock::Lock;
+use crate::api::refusal::refused;
 use crate::error::{AcquireError, ConfigError, JobError, Origin, Printable};
 
 /// The longest lifetime of a mark. etcd refuses leases of more than 285 years.
@@ -54,14 +55,9 @@ impl Lock {
     /// ```
     #[doc(alias("cron", "schedule", "periodic"))]
     pub fn once_per(&self, period: Duration) -> Job {
+        let error = || ConfigError::new("must be at least 1ms", "give the job's period");
         let schedule = match millis(period) {
-            0 => Err(
-                ConfigError::new("must be at least 1ms", "give the job's period").of(
-                    "once_per",
-                    &format!("{period:?}"),
-                    &Origin::Code,
-                ),
-            ),
+            0 => Err(error().of("once_per", &format!("{period:?}"), &Origin::Code)),
             period => Ok(Schedule::Period(period)),
         };
         Job::new(self, "once_per", schedule)
@@ -134,7 +130,7 @@ pub enum JobStart {
 impl Job {
     fn new(lock: &Lock, call: &str, schedule: Result<Schedule, ConfigError>) -> Self {
         let tick = lock.single(call).and_then(|resource| {
-            let schedule = schedule?;
+            let schedule = schedule.map_err(refused)?;
             Ok(Tick {
                 schedule,
                 schedule_id: match schedule {
@@ -220,7 +216,7 @@ impl Job {
             if millis(lifetime) < shortest || lifetime > MAX_LIFETIME {
                 let error = ConfigError::new(problem, "keep the mark until the next tick");
                 let value = humantime::format_duration(lifetime).to_string();
-                return Err(error.of("expire_after", &value, &Origin::Code));
+                return Err(refused(error.of("expire_after", &value, &Origin::Code)));
             }
             let lifetime = Some(millis(lifetime));
             Ok(Tick { lifetime, ..tick })

@@ -12,6 +12,7 @@ use super::store_time::Moment;
 use crate::api::broadcast::{Broadcaster, NodeReply};
 use crate::api::guard::Guard;
 use crate::api::lock::Resource;
+use crate::api::refusal::refused;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ConfigError, JobError, Origin};
 use crate::proto::record::{RecordWrite, done_key};
@@ -57,7 +58,7 @@ impl Tick {
         }
         let remedy = "acquire the lock that the job was made from";
         let error = ConfigError::new("does not hold the job's lock exclusively", remedy);
-        Err(AcquireError::Invalid(error.of("guard", "", &Origin::Code)).into())
+        Err(AcquireError::Invalid(refused(error.of("guard", "", &Origin::Code))).into())
     }
 
     /// Reads the done mark and the store's time. Returns `None` if a quorum cannot establish both.
@@ -197,7 +198,9 @@ pub(super) struct Retry<'a> {
 
 impl<'a> Retry<'a> {
     pub(super) fn new(tick: &Tick, nodes: &'a Broadcaster) -> Self {
-        let until = nodes.now().after(tick.resource.core.settings().ttl);
+        let until = nodes
+            .now()
+            .after(tick.resource.core.settings().time_scale());
         Retry { nodes, until }
     }
 

@@ -9,6 +9,7 @@ use tracing::{Instrument, Span, debug, debug_span};
 use super::call::unfinished;
 use super::{Lock, Names, Part, Target, all, any};
 use crate::api::guard::Guard;
+use crate::api::refusal::refused;
 use crate::engine::{Acquired, Secret};
 use crate::error::{AcquireError, Headline, Loss, RunError, Vote};
 use crate::quorum::NodeSet;
@@ -23,9 +24,7 @@ impl Lock {
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
         let is_single_try = wait == Wait::For(Duration::ZERO);
         async move {
-            if let Some(options) = &self.options {
-                options.check(self)?;
-            }
+            self.check_options().map_err(refused)?;
             let span = debug_span!(
                 "acquire",
                 resource = %self.names(),
@@ -37,7 +36,7 @@ impl Lock {
             );
             let mut on_cancel = CancelRecorder(Some(&span));
             let mut dropped = NodeSet::EMPTY;
-            let mut may_await_votes = true;
+            let (mut may_await_votes, mut may_shorten) = (true, true);
             let outcome = loop {
                 let outcome = match &self.target {
                     Target::One(part) => 'one: {
@@ -70,10 +69,17 @@ impl Lock {
                 {
                     continue;
                 }
+                if let Err(AcquireError::Rejected(attempt)) = &outcome
+                    && std::mem::take(&mut may_shorten)
+                    && self.learn_session_limit(attempt)
+                {
+                    continue;
+                }
                 break outcome;
             };
             let outcome = match (outcome, &self.options) {
                 (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
+                (Err(AcquireError::Invalid(error)), _) => Err(refused(error).into()),
                 (outcome, _) => outcome,
             };
             // Enter the span once more, because some subscribers take its last exit as its end.

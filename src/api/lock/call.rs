@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -16,13 +17,19 @@ use crate::clock::{Clock, Instant};
 use crate::engine::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, Spec, WaiterId,
 };
-use crate::error::{AcquireError, Attempt, Headline, WaitLimit};
+use crate::error::{AcquireError, Attempt, Headline, Printable, WaitLimit};
 use crate::proto::queue::MIN_WAIT_TO_YIELD;
 use crate::quorum::Wait;
 
 impl Part {
     pub(super) fn held(&self, claim: Claim) -> HeldPart {
-        let core = Arc::clone(&self.core);
+        let (core, terms) = (Arc::clone(&self.core), &claim.hold.spec().terms);
+        if let Some(ttl) = terms.shortened_from
+            && !core.has_shortened.swap(true, Relaxed)
+        {
+            let (resource, lease) = (Printable(&self.resource), terms.timing.ttl());
+            tracing::warn!(%resource, ?ttl, ?lease, "guards hold a long ttl by extending shorter leases: see long_leases");
+        }
         HeldPart { claim, core }
     }
 

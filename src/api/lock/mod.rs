@@ -20,6 +20,7 @@ mod all;
 mod any;
 mod attempts;
 mod call;
+mod long;
 mod options;
 mod part;
 mod set;
@@ -29,7 +30,8 @@ mod votes;
 use any::Pool;
 use options::HoldOptions;
 pub(crate) use options::Resource;
-use part::{Overrides, Part};
+pub(super) use part::Overrides;
+use part::Part;
 
 /// Describes what to lock, and with which settings. **It holds nothing:** keeping a `Lock` in a
 /// variable excludes no one. [`Lock::acquire`] returns the [`Guard`] that holds the lock, and `lock.await` is short for
@@ -110,7 +112,7 @@ impl Lock {
     }
 
     /// Sets how long the lock lasts unless it is extended, overriding the client's `ttl`. The value is rounded up to
-    /// whole milliseconds, and must be at most `max_ttl`.
+    /// whole milliseconds. Above `max_ttl`, a guard may hold the lock by shorter leases: see [`Lock::long_leases`].
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.overrides.ttl = Some(whole_millis(ttl));
@@ -219,6 +221,7 @@ impl Lock {
         if let Target::Invalid(error) = &self.target {
             return Err(error.clone());
         }
+        self.check_options()?;
         let mut shortest = Duration::MAX;
         for part in self.parts() {
             let terms = part.spec(&part.overrides_or(&self.overrides))?.terms;
@@ -253,7 +256,7 @@ impl Lock {
     ///
     /// # Errors
     /// - [`AcquireError::Contended`]: another holder had the lock for the whole wait.
-    /// - [`AcquireError::Unavailable`]: too few nodes answered.
+    /// - [`AcquireError::Unavailable`]: too few nodes answered and had a vote.
     /// - [`AcquireError::Rejected`]: too many nodes refuse this client. Returned without waiting.
     /// - [`AcquireError::TooSlow`]: the lock was granted too late to be of use.
     /// - [`AcquireError::Invalid`]: a setting of this lock cannot be used.
@@ -273,7 +276,7 @@ impl Lock {
     ///
     /// # Round trips
     /// One if the lock is free, occasionally two. None if another guard of this client hands the lock over. While
-    /// another client holds the lock, the caller waits for a notification instead of polling.
+    /// another client holds the lock, the caller is woken by the release, and also reads the lock regularly.
     ///
     /// # Guarantee
     /// No other client holds the lock for [`Guard::remaining`], apart from the [documented
@@ -320,7 +323,7 @@ impl Lock {
     /// # Errors
     /// The same errors as [`Lock::acquire`], returned within `node_timeout`. While the client is still connecting, the
     /// limit is 2 s or twice `node_timeout`, whichever is longer. If the connections were idle and do not answer, a
-    /// proxy may have dropped them, so the try is repeated once over new connections.
+    /// proxy may have dropped them, so the try is repeated over new connections, at most once for each node.
     ///
     /// # Cancel safety
     /// As for [`Lock::acquire`].

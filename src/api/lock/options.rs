@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::{Lock, Target, set};
+use super::{Lock, Target};
 use crate::api::core::Core;
 use crate::api::guard::Guard;
+use crate::api::refusal::refused;
+use crate::config::show;
 use crate::error::{ConfigError, Origin, Printable};
 
 #[derive(Clone, Default)]
@@ -53,7 +55,7 @@ impl Lock {
     /// released or dropped earlier, or the process dies. The acquisition extends the keys to last
     /// that long, as [`Guard::keep_at_least`] does, and the release does not wait.
     ///
-    /// `minimum` is limited by the setting `max_ttl`, and the lock must be exclusive; otherwise the
+    /// A `minimum` above `max_ttl` may need [`Lock::long_leases`], and the lock must be exclusive; otherwise the
     /// acquisition fails with [`AcquireError::Invalid`](crate::AcquireError::Invalid). A loss of the
     /// lock or [`Client::close`](crate::Client::close) while the guard lives ends the minimum. For a
     /// scheduled job, [`Lock::once_per`] is usually the better tool.
@@ -78,45 +80,38 @@ impl Lock {
     pub(crate) fn single(&self, call: &str) -> Result<Resource, ConfigError> {
         let invalid = |kind| {
             let error = ConfigError::new("needs one exclusive lock", "use `client.lock(name)`");
-            Err(error.of(call, kind, &Origin::Code))
+            Err(refused(error.of(call, kind, &Origin::Code)))
         };
         match &self.target {
-            Target::Invalid(error) => Err(error.clone()),
+            Target::Invalid(error) => Err(refused(error.clone())),
             Target::All(_) | Target::Any(_) => invalid("a set"),
             Target::One(_) if self.overrides.shared => invalid("a shared lock"),
             Target::One(part) => Ok(Resource {
                 core: Arc::clone(&part.core),
                 name: Arc::clone(&part.resource),
-                key: part.spec(&self.overrides)?.key,
+                key: part.spec(&self.overrides).map_err(refused)?.key,
             }),
         }
     }
 
-    fn is_shared(&self) -> bool {
-        self.overrides.shared || self.parts().iter().any(set::is_shared)
+    pub(super) fn check_options(&self) -> Result<(), ConfigError> {
+        let minimum = self.options.as_ref().map(|options| options.at_least);
+        let Some(minimum) = minimum.filter(|minimum| !minimum.is_zero()) else {
+            return Ok(());
+        };
+        self.parts().iter().try_for_each(|part| {
+            let (own, settings) = (part.overrides_or(&self.overrides), part.core.settings());
+            if own.shared {
+                let error = ConfigError::new("needs an exclusive lock", "leave out `shared`");
+                return Err(error.of("at_least", &show(minimum), &Origin::Code));
+            }
+            let long_leases = own.long_leases.unwrap_or(settings.long_leases);
+            settings.check_lease("at_least", minimum, long_leases)
+        })
     }
 }
 
 impl HoldOptions {
-    pub(super) fn check(&self, lock: &Lock) -> Result<(), ConfigError> {
-        let invalid = |problem: &str, remedy: &str| {
-            let value = humantime::format_duration(self.at_least).to_string();
-            Err(ConfigError::new(problem, remedy).of("at_least", &value, &Origin::Code))
-        };
-        let limits = lock.parts().iter().map(|it| it.core.settings().max_ttl);
-        match limits.min() {
-            Some(max_ttl) if self.at_least > max_ttl => {
-                let max_ttl = humantime::format_duration(max_ttl);
-                let problem = format!("is longer than max_ttl, which is {max_ttl}");
-                invalid(&problem, "use `once_per`, which has no such limit")
-            }
-            _ if lock.is_shared() && !self.at_least.is_zero() => {
-                invalid("needs an exclusive lock", "leave out `shared`")
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Applies the minimum hold time and the label to a new guard. This never fails: if the lock is lost meanwhile, the
     /// returned guard reports the loss.
     pub(super) async fn apply(&self, guard: Guard) -> Guard {

@@ -2,21 +2,23 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::api::core::{Core, terms};
-use crate::config::{check_resource, check_shared};
+use crate::api::core::Core;
+use crate::config::{Settings, check_resource, check_shared, whole_millis};
 use crate::engine::{Spec, Terms};
 use crate::error::{ConfigError, Origin};
 use crate::quorum::{Retry, Wait};
 
 /// The settings that a lock overrides. The others come from its client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Overrides {
+pub(crate) struct Overrides {
     pub(super) ttl: Option<Duration>,
     pub(super) wait: Option<Wait>,
     pub(super) attempts: Option<Attempts>,
     pub(super) auto_extend: Option<bool>,
+    pub(super) long_leases: Option<bool>,
     pub(super) max_hold: Option<Duration>,
     /// Whether the lock is acquired in shared mode.
     pub(super) shared: bool,
@@ -30,6 +32,32 @@ pub(super) enum Attempts {
 }
 
 impl Overrides {
+    /// Applies the overrides to `settings`, and validates the result. `session_limit` is ZooKeeper's, if it is known.
+    pub(crate) fn terms(
+        &self,
+        settings: &Settings,
+        session_limit: Option<Duration>,
+    ) -> Result<Arc<Terms>, ConfigError> {
+        let auto_extend = self.auto_extend.unwrap_or(settings.auto_extend);
+        let long_leases = self.long_leases.unwrap_or(settings.long_leases);
+        let asked = settings.asked_ttl(self.ttl);
+        let limit = match session_limit.filter(|limit| *limit < asked) {
+            // A session must be up to half as long again as its locks (P25).
+            Some(limit) if auto_extend && !long_leases => Some(whole_millis(limit * 5 / 8)),
+            _ => settings.lease_limit(long_leases),
+        };
+        let (timing, extend_every) = settings.terms_within(self.ttl, auto_extend, limit)?;
+        Ok(Arc::new(Terms {
+            timing,
+            shortened_from: (timing.ttl() < asked).then_some(asked),
+            long_leases,
+            retry: settings.retry,
+            extend_every,
+            max_hold: self.max_hold.or(settings.max_hold),
+            cohort: settings.cohort,
+        }))
+    }
+
     /// The overrides for the locks of a set or a pool. The call as a whole has the limit on attempts, and they have none.
     pub(super) fn for_members(self) -> Self {
         Overrides {
@@ -59,6 +87,7 @@ impl Part {
             wait: overrides.wait.or(set.wait),
             attempts: set.attempts,
             auto_extend: overrides.auto_extend.or(set.auto_extend),
+            long_leases: overrides.long_leases.or(set.long_leases),
             max_hold: overrides.max_hold.or(set.max_hold),
             shared: overrides.shared || set.shared,
         }
@@ -102,11 +131,14 @@ impl Part {
             let error = ConfigError::new("must be longer than zero", remedy);
             return Err(error.of("max_hold", "0s", &Origin::Code));
         }
-        let mut terms = match (overrides.ttl, overrides.auto_extend, overrides.max_hold) {
-            (None, None, None) => self.core.terms()?,
-            (ttl, auto_extend, max_hold) => {
-                terms(self.core.settings(), ttl, auto_extend, max_hold)?
-            }
+        let limit = Duration::from_millis(self.core.session_limit.load(Relaxed));
+        let limit = Some(limit).filter(|limit| !limit.is_zero());
+        let has_own = overrides.ttl.or(overrides.max_hold).is_some()
+            || overrides.auto_extend.or(overrides.long_leases).is_some();
+        let mut terms = if has_own || limit.is_some() {
+            overrides.terms(self.core.settings(), limit)?
+        } else {
+            self.core.terms()?
         };
         let retry = self.retry(overrides);
         if terms.retry != retry {

@@ -142,12 +142,13 @@ impl Lease {
         let voters = parts.nodes.voters_since(started, now);
         let mut presence = Presence::granted(quorum, tally.granted(), voters, deadline);
         let (token, keys_expire) = if round.attaches() {
-            // The previous holder may have reached other nodes, and extended the lease by up to `max_ttl`.
+            // The previous holder may have reached other nodes, and extended the lease by up to `max_ttl`. The ticket
+            // of a longer lease has that length as its TTL.
             presence.may_be_on(quorum.all());
             if !quorum.reached_by(tally.granted().and(voters)) {
                 presence.inherit(quorum);
             }
-            let longest = parts.config.max_ttl;
+            let longest = parts.config.max_ttl.max(terms.timing.ttl());
             (
                 token,
                 now.after(longest + parts.config.drift.allowance(longest)),

@@ -42,6 +42,8 @@ pub(super) fn terms() -> Terms {
     let drift = Drift::new(0.0, ms(0)).expect("no drift");
     Terms {
         timing: Timing::new(ms(1000), drift, ms(50), ms(0)).expect("a second"),
+        shortened_from: None,
+        long_leases: false,
         retry: Retry {
             delay: ms(20),
             max_delay: ms(20),

@@ -27,14 +27,20 @@ pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<
     let fault = match dry_run {
         Err(error @ Error::Fault(_)) => return Err(error),
         Err(error) => Some(error.fault(&root.path)),
-        Ok(()) => pool.check_ttl(ttl).err(),
+        Ok(()) => None,
     };
     let mut findings = Vec::from_iter(open_root(root, &acl.await.unwrap_or_default()));
     if let Some(min_timeout) = min_timeout.filter(|_| !pool.first.is_standalone()) {
         findings.extend(judge_tick(min_timeout, conf.as_deref().and_then(tick_time)));
     }
     let needed = pool.timeout_for(ttl);
-    if fault.is_none() && !pool.first.is_standalone() && pool.check_ttl(needed).is_err() {
+    if pool.check_ttl(ttl).is_err() {
+        findings.push(StoreFinding::new(
+            Severity::Note,
+            format!("a ttl of {ttl:?} exceeds maxSessionTimeout, so guards extend shorter leases"),
+            "raise that limit for tickets, long_leases or auto_extend = false, which are refused",
+        ));
+    } else if fault.is_none() && !pool.first.is_standalone() && pool.check_ttl(needed).is_err() {
         findings.push(StoreFinding::new(
             Severity::Warning,
             format!(

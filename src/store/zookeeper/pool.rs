@@ -12,7 +12,7 @@ use super::renewal::{ASSUMED_MIN_TIMEOUT, timeout_for};
 use super::session::{Session, SessionEvent};
 use super::{locked, now};
 use crate::clock::Instant;
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 use crate::store::Notifier;
 use crate::store::members::{Account, Endpoint};
 
@@ -210,7 +210,9 @@ impl Pool {
                 let detail = format!(
                     "a lock lasts {longest:?} at most: lower the ttl, or raise maxSessionTimeout"
                 );
-                Err(Fault::new(FaultKind::NotSetUp, detail))
+                let millis = longest.as_millis() as u64;
+                Err(Fault::new(FaultKind::NotSetUp, detail)
+                    .caused_by(Cause::SessionLimit { millis }))
             }
             _ => Ok(()),
         }

@@ -1,6 +1,6 @@
 //! Holding a lock: extension, tickets, forced release, closing and inspection.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumlock::{AcquireError, AttachError, Client, LeaseTicket, LockState, Loss};
 
@@ -21,6 +21,56 @@ pub fn guard_is_extended_beyond_its_ttl(fixture: &Fixture) {
         }
         guard.extend().await.expect("it is held");
         assert!(guard.remaining() > lease / 2);
+        guard.release().await.expect("in time");
+    });
+}
+
+pub fn ttl_of_an_hour_is_granted(fixture: &Fixture) {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let (here, there) = (fixture.steady_client(), fixture.steady_client());
+    block_on(async {
+        // Each kind has a new client, which does not know the limits of its store yet.
+        for lock in [
+            fixture.steady_client().lock("job"),
+            fixture.steady_client().lock_all(["a", "b"]),
+            fixture.steady_client().semaphore("pool", 2),
+        ] {
+            let guard = lock.ttl(HOUR).await.expect("it is free");
+            guard.extend().await.expect("it is held");
+            let state = there.status(guard.resource()).await.expect("a name").state;
+            assert!(state.is_held(), "{state}");
+            guard.release().await.expect("in time");
+        }
+        let seat = here.lock("seat").ttl(HOUR).long_leases(true).await;
+        #[cfg(feature = "zookeeper")]
+        if let Fixture::Zookeeper(_) = fixture {
+            let shortened = here
+                .lock("seat")
+                .ttl(HOUR)
+                .try_acquire()
+                .await
+                .expect("it is free");
+            for error in [
+                seat.unwrap_err().to_string(),
+                shortened.detach().await.unwrap_err().to_string(),
+                here.lock("alert")
+                    .at_least(HOUR)
+                    .await
+                    .unwrap_err()
+                    .to_string(),
+            ] {
+                assert!(error.contains("maxSessionTimeout"), "{error}");
+            }
+            return;
+        }
+        let ticket = seat.expect("it is free").detach().await.expect("a ticket");
+        let cooldown = here.lock("alert").at_least(HOUR).long_leases(true);
+        cooldown.run(async |_held| ()).await.expect("it is free");
+        for name in ["seat", "alert"] {
+            let state = there.status(name).await.expect("a name").state;
+            assert!(state.left() > Some(HOUR * 9 / 10), "{name}: {state}");
+        }
+        let guard = there.attach(&ticket).await.expect("it is held");
         guard.release().await.expect("in time");
     });
 }

@@ -62,6 +62,7 @@ suite! {
         increments_under_the_lock_are_never_lost_and_fencing_tokens_grow;
     hold:
         guard_is_extended_beyond_its_ttl
+        ttl_of_an_hour_is_granted
         detached_lock_can_be_attached_by_another_client
         attaching_a_lock_with_a_forged_fencing_token_is_refused
         forced_release_is_noticed_by_the_holder

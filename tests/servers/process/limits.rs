@@ -178,7 +178,7 @@ fn lock_for_ten_years(fixture: &Fixture) {
     let config = config(fixture.urls(), &prefix).max_ttl(TEN_YEARS);
     let (client, operator) = (open(config.clone()), open(config));
     block_on(async {
-        let acquired = client.lock("job").ttl(TEN_YEARS).acquire().await;
+        let acquired = client.lock("job").ttl(TEN_YEARS).auto_extend(false).await;
         #[cfg(feature = "zookeeper")]
         if let Fixture::Zookeeper(_) = fixture {
             let error = acquired.expect_err("no session is that long").to_string();

@@ -329,8 +329,9 @@ fn misconfiguration_errors_name_their_cause() {
         let refused = open(account("")).lock("job").try_acquire().await;
         assert_eq!(kind(&refused.unwrap_err()), Some(FaultKind::Auth));
         let guard = take(&ada, "another").await;
-        // This TTL exceeds the server's maximum session timeout.
-        let long = ada.lock("long").ttl(61 * TTL).acquire().await.unwrap_err();
+        // This TTL exceeds the server's maximum session timeout, and a fixed lease cannot be shortened.
+        let long = ada.lock("long").ttl(61 * TTL).auto_extend(false);
+        let long = long.await.unwrap_err();
         assert_eq!(kind(&long), Some(FaultKind::NotSetUp), "{long}");
         assert!(long.to_string().contains("60s at most"), "{long}");
         let error = guard.extend_to(61 * TTL).await.unwrap_err();

@@ -1,5 +1,5 @@
 //! No key is left one TTL after the last activity. The exception is a detached lease that nobody attached: its keys may
-//! last for as long as it was manually extended.
+//! last for as long as it was manually extended. A long TTL must leave no key for longer than `max_ttl`.
 
 use super::Seen;
 use crate::common::ms;
@@ -11,7 +11,7 @@ use crate::swarm::NAMES;
 ///
 /// If a key is left, or another invariant is violated.
 pub fn check(seen: &Seen) -> Result<(), String> {
-    let ttl = match seen.abandoned.get() {
+    let ttl = match seen.abandoned.get() || seen.plan.long_ttls {
         true => seen.longest,
         false => seen.ttl,
     };

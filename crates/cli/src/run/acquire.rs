@@ -2,9 +2,12 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use quorumlock::{ExtendError, Guard, JobError, JobRun, JobStart, NodeState, Skip, Status};
+use quorumlock::{
+    AcquireError, ExtendError, FaultKind, Guard, JobError, JobRun, JobStart, NodeState, Skip,
+    Status,
+};
 
 use super::super::causes::missing_quorum;
 use super::super::holder::{Holder, describe_holder};
@@ -15,6 +18,18 @@ use super::signals::Signals;
 
 /// A wait that lasts longer than this is reported on standard error.
 const REPORT_WAIT_AFTER: Duration = Duration::from_secs(2);
+
+/// The pause between two tries while too few nodes are connected. Such a try sends nothing.
+const CONNECT_POLL: Duration = Duration::from_millis(100);
+
+/// How nodes fail while a proxy or the network is still starting.
+const UNREACHED: [FaultKind; 5] = [
+    FaultKind::ConnectionRefused,
+    FaultKind::ConnectionLost,
+    FaultKind::Unreachable,
+    FaultKind::Unresolved,
+    FaultKind::Timeout,
+];
 
 /// The result of waiting for the lock.
 pub(super) enum Outcome {
@@ -132,8 +147,25 @@ async fn acquire_if_due(plan: &Plan<'_>) -> Result<Outcome, JobError> {
             JobStart::Skipped(skip) => Outcome::Skipped(skip),
         },
         None if plan.once || plan.args.skips_if_held() => {
-            Outcome::Held(plan.lock.acquire_unless_held().await?, None)
+            Outcome::Held(try_when_connected(plan).await?, None)
         }
         None => Outcome::Held(plan.lock.acquire().await?, None),
     })
+}
+
+/// Acquires the lock unless it is held. A try that could not reach the nodes says nothing about that, and is repeated.
+async fn try_when_connected(plan: &Plan<'_>) -> Result<Guard, AcquireError> {
+    let started = Instant::now();
+    loop {
+        let outcome = plan.lock.acquire_unless_held().await;
+        let Err(AcquireError::Unavailable(attempt)) = &outcome else {
+            return outcome;
+        };
+        let faults = attempt.votes().iter().filter_map(|node| node.vote.fault());
+        let unreached = faults.filter(|kind| UNREACHED.contains(kind)).count();
+        if 2 * unreached < attempt.votes().len() || started.elapsed() >= plan.connect_wait {
+            return outcome;
+        }
+        tokio::time::sleep(CONNECT_POLL).await;
+    }
 }

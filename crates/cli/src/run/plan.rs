@@ -15,6 +15,9 @@ use super::job::Call;
 /// The longest wait for restarted nodes to count towards a quorum again. By default that takes 62 s.
 pub(super) const MAX_VOTE_WAIT: Duration = Duration::from_secs(600);
 
+/// The longest wait of a single try for its first connections.
+const MAX_CONNECT_WAIT: Duration = Duration::from_secs(30);
+
 /// The validated inputs of a run.
 pub(super) struct Plan<'a> {
     pub(super) args: &'a Run,
@@ -29,10 +32,12 @@ pub(super) struct Plan<'a> {
     pub(super) wait: Option<Duration>,
     /// Whether the run waits for the votes of restarted nodes beyond `wait`.
     pub(super) waits_for_votes: bool,
+    /// How long a single try is repeated while too few nodes can be reached.
+    pub(super) connect_wait: Duration,
     /// The `max_hold` setting, or `None` for "forever".
     pub(super) max_hold: Option<Duration>,
     /// The time from SIGTERM to SIGKILL.
-    pub(super) grace: Duration,
+    grace: Duration,
     /// SIGKILL is sent this long before the lock's validity ends.
     pub(super) kill_margin: Duration,
 }
@@ -45,7 +50,10 @@ impl<'a> Plan<'a> {
         let flags = [("ttl", args.ttl.as_deref()), ("wait", wait_flag.as_deref())];
         // The child cannot extend the lock itself, so extension is always automatic.
         let config = find(common, &flags, out.warner())?.config.auto_extend(true);
-        let config = with_plain_keys(config, args.plain)?;
+        let mut config = with_plain_keys(config, args.plain)?;
+        if args.long_leases {
+            config = config.long_leases(true);
+        }
         let client = Client::with_config(config.clone())?;
         let mut lock = lock(&client, args);
         let notice = lock.notice()?;
@@ -60,18 +68,16 @@ impl<'a> Plan<'a> {
             let whole = |span: Duration| Duration::from_millis(span.as_millis() as u64);
             let text = format!(
                 "--grace = {grace:?}: does not fit: a failed extension shows {:?} before the lock ends, \
-                 and KILL needs {:?} of that; lower --grace, or raise ttl",
+                 and KILL needs {:?} of that; lower --grace, or raise ttl (above max_ttl with --long-leases)",
                 whole(notice),
                 whole(kill_margin)
             );
             return Err(Failure::new(exit::USAGE, text));
         }
-        let max_ttl = effective(&config, "max_ttl")?;
-        if let Some(long) = args.at_least.filter(|long| *long > max_ttl) {
-            let text = format!(
-                "--at-least = {long:?}: is longer than max_ttl, which is {max_ttl:?}; lower it, or \
-                 raise max_ttl on every client of these nodes"
-            );
+        let minimum = args.at_least.unwrap_or_default();
+        if let Err(error) = client.lock("any").at_least(minimum).notice() {
+            let remedy = error.remedy().replace("long_leases", "--long-leases");
+            let text = format!("--at-least = {minimum:?}: {}; {remedy}", error.problem());
             return Err(Failure::new(exit::USAGE, text));
         }
         if let Some(most) = max_hold.filter(|most| *most <= grace + kill_margin) {
@@ -97,6 +103,13 @@ impl<'a> Plan<'a> {
         if waits_for_votes {
             lock = lock.wait_for_votes(MAX_VOTE_WAIT);
         }
+        // A job may start before its proxy or its network. It must not get the lock so late that the `--at-least` of
+        // another host's run is over.
+        let limits = wait.into_iter().chain(args.at_least.map(|span| span / 2));
+        let connect_wait = match wait_flag {
+            Some(_) => Duration::ZERO,
+            None => limits.fold(MAX_CONNECT_WAIT, Duration::min),
+        };
         Ok(Plan {
             args,
             call: Call::of(&client, &lock, args, out)?,
@@ -105,10 +118,17 @@ impl<'a> Plan<'a> {
             once,
             wait,
             waits_for_votes,
+            connect_wait,
             max_hold,
             grace,
             kill_margin,
         })
+    }
+
+    /// The time from SIGTERM to SIGKILL once the lock is held. ZooKeeper may have granted a shorter lease than planned.
+    pub(super) fn grace(&self) -> Duration {
+        let notice = self.lock.notice().unwrap_or_default();
+        self.grace.min(notice.saturating_sub(self.kill_margin))
     }
 
     /// The names of all locks whose holders can block this run.

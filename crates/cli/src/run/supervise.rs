@@ -54,6 +54,8 @@ enum Phase {
 
 struct Supervisor<'a> {
     plan: &'a Plan<'a>,
+    /// The time from SIGTERM to SIGKILL.
+    grace: Duration,
     guard: &'a Guard,
     child: Child,
     terminal: Terminal,
@@ -77,6 +79,7 @@ pub(super) async fn supervise(
     let terminal = Terminal::of(child.group());
     let mut supervisor = Supervisor {
         plan,
+        grace: plan.grace(),
         guard,
         child,
         terminal,
@@ -143,9 +146,9 @@ impl Supervisor<'_> {
         // the last deadline that it received.
         let tell = watchdog::TICK.min(left / 8);
         let due = match self.phase {
-            Phase::Running => left.saturating_sub(plan.grace + plan.kill_margin).min(tell),
+            Phase::Running => left.saturating_sub(self.grace + plan.kill_margin).min(tell),
             Phase::Ending { since } => {
-                let over = plan.grace.saturating_sub(since.elapsed());
+                let over = self.grace.saturating_sub(since.elapsed());
                 over.min(left.saturating_sub(plan.kill_margin)).min(tell)
             }
             Phase::Killed { .. } => POLL_INTERVAL,
@@ -165,9 +168,9 @@ impl Supervisor<'_> {
             .allow(left.saturating_sub(plan.kill_margin));
         match self.phase {
             Phase::Running if left <= plan.kill_margin => self.kill(),
-            Phase::Running if left <= plan.grace + plan.kill_margin => self.terminate(left),
+            Phase::Running if left <= self.grace + plan.kill_margin => self.terminate(left),
             Phase::Ending { since }
-                if left <= plan.kill_margin || since.elapsed() >= plan.grace =>
+                if left <= plan.kill_margin || since.elapsed() >= self.grace =>
             {
                 self.kill();
             }

@@ -153,3 +153,38 @@ fn at_least_releases_the_lock_if_the_program_cannot_start() {
     let done = site.run(&[&args[..], &["true"]].concat());
     assert_eq!(done.code(), 0, "{done:?}");
 }
+
+#[test]
+fn long_ttl_and_cooldown_are_granted() {
+    for (nodes, option) in [(1, &[][..]), (3, &["--long-leases"])] {
+        let site = Site::start(nodes);
+        let done = site
+            .spawn_patient(&["run", "--ttl", "10m", "job", "true"])
+            .finish();
+        assert_eq!((done.code(), &*done.err), (0, ""), "{done:?}");
+        let args = [&["run"], option, &["--at-least", "1h", "alert", "true"]].concat();
+        assert_eq!(site.spawn_patient(&args).finish().code(), 0);
+        let owners = site.cluster.probe().owners(key("alert"));
+        let long = owners
+            .iter()
+            .flatten()
+            .filter(|(_, left)| *left > 3_500_000);
+        assert!(long.count() > nodes / 2, "{owners:?}");
+    }
+}
+
+#[test]
+fn single_try_waits_for_its_proxy() {
+    let site = Site::start(3);
+    let proxies = Proxy::in_front_of_all(site.cluster.ports());
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    site.configure("quorumlock.toml", &urls);
+    proxies.iter().for_each(Proxy::refuse);
+    let job = site.spawn_patient(&["run", "--if-held", "skip", "job", "touch", "ran"]);
+    // This run gives up after half of its minimum, before another host's run can be over.
+    let late = site.run(&["run", "--at-least", "4s", "other", "true"]);
+    assert_eq!(late.code(), 69, "{late:?}");
+    proxies.iter().for_each(Proxy::reopen);
+    assert_eq!(job.finish().code(), 0);
+    assert!(site.exists("ran"));
+}

@@ -155,16 +155,12 @@ fn usage_errors_exit_64_before_any_request() {
     for _ in 0..times() {
         let text = run(&["--ttl", "5"]);
         assert!(text.contains("ttl = \"5\" (argument --ttl): "), "{text}");
-        let text = run(&["--ttl", "11s"]);
-        assert!(
-            text.contains("ttl = \"11s\" (argument --ttl): is longer than max_ttl, which is 10s"),
-            "{text}"
-        );
         let text = run(&["--grace", "2s"]);
         assert!(text.contains("--grace = 2s: does not fit"), "{text}");
         let text = run(&["--at-least", "11s"]);
         assert!(
-            text.contains("--at-least = 11s: is longer than max_ttl"),
+            text.contains("--at-least = 11s: is longer than max_ttl")
+                && text.contains("--long-leases"),
             "{text}"
         );
         run(&["--grace", "soon"]);

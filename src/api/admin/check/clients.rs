@@ -58,27 +58,28 @@ impl Client {
         }
     }
 
-    /// Reports a lease beyond `max_ttl`. This also finds clients that leave no record of their settings.
+    /// Notes a lease that outlasts the wait of a restarted node. Its key does not tell whether `long_leases` allowed it,
+    /// so it is no warning. A client with another `max_ttl` gets one from its record of settings.
     async fn longest_lease(&self, ours: &SharedSettings) -> Option<Finding> {
         // Plain keys cannot be told from the application's own keys, which may have any expiry.
-        if ours.plain_keys {
+        if ours.plain_keys || !ours.has_restart_guard() {
             return None;
         }
         let locks = self.list_within(b"", SAMPLE).await.locks;
         let longest = locks.iter().max_by_key(|lock| lock.state.left())?;
-        let left = longest.state.left().filter(|left| *left > ours.max_ttl)?;
-        // While `max_ttl` is being changed, `restart_delay` covers the longer value.
-        let is_dangerous = ours.has_restart_guard() && left > ours.restart_delay;
-        let effect = if is_dangerous {
-            ": it can get a second holder after nodes restart"
-        } else {
-            ""
-        };
+        let left = longest.state.left();
+        let left = left.filter(|left| *left > ours.restart_delay)?;
         let name = Printable(&longest.resource);
         let [left, max_ttl] = [left, ours.max_ttl].map(format_duration);
-        let measured =
-            format!("lock {name} has a lease of {left}, but max_ttl is {max_ttl} here{effect}");
-        Some(finding(is_dangerous, measured))
+        let measured = format!(
+            "lock {name} has a lease of {left}, but max_ttl is {max_ttl} here: it can get a second holder after nodes restart"
+        );
+        Some(Finding {
+            remedy:
+                "none if its holder sets long_leases; otherwise give all clients the same max_ttl"
+                    .into(),
+            ..finding(false, measured)
+        })
     }
 }
 

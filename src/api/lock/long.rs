@@ -1,0 +1,71 @@
+//! TTLs above `max_ttl`, or above the limit of ZooKeeper's sessions.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Lock;
+use crate::error::{Attempt, Vote};
+use crate::proto::Cause;
+
+impl Lock {
+    /// Sets whether this lock's leases may be longer than `max_ttl`, overriding the client's `long_leases`.
+    ///
+    /// A Redis node that has lost its data waits for `max_ttl`, a minute by default, before its grants count again.
+    /// That wait protects only leases that end within it. So a longer TTL is treated as follows:
+    ///
+    /// | nodes | a guard that extends itself | a fixed lease |
+    /// |---|---|---|
+    /// | one plain Redis node, `restart_guard = "off"`, PostgreSQL, etcd | as asked | as asked |
+    /// | several nodes, Sentinel, Cluster, `restart_guard = "strict"` | leases of `max_ttl` | refused |
+    /// | the same with this option | as asked | as asked |
+    ///
+    /// A fixed lease comes from `auto_extend(false)`, [`Lock::at_least`], [`Guard::detach`] or [`Guard::extend_to`].
+    ///
+    /// With shorter leases the guard still holds the lock for as long as it lives. A dead holder's lock is free sooner,
+    /// and a live holder survives only a shorter pause or outage. [`Guard::remaining`] reports the true validity, and
+    /// the client logs the first such lock.
+    ///
+    /// On ZooKeeper no lease outlasts the servers' `maxSessionTimeout`, 40 s by default. A guard with a longer TTL gets
+    /// shorter leases there too, unless it has this option. `at_least` and `extend_to` need it above `max_ttl`.
+    ///
+    /// # Guarantee
+    /// A long lease is protected against the loss of data for `max_ttl` after its grant or extension. After that it is
+    /// as safe as in plain Redlock: once a quorum of nodes lacks its key, another client can get the lock, with a larger
+    /// fencing token. Other locks are not affected.
+    ///
+    /// [`Guard::detach`]: crate::Guard::detach
+    /// [`Guard::extend_to`]: crate::Guard::extend_to
+    /// [`Guard::remaining`]: crate::Guard::remaining
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// use std::time::Duration;
+    ///
+    /// let seat = client.lock("seat/12a").ttl(Duration::from_secs(600));
+    /// assert!(seat.acquire().await?.remaining() < Duration::from_secs(60));
+    /// let guard = seat.long_leases(true).acquire().await?;
+    /// assert!(guard.remaining() > Duration::from_secs(500));
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    pub fn long_leases(mut self, yes: bool) -> Self {
+        self.overrides.long_leases = Some(yes);
+        self
+    }
+
+    /// If ZooKeeper has refused `attempt` for its TTL, records its limit for later attempts, and returns `true`.
+    pub(super) fn learn_session_limit(&self, attempt: &Attempt) -> bool {
+        if let [only] = attempt.votes()
+            && let Vote::Failed(fault) = &only.vote
+            && let Some(Cause::SessionLimit { millis }) = fault.known_cause()
+        {
+            let cores = self.parts().iter().map(|part| &part.core);
+            for core in cores.filter(|core| core.source().names.contains(&only.node)) {
+                core.session_limit.store(*millis, Relaxed);
+            }
+            return true;
+        }
+        false
+    }
+}

@@ -1,0 +1,45 @@
+//! Services that come from rslock or `SET NX`: the recipes of docs/switching.md, and the calls that use them.
+
+mod call_sites;
+mod recipes;
+
+use std::time::Duration;
+
+use quorumlock::testing::Cluster;
+use tokio::time::sleep;
+
+#[test]
+fn page_shows_the_tested_code() {
+    let page = include_str!("../../../docs/switching.md");
+    let blocks: Vec<_> = page.split("```rust").skip(1).collect();
+    assert!(blocks.len() >= 7);
+    for block in blocks {
+        let (code, _) = block.split_once("```").unwrap();
+        assert!(include_str!("recipes.rs").contains(code), "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_is_neither_locked_nor_free() {
+    let cluster = Cluster::with_tokio_clock(5);
+    let client = cluster.client();
+    (0..3).for_each(|node| cluster.node(node).kill());
+    assert!(recipes::is_locked(&client, "job").await.is_err());
+    assert!(recipes::try_lock(client.lock("job")).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn tests_can_flush_their_nodes() {
+    let [one, five] = [1, 5].map(Cluster::with_tokio_clock);
+    for (cluster, config) in [
+        (&one, one.config()),
+        (&five, recipes::for_tests(five.config())),
+    ] {
+        let client = cluster.client_with(config).unwrap();
+        for _ in 0..3 {
+            assert!(recipes::may_send_alert(&client).await.unwrap());
+            sleep(Duration::from_secs(1)).await;
+            cluster.nodes().iter().for_each(|node| node.wipe());
+        }
+    }
+}

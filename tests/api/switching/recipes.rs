@@ -1,0 +1,87 @@
+//! The code of docs/switching.md.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use quorumlock::{Client, Config, Guard, Lock, LockState, RestartGuard};
+use tokio::sync::Mutex;
+
+pub async fn try_lock(lock: Lock) -> Result<Option<Guard>> {
+    match lock.try_acquire().await {
+        Ok(guard) => Ok(Some(guard)),
+        Err(error) if error.is_contended() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub fn like_rslock(config: Config) -> Config {
+    let delay = Duration::from_millis(200);
+    config
+        .retry_attempts(3)
+        .retry_delay(delay)
+        .retry_max_delay(delay)
+}
+
+pub async fn may_send_alert(client: &Client) -> Result<bool> {
+    let cooldown = client.lock("alert").at_least(Duration::from_secs(300));
+    Ok(try_lock(cooldown.long_leases(true)).await?.is_some())
+}
+
+#[derive(Default)]
+pub struct NamedLocks(Mutex<HashMap<String, Guard>>);
+
+impl NamedLocks {
+    pub async fn lock(&self, client: &Client, name: &str, ttl: Duration) -> Result<bool> {
+        let Some(guard) = try_lock(client.lock(name).ttl(ttl)).await? else {
+            return Ok(false);
+        };
+        self.0.lock().await.insert(name.to_owned(), guard);
+        Ok(true)
+    }
+
+    /// The guard renews itself, so this only tells whether that has succeeded.
+    pub async fn renew(&self, name: &str) -> bool {
+        self.0.lock().await.get(name).is_some_and(Guard::is_held)
+    }
+
+    pub async fn unlock(&self, name: &str) -> Result<()> {
+        let guard = self
+            .0
+            .lock()
+            .await
+            .remove(name)
+            .context("not locked here")?;
+        Ok(guard.release().await?)
+    }
+}
+
+pub async fn lock_for_token(lock: Lock) -> Result<Option<String>> {
+    match try_lock(lock).await? {
+        Some(guard) => Ok(Some(guard.detach().await?.reveal())),
+        None => Ok(None),
+    }
+}
+
+/// Gives the lease a whole TTL again. The token stays valid.
+pub async fn renew_by_token(client: &Client, token: &str) -> Result<()> {
+    client.attach(&token.parse()?).await?.detach().await?;
+    Ok(())
+}
+
+pub async fn unlock_by_token(client: &Client, token: &str) -> Result<()> {
+    Ok(client.attach(&token.parse()?).await?.release().await?)
+}
+
+pub async fn is_locked(client: &Client, name: &str) -> Result<bool> {
+    let status = client.status(name).await?;
+    match status.state {
+        LockState::Free => Ok(false),
+        state if state.is_held() => Ok(true),
+        _ => bail!("cannot tell: {status}"),
+    }
+}
+
+pub fn for_tests(config: Config) -> Config {
+    config.restart_guard(RestartGuard::Off)
+}
