@@ -44,15 +44,21 @@ fn denied(patterns: &str) -> Fault {
         "needed: +eval +evalsha +set +getrange +del +pttl +pexpire +time +zadd +zscore +publish, \
          {patterns}; for shared locks +zrem +zrange +zremrangebyscore"
     );
-    Fault::new(FaultKind::Permission, detail).caused_by(Cause::AclDenied)
+    let fault = Fault::from(FaultKind::Permission);
+    fault.with_detail(detail).caused_by(Cause::AclDenied)
 }
 
-/// If `fault` lists the required permissions, adds those for plain keys, whose names lie outside the prefix (P39).
-pub(super) fn for_plain_keys(fault: Fault) -> Fault {
-    match fault.known_cause() {
-        Some(Cause::AclDenied) => denied("~PREFIX*, and for each plain key ~NAME &NAME"),
-        _ => fault,
+/// If `fault` lists the required permissions, names the patterns for `prefix`. Plain keys lie outside it (P39).
+pub(super) fn with_patterns(fault: Fault, prefix: &[u8], plain_keys: bool) -> Fault {
+    if fault.known_cause() != Some(&Cause::AclDenied) {
+        return fault;
     }
+    let prefix = String::from_utf8_lossy(prefix);
+    denied(&if plain_keys {
+        format!("~{prefix}*, and for each plain key ~NAME &NAME")
+    } else {
+        format!("~{prefix}* &{prefix}* (or set prefix to one that is allowed)")
+    })
 }
 
 /// Converts an unexpected reply into a fault.

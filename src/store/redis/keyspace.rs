@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::Listed;
-use super::errors::for_plain_keys;
+use super::errors::with_patterns;
 use crate::proto::record::RecordWrite;
 use crate::proto::register::tag_of_slot;
 use crate::proto::{AdminOp, AdminReply, Fault, Locator, Op, Reply};
@@ -159,12 +159,10 @@ impl Keyspace {
     }
 
     /// Adds advice that depends on this node's settings to a fault: the URL that the user probably meant, or the
-    /// permissions for plain keys.
+    /// permissions for its keys.
     pub(super) fn explain(&self, fault: Fault) -> Fault {
-        match self.plain {
-            true => self.listed.explain(for_plain_keys(fault)),
-            false => self.listed.explain(fault),
-        }
+        let fault = with_patterns(fault, &self.logical_prefix, self.plain);
+        self.listed.explain(fault)
     }
 
     /// Converts the key names in a reply to the engine's names.

@@ -55,3 +55,19 @@ async fn acl_denial_fails_acquire_only_if_it_affects_a_majority() {
         assert!(text.contains("+eval +evalsha +set +getrange"), "{text}");
     }
 }
+
+#[tokio::test]
+async fn denied_key_pattern_names_the_prefix() {
+    let cluster = Cluster::start(1);
+    let user = ["ACL", "SETUSER", "shop", "on", ">pw", "~shop:*", "+@all"];
+    cluster[0].probe().command(&user);
+    let node = Node::url(cluster[0].url()).username("shop").password("pw");
+    let client = client(Config::default().node(node).prefix("billing:"));
+    let error = client.lock("job").await.expect_err("another prefix");
+    for text in [error.to_string(), client.check().await.to_string()] {
+        assert!(
+            text.contains("~billing:* &billing:* (or set prefix"),
+            "{text}"
+        );
+    }
+}
