@@ -147,3 +147,29 @@ fn redis_clients_replace_the_nodes_of_a_deserialized_config() {
         );
     }
 }
+
+/// A header such as `[drift]` would end the table `[locks]`, and its settings would be lost without an error.
+#[test]
+fn example_files_can_be_pasted_under_a_table() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for example in [
+        "nodes = ['redis://a']\ndrift.factor = 0.02\nretry.attempts = 3",
+        include_str!("../../examples/quorumlock.example.toml"),
+        include_str!("../../examples/compose/quorumlock.toml"),
+    ] {
+        let given = |config: Config| -> Vec<_> {
+            let rows = config.effective().unwrap().into_iter();
+            let rows = rows.filter(|row| *row.origin() != quorumlock::Origin::Default);
+            rows.map(|row| format!("{} = {}", row.name(), row.value()))
+                .collect()
+        };
+        let alone = given(Config::from_toml(example).unwrap());
+        assert!(alone.iter().any(|row| row.starts_with("drift.factor")));
+        let pasted = format!("[locks]\n{example}");
+        std::fs::write(&file, &pasted).unwrap();
+        assert_eq!(
+            given(Config::from_file_section(file.path(), "locks").unwrap()),
+            alone
+        );
+    }
+}
