@@ -43,7 +43,7 @@ impl NodeAddress {
             password: Arc::new(move || {
                 password
                     .as_ref()
-                    .map(|it| it.read("password_env"))
+                    .map(|source| source.for_login("password_env"))
                     .transpose()
             }),
             hooks: hooks.clone(),
@@ -150,7 +150,7 @@ impl NodeAddress {
             // The password of the data servers is never sent to a sentinel.
             let password = topology.sentinel.passwords.first().cloned();
             witness_login.username = topology.sentinel.usernames.first().cloned();
-            let read = |it: &Password| it.read("sentinel_password_env");
+            let read = |it: &Password| it.for_login("sentinel_password_env");
             witness_login.password = Arc::new(move || password.as_ref().map(read).transpose());
             witness_login.hooks.credentials = None;
         }

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use crate::net::url::{decode_lossy, split_pair};
+use crate::proto::{Fault, FaultKind};
 
 /// The source of a password.
 #[derive(Clone)]
@@ -15,6 +16,14 @@ pub(super) enum Password {
 }
 
 impl Password {
+    /// Reads the password for a new connection. A file's fault is temporary, since a sidecar may write it late.
+    pub(super) fn for_login(&self, env_setting: &str) -> Result<String, Fault> {
+        self.read(env_setting).map_err(|detail| match self {
+            Password::File(_) => Fault::new(FaultKind::Auth, detail).passing(),
+            _ => Fault::new(FaultKind::Auth, detail),
+        })
+    }
+
     /// Reads the password from its source on every call, since it may have changed. Errors contain no part of the
     /// password. If the source is an environment variable, errors cite `env_setting` as the setting that named it.
     pub(super) fn read(&self, env_setting: &str) -> Result<String, String> {

@@ -26,7 +26,7 @@ use super::tls::{self, TlsOptions};
 use crate::proto::{Credentials, Fault, FaultKind};
 
 /// Reads the password, or says why it cannot be read.
-pub(crate) type ReadPassword = dyn Fn() -> Result<Option<String>, String> + Send + Sync;
+pub(crate) type ReadPassword = dyn Fn() -> Result<Option<String>, Fault> + Send + Sync;
 
 /// A node's name, and how to log in to it.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ impl Target {
                 let given = given.map_err(|error| denied(error.to_string()).passing())?;
                 (given.username, Some(given.password))
             }
-            None => (None, (self.password)().map_err(denied)?),
+            None => (None, (self.password)()?),
         };
         let username = username.or_else(|| self.username.clone());
         Ok(Credentials { username, password })

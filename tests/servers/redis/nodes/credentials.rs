@@ -90,3 +90,21 @@ async fn unreadable_password_file_is_reported_and_retried() {
         tokio::time::sleep(10 * MS).await;
     }
 }
+
+#[tokio::test]
+async fn waiting_call_outlasts_late_password_file() {
+    let cluster = Cluster::start(1);
+    change(&mut cluster[0].probe(), "secret");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("password");
+    let node = Node::url(cluster[0].url()).password_file(&file);
+    let lock = support::nodes::client(settings([""; 0]).node(node))
+        .lock("job")
+        .wait(30_000 * MS);
+    let sidecar = async {
+        tokio::time::sleep(1000 * MS).await;
+        fs::write(&file, "secret").expect("written");
+    };
+    let (guard, ()) = tokio::join!(lock.acquire(), sidecar);
+    assert!(guard.expect("the file is there now").is_held());
+}
