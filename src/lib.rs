@@ -141,6 +141,7 @@
 //! | feature | |
 //! |---|---|
 //! | `tls` | TLS by rustls: `rediss://`, `valkeys://`, `etcds://` and `zookeepers://`, and `sslmode` for PostgreSQL |
+//! | `tls-no-provider` | The same without *ring*, for a program that installs its own rustls provider |
 //! | `serde` | settings from TOML files, `Deserialize` for [`Config`], reports as JSON |
 //! | `fence-redis` | `fence::redis`: values in Redis that refuse old tokens |
 //! | `postgres` | locks in PostgreSQL, by a `postgres://` URL and the table of `POSTGRES_TABLE`; `fence::postgres`: rows there that refuse old tokens |

@@ -48,7 +48,7 @@ use crate::net::tls::{TlsOptions, TlsVerify};
 ///     .ca_file("/etc/ca.pem")
 ///     .client_cert_file("/etc/locker.pem")
 ///     .client_key_file("/etc/locker.key");
-/// assert_eq!(Config::default().node(over_tls).validate().is_ok(), cfg!(feature = "tls"));
+/// assert_eq!(Config::default().node(over_tls).validate().is_ok(), cfg!(feature = "tls-no-provider"));
 /// # Ok::<(), quorumlock::ConfigError>(())
 /// ```
 #[derive(Clone)]
@@ -101,7 +101,7 @@ impl Node {
     }
 
     /// The file that contains the password. One trailing newline is ignored. The file is read for every new connection,
-    /// so a changed password needs no restart.
+    /// so a changed password needs no restart. While it is missing or empty, a call that may wait keeps trying.
     #[must_use]
     pub fn password_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.passwords.push(Password::File(file.into()));
@@ -179,7 +179,7 @@ impl Node {
     ///
     /// // The provider's certificate names no host.
     /// let node = Node::url("rediss://10.0.0.3").ca_file("/etc/provider.pem").tls_verify(TlsVerify::Chain);
-    /// assert_eq!(Config::default().node(node).validate().is_ok(), cfg!(feature = "tls"));
+    /// assert_eq!(Config::default().node(node).validate().is_ok(), cfg!(feature = "tls-no-provider"));
     /// ```
     #[must_use]
     pub fn tls_verify(self, level: TlsVerify) -> Self {
@@ -267,7 +267,7 @@ impl Node {
                 "has TLS files or tls_verify, but its URL asks for no TLS",
                 "write rediss://, etcds:// or zookeepers://, for PostgreSQL sslmode=require, or drop them",
             )
-        } else if is_tls && !cfg!(feature = "tls") {
+        } else if is_tls && !cfg!(feature = "tls-no-provider") {
             let remedy = "enable the feature `tls` of quorumlock, or use a URL without TLS";
             ("asks for TLS, which this build does not have", remedy)
         } else if half_a_pair {
@@ -360,7 +360,7 @@ mod tests {
         }
         for url in ["rediss://a", "valkeys://a"] {
             let tls = Node::url(url).address();
-            assert_eq!(tls.is_ok(), cfg!(feature = "tls"), "{url}");
+            assert_eq!(tls.is_ok(), cfg!(feature = "tls-no-provider"), "{url}");
         }
     }
 

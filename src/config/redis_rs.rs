@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     fn only_insecure_turns_verification_off() {
         for (insecure, level) in [(false, TlsVerify::Full), (true, TlsVerify::None)] {
             let address = node(&tls(insecure)).unwrap().address().unwrap();

@@ -5,14 +5,14 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Looks at the result of the first read, and may replace it with an error.
 type Explain = Box<dyn FnOnce(Result<&[u8], &io::Error>) -> Option<io::Error> + Send>;
 
-pub(crate) struct FirstReply<S> {
+pub(crate) struct FirstReply<S: AsyncWrite + Unpin> {
     stream: S,
     explain: Option<Explain>,
 }
@@ -20,7 +20,7 @@ pub(crate) struct FirstReply<S> {
 /// The first bytes of a TLS alert. No reply of Redis or HTTP/2 begins with them.
 const TLS_ALERT: [u8; 2] = [21, 3];
 
-impl<S> FirstReply<S> {
+impl<S: AsyncWrite + Unpin> FirstReply<S> {
     pub(crate) fn new(
         stream: S,
         explain: impl FnOnce(Result<&[u8], &io::Error>) -> Option<io::Error> + Send + 'static,
@@ -43,13 +43,20 @@ impl<S> FirstReply<S> {
         })
     }
 
-    #[cfg(all(feature = "tls", feature = "postgres"))]
+    #[cfg(all(feature = "tls-no-provider", feature = "postgres"))]
     pub(crate) fn get_ref(&self) -> &S {
         &self.stream
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for FirstReply<S> {
+/// Sends TLS's `close_notify` if the socket takes it at once. Servers log a connection that ends without it.
+impl<S: AsyncWrite + Unpin> Drop for FirstReply<S> {
+    fn drop(&mut self) {
+        let _ = Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for FirstReply<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -7,7 +7,7 @@ pub(crate) mod first_reply;
 pub(crate) mod hook;
 #[cfg(any(
     unix,
-    feature = "tls",
+    feature = "tls-no-provider",
     feature = "postgres",
     feature = "etcd",
     feature = "zookeeper"

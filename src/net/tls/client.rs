@@ -1,18 +1,23 @@
-//! The client's side of a TLS handshake. Files are read for each connection, because certificates are renewed
+//! The client's side of a TLS handshake. The files are compared for each connection, because certificates are renewed
 //! while services run.
 
 use std::fmt::Display;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Instant;
 
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, version};
 use tokio_rustls::{TlsConnector, client};
 
+use super::cache::Entry;
 use super::failure;
 use super::options::{Dialect, TlsOptions, TlsVerify};
 use super::revocation::RevocationLists;
@@ -40,6 +45,7 @@ pub(crate) async fn handshake(
         revocation_file: None,
         versions: (2, 3),
         sends_sni: true,
+        resumes: !options.cache.refuses_tickets.load(Relaxed),
     };
     handshake.run(stream, host).await
 }
@@ -53,19 +59,39 @@ pub(crate) struct Handshake<'a> {
     /// The lowest and highest version allowed, as the x of TLS 1.x.
     pub(crate) versions: (u8, u8),
     pub(crate) sends_sni: bool,
+    pub(crate) resumes: bool,
 }
 
 impl Handshake<'_> {
     pub(crate) async fn run(&self, stream: TcpStream, host: &str) -> Result<TlsStream, Fault> {
         let name = ServerName::try_from(host.to_owned());
         let name = name.map_err(|_| fault("TLS does not allow this host name: use its address"))?;
-        let connector = TlsConnector::from(Arc::new(self.config()?));
+        let (cache, inputs) = (&self.options.cache, self.inputs());
+        let cached = cache.get(inputs);
+        let may_resume = self.resumes && cached.is_some();
+        let entry = match cached {
+            Some(entry) => entry,
+            None => Entry {
+                config: Arc::new(self.config()?),
+                inputs,
+                built: Instant::now(),
+            },
+        };
+        let connector = TlsConnector::from(Arc::clone(&entry.config));
+        let connected = connector.connect(name, NoSignal(stream)).await;
+        cache.set(connected.is_ok().then_some(entry));
         let (dialect, has_identity) = (self.dialect, self.options.certificate.is_some());
-        match connector.connect(name, NoSignal(stream)).await {
+        match connected {
             // With TLS 1.3, the client learns only from the first reply that its own certificate was refused.
             Ok(stream) => Ok(FirstReply::new(stream, move |reply| {
                 failure::explain(reply.err()?, dialect, has_identity)
             })),
+            // OpenSSL does this to its own tickets if it verifies clients and has no session context, as in Redis with
+            // `tls-session-caching no`.
+            Err(error) if may_resume && failure::is_internal_error(&error) => {
+                cache.refuses_tickets.store(true, Relaxed);
+                Err(fault("the server failed to resume a TLS session; further handshakes will be full ones").passing())
+            }
             Err(error) => {
                 let explained = failure::explain(&error, dialect, has_identity);
                 let explained = explained.or_else(|| failure::interrupted(&error));
@@ -74,8 +100,35 @@ impl Handshake<'_> {
         }
     }
 
+    /// Hashes the files' contents, since a rotation may keep their sizes and times. The process id keeps a forked child
+    /// from using its parent's tickets.
+    fn inputs(&self) -> u64 {
+        let (options, mut hasher) = (self.options, DefaultHasher::new());
+        let system = || std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+        let ca = options.ca.clone().or_else(system);
+        for file in [
+            &ca,
+            &options.certificate,
+            &options.key,
+            &self.revocation_file,
+        ] {
+            file.as_ref()
+                .map(|file| std::fs::read(file).ok())
+                .hash(&mut hasher);
+        }
+        let has_provider = CryptoProvider::get_default().is_some();
+        (
+            options.verify,
+            self.resumes,
+            has_provider,
+            std::process::id(),
+        )
+            .hash(&mut hasher);
+        hasher.finish()
+    }
+
     fn config(&self) -> Result<ClientConfig, Fault> {
-        let (provider, (lowest, highest)) = (provider(), self.versions);
+        let (provider, (lowest, highest)) = (provider()?, self.versions);
         let versions = [(2, &version::TLS12), (3, &version::TLS13)].into_iter();
         let versions = versions.filter(|(minor, _)| (lowest..=highest).contains(minor));
         let versions: Vec<_> = versions.map(|(_, version)| version).collect();
@@ -93,6 +146,9 @@ impl Handshake<'_> {
             }
             (None, _) => builder.with_no_client_auth(),
         };
+        if !self.resumes {
+            config.resumption = Resumption::disabled();
+        }
         config.enable_sni = self.sends_sni;
         config.alpn_protocols = self.protocols.iter().map(|&name| name.into()).collect();
         Ok(config)
@@ -130,12 +186,17 @@ impl Handshake<'_> {
 
 /// Returns the crypto provider that the application has installed for the process, or else *ring*. A library must not
 /// install a provider, since the application's later attempt to install its own would then fail.
-fn provider() -> Arc<CryptoProvider> {
+fn provider() -> Result<Arc<CryptoProvider>, Fault> {
+    let provider = CryptoProvider::get_default().cloned();
     // rustls deprecates *ring* because it has no post-quantum key exchange. It remains the fallback, since
     // enabling aws-lc-rs here would make rustls panic in applications that rely on *ring* being the only one.
     #[allow(deprecated)]
-    let ring = || Arc::new(crypto::ring::default_provider());
-    CryptoProvider::get_default().map_or_else(ring, Arc::clone)
+    #[cfg(feature = "tls")]
+    let provider =
+        provider.or_else(|| Some(tokio_rustls::rustls::crypto::ring::default_provider().into()));
+    let detail = "rustls has no provider: call CryptoProvider::install_default at the start of the program, \
+                  or enable quorumlock's feature `tls`";
+    provider.ok_or_else(|| fault(detail))
 }
 
 /// Loads a client certificate and its key. rustls's own constructor is avoided because it refuses X.509 version 1

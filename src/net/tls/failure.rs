@@ -17,6 +17,11 @@ pub(crate) fn is_tls_error(error: &io::Error) -> bool {
     inner.is_some_and(|inner| inner.is::<Error>() || inner.is::<Explained>())
 }
 
+pub(super) fn is_internal_error(error: &io::Error) -> bool {
+    error.get_ref().and_then(|inner| inner.downcast_ref())
+        == Some(&Error::AlertReceived(Alert::InternalError))
+}
+
 const NO_COMMON_VERSION: &str =
     "no TLS version or cipher suits both sides; allow TLS 1.3, or 1.2 with ECDHE, on the server";
 

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::ConfigCache;
+
 /// How much of a server's certificate is verified. The connection is encrypted at every level.
 ///
 /// Set it with [`Node::tls_verify`](crate::Node::tls_verify), or as `tls_verify=full`, `chain` or `none` in a
@@ -45,7 +47,7 @@ impl fmt::Display for TlsVerify {
 
 /// The set of parameter names with which a connection was configured. Error messages use the same names in their
 /// advice.
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// This crate's `ca_file` and `tls_verify`. The file may hold an intermediate authority, or the server's own
@@ -65,6 +67,7 @@ pub(crate) struct TlsOptions {
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
     pub(crate) verify: Option<TlsVerify>,
+    pub(crate) cache: ConfigCache,
 }
 
 /// The remedy for a wrong TLS parameter.
@@ -141,16 +144,18 @@ impl TlsOptions {
             certificate: get(&CERTIFICATE)?.map(PathBuf::from),
             key: get(&KEY)?.map(PathBuf::from),
             verify,
+            cache: ConfigCache::default(),
         })
     }
 
-    /// Returns these options, with each unset one taken from `defaults`.
+    /// Returns these options, with the cache and each unset option taken from `defaults`.
     pub(crate) fn or(self, defaults: TlsOptions) -> TlsOptions {
         TlsOptions {
             ca: self.ca.or(defaults.ca),
             certificate: self.certificate.or(defaults.certificate),
             key: self.key.or(defaults.key),
             verify: self.verify.or(defaults.verify),
+            cache: defaults.cache,
         }
     }
 

@@ -133,7 +133,7 @@ mod tests {
             ca: Some("/a+b&c".into()),
             certificate: Some("c".into()),
             key: Some("k".into()),
-            verify: None,
+            ..TlsOptions::default()
         };
         assert_eq!(parsed.address.tls().cloned(), Some(expected));
     }

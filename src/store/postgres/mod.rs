@@ -37,7 +37,7 @@ mod session;
 mod statements;
 mod stream;
 mod table;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tls;
 
 pub(crate) use address::Address;

@@ -29,6 +29,8 @@ pub(super) async fn handshake(
         revocation_file: address.ssl.revocations.find(),
         versions: address.ssl.versions,
         sends_sni: address.ssl.sends_sni,
+        // As in libpq. Channel binding needs the certificate that the server has now.
+        resumes: false,
     };
     let stream = handshake.run(tcp, host).await?;
     let (_, connection) = stream.get_ref().get_ref();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::parameters::{Environment, Parameters, user_file};
 use crate::error::ConfigError;
-use crate::net::tls::{TLS_PARAMETERS, TlsOptions, TlsVerify};
+use crate::net::tls::{ConfigCache, TLS_PARAMETERS, TlsOptions, TlsVerify};
 
 /// Whether to use TLS, and what to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +63,7 @@ pub(crate) struct Ssl {
     pub(crate) sends_sni: bool,
     /// The lowest and highest version allowed, as the x of TLS 1.x.
     pub(crate) versions: (u8, u8),
+    cache: ConfigCache,
 }
 
 impl Ssl {
@@ -147,6 +148,7 @@ impl Ssl {
             key: file("sslkey", "postgresql.key"),
             sends_sni: parameters.choice("sslsni", &[("0", false), ("1", true)])? != Some(false),
             versions: (lowest, highest),
+            cache: ConfigCache::default(),
         })
     }
 
@@ -171,6 +173,7 @@ impl Ssl {
             certificate: self.certificate.find(),
             key: self.key.find(),
             verify: Some(verify),
+            cache: self.cache.clone(),
         })
     }
 }
