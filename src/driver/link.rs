@@ -175,6 +175,7 @@ fn receive_from_store(
             Poll::Ready(StoreEvent::Ready(identity)) => {
                 node.wire(lane).on_store_ready(identity, now)
             }
+            Poll::Ready(StoreEvent::Reached) => {}
             Poll::Ready(StoreEvent::Replies(replies)) => node.on_batch_reply(replies, now),
             Poll::Ready(StoreEvent::Released(prefix)) => node.on_locks_released(&prefix),
             Poll::Ready(StoreEvent::Queue(key, message)) => node.on_queue_message(key, message),

@@ -41,7 +41,8 @@ pub(crate) use address::{Address, StoreKind};
 pub(crate) use parsed_url::ParsedUrl;
 pub(crate) use worker::Worker;
 
-/// One connection to a database or consensus store. It runs on a thread of its own, and may block.
+/// One connection to a database or consensus store. It runs on a thread of its own, and may block. Once it is
+/// dropped, its tasks get a moment to end the connection as the protocol prescribes.
 pub(crate) trait Store: Sized {
     /// The store's parsed URL, without the credentials.
     type Address: Clone + Send + 'static;
@@ -73,6 +74,8 @@ pub(crate) trait Store: Sized {
 
 /// An event that a store's thread reports to the driver.
 pub(crate) enum StoreEvent {
+    /// A server has accepted a socket, so the attempt costs it work. It may be reported repeatedly before `Ready`.
+    Reached,
     Ready(NodeIdentity),
     Replies(BatchReply),
     /// The locks whose keys begin with these bytes were released.
@@ -115,6 +118,19 @@ impl Notifier {
     /// Reports that the connection has ended.
     pub(crate) fn disconnected(&self, why: Fault) {
         self.send(StoreEvent::Disconnected(why));
+    }
+
+    /// Runs a background task until the driver abandons the connection.
+    #[cfg(any(feature = "etcd", feature = "zookeeper"))]
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = events.closed() => {}
+                () = task => {}
+            }
+        });
     }
 
     /// A send error is ignored. It means that the driver has abandoned the connection and needs no more events.

@@ -3,18 +3,46 @@
 //! A store's client library, name lookups and password files may all block. The connection has its own thread so that
 //! they cannot delay the engine, which has to report a lost lease on time.
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::task::JoinHandle;
 
 use super::{Notifier, Store, StoreEvent};
 use crate::net::attempts::{DialAttempts, LOOKUPS, Lookups, spawn};
 use crate::net::dial::{Target, socket_fault};
 use crate::proto::{Fault, FaultKind, Op};
+
+/// How long a connection may take to end cleanly.
+pub(super) const CLOSE_LIMIT: Duration = Duration::from_millis(500);
+
+tokio::task_local! {
+    /// The notifier of the [`Store::connect`] that is running.
+    static CONNECTING: Notifier;
+}
+
+thread_local! {
+    static SOCKET_TASKS: RefCell<Vec<JoinHandle<()>>> = RefCell::default();
+}
+
+/// Spawns a task that owns a socket. The thread waits for it up to [`CLOSE_LIMIT`] after the store is dropped.
+pub(super) fn spawn_socket_task(task: impl Future<Output = ()> + Send + 'static) {
+    SOCKET_TASKS.with_borrow_mut(|tasks| {
+        tasks.retain(|task| !task.is_finished());
+        tasks.push(tokio::spawn(task));
+    });
+}
+
+/// Reports [`StoreEvent::Reached`], if the store is still connecting.
+pub(super) fn report_reached() {
+    let _ = CONNECTING.try_with(|notifier| notifier.send(StoreEvent::Reached));
+}
 
 /// The driver's handle on a store's thread. Dropping it ends the connection and the thread.
 pub(crate) struct Worker {
@@ -116,6 +144,7 @@ fn run<S: Store>(
             () = notifier.events.closed() => {}
             why = serve::<S>(address, target, default_ttl, inbox, notifier) => notifier.disconnected(why),
         }
+let _ = tokio::time::timeout(CLOSE_LIMIT, join_all(SOCKET_TASKS.take())).await;
     });
     // A hook's blocking task cannot be cancelled. Dropping the runtime waits for it, so that this thread counts as an
     // attempt until the task returns.
@@ -135,7 +164,7 @@ async fn serve<S: Store>(
         let credentials = target.credentials().await?;
         S::connect(address, credentials, notifier.clone(), default_ttl).await
     };
-    let mut store = match connect.await {
+    let mut store = match CONNECTING.scope(notifier.clone(), connect).await {
         Ok((store, identity)) => {
             notifier.send(StoreEvent::Ready(identity));
             store

@@ -6,13 +6,17 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::grpc::Channel;
-use super::messages::{LeaseRequest, LeaseResponse, MemberListResponse, RangeResponse};
+use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, decode, framed};
+use super::messages::{
+    LeaseRequest, LeaseResponse, MemberListResponse, RangeResponse, WatchChange,
+    WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use super::txn::{NO_LEASE, range};
 use crate::net::first_reply::FirstReply;
 use crate::net::tls::TlsOptions;
 use crate::proto::{Fault, FaultKind, NodeIdentity};
 use crate::store::members::{self, Account, Endpoint};
+use crate::store::worker::spawn_socket_task;
 
 /// A key that is read only to make a round trip. Nothing is stored under it.
 pub(super) const PROBE_KEY: &[u8] = b"\0quorumlock";
@@ -26,12 +30,6 @@ const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// The flow-control window of one call. A page of names or a burst of watch events fits without a window update.
 const STREAM_WINDOW: u32 = 1 << 20;
-
-/// A connection to a member or a proxy.
-pub(super) struct Connected {
-    pub(super) channel: Channel,
-    pub(super) is_proxy: bool,
-}
 
 /// If no TLS file is configured, takes the files from etcdctl's environment variables.
 pub(super) fn default_tls_files(
@@ -47,17 +45,55 @@ pub(super) fn default_tls_files(
 }
 
 /// Connects, and checks that the member can reach a majority. `several` is true if more than one member is configured.
+///
+/// A login costs a member a password hash and the cluster a write, so it is left to the chosen member where possible.
+/// The channel then still needs [`inspect`]. Otherwise it comes with the answer to whether it leads to a proxy.
 pub(super) async fn connect(
     endpoint: Endpoint,
     account: Option<&Account>,
     several: bool,
-) -> Result<(Connected, NodeIdentity), Fault> {
+) -> Result<((Channel, Option<bool>), NodeIdentity), Fault> {
     let stream = endpoint.dial(&["h2"]).await?;
     let (scheme, requests) = match endpoint.tls {
         Some(_) => ("https", handshake(stream).await?),
         None => ("http", handshake(FirstReply::plain(stream, "etcds")).await?),
     };
-    let channel = Channel::new(requests, format!("{scheme}://{}", endpoint.member), account);
+    let origin = format!("{scheme}://{}", endpoint.member);
+    let channel = Channel::new(requests.clone(), origin.clone(), account);
+    if account.is_some() {
+        match cluster_id_without_login(&Channel::new(requests, origin, None)).await {
+            Ok(id @ 1..) => return Ok(((channel, None), members::identity(format!("{id:x}")))),
+            Err(status) if status.code == UNAVAILABLE => return Err(status.fault()),
+            _ => {}
+        }
+    }
+    let (is_proxy, identity) = inspect(&channel, several).await?;
+    Ok(((channel, Some(is_proxy)), identity))
+}
+
+/// A member names its cluster even when it refuses a watch, and confirms a read with a majority before it refuses that.
+/// A proxy's refusal has the id zero.
+async fn cluster_id_without_login(channel: &Channel) -> Result<u64, Status> {
+    let request = Some(WatchChange::Create(WatchCreateRequest {
+        key: PROBE_KEY.to_vec(),
+        ..Default::default()
+    }));
+    let (response, mut watches) = channel.open("Watch/Watch", None).await?;
+    watches.send_data(framed(&WatchRequest { request }), false)?;
+    match channel.call::<()>("KV/Range", range(PROBE_KEY)).await {
+        Err(status) if status.ends_connection() => return Err(status),
+        _ => {}
+    }
+    let refusal = ResponseStream::new(response).await?.next().await?;
+    let refusal: WatchResponse = decode(refusal.unwrap_or_default())?;
+    Ok(refusal.header.map_or(0, |header| header.cluster_id))
+}
+
+/// Logs in, and returns whether the channel leads to a proxy, and to which cluster.
+pub(super) async fn inspect(
+    channel: &Channel,
+    several: bool,
+) -> Result<(bool, NodeIdentity), Fault> {
     // The cluster id is in the header of etcd's responses. Three calls are made, because the first two may yield no
     // header: an account that is limited to the lock prefix may not read the probe key, and a gRPC proxy answers
     // `MemberList` itself, without a header. Any account may query a lease that does not exist.
@@ -97,7 +133,7 @@ pub(super) async fn connect(
         return Err(Fault::new(FaultKind::NotSetUp, detail));
     }
     let identity = members::identity(format!("{:x}", cluster_id.unwrap_or(0)));
-    Ok((Connected { channel, is_proxy }, identity))
+    Ok((is_proxy, identity))
 }
 
 /// Starts HTTP/2.
@@ -112,7 +148,7 @@ where
         .await
         .map_err(|error| Fault::new(FaultKind::Protocol, error.to_string()))?;
     // The task's result is not needed: the watch stream is always open, and reports the end of the connection.
-    tokio::spawn(connection);
+    spawn_socket_task(async { drop(connection.await) });
     Ok(requests)
 }
 

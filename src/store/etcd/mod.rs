@@ -37,7 +37,6 @@ mod txn;
 mod watch;
 
 use api::Api;
-use connect::Connected;
 use grpc::Status;
 use watch::WatchStream;
 
@@ -57,6 +56,7 @@ pub(crate) struct EtcdStore {
     entry_lease: queue::EntryLease,
     /// Whether the connection leads to a gRPC proxy instead of a member.
     is_proxy: bool,
+    notifier: Notifier,
 }
 
 impl Store for EtcdStore {
@@ -75,16 +75,20 @@ impl Store for EtcdStore {
         let several = members.all.len() > 1;
         let connect = async |endpoint| connect::connect(endpoint, account.as_ref(), several).await;
         let logins = account.as_ref().map_or(Logins::Quick, |_| Logins::Slow);
-        let connected = members.connect_any(logins, connect);
-        let (Connected { channel, is_proxy }, identity) = connected.await?;
+        let ((channel, is_proxy), identity) = members.connect_any(logins, connect).await?;
+        let is_proxy = match is_proxy {
+            Some(is_proxy) => is_proxy,
+            None => connect::inspect(&channel, several).await?.0,
+        };
         let queues = Arc::new(Queues::new(notifier.clone()));
-        let watches = WatchStream::open(&channel, notifier, Arc::clone(&queues)).await;
+        let watches = WatchStream::open(&channel, notifier.clone(), Arc::clone(&queues)).await;
         let store = EtcdStore {
             watches: watches.map_err(Status::fault)?,
             api: Api::new(channel),
             queues,
             entry_lease: Arc::default(),
             is_proxy,
+            notifier,
         };
         Ok((store, identity))
     }

@@ -38,7 +38,7 @@ impl EtcdStore {
         let lease = self.api.grant_lease(None, LEASE_SECONDS).await?;
         let api = Api::new(self.api.channel.clone());
         let (shared, queues) = (Arc::clone(&self.entry_lease), Arc::clone(&self.queues));
-        tokio::spawn(async move {
+        self.notifier.spawn(async move {
             loop {
                 tokio::time::sleep(RENEWAL_INTERVAL).await;
                 // Stop if no entry is left or the lease has expired. An error is ignored, since the next renewal may

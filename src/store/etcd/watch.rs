@@ -67,7 +67,7 @@ impl WatchStream {
             })),
         };
         let listener = stream.clone();
-        tokio::spawn(async move {
+        notifier.clone().spawn(async move {
             let why = match listener.listen(response, &notifier, &queues).await {
                 Ok(()) => FaultKind::ConnectionLost.into(),
                 Err(status) => Fault::new(FaultKind::ConnectionLost, status.fault().to_string()),

@@ -38,7 +38,7 @@ const SLOW_LOGINS_LIMIT: Duration = Duration::from_millis(1500);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Logins {
     Quick,
-    /// etcd checks passwords with bcrypt, which is slow.
+    /// etcd's gRPC proxies need a login for that, and bcrypt is slow.
     #[cfg_attr(not(feature = "etcd"), allow(dead_code))]
     Slow,
 }
@@ -185,6 +185,7 @@ impl Endpoint {
         let tcp = TcpStream::connect(self.address)
             .await
             .map_err(socket_fault)?;
+        super::worker::report_reached();
         configure_tcp(&SockRef::from(&tcp));
         Ok(match &self.tls {
             Some(options) => {

@@ -15,6 +15,7 @@ use super::{errors, pgpass};
 use crate::net::dial::socket_fault;
 use crate::net::no_signal::NoSignal;
 use crate::proto::{Credentials, Fault, FaultKind};
+use crate::store::worker::report_reached;
 
 /// The SSLRequest message: its length, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -29,7 +30,7 @@ pub(super) enum Endpoint {
 /// What is needed to log in at any address of one server.
 pub(super) struct Login<'a> {
     address: &'a Address,
-    #[cfg_attr(not(feature = "tls"), expect(dead_code))]
+    #[cfg_attr(not(feature = "tls-no-provider"), expect(dead_code))]
     server: &'a Server,
     config: Config,
     /// Why the password file was not used.
@@ -117,6 +118,7 @@ impl<'a> Login<'a> {
             Endpoint::Unix(ref path) => {
                 let stream = tokio::net::UnixStream::connect(path).await;
                 let stream = NoSignal(stream.map_err(socket_fault)?);
+                report_reached();
                 let transport: Transport = (Box::new(stream), None);
                 self.authenticate(transport).await.map_err(|it| it.fault)
             }
@@ -127,7 +129,7 @@ impl<'a> Login<'a> {
         let mode = self.address.ssl.mode;
         let outcome = match mode {
             _ if mode.is_required() => self.with_tls(socket).await,
-            _ if mode == SslMode::Disable || !cfg!(feature = "tls") => {
+            _ if mode == SslMode::Disable || !cfg!(feature = "tls-no-provider") => {
                 self.without_tls(socket).await.map_err(needs_tls)
             }
             SslMode::Allow => match self.without_tls(socket).await {
@@ -168,12 +170,12 @@ impl<'a> Login<'a> {
         })
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     async fn secure(&self, tcp: TcpStream) -> Result<Transport, Fault> {
         super::tls::handshake(tcp, &self.server.host, self.address).await
     }
 
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "tls-no-provider"))]
     async fn secure(&self, _tcp: TcpStream) -> Result<Transport, Fault> {
         let detail = "this build has no TLS: enable the feature `tls`";
         Err(Fault::new(FaultKind::Tls, detail))
@@ -222,6 +224,7 @@ fn needs_tls(failure: Failure) -> Failure {
 
 async fn dial(socket: SocketAddr, options: Tcp) -> Result<TcpStream, Fault> {
     let tcp = TcpStream::connect(socket).await.map_err(socket_fault)?;
+    report_reached();
     let tune = |socket: SockRef<'_>| {
         socket.set_tcp_nodelay(true)?;
         #[cfg(target_os = "linux")]

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tokio_postgres::AsyncMessage;
 
 use super::errors::fault;
@@ -10,41 +10,33 @@ use super::stream::Connection;
 use crate::proto::queue::QueueMessage;
 use crate::proto::{Fault, FaultKind};
 use crate::store::Notifier;
+use crate::store::worker::spawn_socket_task;
 
 /// Drives `connection` until it ends or the returned handle is dropped.
 ///
 /// Several addresses may be tried at once, and the end of a connection that lost is no news. So
 /// the end is reported only after [`Carrier::report_end`].
 pub(super) fn spawn(connection: Connection, notifier: Notifier) -> Carrier {
-    let (chosen, is_chosen) = oneshot::channel();
-    let task = tokio::spawn(async move {
-        let why = carry(connection, &notifier).await;
-        if is_chosen.await.is_ok() {
+    let (chosen, mut is_chosen) = watch::channel(false);
+    spawn_socket_task(async move {
+        let why = tokio::select! {
+            // The client is dropped with the handle, so the connection's last poll sends `Terminate`.
+            biased;
+            why = carry(connection, &notifier) => why,
+            _dropped = is_chosen.wait_for(|_| false) => return,
+        };
+        if is_chosen.wait_for(|chosen| *chosen).await.is_ok() {
             notifier.disconnected(why);
         }
     });
-    Carrier {
-        task: task.abort_handle(),
-        chosen: Some(chosen),
-    }
+    Carrier(chosen)
 }
 
-pub(super) struct Carrier {
-    task: tokio::task::AbortHandle,
-    chosen: Option<oneshot::Sender<()>>,
-}
+pub(super) struct Carrier(watch::Sender<bool>);
 
 impl Carrier {
     pub(super) fn report_end(&mut self) {
-        if let Some(chosen) = self.chosen.take() {
-            let _ = chosen.send(());
-        }
-    }
-}
-
-impl Drop for Carrier {
-    fn drop(&mut self) {
-        self.task.abort();
+        self.0.send_replace(true);
     }
 }
 

@@ -7,6 +7,7 @@ use crate::proto::Fault;
 
 /// The values of `ZooDefs.OpCode`.
 pub(super) mod opcode {
+    pub(crate) const CLOSE_SESSION: i32 = -11;
     pub(crate) const ERROR: i32 = -1;
     pub(crate) const CREATE: i32 = 1;
     pub(crate) const DELETE: i32 = 2;

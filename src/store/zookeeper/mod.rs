@@ -65,8 +65,8 @@ pub(super) const URL_SYNTAX: UrlSyntax = UrlSyntax {
 /// How often the client looks for its own locks whose TTL has run out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After this many expiry intervals, the extra sessions that hold no locks are dropped.
-const INTERVALS_PER_IDLE_CHECK: u64 = 150;
+/// After this many expiry intervals, the extra sessions that hold no locks and were not used meanwhile are dropped.
+const INTERVALS_PER_IDLE_CHECK: u64 = 300;
 
 /// The delay before a connection first probes the server's `minSessionTimeout`, and the interval between retries. The
 /// value is not needed in the first 3 s, because no heartbeat counts as a renewal before then. The delay saves
@@ -139,12 +139,12 @@ impl Store for ZookeeperStore {
         };
         let (locks, identity) = members.connect_any(Logins::Quick, connect).await?;
         let turn = Arc::default();
-        tokio::spawn(expire_locks(
+        notifier.spawn(expire_locks(
             Arc::clone(&locks),
             Arc::clone(&turn),
             notifier.clone(),
         ));
-        tokio::spawn(learn_tick(Arc::clone(&locks)));
+        notifier.spawn(learn_tick(Arc::clone(&locks)));
         let queues = Arc::new(Queues::new(notifier.clone()));
         let store = ZookeeperStore {
             waiters: Waiters::new(Arc::clone(&locks), notifier.clone(), Arc::clone(&queues)),
@@ -268,7 +268,7 @@ async fn identify(session: &Session, root: &mut Root) -> Result<NodeIdentity, Er
     Ok(members::identity(format!("{zxid:x}-{time:x}")))
 }
 
-/// Deletes this client's locks when their TTL has run out. The task ends with the store's runtime.
+/// Deletes this client's locks when their TTL has run out.
 async fn expire_locks(locks: Arc<Locks>, turn: Arc<tokio::sync::Mutex<()>>, notifier: Notifier) {
     let mut more = false;
     for round in 1_u64.. {
@@ -290,10 +290,15 @@ async fn expire_locks(locks: Arc<Locks>, turn: Arc<tokio::sync::Mutex<()>>, noti
 /// Learns the server's `minSessionTimeout`, which bounds its `tickTime`. This is needed only while the sessions rely on
 /// an assumed tick length.
 async fn learn_tick(locks: Arc<Locks>) {
-    tokio::time::sleep(TICK_PROBE_DELAY).await;
+    tokio::time::sleep(jittered(TICK_PROBE_DELAY)).await;
     while locks.pool.assumes_tick() && locks.pool.min_timeout().await.is_none() {
-        tokio::time::sleep(TICK_PROBE_INTERVAL).await;
+        tokio::time::sleep(jittered(TICK_PROBE_INTERVAL)).await;
     }
+}
+
+/// Adds up to a half to a pause before a dial, so that clients do not dial together.
+fn jittered(pause: Duration) -> Duration {
+    pause + pause * (getrandom::u32().unwrap_or(0) % 500) / 1000
 }
 
 /// The current time, on a clock that keeps running while the machine is suspended, as the servers' timers do (P5).

@@ -10,7 +10,7 @@ use super::budget::{LOCK_BYTES, exhausted};
 use super::error::Error;
 use super::renewal::{ASSUMED_MIN_TIMEOUT, timeout_for};
 use super::session::{Session, SessionEvent};
-use super::{locked, now};
+use super::{jittered, locked, now};
 use crate::clock::Instant;
 use crate::proto::{Cause, Fault, FaultKind};
 use crate::store::Notifier;
@@ -19,8 +19,9 @@ use crate::store::members::{Account, Endpoint};
 /// The maximum number of sessions in addition to the first.
 const MAX_EXTRA_SESSIONS: usize = 7;
 
-/// After a failure to open an extra session, no new attempt is made for this long.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// After a failure to open an extra session, no new attempt is made for this long. Further failures lengthen the pause.
+const MIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(6);
 
 /// The lower limit of the connect timeout of an extra session.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_millis(750);
@@ -48,7 +49,8 @@ struct State {
     /// timeout to it.
     min_timeout: Option<Duration>,
     max_timeout: Option<Duration>,
-    last_failure: Option<(Instant, Fault)>,
+    /// When the latest attempt to open a session failed, the pause after it, and why it failed.
+    last_failure: Option<(Instant, Duration, Fault)>,
 }
 
 impl Pool {
@@ -183,8 +185,8 @@ impl Pool {
     /// Opens a session outside the pool. It requests `timeout`, and fails if the server grants less than `ttl`.
     pub(super) async fn open(&self, timeout: Duration, ttl: Duration) -> Result<Session, Fault> {
         self.check_ttl(ttl)?;
-        if let Some((at, fault)) = &locked(&self.state).last_failure
-            && now().since(*at) < RETRY_PAUSE
+        if let Some((at, pause, fault)) = &locked(&self.state).last_failure
+            && now().since(*at) < *pause
         {
             return Err(fault.clone());
         }
@@ -197,7 +199,13 @@ impl Pool {
                 self.check_ttl(ttl).map(|()| session)
             }
             Err(fault) => {
-                locked(&self.state).last_failure = Some((now(), fault.clone()));
+                let last = &mut locked(&self.state).last_failure;
+                let recent = last
+                    .take()
+                    .filter(|(at, ..)| now().since(*at) < 2 * MAX_RETRY_PAUSE);
+                let pause =
+                    recent.map_or(MIN_RETRY_PAUSE, |(_, pause, _)| pause.min(MAX_RETRY_PAUSE));
+                *last = Some((now(), jittered(pause), fault.clone()));
                 Err(fault)
             }
         }
@@ -238,9 +246,9 @@ impl Pool {
         session
     }
 
-    /// Drops each extra session for whose id `is_used` returns `false`.
+    /// Drops each extra session for whose id `is_used` returns `false`, unless it had a request since the last call.
     pub(super) fn retain(&self, is_used: impl Fn(i64) -> bool) {
         let extra = &mut locked(&self.state).extra;
-        extra.retain(|session| is_used(session.id));
+        extra.retain(|session| session.take_activity() || is_used(session.id));
     }
 }

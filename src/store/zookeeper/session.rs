@@ -24,6 +24,7 @@ use crate::clock::Instant;
 use crate::net::dial::socket_fault;
 use crate::proto::{Fault, FaultKind};
 use crate::store::members::{Account, Endpoint};
+use crate::store::worker::{CLOSE_LIMIT, spawn_socket_task};
 
 // The xids of messages that are not replies to numbered requests.
 const WATCH_EVENT_XID: i32 = -1;
@@ -74,6 +75,8 @@ struct Shared {
     heartbeats: VecDeque<Instant>,
     /// How many requests the task has taken from the queue.
     sends: u64,
+    /// The value of `sends` at the latest [`Session::take_activity`].
+    sends_seen: u64,
     listener: Option<Listener>,
     /// Why the connection has ended.
     ended: Option<Error>,
@@ -131,11 +134,12 @@ impl Session {
             in_flight: VecDeque::new(),
             heartbeats: VecDeque::new(),
             sends: 0,
+            sends_seen: 0,
             listener: None,
             ended: None,
         }));
         let (requests, queue) = mpsc::unbounded_channel();
-        tokio::spawn(run(stream, queue, Arc::clone(&shared)));
+        spawn_socket_task(run(stream, queue, Arc::clone(&shared)));
         Ok(Session {
             id,
             timeout,
@@ -308,6 +312,12 @@ impl Session {
         locked(&self.shared).renewals.on_min_timeout(min_timeout);
     }
 
+    /// Whether a request was sent since the last call.
+    pub(super) fn take_activity(&self) -> bool {
+        let shared = &mut *locked(&self.shared);
+        std::mem::replace(&mut shared.sends_seen, shared.sends) != shared.sends
+    }
+
     pub(super) fn is_standalone(&self) -> bool {
         locked(&self.shared).renewals.is_standalone()
     }
@@ -355,7 +365,8 @@ async fn send(
     loop {
         tokio::select! {
             count = queue.recv_many(&mut requests, 1024) => if count == 0 {
-                return Ok(());
+                locked(shared).listener = None;
+                return tokio::time::timeout(CLOSE_LIMIT, close_if_empty(output, shared)).await.unwrap_or(Ok(()));
             },
             _ = heartbeats.tick() => {
                 let unanswered = &mut locked(shared).heartbeats;
@@ -380,6 +391,32 @@ async fn send(
         write(&mut output, &bytes).await?;
         bytes.clear();
     }
+}
+
+/// Closes a session that has no ephemeral nodes, which the server would otherwise log as broken and keep until it expires.
+/// The server lists them only after it has applied the session's earlier writes, and no write follows.
+async fn close_if_empty(
+    mut output: impl AsyncWrite + Unpin,
+    shared: &Mutex<Shared>,
+) -> Result<(), Error> {
+    for (opcode, body) in [
+        (opcode::GET_EPHEMERALS, Writer::new().buffer("/")),
+        (opcode::CLOSE_SESSION, Writer::new()),
+    ] {
+        let (xid, proof, (reply, replied)) = (0, None, oneshot::channel());
+        locked(shared)
+            .in_flight
+            .push_back(InFlight { xid, proof, reply });
+        write(
+            &mut output,
+            &Writer::new().int(xid).int(opcode).record(&body).framed(),
+        )
+        .await?;
+        if replied.await != Ok(Ok(0_i32.to_be_bytes().to_vec())) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 async fn receive(mut input: impl AsyncRead + Unpin, shared: &Mutex<Shared>) -> Result<(), Error> {

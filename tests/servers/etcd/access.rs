@@ -53,6 +53,23 @@ fn hosts_of_two_clusters_are_refused_with_limited_account() {
 }
 
 #[test]
+fn client_logs_in_on_one_member() {
+    let etcd = limited(3);
+    let client = app(&etcd.hosts());
+    let _guard = block_on(take(&client, "job"));
+    let logins = |host: &String| -> u32 {
+        let metrics = etcd.ask(host, "GET /metrics", "").expect("metrics");
+        let mut lines = metrics.lines();
+        let line = lines.find(|line| {
+            line.starts_with(r#"grpc_server_started_total{grpc_method="Authenticate""#)
+        });
+        line.and_then(|line| line.rsplit(' ').next()?.parse().ok())
+            .unwrap_or(0)
+    };
+    assert_eq!(etcd.hosts().iter().map(logins).sum::<u32>(), 1);
+}
+
+#[test]
 fn locks_work_through_grpc_proxies_of_one_cluster() {
     let etcd = limited(1);
     let proxies = etcd.grpc_proxies(2);

@@ -13,7 +13,7 @@ mod in_memory_twin;
 mod inspect;
 mod loss;
 pub mod matrix;
-mod nodes;
+pub mod nodes;
 mod plain_keys;
 mod queue_twin;
 mod release;

@@ -5,6 +5,8 @@ mod cases;
 mod der;
 mod pki;
 mod psql;
+mod quiet;
+mod resumption;
 mod stores;
 mod urls;
 

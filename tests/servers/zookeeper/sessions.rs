@@ -241,3 +241,38 @@ fn child_process_waits_for_a_lock_with_a_long_ttl() {
     });
     eprintln!("served");
 }
+
+/// Both sessions have a timeout that is longer than this test waits.
+#[test]
+fn closing_ends_only_empty_sessions() {
+    let server = Zookeeper::start_with(1, "4lw.commands.whitelist=*");
+    let [idle, detaching] =
+        [(); 2].map(|()| open(patient(super::urls(&server.hosts()), 50_000 * MS)));
+    block_on(async {
+        let _ticket = take(&detaching, "detached")
+            .await
+            .detach()
+            .await
+            .expect("a ticket");
+        take(&idle, "job")
+            .await
+            .release()
+            .await
+            .expect("held to the end");
+        for client in [detaching, idle] {
+            client.close().await.expect("nothing to release");
+        }
+        crate::contract::fixture::soon(async || {
+            let state = server.ask(0, "mntr").unwrap_or_default();
+            state.contains("zk_num_alive_connections\t1\n")
+                && state.contains("zk_global_sessions\t1\n")
+        })
+        .await;
+        assert!(
+            server
+                .ask(0, "dump")
+                .expect("the sessions")
+                .contains("detached")
+        );
+    });
+}

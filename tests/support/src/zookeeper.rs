@@ -24,7 +24,7 @@ const NAMES: [&str; 18] = [
     "commons-io",
     "commons-cli",
     "slf4j-api",
-    "slf4j-nop",
+    "slf4j-simple",
     "netty-all",
     "netty-common",
     "netty-buffer",
@@ -204,6 +204,7 @@ fn java(class: &str) -> Command {
     let jars = NAMES.map(|name| Path::new(&jars).join(format!("{name}.jar")));
     let mut command = Command::new("java");
     command.args([
+        "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
         "-Xmx64m",
         "-Xss256k",
         "-XX:+UseSerialGC",

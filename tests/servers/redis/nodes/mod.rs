@@ -21,4 +21,4 @@ mod silent_dns;
 mod states;
 mod timeouts;
 #[cfg(feature = "tls")]
-mod tls_front;
+pub mod tls_front;

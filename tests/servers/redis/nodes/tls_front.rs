@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -12,11 +13,12 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto};
+use tokio_rustls::rustls::{HandshakeKind, RootCertStore, ServerConfig, crypto};
 
 /// Terminates TLS and forwards each connection to the server, until it is dropped.
 pub struct TlsFront {
     port: u16,
+    resumed: Arc<AtomicUsize>,
     task: JoinHandle<()>,
 }
 
@@ -39,12 +41,29 @@ impl TlsFront {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let acceptor = TlsAcceptor::from(Arc::new(config(certificate, clients)));
+        let resumed = Arc::default();
+        let counter = Arc::clone(&resumed);
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(acceptor.clone(), client, upstream));
+                tokio::spawn(serve(
+                    acceptor.clone(),
+                    client,
+                    upstream,
+                    Arc::clone(&counter),
+                ));
             }
         });
-        TlsFront { port, task }
+        TlsFront {
+            port,
+            resumed,
+            task,
+        }
+    }
+
+    /// How many handshakes have resumed a session.
+    #[allow(dead_code, reason = "its test needs all features")]
+    pub fn resumed(&self) -> usize {
+        self.resumed.load(Relaxed)
     }
 
     pub fn port(&self) -> u16 {
@@ -95,10 +114,13 @@ fn config(name: &str, clients: Option<&str>) -> ServerConfig {
         .expect("a key that fits")
 }
 
-async fn serve(acceptor: TlsAcceptor, client: TcpStream, upstream: u16) {
+async fn serve(acceptor: TlsAcceptor, client: TcpStream, upstream: u16, resumed: Arc<AtomicUsize>) {
     let Ok(mut secure) = acceptor.accept(client).await else {
         return;
     };
+    if secure.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed) {
+        resumed.fetch_add(1, Relaxed);
+    }
     if let Ok(mut plain) = TcpStream::connect(("127.0.0.1", upstream)).await {
         let _ = tokio::io::copy_bidirectional(&mut secure, &mut plain).await;
     }
