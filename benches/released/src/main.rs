@@ -7,6 +7,7 @@ use std::time::Duration;
 use support::bench::{Proxy, Servers};
 use support::{Etcd, Postgres, Zookeeper};
 
+mod fleet;
 mod free;
 mod handovers;
 mod held;
@@ -22,6 +23,9 @@ const ROUND_TRIP: Duration = Duration::from_millis(20);
 const PARTS: [&str; 4] = ["free", "distant", "handovers", "held"];
 
 fn main() {
+    if std::env::args().nth(1).as_deref() == Some("fleet") {
+        return fleet::compare();
+    }
     assert!(
         PARTS.into_iter().any(is_chosen),
         "QUORUMLOCK_BENCH_PART must be one of {PARTS:?}"

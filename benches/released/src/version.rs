@@ -11,6 +11,7 @@ pub trait Version: Clone + Send + Sync + 'static {
     /// A client with default settings, apart from `node_timeout`.
     fn open(urls: &[String], node_timeout: Option<Duration>) -> Self;
     fn acquire(&self, name: String) -> impl Future<Output = Option<Self::Guard>> + Send;
+    fn try_acquire(&self, name: String) -> impl Future<Output = Option<Self::Guard>> + Send;
     fn release(guard: Self::Guard) -> impl Future<Output = bool> + Send;
     fn is_held(guard: &Self::Guard) -> bool;
     fn close(&self) -> impl Future<Output = ()> + Send;
@@ -35,6 +36,10 @@ macro_rules! version {
 
             async fn acquire(&self, name: String) -> Option<Self::Guard> {
                 self.0.lock(name).acquire().await.ok()
+            }
+
+            async fn try_acquire(&self, name: String) -> Option<Self::Guard> {
+                self.0.lock(name).try_acquire().await.ok()
             }
 
             async fn release(guard: Self::Guard) -> bool {
