@@ -166,7 +166,7 @@ mod tests {
         let wait = Mutex::new(wait);
         let blocks = move || {
             let _ = wait.lock().map(|wait| wait.recv());
-            Err("nothing came".to_owned())
+            Err(FaultKind::Auth.into())
         };
         let endpoint = Endpoint::Tcp {
             host: "127.0.0.1".to_owned(),
