@@ -15,7 +15,7 @@ use crate::proto::{
     AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, PendingVote, Reply,
 };
 use crate::quorum::eligibility::Reason;
-use crate::quorum::{ClockMonitor, NewSet, NoVote, NodeSet, Quorum, Reading, Roster, Standing};
+use crate::quorum::{ClockMonitor, NewSet, NoVote, NodeSet, Quorum, Roster, Standing};
 
 /// If a node goes down again within this time of reconnecting, it is the same outage.
 const FLAP: Duration = Duration::from_secs(2);
@@ -442,20 +442,7 @@ impl Nodes {
         if identity.run_id.is_none() && self.roster.standing(index, now) == Standing::Unread {
             outbox.log(LogEvent::NoInfo { node: index });
         }
-        let reading = Reading {
-            run_id: identity.run_id,
-            since: identity.since,
-            data_age: identity.data_age,
-            founded: identity.founded,
-            marker: identity.marker,
-            founders: identity.founders,
-            reason: identity.reason,
-            first_sight: identity.first_sight,
-            is_provisional: identity.is_provisional,
-            reload: identity.reload,
-            listed_as: identity.listed_as,
-        };
-        let lost_data = self.roster.read(index, reading, received);
+        let lost_data = self.roster.read(index, identity, received);
         let node = &mut self.nodes[index];
         node.connected_at = Some(now);
         node.error = None;

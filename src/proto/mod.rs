@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::quorum::eligibility::{FirstSight, Reason, Reload};
+pub(crate) use crate::quorum::NodeIdentity;
 
 mod admin;
 mod fault;
@@ -322,38 +322,6 @@ pub(crate) enum Event {
     Disconnected(Fault),
     /// No connection could be made. This is reported after each failed attempt.
     Down(Fault),
-}
-
-/// The identity that a node reports on a new connection (P10).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NodeIdentity {
-    /// Random for each process of a server; `None` where `INFO` is forbidden.
-    pub(crate) run_id: Option<Arc<str>>,
-    /// The earliest time, by the node's clock, at which the node is known to have had its current data under this
-    /// `run_id`. If the value differs from that of the previous connection, the data was lost or replaced meanwhile.
-    pub(crate) since: Duration,
-    /// The time that has passed since `since`. It is never more than the true age of the data.
-    pub(crate) data_age: Duration,
-    /// How long ago the set of nodes was first used, according to this node's data.
-    pub(crate) founded: Duration,
-    /// The text of the node's marker, a key that records since when the node has had its data. It is empty for a store
-    /// that keeps no marker.
-    pub(crate) marker: Arc<str>,
-    /// Whether the marker has yet to be written, because this client has only inspected locks so far.
-    pub(crate) is_provisional: bool,
-    /// Why the node may have missed a lease before `since`.
-    pub(crate) reason: Reason,
-    pub(crate) first_sight: FirstSight,
-    /// Set if the server has restarted with its own data.
-    pub(crate) reload: Option<Reload>,
-    /// The entry of `founders` that stands for this node's data, from before it was reloaded.
-    pub(crate) listed_as: Option<Arc<str>>,
-    /// The markers of the nodes that were accepted together as a new set, as listed in this node's founding
-    /// record (P27).
-    pub(crate) founders: Vec<Arc<str>>,
-    /// Whether the server has replicas or was itself a replica, so that a failover may put another server at its
-    /// address (P31).
-    pub(crate) replicated: bool,
 }
 
 /// The replies to a batch.

@@ -9,7 +9,7 @@
 //! identifies the node's current data). Later clients let the listed nodes, the founders, vote at once (P27).
 //!
 //! ```text
-//!  read(node, Reading) ─┐                       ┌─► counted(now): the set with a vote
+//!  read(node, reading) ─┐                       ┌─► counted(now): the set with a vote
 //!  suspend(node) ───────┴─► one entry a node ───┴─► standing(node, now): why not
 //! ```
 
@@ -48,35 +48,39 @@ impl RestartGuard {
     }
 }
 
-/// The identity that a node reports on a new connection.
+/// The identity that a node reports on a new connection (P10).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reading {
-    /// A random id of the server's process, or `None` if the user may not run `INFO`.
+pub(crate) struct NodeIdentity {
+    /// Random for each process of a server; `None` where `INFO` is forbidden.
     pub(crate) run_id: Option<Arc<str>>,
-    /// When the node's current data began, by the node's clock. A change of this value means that the data was lost or
-    /// replaced.
+    /// The earliest time, by the node's clock, at which the node is known to have had its current data under this
+    /// `run_id`. If the value differs from that of the previous connection, the data was lost or replaced meanwhile.
     pub(crate) since: Duration,
-    /// A lower bound on the time that has passed since `since`.
+    /// The time that has passed since `since`. It is never more than the true age of the data.
     pub(crate) data_age: Duration,
     /// How long ago the set of nodes was first used, according to this node's data.
     pub(crate) founded: Duration,
-    /// The node's marker, which identifies its current data among all nodes. Empty for a store that keeps no marker.
+    /// The text of the node's marker, a key that records since when the node has had its data. It is empty for a store
+    /// that keeps no marker.
     pub(crate) marker: Arc<str>,
-    /// The markers in the node's founding record, which lists the original members of the set. Empty if the node has no
-    /// such record.
-    pub(crate) founders: Vec<Arc<str>>,
+    /// Whether the marker has yet to be written, because this client has only inspected locks so far.
+    pub(crate) is_provisional: bool,
     /// Why the node may have missed a lease before `since`.
     pub(crate) reason: Reason,
     pub(crate) first_sight: FirstSight,
-    /// Whether the marker has yet to be written. The next reading may then differ although nothing was lost.
-    pub(crate) is_provisional: bool,
     /// Set if the server has restarted with its own data.
     pub(crate) reload: Option<Reload>,
-    /// The marker under which the node's own founding record lists this data, from before it was reloaded.
+    /// The entry of `founders` that stands for this node's data, from before it was reloaded.
     pub(crate) listed_as: Option<Arc<str>>,
+    /// The markers of the nodes that were accepted together as a new set, as listed in this node's founding
+    /// record (P27).
+    pub(crate) founders: Vec<Arc<str>>,
+    /// Whether the server has replicas or was itself a replica, so that a failover may put another server at its
+    /// address (P31).
+    pub(crate) replicated: bool,
 }
 
-impl Reading {
+impl NodeIdentity {
     /// When the node's data got its first marker, by the node's clock. Restarts that keep the data do not change it.
     fn founded_at(&self) -> Duration {
         (self.since.saturating_add(self.data_age)).saturating_sub(self.founded)
@@ -223,7 +227,7 @@ impl Roster {
     }
 
     /// Records the `reading` of a new connection to `node`. Returns whether its process or its data has changed.
-    pub(crate) fn read(&mut self, node: usize, reading: Reading, now: Instant) -> bool {
+    pub(crate) fn read(&mut self, node: usize, reading: NodeIdentity, now: Instant) -> bool {
         self.forget_provisional(node, now);
         let known = self.entries.get(node).and_then(Option::as_ref);
         let changed = known
@@ -246,7 +250,13 @@ impl Roster {
     }
 
     /// The entry that follows `known`. `changed` says whether `reading` shows another process or marker.
-    fn entry(&self, known: Option<&Entry>, changed: bool, reading: Reading, now: Instant) -> Entry {
+    fn entry(
+        &self,
+        known: Option<&Entry>,
+        changed: bool,
+        reading: NodeIdentity,
+        now: Instant,
+    ) -> Entry {
         let reload = reading.reload.filter(|_| self.mode.accepts_evidence());
         let is_trusted =
             self.mode == RestartGuard::TrustAof && reload.is_some_and(|reload| reload.from_aof);

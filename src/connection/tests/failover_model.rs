@@ -17,7 +17,7 @@ use crate::quorum::eligibility::{
     Eligibility, Facts, History, Location, Marker, Process, Stored, decide,
 };
 use crate::quorum::tests::search::{self, Found, full, search};
-use crate::quorum::{Presence, Quorum, Reading, RestartGuard, Roster};
+use crate::quorum::{NodeIdentity, Presence, Quorum, RestartGuard, Roster};
 
 /// The library's rules, and plausible variants that are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -233,13 +233,13 @@ impl World {
         };
         let marker = decision.marker;
         (server.stored.marker, server.stored.origin) = (Some(marker.clone()), decision.origin);
-        let reading = Reading {
+        let reading = NodeIdentity {
             run_id: Some(index.to_string().into()),
             since: Duration::from_millis(marker.since),
             data_age: Duration::from_millis(time - marker.since),
             founded: Duration::from_millis(time - marker.founded),
             marker: format!("{marker:?}").into(),
-            ..Reading::default()
+            ..NodeIdentity::default()
         };
         client.witnesses.on_identity(&reading.marker, at(now));
         client.roster.read(0, reading, at(now));

@@ -10,19 +10,19 @@ fn at(seconds: u64) -> Instant {
 
 /// A reading of data that is `age` seconds old, in a set of the same age. Data younger than an hour gets a different
 /// `since` from older data, so that the roster sees the data as replaced.
-fn reading(run_id: &str, age: u64) -> Reading {
+fn reading(run_id: &str, age: u64) -> NodeIdentity {
     restarted(run_id, age, age)
 }
 
 /// A reading of a set that was founded `founded` seconds ago, from a process that has had its data for `age` seconds.
-fn restarted(run_id: &str, age: u64, founded: u64) -> Reading {
-    Reading {
+fn restarted(run_id: &str, age: u64, founded: u64) -> NodeIdentity {
+    NodeIdentity {
         run_id: Some(run_id.into()),
         since: Duration::from_secs(u64::from(age < 3600)),
         data_age: Duration::from_secs(age),
         founded: Duration::from_secs(founded),
         marker: run_id.into(),
-        ..Reading::default()
+        ..NodeIdentity::default()
     }
 }
 
@@ -231,7 +231,7 @@ fn one_server_under_two_addresses_has_one_vote() {
 
 #[test]
 fn data_age_decides_the_vote_when_info_is_forbidden() {
-    let silent = |age| Reading {
+    let silent = |age| NodeIdentity {
         run_id: None,
         ..reading("", age)
     };
@@ -254,7 +254,7 @@ fn node_that_lost_data_does_not_regain_its_vote_by_a_reconnect() {
 #[test]
 fn node_with_replaced_data_waits_despite_its_age() {
     let mut roster = settled(RestartGuard::Auto);
-    let foreign = Reading {
+    let foreign = NodeIdentity {
         since: Duration::from_secs(77),
         ..reading("c", 3606)
     };
@@ -305,7 +305,7 @@ fn node_restarted_before_first_use_votes_only_if_a_quorum_is_seen_unused() {
             let now = at(if node == 2 { third_at } else { 0 });
             roster.read(
                 node,
-                Reading {
+                NodeIdentity {
                     first_sight,
                     ..reading
                 },

@@ -68,7 +68,7 @@ fn nodes_of(bits: u8) -> NodeSet {
 }
 
 impl World {
-    fn reading(&self, node: usize, scenario: &Scenario) -> Reading {
+    fn reading(&self, node: usize, scenario: &Scenario) -> NodeIdentity {
         let server = &self.servers[node];
         let marker: Arc<str> = format!("{node}.{}", server.run).into();
         let mut founders = server.founders.clone();
@@ -79,14 +79,14 @@ impl World {
             Rule::RecordWithoutMarkers => founders.push(Arc::clone(&marker)),
             Rule::OwnRecordOnly => founders.retain(|founder| *founder == marker),
         }
-        Reading {
+        NodeIdentity {
             run_id: Some(Arc::clone(&marker)),
             since: Duration::ZERO,
             data_age: Duration::ZERO,
             founded: Duration::from_millis(server.restored.into()),
             marker,
             founders,
-            ..Reading::default()
+            ..NodeIdentity::default()
         }
     }
 

@@ -109,7 +109,7 @@ impl Client {
         &mut self,
         scenario: &Scenario,
         node: usize,
-        (reading, marker): (Reading, Option<Marker>),
+        (reading, marker): (NodeIdentity, Option<Marker>),
         now: u8,
     ) {
         let link = &mut self.links[node];

@@ -91,7 +91,7 @@ impl Server {
     }
 
     /// The identity that the server reports on a new connection, at a fixed address and with `INFO` allowed.
-    pub(super) fn reading(&mut self, scenario: &Scenario, node: usize, now: u8) -> Reading {
+    pub(super) fn reading(&mut self, scenario: &Scenario, node: usize, now: u8) -> NodeIdentity {
         let (time, run, life) = (self.time(now), self.run, self.lost);
         let any = scenario.rule == Rule::MarkerOfAnotherRun;
         let known = |marker: &Marker| (any || marker.run == run) && marker.since <= time;
@@ -110,13 +110,13 @@ impl Server {
             }),
             from_aof: true,
         };
-        Reading {
+        NodeIdentity {
             reload: self.reloaded.map(reload),
             run_id: Some(format!("{node}{run}").into()),
             since: ticks(marker.since) + Duration::from_millis(is_emptied.into()),
             data_age: ticks(time - marker.since),
             founded: ticks(time.saturating_sub(self.founded)),
-            ..Reading::default()
+            ..NodeIdentity::default()
         }
     }
 
