@@ -73,6 +73,23 @@ pub(crate) struct Marker {
     pub(crate) founded: Millis,
 }
 
+/// What the writer of a marker knew of the server's past. The stored format has no field for that, so the kind is encoded
+/// in how far `since` lies after `founded`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MarkerKind {
+    /// The server had no marker, and provably never had one. `since` is before `founded`.
+    Unused,
+    /// The server had no marker, and may be new or emptied. The two times are equal.
+    MaybeNew,
+    /// The server had no marker, and must not pass for new. `since` is one millisecond later.
+    AfterLoss,
+    /// The marker has replaced an earlier one, whose `founded` it keeps. `since` is at least [`RENEWAL_GAP`] later.
+    Renewed,
+}
+
+/// The least distance between the times of a [`MarkerKind::Renewed`].
+pub(super) const RENEWAL_GAP: Millis = 2;
+
 /// A key that records where the marker was written. It is stored only on a server that another server can replace.
 /// Clients with different permissions each add the fields that they can read. Such an update does not cost the node its
 /// vote, because connected clients watch only the marker for changes.
@@ -135,9 +152,13 @@ pub(crate) struct SentinelReports {
 }
 
 impl Marker {
-    /// Whether this marker has replaced an earlier one. The times of a first marker are at most a millisecond apart.
-    pub(super) fn is_renewed(&self) -> bool {
-        self.founded.saturating_add(1) < self.since
+    pub(super) fn kind(&self) -> MarkerKind {
+        match self.since.checked_sub(self.founded) {
+            None => MarkerKind::Unused,
+            Some(0) => MarkerKind::MaybeNew,
+            Some(1) => MarkerKind::AfterLoss,
+            Some(RENEWAL_GAP..) => MarkerKind::Renewed,
+        }
     }
 }
 

@@ -28,6 +28,7 @@ use std::time::Duration;
 pub(crate) use self::facts::{
     Epoch, Facts, History, Location, Marker, Millis, Origin, Process, SentinelReports, Stored, Term,
 };
+use self::facts::{MarkerKind, RENEWAL_GAP};
 
 mod facts;
 
@@ -146,7 +147,7 @@ pub(crate) fn decide(facts: &Facts, location: &Location, expects_marker: bool) -
         epoch: case.epoch(is_kept),
         first_sight: match stored {
             Some(_) => FirstSight::Marked,
-            None if marker.since < marker.founded => FirstSight::Unused,
+            None if marker.kind() == MarkerKind::Unused => FirstSight::Unused,
             None => FirstSight::Unmarked,
         },
         is_falsely_new: case.is_falsely_new(&marker),
@@ -286,10 +287,10 @@ impl Case<'_> {
         };
         // The new `since` must be later than the old `since`, so that every client sees a change. It must also be later
         // than `founded`, so that the server is not taken for an original member of its set.
-        let after_old = old.since.max(old.founded).saturating_add(2);
+        let after_old = old.since.max(old.founded).saturating_add(RENEWAL_GAP);
         let latest_founding = match self.location {
             Location::Fixed => now,
-            Location::Slot(_) | Location::Service(..) => now.saturating_sub(2),
+            Location::Slot(_) | Location::Service(..) => now.saturating_sub(RENEWAL_GAP),
         };
         Marker {
             run_id: self.signature().unwrap_or_else(|| Arc::clone(&old.run_id)),
@@ -311,6 +312,7 @@ impl Case<'_> {
             self.dated_by_uptime().filter(|_| has_kept_its_slots)
         });
         let since = dated.filter(|_| is_datable).map_or(now, |it| it.min(now));
+        // The arms encode the kinds `MaybeNew`, `Unused` and `AfterLoss`, in that order.
         let (since, founded) = match self.location {
             // At a fixed address, a first start looks the same as a restart without data. The roster decides between
             // the two by comparing this marker with those of the other nodes (P27). A client that knew the earlier
@@ -360,7 +362,7 @@ impl Case<'_> {
             && self.facts.stored.origin.is_none()
             && !self.facts.is_replicated()
             && process.was_never_a_replica();
-        let is_inherited = marker.is_renewed()
+        let is_inherited = marker.kind() == MarkerKind::Renewed
             && marker.founded < started
             && process.history.is_some_and(|history| !history.flushed);
         (is_independent && is_inherited).then(|| Reload {
@@ -373,7 +375,9 @@ impl Case<'_> {
     /// marker as new, unless the server was promoted. With Sentinel or Cluster, only that version writes a marker whose
     /// `since` equals `founded`, so such a marker is checked against the evidence of first use.
     fn is_falsely_new(&self, marker: &Marker) -> bool {
-        *self.location != Location::Fixed && marker.since == marker.founded && !self.is_first_use()
+        *self.location != Location::Fixed
+            && marker.kind() == MarkerKind::MaybeNew
+            && !self.is_first_use()
     }
 
     /// Whether the server is provably in use for the first time: the sentinels or cluster members have never reported
@@ -456,14 +460,13 @@ impl Case<'_> {
         };
         let started = process.and_then(|it| it.started(self.facts.now));
         let ran_long_before = started.is_some_and(|it| it.1 + RECENT_START < marker.since);
-        let was_seen_before = *self.location == Location::Fixed && marker.founded < marker.since;
-        match (marker.is_renewed(), may_have_taken_over) {
-            (true, true) => Reason::NewPrimary,
-            (true, false) => Reason::Restarted,
-            (false, true) => Reason::PromotedWithoutData,
-            (false, false) if was_seen_before => Reason::LostData,
-            (false, false) if ran_long_before => Reason::Emptied,
-            (false, false) => Reason::NoData,
+        match marker.kind() {
+            MarkerKind::Renewed if may_have_taken_over => Reason::NewPrimary,
+            MarkerKind::Renewed => Reason::Restarted,
+            _ if may_have_taken_over => Reason::PromotedWithoutData,
+            MarkerKind::AfterLoss if *self.location == Location::Fixed => Reason::LostData,
+            _ if ran_long_before => Reason::Emptied,
+            _ => Reason::NoData,
         }
     }
 }
