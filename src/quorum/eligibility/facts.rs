@@ -47,6 +47,9 @@ pub(crate) struct History {
     pub(crate) replica_activity: u64,
     /// The process has run `FLUSHALL`, `FLUSHDB` or `SWAPDB`.
     pub(crate) flushed: bool,
+    /// A marker from before this process may have been brought back over newer data: the process has run `SWAPDB`,
+    /// `FLUSHALL`, or `FLUSHDB` and `RESTORE`. `FLUSHDB` alone deletes the marker, unless it was for another database.
+    pub(crate) overwritten: bool,
     /// The process was assigned cluster slots that had no owner, instead of reading its slots from `nodes.conf`.
     pub(crate) slots_assigned: bool,
     /// The process has taken part in a slot migration.

@@ -46,6 +46,8 @@ pub(crate) enum Reason {
     PromotedWithoutData,
     /// The server's marker key was written under another process.
     Restarted,
+    /// As `Restarted`, and the process has run a command that may have replaced the data which it loaded.
+    Overwritten,
     /// The server has taken over as the primary from another server.
     NewPrimary,
     /// The server's clock was set forward, so keys expired early.
@@ -66,6 +68,7 @@ impl Reason {
                  restart_delay"
             }
             Reason::Restarted => "it restarted, and may have forgotten locks",
+            Reason::Overwritten => "it restarted, and has since run SWAPDB, or was refilled",
             Reason::NewPrimary => "it is a new primary, and may have missed locks",
             Reason::ClockSet => "its clock was set forward, so locks may have expired early",
         }
@@ -364,7 +367,7 @@ impl Case<'_> {
             && process.was_never_a_replica();
         let is_inherited = marker.kind() == MarkerKind::Renewed
             && marker.founded < started
-            && process.history.is_some_and(|history| !history.flushed);
+            && process.history.is_some_and(|history| !history.overwritten);
         (is_independent && is_inherited).then(|| Reload {
             uptime: Duration::from_millis(self.facts.now.saturating_sub(started)),
             from_aof: process.append_only,
@@ -460,8 +463,10 @@ impl Case<'_> {
         };
         let started = process.and_then(|it| it.started(self.facts.now));
         let ran_long_before = started.is_some_and(|it| it.1 + RECENT_START < marker.since);
+        let history = process.and_then(|it| it.history).unwrap_or_default();
         match marker.kind() {
             MarkerKind::Renewed if may_have_taken_over => Reason::NewPrimary,
+            MarkerKind::Renewed if history.overwritten => Reason::Overwritten,
             MarkerKind::Renewed => Reason::Restarted,
             _ if may_have_taken_over => Reason::PromotedWithoutData,
             MarkerKind::AfterLoss if *self.location == Location::Fixed => Reason::LostData,

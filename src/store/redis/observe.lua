@@ -29,11 +29,11 @@ local time = call('TIME')
 local lines = {}
 for _, section in ipairs({
   { 'server', 'run_id', 'uptime_in_seconds' },
-  { 'replication', 'role', 'master_host', 'master_port', 'connected_slaves', 'master_replid' },
+  { 'replication', 'role', 'master_host', 'master_port', 'connected_slaves', 'slave%d', 'master_replid' },
   { 'persistence', 'aof_enabled' },
   { 'stats', 'total_net_repl_input_bytes' },
   { 'commandstats', 'cmdstat_info', 'cmdstat_slaveof', 'cmdstat_replicaof', 'cmdstat_failover',
-    'cmdstat_cluster', 'cmdstat_flush', 'cmdstat_swapdb' },
+    'cmdstat_cluster', 'cmdstat_flush', 'cmdstat_swapdb', 'cmdstat_restore' },
 }) do
   local info = text(pcall('INFO', section[1]))
   for i = 2, #section do

@@ -47,6 +47,8 @@ enum Rule {
     UptimeOfPromoted,
     /// Wrongly dates a missing marker in the past, although the server was flushed.
     FlushIgnored,
+    /// Wrongly takes a marker that `SWAPDB` has brought back for one that the process has loaded.
+    SwapIgnored,
     /// Wrongly treats every server that was never a replica as new.
     NeverPromotedIsNew,
     /// Wrongly treats a server as new if it is as old as the sentinels' report of it, although they have failed over.
@@ -180,6 +182,10 @@ enum Step {
     /// The demoted server is promoted again, without the sentinels or cluster members noticing.
     Promote,
     Flush,
+    /// `FLUSHDB` of a database without locks.
+    FlushOther,
+    /// `SWAPDB` with a database that has stale data from an earlier process.
+    Swap,
     FreeBacklog,
 }
 
@@ -311,7 +317,9 @@ impl World {
         self.events += 1;
         // Version 0.1.1 mistakes a freed backlog for a promotion, and stores too little for other clients to tell the
         // two apart. So with such a client, that event also permits a new marker.
-        if !matches!(step, Step::FreeBacklog) || scenario.has(Client::ReleasedFull) {
+        if !matches!(step, Step::FreeBacklog | Step::FlushOther)
+            || scenario.has(Client::ReleasedFull)
+        {
             self.markers = 0;
         }
         match step {
@@ -343,6 +351,12 @@ impl World {
             }
             Step::Promote => self.promote(),
             Step::Flush => (self.named.data, self.named.history.flushed) = (Data::default(), true),
+            Step::FlushOther => self.named.history.flushed = true,
+            Step::Swap => {
+                self.named.data = self.data(Kept::Old);
+                self.named.history.flushed = true;
+                self.named.history.overwritten = true;
+            }
             Step::FreeBacklog => {
                 (self.named.replication_id, self.named.promoted) = (self.events, false)
             }
@@ -379,6 +393,7 @@ fn lie(rule: Rule, facts: &mut Facts, location: &mut Location) {
         }
         (Rule::UptimeOfPromoted, _) => (process.promoted, history.replica_activity) = (false, 0),
         (Rule::FlushIgnored, _) => history.flushed = false,
+        (Rule::SwapIgnored, _) => history.overwritten = false,
         (Rule::NeverPromotedIsNew, _) => {
             (history.slots_assigned, sentinels.longest_tenure) = (true, Duration::ZERO)
         }
@@ -462,6 +477,17 @@ impl search::World for World {
  && matches!(scenario.rule, Rule::Right | Rule::FailbackIgnored);
         steps.extend((counts_failovers && self.lease == 0).then_some(Step::Failback));
         steps.push(Step::Flush);
+        if scenario.setup == Setup::Independent {
+            steps.push(Step::FlushOther);
+            // Stale data with this process's own marker cannot be told from deleted keys, a documented exception.
+            let old_marker = self.old_data.stored.marker.as_ref();
+            let run_id = self.named.run_id.to_string();
+            steps.extend(
+                old_marker
+                    .filter(|old| *old.run_id != run_id)
+                    .map(|_| Step::Swap),
+            );
+        }
         // A server without replicas has no backlog.
         steps.extend((scenario.setup != Setup::Independent).then_some(Step::FreeBacklog));
         steps
@@ -646,6 +672,7 @@ fn model_checker_refutes_each_weakened_vote_eligibility_rule() {
             INFO,
             "two holders",
         ),
+        (Rule::SwapIgnored, Setup::Independent, INFO, "two holders"),
         (Rule::RoleIgnored, Setup::Fixed, INFO, "two holders"),
     ];
     for (rule, setup, clients, expected) in cases {

@@ -103,6 +103,15 @@ impl Info<'_> {
         self.get(name)?.parse().ok()
     }
 
+    /// The number of connected replicas. The server also counts a backup by `redis-cli --rdb`, which cannot take its
+    /// place. Such a client announces no port, and leaves before it is online.
+    pub(super) fn replicas(&self) -> u64 {
+        let is_backup = |line: &&str| line.contains(",port=0,") && !line.contains("state=online");
+        let backups = self.0.lines().filter(is_backup).count() as u64;
+        let connected = self.number("connected_slaves").unwrap_or(0);
+        connected.saturating_sub(backups)
+    }
+
     fn process(&self) -> Option<Process> {
         let word = |name| (self.get(name)).filter(|it| !it.is_empty() && marker::is_word(it));
         Some(Process {
@@ -111,9 +120,7 @@ impl Info<'_> {
             replication_id: word("master_replid").unwrap_or("0").into(),
             promoted: word("master_replid2")
                 .is_some_and(|id| id.bytes().any(|digit| digit != b'0')),
-            has_replicas: self
-                .number("connected_slaves")
-                .is_some_and(|count| count > 0),
+            has_replicas: self.replicas() > 0,
             append_only: self.number("aof_enabled") == Some(1),
             history: self.history(),
         })
@@ -146,6 +153,8 @@ impl Info<'_> {
         Some(History {
             replica_activity: calls(&role_changes).saturating_add(received),
             flushed: calls(&["flushall", "flushdb", "swapdb", "cluster|flushslot"]) > 0,
+            overwritten: calls(&["flushall", "swapdb"]) > 0
+                || calls(&["flushdb"]) > 0 && calls(&["restore"]) > 0,
             slots_assigned: calls(&add_slots) > sum("failed_calls", &add_slots),
             slots_moved: calls(&["cluster|setslot", "cluster|syncslots", "cluster|migration"]) > 0,
         })

@@ -74,3 +74,53 @@ async fn healthy_client_adds_nothing_to_the_error_statistics() {
     held.release().await.expect("a held lock");
     assert_eq!(cluster[0].probe().info("errorstats"), before);
 }
+
+/// Three nodes with append-only files. `prepare` runs on each before its first lock, and `afterwards` once it has
+/// restarted. Returns the result of the next try.
+async fn try_after_trusted_restart<T>(
+    prepare: impl Fn(&Server) -> T,
+    afterwards: &[&str],
+) -> Result<(), quorumlock::AcquireError> {
+    let cluster = Cluster::with(3, |_, server| server.aof(true));
+    let _prepared: Vec<T> = cluster.iter().map(prepare).collect();
+    let first = open(&cluster, RestartGuard::TrustAof);
+    drop(first.lock("first").acquire().await?);
+    first.close().await.expect("running nodes");
+    for server in cluster.iter() {
+        server.restart_with_data();
+        let mut probe = server.probe();
+        probe.command(&["SELECT", "1"]);
+        probe.command(afterwards);
+    }
+    let later = open(&cluster, RestartGuard::TrustAof);
+    later.lock("job").try_acquire().await.map(drop)
+}
+
+#[tokio::test]
+async fn flush_of_another_database_costs_no_vote() {
+    try_after_trusted_restart(|_| (), &["FLUSHDB"])
+        .await
+        .expect("all votes");
+    let swapped = try_after_trusted_restart(|_| (), &["SWAPDB", "1", "2"]).await;
+    let error = swapped.expect_err("no votes").to_string();
+    assert!(error.contains("SWAPDB"), "{error}");
+}
+
+/// `redis-cli --rdb` sends `SYNC` without announcing a port, which a replica does.
+#[tokio::test]
+async fn backup_is_not_taken_for_a_replica() {
+    for port in ["0", "6379"] {
+        let begin_sync = |server: &Server| {
+            let mut reader = server.probe();
+            reader.command(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
+            reader.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "600"]);
+            reader.command(&["REPLCONF", "capa", "eof", "listening-port", port]);
+            reader.send(b"SYNC\r\n").expect("a connection");
+            let is_counted = || server.probe().info("replication")["connected_slaves"] == "1";
+            assert!(support::eventually(SLACK, is_counted));
+            reader
+        };
+        let outcome = try_after_trusted_restart(begin_sync, &["PING"]).await;
+        assert_eq!(outcome.is_ok(), port == "0", "{outcome:?}");
+    }
+}
