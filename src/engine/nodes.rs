@@ -483,6 +483,11 @@ impl Nodes {
 
     /// Tracks whether a node answers requests with errors. Returns `true` if this reply starts or ends a run of errors.
     pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, now: Instant) -> bool {
+        if let Reply::Granted { .. } | Reply::Renewed | Reply::Held { .. } | Reply::Queued { .. } =
+            reply
+        {
+            self.roster.used(node);
+        }
         let node = &mut self.nodes[node];
         let had_error = node.error.is_some();
         match reply {

@@ -36,8 +36,9 @@ pub enum RestartGuard {
     /// As [`RestartGuard::Auto`], but an independent node that restarts with its append-only file keeps its vote, so
     /// that clean restarts stop no locks. A node that comes back empty or from a snapshot still waits.
     ///
-    /// A file may lack its last writes after a power failure, or be a restored backup. If a held lock is thereby
-    /// missing on a majority of the nodes, it can be granted again. In a config file, write `"trust-aof"`.
+    /// Clients cannot tell whether the file lacks writes, as it may after a crash, or if it is stale or restored. If a
+    /// held lock is thereby missing on a majority of the nodes, it can be granted again. In a config file, write
+    /// `"trust-aof"`.
     TrustAof,
 }
 
@@ -141,6 +142,9 @@ struct Entry {
     read_at: Instant,
     /// When this client sent the last request that the process is known to have answered.
     heard_at: Instant,
+    /// The value of `heard_at` when the process last reported a lease. A server that only answers reads may have been
+    /// replaced long ago.
+    used_at: Instant,
     /// Whether the wait is dated by a restart with the node's own data, instead of by its marker.
     is_reloaded: bool,
     /// The time by which every lease that the node may have forgotten has ended.
@@ -166,22 +170,28 @@ impl Entry {
     /// How much of `age`, the age of the data that has replaced this entry's, counts towards the wait.
     ///
     /// A client that notices a change late believes the age as a new client does, so that all agree on the end of the
-    /// wait. But if the new data is older than this client's last use of the old, the two have existed side by side, and
-    /// the old may have granted leases until now.
-    fn credible_age(&self, age: Duration, is_same_process: bool, now: Instant) -> Duration {
+    /// wait. But if the new data is older than this client's last use of the old, the two have existed side by side. A
+    /// short overlap is what a moved name causes until the next probe, and is taken off the time since that use. After
+    /// a long one the new data may be from another set, so its age says nothing.
+    fn credible_age(
+        &self,
+        age: Duration,
+        is_same_process: bool,
+        delay: Duration,
+        now: Instant,
+    ) -> Duration {
         // A process goes on answering after it has lost its data.
-        let absence = now.since(if is_same_process {
-            self.read_at
+        let (absence, longest_overlap) = if is_same_process {
+            (now.since(self.read_at), Duration::ZERO)
         } else {
-            self.heard_at
-        });
-        // The two times are measured by different clocks, so a slight excess is no contradiction.
-        let is_consistent = age <= absence + absence / 50;
-        if is_consistent && !(self.reason == Reason::ClockSet && now < self.safe_from) {
-            age.min(absence)
-        } else {
-            Duration::ZERO
+            (now.since(self.used_at), delay / 2)
+        };
+        // The two times are measured by different clocks, so a slight excess is no overlap.
+        let overlap = age.saturating_sub(absence + absence / 50);
+        if overlap > longest_overlap || self.reason == Reason::ClockSet && now < self.safe_from {
+            return Duration::ZERO;
         }
+        age.min(absence).saturating_sub(overlap)
     }
 
     fn counts_from(&self) -> Instant {
@@ -275,7 +285,9 @@ impl Roster {
             !changed || is_same_data && (is_trusted || is_only_marked)
         });
         let has_lost_data = known.is_some() && kept.is_none();
-        let age = known.map_or(age, |old| old.credible_age(age, is_same_process(old), now));
+        let age = known.map_or(age, |old| {
+            old.credible_age(age, is_same_process(old), self.delay, now)
+        });
         let young_until = now.after(self.delay.saturating_sub(age));
         Entry {
             safe_from: kept.map_or(young_until, |entry| entry.safe_from),
@@ -296,6 +308,7 @@ impl Roster {
             founded_at: reading.founded_at(),
             read_at: now,
             heard_at: now,
+            used_at: now,
             run_id: reading.run_id,
             since: reading.since,
             marker: reading
@@ -310,6 +323,13 @@ impl Roster {
     pub(crate) fn heard(&mut self, node: usize, sent: Instant) {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
             entry.heard_at = entry.heard_at.max(sent);
+        }
+    }
+
+    /// Records that the process of `node` has reported a lease, of this client or another.
+    pub(crate) fn used(&mut self, node: usize) {
+        if let Some(Some(entry)) = self.entries.get_mut(node) {
+            entry.used_at = entry.heard_at;
         }
     }
 
