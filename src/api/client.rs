@@ -11,7 +11,6 @@ use crate::api::guard::Guard;
 use crate::api::lock::Lock;
 use crate::api::refusal::refused;
 use crate::api::ticket::LeaseTicket;
-use crate::api::ticket_record;
 use crate::config::{Config, Settings};
 use crate::engine::Command;
 use crate::error::{AttachError, ConfigError};
@@ -211,9 +210,13 @@ impl Client {
     /// Takes over a lease that [`Guard::detach`](crate::Guard::detach) detached, in this or another
     /// process. The new guard holds it for a full TTL, and extends it.
     ///
+    /// While too few nodes answer, the call tries again as [`Lock::acquire`] does, within the settings `wait` and
+    /// `retry.attempts`. It does not wait for a lease that has ended.
+    ///
     /// # Errors
     /// [`AttachError::Lost`] if the lease has ended, or if this client already holds it. [`AttachError::Unavailable`]
-    /// if no quorum answered; the ticket stays valid then. [`AttachError::Other`] with [`AcquireError::Rejected`] if
+    /// if no quorum confirmed the lease in time; the ticket stays valid then.
+    /// [`AttachError::Other`] with [`AcquireError::Rejected`] if
     /// the ticket's fencing token differs from the token that the lease had at `detach`.
     ///
     /// It is not an error if two clients attach the same ticket. Both guards then hold the same lease, and the release
@@ -250,9 +253,7 @@ impl Client {
         if ticket.secret.owner.is_shared() {
             lock = lock.shared();
         }
-        let mut secret = ticket.secret;
-        secret.is_verified = ticket_record::verify(self.core(), ticket).await?;
-        Ok(lock.adopt(&secret).await?)
+        Ok(lock.attach(self.core(), ticket).await?)
     }
 
     /// Returns the last known state of each node, in the order of the configuration: whether the node is connected,

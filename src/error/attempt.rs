@@ -144,6 +144,9 @@ impl Attempt {
         if promised > 0 {
             write!(f, "{promised} reserved for the next waiting client, ")?;
         }
+        if let absent @ 1.. = self.count(|vote| matches!(vote, Vote::Absent)) {
+            write!(f, "{absent} without the key, ")?;
+        }
         write!(f, "{failed} failed")?;
         let mut before = " (";
         for NodeVote { node, vote } in &self.votes {

@@ -32,7 +32,7 @@ pub(crate) struct Retry {
 impl Retry {
     /// Returns the next delay, given that `earlier` delays came before it. Before jitter, each delay is twice as long
     /// as the previous one, up to `max_delay`. `random` is one uniform draw over all of `u64`.
-    pub(super) fn backoff(&self, earlier: u32, random: u64) -> Duration {
+    pub(crate) fn backoff(&self, earlier: u32, random: u64) -> Duration {
         let factor = 1u32.checked_shl(earlier).unwrap_or(u32::MAX);
         let whole = self.delay.saturating_mul(factor).min(self.max_delay);
         match self.jitter {

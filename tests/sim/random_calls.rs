@@ -62,7 +62,8 @@ fn drive(world: &World) -> Result<Tally, String> {
     // With faults, keep the clients alive: a client that ends drops its pending releases for failed nodes.
     let (mut programs, mut clients) = (Vec::new(), Vec::new());
     for _ in 0..1 + world.chance(3) {
-        let (process, client) = start(world)?;
+        // `attach` waits out an outage as `acquire` does, but only the client's setting limits it.
+        let (process, client) = start(world, WAIT)?;
         clients.extend((!calm).then(|| client.clone()));
         for _ in 0..1 + world.chance(4) {
             let program = Program {
@@ -82,7 +83,7 @@ fn drive(world: &World) -> Result<Tally, String> {
     world.end_outside();
     heal(world);
     world.run_for(SOON)?;
-    let (process, client) = start(world)?;
+    let (process, client) = start(world, LIMIT)?;
     let last = world.spawn(process, clear(world.clone(), client, tickets));
     finish(world, &last, "the last one")??;
     world.run_for(SOON)?;
@@ -115,8 +116,9 @@ async fn inject_faults(world: World) {
     }
 }
 
-fn start(world: &World) -> Result<(ProcessId, Client), String> {
+fn start(world: &World, wait: Duration) -> Result<(ProcessId, Client), String> {
     let config = settings(world, TTL)
+        .wait(wait)
         .restart_guard(RestartGuard::Off)
         .cohort_max_time([ms(0), ms(20), TTL][world.chance(3) as usize])
         .cohort_max_handoffs([1, 3, 64][world.chance(3) as usize]);

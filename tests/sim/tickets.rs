@@ -62,7 +62,7 @@ fn attach_without_a_quorum_is_unavailable_not_lost() {
     world.server(0).kill();
     let ticket = detached(&world);
     world.server(0).restart_with_data();
-    let me = process(&world, TTL);
+    let me = connected(&world, settings(&world, TTL).wait(ms(500)));
     let attach = || {
         let (client, ticket) = (me.1.clone(), ticket.clone());
         let attach = world.spawn(me.0, async move { client.attach(&ticket).await });

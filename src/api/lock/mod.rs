@@ -11,13 +11,13 @@ use tracing::{Instrument, warn};
 use crate::api::core::Core;
 use crate::api::guard::{Guard, Held};
 use crate::config::whole_millis;
-use crate::engine::Secret;
 use crate::error::{AcquireError, ConfigError, Printable, ReleaseError, RunError};
 use crate::quorum::Wait;
 
 mod acquire;
 mod all;
 mod any;
+mod attach;
 mod attempts;
 mod call;
 mod long;
@@ -351,11 +351,6 @@ impl Lock {
     #[doc(alias("try_lock"))]
     pub async fn try_acquire(&self) -> Result<Guard, AcquireError> {
         self.claim(Wait::For(Duration::ZERO), None).await
-    }
-
-    /// Takes over a detached lease in one round. `secret` comes from the ticket, and proves ownership.
-    pub(crate) async fn adopt(&self, secret: &Secret) -> Result<Guard, AcquireError> {
-        self.claim(Wait::For(Duration::ZERO), Some(secret)).await
     }
 
     /// Acquires the lock, runs `work` under it, releases it, and returns what `work` returned.

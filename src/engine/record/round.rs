@@ -347,10 +347,13 @@ impl PendingRound {
                 Decision::Pending
             }
             // When a lease is attached, refusals prove it lost only if the remaining nodes are no quorum. With fewer
-            // refusals the lease may still exist, so the failure counts as an outage.
+            // refusals the lease may still exist, so the failure counts as an outage once no further reply is due.
             Verdict::Failed(Shortfall::Contended)
                 if self.attaches && self.tally.refused().len() <= parts.quorum.spare() =>
             {
+                if self.tally.answered() != parts.quorum.all() && now < self.expires() {
+                    return Decision::Pending;
+                }
                 Decision::Failed(Shortfall::Unavailable)
             }
             Verdict::Failed(why) => Decision::Failed(why),

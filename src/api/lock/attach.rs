@@ -1,0 +1,52 @@
+//! Attaches a ticket, and tries again while too few nodes can confirm its lease.
+
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use super::Lock;
+use crate::api::broadcast::Broadcaster;
+use crate::api::core::Core;
+use crate::api::guard::Guard;
+use crate::api::ticket::LeaseTicket;
+use crate::api::ticket_record;
+use crate::error::{AcquireError, WaitLimit};
+use crate::quorum::Wait;
+
+impl Lock {
+    /// Takes over the lease of `ticket`. Each attempt is a single try, so that the ticket does not hold up the client's
+    /// other callers between two attempts.
+    pub(crate) async fn attach(
+        &self,
+        core: &Core,
+        ticket: &LeaseTicket,
+    ) -> Result<Guard, AcquireError> {
+        let nodes = Broadcaster::start(core)?;
+        let (started, wait, retry) = (nodes.now(), self.wait_limit(), core.settings().retry);
+        let mut rounds = 0_u32;
+        loop {
+            let once = async {
+                let mut secret = ticket.secret;
+                secret.is_verified = ticket_record::verify(core, ticket).await?;
+                self.claim(Wait::For(Duration::ZERO), Some(&secret)).await
+            };
+            let mut attempt = match once.await {
+                Err(AcquireError::Unavailable(attempt)) if !wait.is_zero() => attempt,
+                outcome => return outcome,
+            };
+            let random = SmallRng::seed_from_u64(core.next_seed()).next_u64();
+            let delay = retry.backoff(rounds, random);
+            rounds = rounds.saturating_add(1);
+            (attempt.rounds, attempt.waited) = (rounds, nodes.now().since(started));
+            attempt.limit = match retry.attempts {
+                Some(most) if rounds >= most.get() => Some(WaitLimit::Attempts(rounds)),
+                _ => (attempt.waited >= wait).then_some(WaitLimit::Time(wait)),
+            };
+            if attempt.limit.is_some() {
+                return Err(AcquireError::Unavailable(attempt));
+            }
+            nodes.sleep(delay.min(wait - attempt.waited)).await?;
+        }
+    }
+}
