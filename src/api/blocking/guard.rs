@@ -74,7 +74,7 @@ impl Guard {
         self.guard.resources()
     }
 
-    /// The fencing token of this hold, which is larger than that of every earlier holder:
+    /// The fencing token of this hold. For its order among holders, see
     /// [`Guard::fencing_token`](crate::Guard::fencing_token). Does no I/O.
     ///
     /// ```

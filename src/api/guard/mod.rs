@@ -124,9 +124,14 @@ impl Guard {
     ///
     /// # Guarantee
     /// Of two grants of one resource, the later one has the larger token, regardless of clocks, pauses and delays, as
-    /// long as the nodes keep their data. If nodes lose data, `restart_guard` must be on, and their clocks must be less
-    /// than `max_ttl` behind those of the other nodes. Tasks of one client that hand a lock over to each other share
-    /// one grant. Their tokens increase with each handover, and are all below the token of the next grant.
+    /// long as the nodes keep their data. After a node has lost writes, the order also depends on the nodes' clocks. If
+    /// the node has waited for its vote, its clock must be less than `max_ttl` behind the others, and must not have been
+    /// set back. If it has not waited, any difference between the clocks can repeat a token or reverse the order. That
+    /// is the case with `restart_guard = "off"`, with `"trust-aof"` and a file that lacks writes, and in the other
+    /// exceptions of `docs/guarantees.md` that lose data.
+    ///
+    /// Tasks of one client that hand a lock over to each other share one grant. Their tokens increase with each
+    /// handover, and are all below the token of the next grant.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
