@@ -5,7 +5,7 @@
 #     COPY --from=registry.example/quorumlock:1 /usr/local/bin/quorumlock /usr/local/bin/
 #
 # It needs five machines, since no two nodes may be on one; with three, write three nodes everywhere. Before Kubernetes
-# 1.34 an update restarts all nodes at once: there, add `updateStrategy: {type: OnDelete}`, and delete one pod after another.
+# 1.34 an update restarts all nodes at once: there, add `updateStrategy: {type: OnDelete}`, and delete each pod when all are ready.
 #
 # First: kubectl create secret generic lock --from-literal=password="$(openssl rand -hex 32)"
 apiVersion: v1
@@ -29,9 +29,8 @@ spec:
   serviceName: lock
   replicas: 5
   podManagementPolicy: Parallel
-  # An update restarts one node after another. A restarted node has no vote for restart_delay (62 s):
-  # the next one waits for that.
-  minReadySeconds: 70
+  # A new pod has a new address, and the cluster's DNS may serve the old one for 30 s.
+  minReadySeconds: 30
   selector:
     matchLabels:
       app: lock
@@ -82,6 +81,27 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+        # A new pod is ready only once the next node may be restarted, so updates and drains wait for that. As a
+        # readiness probe, the check would turn all five pods unready whenever one fails.
+        - name: gate
+          image: registry.example/quorumlock:1
+          command: [sh, -c, 'trap exit TERM; sleep 2147483647 & wait']
+          startupProbe:
+            exec:
+              command: [quorumlock, check, --restart, --wait, 5m]
+            timeoutSeconds: 360
+            failureThreshold: 1000
+          env:
+            - name: LOCK_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: lock, key: password}
+          volumeMounts:
+            - name: quorumlock
+              mountPath: /etc/quorumlock
+      volumes:
+        - name: quorumlock
+          configMap:
+            name: quorumlock
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -91,7 +111,7 @@ spec:
           requests:
             storage: 1Gi
 ---
-# Draining machines takes one node at a time. Leave 70 s between two of them: a new node has no vote at first.
+# Draining machines takes one node at a time. The next one waits until the new pod is ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -133,6 +133,8 @@ pub(crate) struct ServerInfo {
     pub(crate) eviction_policy: Option<String>,
     pub(crate) cluster: Option<bool>,
     pub(crate) replicas: Option<usize>,
+    pub(crate) has_origin: bool,
+    pub(crate) delayed_fsyncs: u64,
     pub(crate) min_replicas: Option<usize>,
     pub(crate) primary: Option<String>,
     pub(crate) witnesses: Vec<WitnessState>,

@@ -7,7 +7,7 @@ use quorumlock::RestartGuard::{Auto, Strict, TrustAof};
 use quorumlock::testing::world::{ProcessId, World};
 use quorumlock::{
     AcquireError, AttachError, Client, Config, FaultKind, Guard, LeaseTicket, Loss, ReleaseError,
-    RestartGuard,
+    Report, RestartGuard, WaitLimit,
 };
 
 use crate::common::{
@@ -76,7 +76,7 @@ fn ticket(world: &World, guard: RestartGuard) -> LeaseTicket {
 fn attach(world: &World, who: &Process, ticket: &LeaseTicket) -> Result<Guard, AttachError> {
     let (client, ticket) = (who.1.clone(), ticket.clone());
     let task = world.spawn(who.0, async move { client.attach(&ticket).await });
-    finish(world, &task, secs(10))
+    finish(world, &task, secs(40))
 }
 
 #[test]
@@ -289,4 +289,142 @@ fn majority_that_refuses_writes_is_not_reported_as_contention() {
         matches!(refused, Err(AcquireError::Unavailable(_))),
         "{refused:?}"
     );
+}
+
+/// Three nodes, and a ticket of 10 s that was issued while the first was down.
+fn ticket_on_a_bare_quorum() -> (World, LeaseTicket) {
+    let world = persistent(3);
+    run(&world, DELAY);
+    world.server(0).kill();
+    let ticket = ticket(&world, TrustAof);
+    world.server(0).restart_with_data();
+    (world, ticket)
+}
+
+#[test]
+fn attach_waits_for_a_restarting_node() {
+    let (world, ticket) = ticket_on_a_bare_quorum();
+    world.server(1).kill();
+    let (process, client) = start(&world, TrustAof);
+    let task = world.spawn(process, async move { client.attach(&ticket).await });
+    run(&world, secs(4));
+    world.server(1).restart_with_data();
+    assert!(finish(&world, &task, secs(4)).unwrap().is_held());
+}
+
+#[test]
+fn attach_ends_at_its_limit_and_counts_all_nodes() {
+    let (world, ticket) = ticket_on_a_bare_quorum();
+    world.server(1).kill();
+    let config = || config(&world, TrustAof);
+    for (config, limit) in [
+        (config().wait(secs(0)), None),
+        (config().wait(secs(2)), Some(WaitLimit::Time(secs(2)))),
+        (config().retry_attempts(3), Some(WaitLimit::Attempts(3))),
+    ] {
+        let outcome = attach(&world, &connected(&world, config), &ticket);
+        let Err(AttachError::Unavailable(attempt)) = outcome else {
+            panic!("{outcome:?}")
+        };
+        assert_eq!(attempt.limit(), limit);
+        assert!(attempt.waited() < ms(2_100), "{attempt}");
+        for part in ["1 granted", "1 without the key", "1 failed"] {
+            assert!(attempt.to_string().contains(part), "{attempt}");
+        }
+    }
+}
+
+/// The first missing key already rules out a quorum, but only the second proves that the lease has ended.
+#[test]
+fn expired_ticket_is_lost_while_a_node_is_down() {
+    let (world, ticket) = ticket_on_a_bare_quorum();
+    world.server(1).kill();
+    run(&world, secs(11));
+    let outcome = attach(&world, &start(&world, TrustAof), &ticket);
+    assert!(matches!(outcome, Err(AttachError::Lost(_))), "{outcome:?}");
+}
+
+/// The old servers keep running. The client may use them once more just after the move, or only read from them.
+#[test]
+fn idle_client_counts_replacements_at_once() {
+    for (locks_again, reads) in [(false, false), (true, false), (false, true)] {
+        let world = persistent(3);
+        let service = start(&world, Auto);
+        (0..2).for_each(|node| world.server(node).move_name());
+        assert!(!new_process_gets_a_lock(&world, Auto));
+        run(&world, secs(6));
+        assert!(!locks_again || gets_a_lock(&world, &service));
+        run(&world, secs(100));
+        if reads {
+            let client = service.1.clone();
+            let task = world.spawn(service.0, async move { client.ready().await });
+            finish(&world, &task, secs(2)).unwrap();
+        }
+        let outcome = acquiring(&world, &service, secs(2));
+        assert!(outcome.is_ok(), "{locks_again} {reads}: {outcome:?}");
+    }
+}
+
+fn check_restart(world: &World, guard: RestartGuard, wait: Duration) -> Report {
+    let (process, client) = world.client(config(world, guard)).unwrap();
+    let task = world.spawn(process, async move { client.check_restart(wait).await });
+    finish(world, &task, wait + secs(15)).unwrap()
+}
+
+#[track_caller]
+fn assert_gate_opens(world: &World, guard: RestartGuard, wait: Duration) {
+    let report = check_restart(world, guard, wait);
+    assert_eq!(report.may_restart, Some(true), "{report}");
+}
+
+#[track_caller]
+fn assert_gate_is_shut(world: &World, guard: RestartGuard, cause: &str) {
+    let report = check_restart(world, guard, secs(0));
+    let mut findings = report.findings.iter();
+    assert_eq!(report.may_restart, Some(false), "{report}");
+    assert!(
+        findings.any(|found| found.measured.contains(cause)),
+        "{report}"
+    );
+}
+
+#[test]
+fn gate_begins_the_wait_of_an_empty_node() {
+    let world = persistent(5);
+    assert_gate_opens(&world, Auto, secs(0));
+    world.server(0).restart_empty();
+    assert_gate_is_shut(&world, Auto, "no vote for another");
+    run(&world, DELAY);
+    assert_gate_opens(&world, Auto, secs(0));
+}
+
+#[test]
+fn gate_waits_for_a_ticket_on_a_bare_quorum() {
+    let (world, _ticket) = ticket_on_a_bare_quorum();
+    assert_gate_is_shut(&world, TrustAof, "lock \"job\" needs every node");
+    assert_gate_opens(&world, TrustAof, secs(0));
+}
+
+#[test]
+fn gate_waits_for_a_holder_that_misses_a_node() {
+    let world = persistent(3);
+    let holder = start(&world, Auto);
+    world.link(holder.0, 0).swallow();
+    let _held = acquire(&world, &holder);
+    run(&world, 2 * DELAY);
+    assert_gate_is_shut(&world, Auto, "needs every node");
+    crate::common::heal(&world);
+    assert_gate_opens(&world, Auto, secs(30));
+}
+
+#[test]
+fn gate_waits_for_clients_with_another_guard() {
+    let world = persistent(3);
+    let service = start(&world, Auto);
+    let _held = acquire(&world, &service);
+    world.server(0).restart_with_data();
+    assert_gate_is_shut(&world, TrustAof, "different restart_guard");
+    assert_gate_opens(&world, TrustAof, 2 * DELAY);
+    world.server(1).kill();
+    assert!(gets_a_lock(&world, &service));
 }

@@ -110,7 +110,14 @@ pub(crate) enum Action {
         keys: Keys,
     },
     /// Check the nodes and the settings
-    Check,
+    Check {
+        /// End with 0 only if any one node may be restarted or replaced now. A yes takes five seconds
+        #[arg(long)]
+        restart: bool,
+        /// How long to wait for that
+        #[arg(long, value_name = "DURATION", value_parser = duration, requires = "restart")]
+        wait: Option<Duration>,
+    },
     /// Print every effective setting, and where it comes from
     Config {
         /// Print a config file that reads back to the same settings, without passwords

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use quorumlock::ConfigError;
+use quorumlock::{AcquireError, ConfigError};
 
 /// Success; for `status`, the lock is held.
 pub(crate) const OK: u8 = 0;
@@ -55,6 +55,16 @@ impl Failure {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Failure::new(USAGE, error)
+    }
+}
+
+/// For calls that take no lock, and so fail only by their settings or by the client's thread.
+impl From<AcquireError> for Failure {
+    fn from(error: AcquireError) -> Self {
+        match error {
+            AcquireError::Invalid(error) => error.into(),
+            error => Failure::new(INTERNAL, error),
+        }
     }
 }
 

@@ -12,7 +12,9 @@ pub(crate) const COMMAND: Sections = &[
   quorumlock status nightly
       who holds the lock, and since when
   quorumlock check
-      whether the nodes and the settings are in order",
+      whether the nodes and the settings are in order
+  quorumlock check --restart --wait 5m
+      wait until the next node may be restarted",
     ),
     (
         "Files",

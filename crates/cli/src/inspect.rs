@@ -87,7 +87,12 @@ pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8
     })
 }
 
-pub(crate) async fn check(config: Config, out: Out) -> Result<u8, Failure> {
+/// With `restart_wait`, the exit status says whether a node may be restarted, instead of whether all is in order.
+pub(crate) async fn check(
+    config: Config,
+    restart_wait: Option<Duration>,
+    out: Out,
+) -> Result<u8, Failure> {
     let client = Client::with_config(config.clone())?;
     // Compute the grace period as `run` would, which always extends its lock. If the settings do not allow extension,
     // the grace period is zero.
@@ -95,7 +100,10 @@ pub(crate) async fn check(config: Config, out: Out) -> Result<u8, Failure> {
     let max_hold = effective(&config, "max_hold").ok();
     let grace = notice.map(|notice| Grace::new(notice, max_hold));
     let grace = grace.map_or(Duration::ZERO, |it| it.default + it.kill_margin);
-    let report = client.check_with_grace(grace).await;
+    let report = match restart_wait {
+        Some(wait) => client.check_restart(wait).await?,
+        None => client.check_with_grace(grace).await,
+    };
     // The findings are sorted by severity, worst first.
     let colour = match report.findings.first().map(|finding| finding.severity) {
         _ if report.good => AnsiColor::Green,
@@ -104,7 +112,7 @@ pub(crate) async fn check(config: Config, out: Out) -> Result<u8, Failure> {
     };
     let value = serde_json::to_value(&report).unwrap_or_default();
     out.result(&value, &report.to_string(), Some(colour))?;
-    Ok(match report.good {
+    Ok(match report.may_restart.unwrap_or(report.good) {
         true => exit::OK,
         false if report.votes < report.quorum => exit::UNAVAILABLE,
         false => exit::NO,

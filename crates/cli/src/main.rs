@@ -121,7 +121,10 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
                 false => runtime()?.block_on(marks::forget(&client, &name, out)),
             }
         }
-        Action::Check => runtime()?.block_on(inspect::check(settings()?.config, out)),
+        Action::Check { restart, wait } => {
+            let restart_wait = restart.then(|| wait.unwrap_or_default());
+            runtime()?.block_on(inspect::check(settings()?.config, restart_wait, out))
+        }
         Action::Config { toml: false } => config::config(&settings()?, out),
         Action::Config { toml: true } => config::toml(&settings()?, out),
         Action::Sql { fence: false } => Ok(pages::put(quorumlock::POSTGRES_TABLE.as_bytes())),

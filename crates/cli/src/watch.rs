@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::SystemTime;
 
 use humantime::format_rfc3339_millis;
-use quorumlock::{AcquireError, Client, Leadership, LockState};
+use quorumlock::{Client, Leadership, LockState};
 use serde_json::json;
 
 use super::causes::unread_nodes;
@@ -16,12 +16,7 @@ use super::out::Out;
 
 /// Prints leader changes until a signal ends the process or standard output is closed.
 pub(crate) async fn watch(client: &Client, resource: &OsStr, out: Out) -> Result<u8, Failure> {
-    let mut watcher = client
-        .watch(resource.as_bytes())
-        .map_err(|error| match error {
-            AcquireError::Invalid(error) => error.into(),
-            error => Failure::new(exit::INTERNAL, error),
-        })?;
+    let mut watcher = client.watch(resource.as_bytes())?;
     let mut change = watcher.next().await;
     while let Some(leadership) = change {
         let time = SystemTime::now();

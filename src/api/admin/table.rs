@@ -161,6 +161,11 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (nodes, quorum) = (count(self.nodes.len(), "node"), self.quorum);
         let (votes, spare) = (self.votes, self.may_fail);
+        match self.may_restart {
+            Some(true) => writeln!(f, "yes: one node may be restarted now")?,
+            Some(false) => writeln!(f, "no: do not restart a node now")?,
+            None => {}
+        }
         match self.store {
             Some(store) if votes > 0 => writeln!(f, "{store} serves locks\n"),
             Some(store) => writeln!(f, "{store} serves no locks\n"),

@@ -125,6 +125,14 @@ impl SharedSettings {
 }
 
 impl Entry {
+    /// The `restart_delay` of this entry's clients, if they may count a restarted node later than a client with `ours`.
+    pub(crate) fn wait_beyond(&self, ours: &SharedSettings) -> Option<Duration> {
+        let theirs = &self.settings;
+        let is_later =
+            theirs.restart_guard != ours.restart_guard || theirs.restart_delay > ours.restart_delay;
+        (is_later && theirs.has_restart_guard()).then_some(theirs.restart_delay)
+    }
+
     /// Reads a record that the node returned at its time `now`. Lines of another format are left out.
     pub(crate) fn decode_all(record: &[u8], now: Duration) -> Vec<Entry> {
         let record = String::from_utf8_lossy(record);

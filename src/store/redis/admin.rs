@@ -11,7 +11,7 @@ use super::restricted::{optional_commands, read_clock};
 use super::{Script, plain};
 use crate::proto::queue::all_clients_channel;
 use crate::proto::record::{DONE, Record};
-use crate::proto::register::settings_key;
+use crate::proto::register::{origin_key, settings_key};
 use crate::proto::shared_settings::Entry;
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
@@ -135,7 +135,8 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
                 words.extend(rest.iter().map(|word| word.as_bytes()));
                 to.write(&words);
             }
-            6 + DRY_RUN.len()
+            to.write(&[b"PTTL", &origin_key(prefix)]);
+            7 + DRY_RUN.len()
         }
         AdminOp::CountWaiters(key) => {
             to.write(&[b"ZCARD", &queue_key(key)]);
@@ -204,10 +205,12 @@ pub(super) fn answer(
                 publish,
                 subscribe,
                 dry_run @ ..,
+                origin,
             ],
         ) => {
             let mut server = ServerInfo::read(info, save, fsync, min_replicas);
             server.tried = true;
+            server.has_origin = *origin == Value::Int(-1);
             (server.findings).extend(optional_commands(save, publish, subscribe));
             for ((name, _), reply) in DRY_RUN.iter().zip(dry_run) {
                 server.on_dry_run(name, reply, prefix);
@@ -328,6 +331,7 @@ impl ServerInfo {
                 .map(|seconds| Duration::from_secs(seconds.max(0) as u64)),
             aof: flag("aof_enabled"),
             fsync: setting(fsync).map(|fsync| printable(&fsync)),
+            delayed_fsyncs: info.get("aof_delayed_fsync").unwrap_or(0),
             rdb: setting(save).map(|save| !save.trim().is_empty()),
             max_memory: info.get("maxmemory"),
             eviction_policy: text("maxmemory_policy"),

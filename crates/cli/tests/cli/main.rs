@@ -15,6 +15,7 @@ mod messages;
 mod once;
 mod operator;
 mod postgres;
+mod procedures;
 mod pty;
 mod schedules;
 mod sentinel;

@@ -152,16 +152,15 @@ fn kubernetes_example_configures_all_five_nodes() {
         .map(|index| format!("{name}-{index}.{service}:6379"))
         .collect();
     assert_eq!(nodes, expected);
-    // A rolling update must not restart the next node before the previous node's restart delay has passed.
-    let delay = rows
-        .iter()
-        .find(|row| row["name"] == "restart_delay")
-        .expect("a row");
-    let delay = delay["value"]
-        .as_str()
-        .and_then(|text| text.strip_suffix('s')?.parse::<i64>().ok());
-    assert!(
-        set["spec"]["minReadySeconds"].as_integer() >= delay,
-        "{delay:?}"
-    );
+    // A rolling update must not restart the next node while another is missing.
+    let probe = &set["spec"]["template"]["spec"]["containers"][1]["startupProbe"];
+    let words = probe["exec"]["command"].as_vec().expect("a list");
+    let words: Vec<_> = words.iter().filter_map(Yaml::as_str).collect();
+    assert_eq!(words[..3], ["quorumlock", "check", "--restart"]);
+    let site = Site::start(5);
+    site.cluster[4].kill();
+    let mut gate = site.spawn_patient(&words[1..]);
+    assert!(!support::eventually(TTL, || gate.has_ended()));
+    site.cluster[4].restart();
+    assert_eq!(gate.finish_within(2 * LIMIT).code(), 0);
 }

@@ -40,7 +40,7 @@ impl Client {
         findings
     }
 
-    async fn view_of(&self, node: usize, report: &Report) -> NodeView {
+    pub(super) async fn view_of(&self, node: usize, report: &Report) -> NodeView {
         let measured = &report.nodes[node];
         if measured.fault.is_some() {
             return NodeView::default();

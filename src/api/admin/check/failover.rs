@@ -16,14 +16,6 @@ const RECONNECT: Duration = Duration::from_millis(500);
 /// Returns the findings about failovers. `grace` is how long before a lock's expiry its holder stops working.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duration) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut find = |severity, node: Option<&NodeReport>, measured: String, remedy: &str| {
-        findings.push(Finding {
-            severity,
-            node: node.map(|node| node.name.clone()),
-            measured,
-            remedy: remedy.to_owned(),
-        });
-    };
     let shares = |one: &NodeReport, other: &NodeReport| {
         one.primary.is_some() && one.primary == other.primary
     };
@@ -36,9 +28,7 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
         if nodes[..index].iter().any(|other| shares(node, other)) {
             continue;
         }
-        if let Some((severity, measured, remedy)) = min_replicas(node, is_needed(node)) {
-            find(severity, Some(node), measured, remedy);
-        }
+        findings.extend(min_replicas(node, is_needed(node)));
         let Some(locator) = locator(settings, node) else {
             continue;
         };
@@ -47,7 +37,8 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
             if matches!(locator, Locator::Slot(_)) && !is_needed(node) {
                 measured += ", and all locks stop while it is down unless cluster-require-full-coverage is no";
             }
-            find(Severity::Note, Some(node), measured, "add a replica");
+            let finding = Finding::new(Severity::Note, Some(&node.name), measured, "add a replica");
+            findings.push(finding);
         }
     }
 
@@ -60,12 +51,7 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
     if settings.restart_guard == RestartGuard::Off {
         let measured = "a failover stops no new locks, because restart_guard is off: the new primary may grant a \
                         lock that is held";
-        find(
-            Severity::Warning,
-            None,
-            measured.to_owned(),
-            "set restart_guard to auto",
-        );
+        findings.push(Finding::warning(measured, "set restart_guard to auto"));
     } else if let Some((_, locator)) = with_witnesses().find(|(node, _)| is_needed(node)) {
         let held = held_locks(settings, grace);
         let crash = match locator {
@@ -79,17 +65,13 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
         };
         let measured = format!("a failover stops new locks for {pause}, and {held}. {crash}");
         let remedy = "a lower max_ttl shortens the stop, and a higher ttl protects held locks";
-        find(Severity::Note, None, measured, remedy);
+        findings.push(Finding::new(Severity::Note, None, measured, remedy));
     } else {
         let measured = format!(
             "a failover of one primary costs no held lock and stops no new ones; its node then has no vote for {pause}"
         );
-        find(
-            Severity::Note,
-            None,
-            measured,
-            "leave that much time between planned failovers",
-        );
+        let remedy = "leave that much time between planned failovers";
+        findings.push(Finding::new(Severity::Note, None, measured, remedy));
     }
     findings
 }
@@ -130,13 +112,14 @@ fn held_locks(settings: &Settings, grace: Duration) -> String {
 /// Returns the finding for a primary with `min-replicas-to-write`, which refuses grants and extensions while it has too
 /// few replicas. After a failover the new primary has no replicas at first. It then has one fewer than the old primary
 /// had, until the old primary rejoins as a replica.
-fn min_replicas(node: &NodeReport, is_needed: bool) -> Option<(Severity, String, &'static str)> {
+fn min_replicas(node: &NodeReport, is_needed: bool) -> Option<Finding> {
     let required = node.min_replicas.filter(|required| *required > 0)?;
     let setting = format!("min-replicas-to-write is {required}");
     if node.replicas? > required {
         let measured =
             format!("{setting}: a new primary is unavailable until enough replicas have joined it");
-        return is_needed.then_some((Severity::Note, measured, "allow for that time in ttl"));
+        let remedy = "allow for that time in ttl";
+        return is_needed.then(|| Finding::new(Severity::Note, Some(&node.name), measured, remedy));
     }
     let (severity, cost) = match is_needed {
         true => (Severity::Warning, "stops new locks and can end held ones"),
@@ -146,11 +129,8 @@ fn min_replicas(node: &NodeReport, is_needed: bool) -> Option<(Severity, String,
         "{setting}, and no replica is spare: after a failover, even a planned one, or the loss of a replica, the \
          primary refuses writes until a replica is back, which {cost}"
     );
-    Some((
-        severity,
-        measured,
-        "add a replica, or set min-replicas-to-write to 0",
-    ))
+    let remedy = "add a replica, or set min-replicas-to-write to 0";
+    Some(Finding::new(severity, Some(&node.name), measured, remedy))
 }
 
 #[cfg(test)]

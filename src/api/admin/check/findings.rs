@@ -1,11 +1,10 @@
 //! Turns the measurements of a check into findings for the operator. This module does no I/O.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::measure::Measurement;
 use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
-use super::{failover, restarts, stores, topology, versions};
+use super::{failover, remedies, restarts, topology, versions};
 use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
@@ -46,25 +45,30 @@ pub(super) fn judge(
         case.forgets(node);
     }
     case.without_info();
+    let found = case.findings.len();
     case.clocks_apart();
     case.node_timeout();
+    let all_keep_up = case.findings.len() == found;
     let mut findings = [case.findings, of_stores].concat();
     findings.extend(topology::findings(settings, &nodes));
     findings.extend(failover::findings(settings, &nodes, grace));
     findings.extend(restarts::findings(settings, &nodes));
-    findings.sort_by_key(|finding| Reverse(finding.severity));
     let votes = nodes.iter().filter(|node| node.votes).count();
-    Report {
+    let mut report = Report {
         format: 1,
-        good: findings.iter().all(|it| it.severity == Severity::Note),
+        good: true,
         quorum: quorum.needed(),
         votes,
         may_fail: votes.saturating_sub(quorum.needed()),
+        may_restart: None,
+        all_serve: all_keep_up && votes == nodes.len(),
         clock_spread,
         nodes,
-        findings,
+        findings: Vec::new(),
         store: settings.store().map(|it| it.kind()),
-    }
+    };
+    report.add(findings);
+    report
 }
 
 /// Returns each node's report with its round trips and clock offset, and a lower bound on the spread of the clocks.
@@ -130,12 +134,9 @@ impl Case<'_> {
         measured: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        self.findings.push(Finding {
-            severity,
-            node: node.map(|node| node.name.clone()),
-            measured: measured.into(),
-            remedy: remedy.into(),
-        });
+        let node = node.map(|node| &*node.name);
+        self.findings
+            .push(Finding::new(severity, node, measured, remedy));
     }
 
     /// A problem is critical if fewer than a quorum of the nodes are `good`, and otherwise a warning.
@@ -155,12 +156,8 @@ impl Case<'_> {
                 "no lock can be had: {} does not serve this client",
                 store.kind()
             );
-            self.find(
-                Severity::Critical,
-                None,
-                measured,
-                "fix what is named below",
-            );
+            let remedy = "fix what is named below";
+            self.find(Severity::Critical, None, measured, remedy);
         } else if votes < needed {
             let measured = format!(
                 "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
@@ -208,7 +205,7 @@ impl Case<'_> {
             let remedy = match vote.has_begun {
                 true => "wait, and start any missing nodes. A lower max_ttl makes the wait shorter",
                 false => {
-                    "start any missing nodes, and ask for any lock to begin the wait: quorumlock run -n probe sleep 2"
+                    "start any missing nodes, and ask for any lock to begin the wait, or run quorumlock check --restart"
                 }
             };
             self.find(Severity::Note, Some(node), measured, remedy);
@@ -243,39 +240,11 @@ impl Case<'_> {
     }
 
     fn remedy(&self, fault: &Fault) -> String {
-        if let Some(store) = self.settings.store() {
-            return stores::remedy(store.kind(), fault);
+        match (self.settings.store(), fault.kind()) {
+            (Some(store), _) => remedies::for_store(store.kind(), fault),
+            (None, FaultKind::ReadOnly) => self.independence(),
+            (None, _) => remedies::for_redis(fault).to_owned(),
         }
-        let text = match fault.kind() {
-            FaultKind::Timeout => {
-                "see whether the server runs, and whether a firewall drops packets. For a distant \
-                 server raise node_timeout: connecting may take twice that"
-            }
-            FaultKind::ConnectionRefused => "start the server, or correct its address in nodes",
-            FaultKind::Unresolved => "correct the host name in nodes, or the name service",
-            FaultKind::Auth if fault.known_cause() == Some(&Cause::ProtectedMode) => {
-                "give its user default a password (ACL SETUSER): until then it refuses other machines"
-            }
-            FaultKind::Auth => "correct the user name or the password of this node",
-            FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER",
-            FaultKind::ReadOnly => return self.independence(),
-            FaultKind::NotSetUp | FaultKind::Tls => {
-                "do as it says; locks work as soon as that is done"
-            }
-            FaultKind::Loading => "wait until it has loaded its data",
-            FaultKind::NotServing => "list independent servers, no replicas and no Redis Cluster",
-            FaultKind::Busy => "find what keeps it busy: a script, or an open transaction",
-            FaultKind::OutOfMemory => "raise maxmemory, or remove other data",
-            FaultKind::Misconfigured => {
-                "see the server's log: it cannot write to its disk, or misses replicas"
-            }
-            FaultKind::NotALock => "another program uses these keys: choose another prefix",
-            FaultKind::WrongSlot => "list a cluster as one redis+cluster:// URL",
-            FaultKind::Protocol => "see that the address is that of a Redis or Valkey server",
-            FaultKind::Duplicate => "list each server once: two addresses of one have one vote",
-            _ => "look at the server and at its log",
-        };
-        text.to_owned()
     }
 
     /// Checks the server's product and version.

@@ -70,30 +70,24 @@ impl Client {
     async fn examine(&self, node: usize, measurement: &mut Measurement) -> Result<(), Fault> {
         let key = key::lock_key(&self.core().settings().prefix, b"");
         let admin_op = AdminOp::Inspect([&key[..], b":check"].concat());
-        if let AdminReply::Server(server) = self.inspect(node, &admin_op).await? {
-            let findings = server.findings.iter().map(|found| Finding {
-                severity: found.severity,
-                node: Some(measurement.report.name.clone()),
-                measured: found.measured.clone(),
-                remedy: found.remedy.clone(),
-            });
-            measurement.findings = findings.collect();
-            measurement.report.record_server_info(*server);
-        } else {
+        let AdminReply::Server(server) = self.inspect(node, &admin_op).await? else {
             return Err(FaultKind::Protocol.into());
+        };
+        let report = &mut measurement.report;
+        for found in &server.findings {
+            let node = Some(&*report.name);
+            let finding = Finding::new(found.severity, node, &found.measured, &found.remedy);
+            measurement.findings.push(finding);
         }
+        report.record_server_info(*server);
         // The node was connected as soon as a majority of its witnesses (sentinels or cluster members) named the
         // primary. Give the remaining witnesses some time to answer.
         let asked = self.now();
-        while measurement
-            .report
-            .witnesses
-            .iter()
-            .any(|it| it.primary.is_none())
+        while report.witnesses.iter().any(|it| it.primary.is_none())
             && self.now().since(asked) < SPAN
         {
             if let AdminReply::Server(server) = self.ask(node, admin_op.clone()).await? {
-                measurement.report.witnesses = server.witnesses;
+                report.witnesses = server.witnesses;
             }
         }
         let begin = self.now();
@@ -151,6 +145,8 @@ impl NodeReport {
             eviction_policy: self.eviction_policy,
             cluster: self.cluster,
             replicas: self.replicas,
+            has_origin: self.has_origin,
+            delayed_fsyncs: self.delayed_fsyncs,
             min_replicas: self.min_replicas,
             primary: self.primary,
             witnesses: self.witnesses,

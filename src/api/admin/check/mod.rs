@@ -17,11 +17,12 @@ pub use report::{ClockReading, Finding, NodeReport, Report, Severity};
 mod clients;
 mod failover;
 mod findings;
+mod gate;
 mod marks;
 mod measure;
+mod remedies;
 pub(super) mod report;
 mod restarts;
-mod stores;
 mod topology;
 mod versions;
 
@@ -82,12 +83,7 @@ impl Client {
         }
         let mut report = findings::judge(self.core().settings(), measurements, grace);
         let (clients, marks) = join(self.other_clients(&report), self.check_marks(&report)).await;
-        for finding in clients.into_iter().chain(marks) {
-            report.good &= finding.severity == Severity::Note;
-            let worse = |other: &Finding| other.severity >= finding.severity;
-            let place = report.findings.partition_point(worse);
-            report.findings.insert(place, finding);
-        }
+        report.add(clients.into_iter().chain(marks));
         report
     }
 }

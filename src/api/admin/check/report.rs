@@ -1,5 +1,6 @@
 //! The result of a health check.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 #[cfg(feature = "serde")]
@@ -28,6 +29,12 @@ pub struct Report {
     pub votes: usize,
     /// How many of the voting nodes can fail while a quorum remains.
     pub may_fail: usize,
+    /// The answer of [`Client::check_restart`](crate::Client::check_restart): whether any one node may be restarted now.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub may_restart: Option<bool>,
+    /// Whether every node has a vote, answers in time, and can agree on a fencing token.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) all_serve: bool,
     /// A lower bound on the largest difference between two nodes' clocks.
     #[cfg_attr(
         feature = "serde",
@@ -41,6 +48,14 @@ pub struct Report {
     /// The kind of store, or `None` for Redis.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) store: Option<StoreKind>,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        self.findings.extend(findings);
+        self.findings.sort_by_key(|found| Reverse(found.severity));
+        self.good = self.findings.iter().all(|it| it.severity == Severity::Note);
+    }
 }
 
 /// One node, as a check found it. A field is `None` if the node does not report it, or this user may not read it.
@@ -92,6 +107,12 @@ pub struct NodeReport {
     /// How many replicas are connected to the server.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub replicas: Option<usize>,
+    /// Whether a client has recorded that the server had a replica, or was one.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) has_origin: bool,
+    /// How often the server has held writes back from its append-only file for two seconds.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) delayed_fsyncs: u64,
     /// How many replicas the server needs to accept writes.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) min_replicas: Option<usize>,
@@ -149,4 +170,26 @@ pub struct Finding {
     pub measured: String,
     /// The recommended action.
     pub remedy: String,
+}
+
+impl Finding {
+    /// A warning about the set.
+    pub(super) fn warning(measured: impl Into<String>, remedy: &str) -> Self {
+        Finding::new(Severity::Warning, None, measured, remedy)
+    }
+
+    /// A finding about one node, or about the set.
+    pub(super) fn new(
+        severity: Severity,
+        node: Option<&str>,
+        measured: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Finding {
+            severity,
+            node: node.map(str::to_owned),
+            measured: measured.into(),
+            remedy: remedy.into(),
+        }
+    }
 }

@@ -2,26 +2,60 @@
 
 use super::report::{Finding, NodeReport, Severity};
 use crate::config::{Settings, show};
+use crate::proto::register::origin_key;
 use crate::quorum::RestartGuard;
+
+/// Whether the nodes are several Redis servers at fixed addresses.
+pub(super) fn are_independent(settings: &Settings) -> bool {
+    let nodes = &settings.nodes;
+    !settings.is_store() && nodes.len() > 1 && nodes.iter().all(|node| node.topology.is_none())
+}
 
 /// Returns the findings about restarts. Other findings cover a single node, replicated set-ups and a guard that is off.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding> {
-    let is_independent =
-        nodes.len() > 1 && settings.nodes.iter().all(|node| node.topology.is_none());
     // The persistence of a node that has not answered is unknown, and that node has a finding of its own.
     let nodes: Vec<_> = nodes.iter().filter(|node| node.round_trips > 0).collect();
-    if !is_independent || nodes.is_empty() || settings.restart_guard == RestartGuard::Off {
+    if !are_independent(settings) || nodes.is_empty() || settings.restart_guard == RestartGuard::Off
+    {
         return Vec::new();
     }
     let mut findings = vec![cost(settings, &nodes)];
     findings.extend(without_aof(settings, &nodes));
+    for node in nodes {
+        findings.extend(misplaced_trust(settings, node));
+    }
     findings
+}
+
+/// Reports a node whose append-only file will not be trusted after a restart, or should not be.
+fn misplaced_trust(settings: &Settings, node: &NodeReport) -> Option<Finding> {
+    if settings.restart_guard != RestartGuard::TrustAof || node.aof != Some(true) {
+        return None;
+    }
+    let mut remedy = "set appendfsync to always, or restart_guard to auto".to_owned();
+    let measured = match node.fsync.as_deref() {
+        _ if node.has_origin => {
+            remedy = format!(
+                "shut its replicas and its former primary down, restart it, wait for its vote, and then DEL {}",
+                origin_key(settings.prefix.as_bytes()).escape_ascii()
+            );
+            "it has had a replica or been one, so it waits for its vote after each restart"
+        }
+        Some("no") => "appendfsync is no: after a power failure, the trusted file lacks many locks",
+        Some("everysec") | None if node.delayed_fsyncs > 0 => {
+            "its disk is slow (aof_delayed_fsync): if the server is killed, the trusted file may lack locks"
+        }
+        _ => return None,
+    };
+    let name = Some(&*node.name);
+    Some(Finding::new(Severity::Warning, name, measured, remedy))
 }
 
 fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
     let delay = show(settings.restart_delay);
-    let can_be_trusted =
-        |node: &&NodeReport| node.aof == Some(true) && node.replicas.unwrap_or(0) == 0;
+    let can_be_trusted = |node: &&NodeReport| {
+        node.aof == Some(true) && !node.has_origin && node.replicas.unwrap_or(0) == 0
+    };
     let waits = format!(
         "a restart costs a node its vote for {delay}; while a majority has none, there are no new locks"
     );
@@ -34,10 +68,9 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
         ),
         (RestartGuard::TrustAof, true) => (
             format!(
-                "a restart costs no vote, unless the node comes back empty or has ever had a replica, \
-                 which includes redis-cli --rdb: then it waits for {delay}"
+                "a restart costs no vote, unless the node comes back empty: then it waits for {delay}"
             ),
-            "after a power failure, or with a restored backup, keep the node down for that long",
+            "after a crash, or with a stale or restored file, keep the node down for that long",
         ),
         (RestartGuard::Auto, true) => (
             waits,
@@ -48,12 +81,7 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
             "leave that much time between restarts, or lower max_ttl",
         ),
     };
-    Finding {
-        severity: Severity::Note,
-        node: None,
-        measured,
-        remedy: remedy.to_owned(),
-    }
+    Finding::new(Severity::Note, None, measured, remedy)
 }
 
 /// Reports all nodes without an append-only file in one finding. Locks work on such nodes, so the check fails only if
@@ -61,18 +89,17 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
 fn without_aof(settings: &Settings, nodes: &[&NodeReport]) -> Option<Finding> {
     let lacking = nodes.iter().filter(|node| node.aof == Some(false));
     let names: Vec<_> = lacking.map(|node| &*node.name).collect();
+    let is_volatile = |node: &&NodeReport| node.aof == Some(false) && node.rdb != Some(true);
     let (severity, effect) = match settings.restart_guard {
-        RestartGuard::TrustAof => (Severity::Warning, ", and trust-aof has no effect there"),
-        RestartGuard::Auto
-            if nodes
-                .iter()
-                .all(|node| node.aof == Some(false) && node.rdb != Some(true)) =>
-        {
-            (
-                Severity::Note,
-                ". If all nodes restart before a client notices, a held lock can be granted again",
-            )
-        }
+        RestartGuard::TrustAof => (
+            Severity::Warning,
+            ", and cost the vote. But if a restart turns the file on again, trust-aof trusts its stale data, \
+             and a held lock can be granted again",
+        ),
+        RestartGuard::Auto if nodes.iter().all(is_volatile) => (
+            Severity::Note,
+            ". If all nodes restart before a client notices, a held lock can be granted again",
+        ),
         _ => (Severity::Note, ""),
     };
     (!names.is_empty()).then(|| Finding {

@@ -29,29 +29,15 @@ pub(super) fn remedy(fault: &Fault) -> Option<&'static str> {
 
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut find = |severity, node: Option<&NodeReport>, measured: String, remedy: &str| {
-        let finding = Finding {
-            severity,
-            node: node.map(|node| node.name.clone()),
-            measured,
-            remedy: remedy.to_owned(),
-        };
-        // All slots of a cluster are located through the same members, so the same finding can come up for each slot.
-        if !findings.contains(&finding) {
-            findings.push(finding);
-        }
-    };
     for (index, node) in nodes.iter().enumerate() {
         let Some(locator) = locator(settings, node) else {
-            if let Some(count @ 1..) = node.replicas {
-                let (measured, remedy) = behind_one_address(settings, count);
-                find(Severity::Note, Some(node), measured, remedy);
-            }
+            findings.extend(behind_one_address(settings, node));
             continue;
         };
-        for (severity, measured, remedy) in witnesses(node) {
-            find(severity, None, measured, remedy);
-        }
+        // All slots of a cluster are located through the same members, so the same finding can come up for each slot.
+        let mut found = witnesses(node);
+        found.retain(|finding| !findings.contains(finding));
+        findings.extend(found);
         let shares = |other: &&NodeReport| node.primary.is_some() && other.primary == node.primary;
         if let (Locator::Slot(_), Some(other)) = (locator, nodes[..index].iter().find(shares)) {
             let primary = node.primary.as_deref().unwrap_or_default();
@@ -62,7 +48,8 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
             );
             let remedy = "move one of the slots to another shard; a cluster of one or two shards \
                           cannot do better";
-            find(Severity::Warning, Some(node), measured, remedy);
+            let name = Some(&*node.name);
+            findings.push(Finding::new(Severity::Warning, name, measured, remedy));
         }
     }
     findings
@@ -70,46 +57,39 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
 
 /// The finding for a node at a fixed address whose server has replicas, so that a failover may move the address to
 /// another server (P31).
-fn behind_one_address(settings: &Settings, replicas: usize) -> (String, &'static str) {
+fn behind_one_address(settings: &Settings, node: &NodeReport) -> Option<Finding> {
+    let replicas = node.replicas.filter(|count| *count > 0)?;
     let plural = if replicas == 1 { "" } else { "s" };
-    let cost = match settings.restart_guard {
-        RestartGuard::Off => {
-            "new locks are granted at once, also one that the replica had missed".to_owned()
-        }
-        _ => format!("it has no vote for {}", short(settings.vote_delay())),
+    let mut remedy = "write redis+sentinel:// if there are sentinels".to_owned();
+    let cost = if settings.restart_guard == RestartGuard::Off {
+        remedy += ", or set restart_guard to strict";
+        "new locks are granted at once, also one that the replica had missed".to_owned()
+    } else {
+        format!("it has no vote for {}", short(settings.vote_delay()))
     };
     let measured = format!(
         "it has {replicas} replica{plural}: after a failover {cost}, and holders follow the address \
          within one extension"
     );
-    let remedy = match settings.restart_guard {
-        RestartGuard::Off => {
-            "write redis+sentinel:// if there are sentinels, or set restart_guard to strict"
-        }
-        _ => "write redis+sentinel:// if there are sentinels",
-    };
-    (measured, remedy)
+    let name = Some(&*node.name);
+    Some(Finding::new(Severity::Note, name, measured, remedy))
 }
 
 /// Returns the findings about a node's witnesses, the sentinels or cluster members that report its primary. There may
 /// be too few of them, or a minority may be silent or name another primary.
-fn witnesses(node: &NodeReport) -> Vec<(Severity, String, &'static str)> {
+fn witnesses(node: &NodeReport) -> Vec<Finding> {
     let mut found = Vec::new();
-    match node.witnesses.len() {
-        1 => found.push((
-            Severity::Note,
-            format!(
-                "{} is the only witness: locks need it, and are safe only if it never names a replaced primary",
-                node.witnesses[0].name
-            ),
-            "list three sentinels or members, unless this is the endpoint of a managed service",
-        )),
-        2 => found.push((
-            Severity::Warning,
-            "the URL lists two witnesses, and locks need both of them".to_owned(),
-            "list three",
-        )),
-        _ => {}
+    if let [only] = &node.witnesses[..] {
+        let measured = format!(
+            "{} is the only witness: locks need it, and are safe only if it never names a replaced primary",
+            only.name
+        );
+        let remedy =
+            "list three sentinels or members, unless this is the endpoint of a managed service";
+        found.push(Finding::new(Severity::Note, None, measured, remedy));
+    } else if node.witnesses.len() == 2 {
+        let measured = "the URL lists two witnesses, and locks need both of them";
+        found.push(Finding::warning(measured, "list three"));
     }
     for witness in &node.witnesses {
         let said = match &witness.primary {
@@ -122,11 +102,8 @@ fn witnesses(node: &NodeReport) -> Vec<(Severity, String, &'static str)> {
             None => "has not answered".to_owned(),
         };
         let remedy = "repair it or replace it in the URL: locks need a majority of the witnesses";
-        found.push((
-            Severity::Warning,
-            format!("the witness {} {said}", witness.name),
-            remedy,
-        ));
+        let measured = format!("the witness {} {said}", witness.name);
+        found.push(Finding::warning(measured, remedy));
     }
     found
 }

@@ -108,6 +108,39 @@ fn cost_of_a_restart_follows_the_guard_and_the_persistence() {
 }
 
 #[test]
+fn trust_aof_warns_of_doubtful_files() {
+    type Change = fn(&mut NodeReport);
+    let cases: [(Change, &str); 4] = [
+        (|node| node.fsync = Some("no".into()), "appendfsync is no"),
+        (|node| node.delayed_fsyncs = 1, "aof_delayed_fsync"),
+        (|node| node.aof = Some(false), "trusts its stale data"),
+        (|node| node.has_origin = true, "has had a replica"),
+    ];
+    for (change, words) in cases {
+        let report = |guard| {
+            judged(&config(3).restart_guard(guard), 3, |nodes| {
+                change(&mut nodes[1].report)
+            })
+        };
+        assert_eq!(
+            found(&report(RestartGuard::TrustAof), words).severity,
+            Severity::Warning
+        );
+        assert!(report(RestartGuard::Auto).good, "{words}");
+    }
+}
+
+#[test]
+fn slow_or_skewed_node_does_not_serve() {
+    for (trip, ahead, serves) in [(MS, 0, true), (SECOND, 0, false), (MS, 100, false)] {
+        let report = judged(&config(3), 3, |nodes| {
+            nodes[1].samples = samples(trip, ahead)
+        });
+        assert_eq!(report.all_serve, serves, "{report}");
+    }
+}
+
+#[test]
 fn healthy_nodes_give_no_findings() {
     let report = judged(&config(5), 5, |_| {});
     assert!(report.good && is_unremarkable(&report), "{report}");

@@ -18,10 +18,5 @@ pub(super) fn finding(node: &str, level: TlsVerify) -> Option<Finding> {
             "give its authority or its own certificate as ca_file, and set tls_verify=chain or full",
         ),
     };
-    Some(Finding {
-        severity: Severity::Note,
-        node: Some(node.to_owned()),
-        measured: measured.to_owned(),
-        remedy: remedy.to_owned(),
-    })
+    Some(Finding::new(Severity::Note, Some(node), measured, remedy))
 }

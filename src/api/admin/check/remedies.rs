@@ -1,21 +1,45 @@
-//! What `check` advises for PostgreSQL, etcd and ZooKeeper, in each store's own terms.
+//! What `check` advises for a node's fault, in each store's own terms.
 
 use crate::proto::{Cause, Fault, FaultKind};
 use crate::store::StoreKind::{self, Etcd, Postgres, Zookeeper};
 
-/// Returns the advice to the operator for a fault of this store.
-pub(super) fn remedy(store: StoreKind, fault: &Fault) -> String {
-    let text = match (fault.kind(), store) {
-        (FaultKind::Timeout, _) => {
+fn for_any(fault: &Fault) -> &'static str {
+    match fault.kind() {
+        FaultKind::Timeout => {
             "see whether the server runs, and whether a firewall drops packets. For a distant server \
              raise node_timeout: connecting may take twice that"
         }
-        (FaultKind::ConnectionRefused, _) => "start the server, or correct its address in nodes",
-        (FaultKind::Unresolved, _) => "correct the host name in nodes, or the name service",
-        (FaultKind::NotSetUp | FaultKind::Tls, _) => {
-            "do as it says; locks work as soon as that is done"
+        FaultKind::ConnectionRefused => "start the server, or correct its address in nodes",
+        FaultKind::Unresolved => "correct the host name in nodes, or the name service",
+        FaultKind::NotSetUp | FaultKind::Tls => "do as it says; locks work as soon as that is done",
+        FaultKind::NotALock => "another program uses these keys: choose another prefix",
+        _ => "look at the server and at its log",
+    }
+}
+
+pub(super) fn for_redis(fault: &Fault) -> &'static str {
+    match fault.kind() {
+        FaultKind::Auth if fault.known_cause() == Some(&Cause::ProtectedMode) => {
+            "give its user default a password (ACL SETUSER): until then it refuses other machines"
         }
-        (FaultKind::NotALock, _) => "another program uses these keys: choose another prefix",
+        FaultKind::Auth => "correct the user name or the password of this node",
+        FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER",
+        FaultKind::Loading => "wait until it has loaded its data",
+        FaultKind::NotServing => "list independent servers, no replicas and no Redis Cluster",
+        FaultKind::Busy => "find what keeps it busy: a script, or an open transaction",
+        FaultKind::OutOfMemory => "raise maxmemory, or remove other data",
+        FaultKind::Misconfigured => {
+            "see the server's log: it cannot write to its disk, or misses replicas"
+        }
+        FaultKind::WrongSlot => "list a cluster as one redis+cluster:// URL",
+        FaultKind::Protocol => "see that the address is that of a Redis or Valkey server",
+        FaultKind::Duplicate => "list each server once: two addresses of one have one vote",
+        _ => for_any(fault),
+    }
+}
+
+pub(super) fn for_store(store: StoreKind, fault: &Fault) -> String {
+    let text = match (fault.kind(), store) {
         (FaultKind::Protocol, _) => return format!("see that the address is that of {store}"),
 
         (FaultKind::Auth, Postgres) => "correct the role or its password, or pg_hba.conf",
@@ -49,7 +73,7 @@ pub(super) fn remedy(store: StoreKind, fault: &Fault) -> String {
         (FaultKind::OutOfMemory, Zookeeper) => {
             "raise the quota of the locks' path (listquota, setquota)"
         }
-        _ => "look at the server and at its log",
+        _ => for_any(fault),
     };
     text.to_owned()
 }
@@ -61,9 +85,9 @@ mod tests {
     #[test]
     fn full_disk_is_not_taken_for_a_missing_standby() {
         let fault = Fault::new(FaultKind::Misconfigured, "could not extend /standby/1");
-        assert!(remedy(Postgres, &fault).starts_with("free space"));
+        assert!(for_store(Postgres, &fault).starts_with("free space"));
         let fault = fault.caused_by(Cause::NoStandby);
-        assert!(remedy(Postgres, &fault).contains("synchronous_standby_names"));
+        assert!(for_store(Postgres, &fault).contains("synchronous_standby_names"));
     }
 
     #[test]
@@ -81,7 +105,7 @@ mod tests {
         ];
         for store in [Postgres, Etcd, Zookeeper] {
             for kind in kinds {
-                let text = remedy(store, &kind.into());
+                let text = for_store(store, &kind.into());
                 let words = ["Redis", "SETUSER", "maxmemory", "script", "REPLICAOF"];
                 assert!(!words.iter().any(|word| text.contains(word)), "{text}");
             }
