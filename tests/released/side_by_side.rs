@@ -19,6 +19,7 @@ use crate::stores::{start_etcd, urls};
 pub const V0_1_0: &str = "24c49e4";
 pub const V0_1_1: &str = "cc75394";
 pub const V0_1_2: &str = "011e7c9";
+pub const V0_1_3: &str = "ad8f649";
 
 /// How often each process takes the lock.
 const RUNS: usize = 10;
@@ -203,14 +204,15 @@ impl Fleet {
         self.assert_mutual_exclusion();
         self.assert_every_node_votes();
         // Scheduled jobs came with 0.1.1, and queues on every store with 0.1.2.
-        let [.., v0_1_1, v0_1_2, today] = &self.programs[..] else {
+        let [.., v0_1_1, v0_1_2, v0_1_3, today] = &self.programs[..] else {
             panic!("too few releases");
         };
-        for released in [v0_1_1, v0_1_2] {
+        for released in [v0_1_1, v0_1_2, v0_1_3] {
             self.assert_jobs_run_once(released, today);
             self.assert_longer_marks_are_understood(released, today);
         }
         self.assert_queue_is_shared(v0_1_2, today);
+        self.assert_queue_is_shared(v0_1_3, today);
     }
 }
 
@@ -218,7 +220,7 @@ impl Fleet {
 #[test]
 fn old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
-    let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &nodes.urls());
+    let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2, V0_1_3], &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
     let markers = || nodes.iter().map(marker).collect::<Vec<_>>();
     fleet.assert_runs(&fleet.programs[0], &["run", "job", "sleep", "1"]);
@@ -236,14 +238,18 @@ fn old_and_new_versions_interoperate_on_redis() {
 fn old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
-    Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &[server.url("postgres")]).assert_compatible();
+    Fleet::new(&[V0_1_0, V0_1_1, V0_1_2, V0_1_3], &[server.url("postgres")]).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
-    Fleet::new(&[V0_1_0, V0_1_1, V0_1_2], &urls("etcd", &etcd.hosts())).assert_compatible();
+    Fleet::new(
+        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3],
+        &urls("etcd", &etcd.hosts()),
+    )
+    .assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
@@ -251,7 +257,7 @@ fn old_and_new_versions_interoperate_on_etcd() {
 fn old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
     Fleet::new(
-        &[V0_1_0, V0_1_1, V0_1_2],
+        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3],
         &urls("zookeeper", &zookeeper.hosts()),
     )
     .assert_compatible();
@@ -261,7 +267,7 @@ fn old_and_new_versions_interoperate_on_zookeeper() {
 #[test]
 fn versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
-    let fleet = Fleet::new(&[V0_1_1, V0_1_2], &[service.url()]);
+    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3], &[service.url()]);
     fleet.assert_compatible();
     service.fail_over();
     fleet.assert_mutual_exclusion();
@@ -272,7 +278,7 @@ fn versions_interoperate_across_sentinel_failover() {
 #[test]
 fn versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
-    let fleet = Fleet::new(&[V0_1_1, V0_1_2], &[cluster.url()]);
+    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3], &[cluster.url()]);
     fleet.assert_compatible();
     cluster.fail_over(ShardedCluster::SLOTS[0]);
     fleet.assert_mutual_exclusion();
