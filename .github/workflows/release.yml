@@ -29,20 +29,26 @@ jobs:
       # Part of a dependency is written in C.
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install -y musl-tools
-      - run: scripts/dist ${{ matrix.target }}
+      - run: scripts/release ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.target }}
           path: target/dist/*.tar.gz*
           if-no-files-found: error
 
+  # Attaches the packages to the draft, so that a maintainer can review them before `cargo publish`.
   package:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install stable --profile minimal --no-self-update
-      - run: cargo +stable package --workspace --locked
+      - run: cargo +stable package --locked
+      - uses: actions/upload-artifact@v4
+        with:
+          name: crates
+          path: target/package/*.crate
+          if-no-files-found: error
 
   draft:
     if: github.ref_type == 'tag'
