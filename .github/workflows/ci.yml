@@ -28,7 +28,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install stable --profile minimal --component rustfmt --no-self-update
-      - run: cargo +stable fmt --check
+      - run: cargo +stable fmt --all --check
 
   lints:
     runs-on: ubuntu-24.04
@@ -49,7 +49,18 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update
       - run: rustup default stable
       - uses: Swatinem/rust-cache@v2
+      - uses: taiki-e/install-action@nextest
       - run: .ci/run
+
+  # Plain `cargo test` in an archive, with no server installed.
+  plain:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install stable --profile minimal --no-self-update
+      - uses: Swatinem/rust-cache@v2
+      - run: rm -rf .git && cargo +stable test --locked
 
   # The two commands of the README. scripts/test leaves out what needs Linux, and says so.
   macos:
@@ -61,6 +72,7 @@ jobs:
       - run: rustup default stable
       - uses: Swatinem/rust-cache@v2
       - run: scripts/demo
+      - uses: taiki-e/install-action@nextest
       - run: .ci/run
 
   # The command and the tests need process groups and signals, and are not built for Windows.

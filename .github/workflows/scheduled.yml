@@ -47,6 +47,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       # The tests of name lookups need user namespaces, and are skipped without them.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - uses: taiki-e/install-action@nextest
       - run: .ci/run --full ${{ matrix.part }}
 
   planted-faults:

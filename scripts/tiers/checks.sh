@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # The checks that run no test.
 
+# The crates outside the workspace, which keeps their dependencies out of its builds.
+SEPARATE=(benches/peers examples/services tests/fuzz)
+
 # lint_python COMMAND...: runs it on each Python file but the peers' worker, which has no annotations.
 lint_python() {
     local file status=0
@@ -13,9 +16,12 @@ lint_python() {
 
 # The checks that compile nothing.
 text_checks() {
-    local script scripts=(benches/peers/setup .ci/run)
+    local crate script scripts=(benches/peers/setup .ci/run)
     for script in scripts/* scripts/tiers/*; do [ -d "$script" ] || scripts+=("$script"); done
-    step "format" "$CARGO" fmt --check
+    step "format" "$CARGO" fmt --all --check
+    for crate in "${SEPARATE[@]}"; do
+        step "format of $crate" "$CARGO" fmt --check --manifest-path "$crate/Cargo.toml"
+    done
     # People may go without a linter, and CI may not.
     find_linters shellcheck ruff mypy || [ -z "${CI:-}" ] || die "shellcheck, ruff and mypy must be installed"
     step_with ruff "Python lints" lint_python ruff check --no-cache
@@ -28,6 +34,14 @@ text_checks() {
 rust_lints() {
     step "lints" compile clippy --workspace --exclude quorumlock-released-api --all-targets --all-features \
         -- -D warnings
+}
+
+separate_lints() {
+    local crate
+    for crate in "${SEPARATE[@]}"; do
+        step "lints of $crate" compile clippy --locked --manifest-path "$crate/Cargo.toml" --all-targets \
+            --target-dir target/separate -- -D warnings
+    done
 }
 
 # Each compiles the library once more, so on Linux they are left to the full tier and to jobs of the hosted CI.

@@ -2,9 +2,11 @@
 # The parts of the full tier. When one takes more than 20 minutes after the build, split it.
 
 # Those that can fail within minutes come first.
-PARTS='lints             format, linters, documentation, the build without features, and licences
+PARTS='lints             format and lints of all crates, documentation, the build without features, and licences
 features          the build with each feature alone, with none and with all
 platforms         the builds for the oldest Rust, macOS and Windows
+lowest            the build and tests with the lowest versions of the dependencies
+release           the steps of a release that need no account
 unit              unit tests, the public API, logs, metrics, and the examples in the documentation
 models            the model checks and the unit tests of the protocol
 swarm             the simulation of mutual exclusion under random faults
@@ -31,33 +33,34 @@ load              the heaviest loads, one test at a time; needs an idle machine
 races             the regression tests of races, 20 times; keeps all cores busy
 network           networks of containers'
 
-# Each line has a part, an option for the test harness, and a selection. A test belongs to the first line that selects
-# it, and the last line selects all, so every test is in one part.
-BATCHES='load        --test-threads=1  ^servers .*(wait::bursts|matrix::grid|stopped::thousands)
-events      --nocapture       ^servers redis::events::
-failovers   --test-threads=6  ^servers soak::failover
-failovers   -                 ^servers .*(on_sentinel|on_cluster|redis::topology|redis::witnesses)
-soak-sets   --nocapture       ^servers soak::sets::
-soak-stores --nocapture       ^servers soak::stores::
-soak        --nocapture       ^servers soak::
-limits      -                 ^servers process::limits::
-process     -                 ^servers (process::|.*slow_rslock)
-redis       -                 ^servers redis::
-contract    -                 ^servers contract::
-order       -                 ^servers order::
-stores      -                 ^servers[ ]
-command     -                 ^cli[ ]
-released    -                 ^released[ ]
-swarm       -                 ^sim exclusion::
-simulation  -                 ^sim[ ]
-models      -                 ^lib (quorum::|.*model)
-unit        -                 .'
+# Each line has a part, the number of its tests that run at once, and a filterset. A test belongs to the first line that
+# selects it, and the last line selects all, so every test is in one part.
+WAITING=$((2 * CORES))
+BATCHES="load 1        binary(servers) & test(/wait::bursts|matrix::grid|stopped::thousands/)
+events      1        binary(servers) & test(/^redis::events::/)
+failovers   6        binary(servers) & test(/^soak::failover/)
+failovers   $WAITING binary(servers) & test(/on_sentinel|on_cluster|redis::topology|redis::witnesses/)
+soak-sets   $WAITING binary(servers) & test(/^soak::sets::/)
+soak-stores $WAITING binary(servers) & test(/^soak::stores::/)
+soak        $WAITING binary(servers) & test(/^soak::/)
+limits      $WAITING binary(servers) & test(/^process::limits::/)
+process     $WAITING binary(servers) & test(/^process::|rslock/)
+redis       $WAITING binary(servers) & test(/^redis::/)
+contract    $WAITING binary(servers) & test(/^contract::/)
+order       $WAITING binary(servers) & test(/^order::/)
+stores      $WAITING binary(servers)
+command     $WAITING binary(cli)
+released    $WAITING binary(released)
+network     1        binary(docker)
+swarm       $CORES   binary(sim) & test(/^exclusion::/)
+simulation  $CORES   binary(sim)
+models      $CORES   kind(lib) & test(/^quorum::|model/)
+unit        $CORES   all()"
 
-# The tests that are repeated on other versions of a store's server, in their short forms.
-ON_REDIS='^servers (contract::(redis_five|on_sentinel|on_cluster)::'
-ON_REDIS="$ON_REDIS|redis::(check|fence|in_memory_twin|queue_twin|nodes::(data_loss|restarts))::)"
-ON_POSTGRES='^servers ((contract|order)::on_postgres|postgres::(check|fence|locks))::'
-ON_ETCD='^servers ((contract|order)::on_etcd|etcd)::'
+# The tests of the standard tier that are repeated on other versions of a store's server.
+ON_REDIS='test(/^(contract::redis_five|redis::(check|fence|in_memory_twin|queue_twin|nodes::(data_loss|restarts)))::/)'
+ON_POSTGRES='test(/^((contract|order)::on_postgres|postgres::(check|fence|locks))::/)'
+ON_ETCD='test(/^((contract|order)::on_etcd|etcd)::/)'
 
 # Regression tests of races, which the full tier repeats on busy cores.
 RACES=(
@@ -79,22 +82,30 @@ RACES=(
 
 part_names() { cut -d ' ' -f 1 <<<"$PARTS"; }
 
-# prepare TARGET_OPTION...: all parts share one build, to which each adds the programs that it runs.
+# prepare TIER TARGET_OPTION...: builds these test programs for the tier.
 prepare() {
-    if [ -z "${STORES_FOUND:-}" ]; then find_stores; fi
-    STORES_FOUND=yes
-    must_build "$@"
+    if [ -z "${PREPARED:-}" ]; then
+        find_nextest
+        find_requirements
+        PREPARED=yes
+    fi
+    PROFILE=dev
+    BUILD=(--all-features ${CI:+--locked})
+    if [ "$1" = full ]; then
+        PROFILE=$FULL_PROFILE
+        BUILD+=(--features quorumlock-test-support/full)
+    fi
+    build "${@:2}"
 }
 
-# run_batches PART: its tests in their long forms, with the ignored ones.
+# run_batches PART
 run_batches() {
-    local part option selection earlier='' status=0
-    while read -r part option selection; do
+    local part threads filter earlier='none()' status=0
+    while read -r part threads filter; do
         if [ "$part" = "$1" ]; then
-            [ "$option" != - ] || option=
-            QUORUMLOCK_FULL=1 run_tests "$selection" "$earlier" --include-ignored ${option:+"$option"} || status=1
+            run_tests "$threads" "($filter) - ($earlier)" --profile full </dev/null || status=1
         fi
-        earlier=${earlier:+$earlier|}$selection
+        earlier="$earlier | $filter"
     done <<<"$BATCHES"
     return $status
 }
@@ -113,7 +124,7 @@ repeat_races() {
     done
     for round in {1..20}; do
         say "-- round $round"
-        run_tests "$selection" '' || status=1
+        run_tests "$WAITING" "test(/$selection/)" || status=1
     done
     kill "${busy[@]}"
     return $status
@@ -121,13 +132,15 @@ repeat_races() {
 
 # on_version STORE VERSION [EXCEPTIONS]: repeats the store's tests on that version of its server.
 on_version() {
-    local found tests=(step "$1 $2" run_tests) options=("::slow_${3:+|$3}" --include-ignored)
+    local found tests=(step "$1 $2" run_tests "$WAITING")
     if [ "$1" = Redis ] && found=$(find_conda "redis-server=$2"); then
-        QUORUMLOCK_SERVER=$found/redis-server "${tests[@]}" "$ON_REDIS" "${options[@]}"
+        local -x QUORUMLOCK_SERVER=$found/redis-server
+        "${tests[@]}" "$ON_REDIS - ${3:-none()}"
+        "${tests[@]}" 'test(/^contract::on_(sentinel|cluster)::/)' --run-ignored all
     elif [ "$1" = PostgreSQL ] && [ -n "$QUORUMLOCK_POSTGRES_BIN" ] && found=$(find_conda "postgresql=$2"); then
-        QUORUMLOCK_POSTGRES_BIN=$found "${tests[@]}" "$ON_POSTGRES" "${options[@]}"
+        QUORUMLOCK_POSTGRES_BIN=$found "${tests[@]}" "$ON_POSTGRES"
     elif [ "$1" = etcd ] && found=$(find_old_etcd "$2"); then
-        QUORUMLOCK_ETCD=$found "${tests[@]}" "$ON_ETCD" "${options[@]}"
+        QUORUMLOCK_ETCD=$found "${tests[@]}" "$ON_ETCD"
     else
         without "$1 $2 (it could not be installed)"
     fi
@@ -135,32 +148,32 @@ on_version() {
 
 find_redis_py() {
     export PYTHONPATH=${PYTHONPATH:+$PYTHONPATH:}$TOOLS/redis
-    if ! python3 -c 'import redis' 2>/dev/null && ! fetch redis 8.1.0; then
-        EXCLUDED="$EXCLUDED|redis_py"
-        without "the test beside redis-py"
-    fi
+    python3 -c 'import redis' 2>/dev/null || fetch redis 8.1.0 || leave_out "the test beside redis-py" redis_py
 }
 
-# run_part NAME PROFILE
+# run_part NAME
 run_part() {
     local valkey
     case $1 in
-        lints | features | platforms | network) ;;
-        unit | races) prepare --tests ;;
-        models) prepare --lib ;;
-        swarm | simulation) prepare --test sim ;;
-        command) prepare --test cli ;;
-        released) prepare --test released ;;
-        *) prepare --test servers ;;
+        lints | features | platforms | lowest | release | network) ;;
+        races) prepare standard --tests ;;
+        etcd-proxy | oldest | newest) prepare standard --test servers ;;
+        unit) prepare full --tests ;;
+        models) prepare full --lib ;;
+        swarm | simulation) prepare full --test sim ;;
+        command) prepare full --test cli ;;
+        released) prepare full --test released ;;
+        *) prepare full --test servers ;;
     esac
     case $1 in
         lints)
             text_checks
             rust_lints
+            separate_lints
             other_builds
             dependency_checks
             ;;
-        features) step "$1" scripts/features ;;
+        features | lowest | release) step "$1" "scripts/$1" ;;
         platforms)
             oldest_rust
             other_systems
@@ -171,8 +184,8 @@ run_part() {
             ;;
         simulation)
             step "$1" run_batches "$1"
-            if [ "$2" = release ]; then
-                step "the same timelines in both builds" scripts/time-limit "$TEST_LIMIT" scripts/soak --same
+            if [ "$PROFILE" = full ]; then
+                step "the same timelines in both builds" scripts/soak --same
             else
                 without "the timelines of the release build"
             fi
@@ -187,15 +200,18 @@ run_part() {
             ;;
         valkey-*)
             if valkey=$(find_valkey); then
-                QUORUMLOCK_SERVER=$valkey step "$1" run_batches "${1#valkey-}"
+                local -x QUORUMLOCK_SERVER=$valkey
+                local MISSING=$MISSING
+                check_server
+                step "$1" run_batches "${1#valkey-}"
             else
                 without "$1 (Valkey is not installed)"
             fi
             ;;
-        etcd-proxy) QUORUMLOCK_ETCD_PROXY=1 step "$1" run_tests '^servers .*etcd::' '' ;;
+        etcd-proxy) QUORUMLOCK_ETCD_PROXY=1 step "$1" run_tests "$WAITING" 'test(etcd::)' ;;
         oldest)
             # The in-memory server words a script's errors as Redis 7 does.
-            on_version Redis 6.2.5 in_memory_server_replies_like_a_real_one
+            on_version Redis 6.2.5 'test(in_memory_server_replies_like_a_real_one)'
             on_version PostgreSQL 12.2
             on_version etcd 3.5.16
             ;;

@@ -3,4 +3,3 @@
 mod docs;
 mod imports;
 mod tidy;
-mod time_limit;

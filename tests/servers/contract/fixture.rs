@@ -113,7 +113,9 @@ impl std::ops::Deref for Ensemble {
 #[cfg(feature = "zookeeper")]
 impl Drop for Ensemble {
     fn drop(&mut self) {
-        let members = self.members.take().filter(|_| !std::thread::panicking());
+        // Under cargo-nextest no other test runs in this process, and an idle ensemble would leave its files behind.
+        let is_reusable = !std::thread::panicking() && std::env::var_os("NEXTEST").is_none();
+        let members = self.members.take().filter(|_| is_reusable);
         IDLE.lock().expect("no panic").extend(members);
     }
 }
