@@ -11,12 +11,13 @@ use std::time::Duration;
 use serde_json::Value;
 use support::Cluster;
 
-use crate::side_by_side::{V0_1_2, released_command};
+use crate::side_by_side::{V0_1_3, released_command};
 
-const RECORDS: [&str; 3] = [
+const RECORDS: [&str; 4] = [
     include_str!("samples/command_24c49e4.txt"),
     include_str!("samples/command_cc75394.txt"),
     include_str!("samples/command_011e7c9.txt"),
+    include_str!("samples/command_ad8f649.txt"),
 ];
 
 /// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
@@ -114,6 +115,14 @@ const SCENARIOS: &[&str] = &[
     "$Q run --schedule '0 25 * * *' leap true",
     "$Q run --schedule @daily --time-zone Nowhere leap true",
     "$Q --json list 'hel*'",
+    // The following scenarios need version 0.1.3 or later.
+    "echo 'app.locks.ttl = \"17s\"' >app.toml; $Q --config app.toml --section app.locks config | grep -q 17s",
+    "QUORUMLOCK_CONFIG_SECTION=app.locks $Q --config app.toml config | grep -q 17s",
+    "$Q --json --config app.toml --section missing config",
+    "$Q run --once-per 1h --also u v $Q status u",
+    "$Q run --schedule '0/5 * * * *' --time-zone UTC steps -c 'exit 7'",
+    "$Q --json run -v --once-per 1d hourly false 2>&1 | grep other_schedule",
+    "QUORUMLOCK_RETRY_ATTEMPTS=2 $Q --json run held true 2>&1 | tail -n 1",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
@@ -232,8 +241,8 @@ fn regenerate_cli_snapshot_of_the_last_release() {
             format!("{text}    {fact}\n")
         })
     };
-    let observed = observe(&released_command(V0_1_2));
+    let observed = observe(&released_command(V0_1_3));
     let sections: Vec<String> = observed.into_iter().map(section).collect();
-    let path = format!("../../tests/released/samples/command_{V0_1_2}.txt");
+    let path = format!("../../tests/released/samples/command_{V0_1_3}.txt");
     std::fs::write(path, sections.join("\n")).unwrap();
 }

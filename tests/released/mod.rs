@@ -10,6 +10,7 @@ mod settings;
 mod side_by_side;
 mod stored;
 mod stored_011e7c9;
+mod stored_ad8f649;
 mod stored_cc75394;
 mod stores;
 

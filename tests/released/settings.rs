@@ -69,6 +69,7 @@ fn released_example_files_load_without_warnings() {
         include_str!("samples/config_24c49e4.toml"),
         include_str!("samples/config_cc75394.toml"),
         include_str!("samples/config_011e7c9.toml"),
+        include_str!("samples/config_ad8f649.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();
         config.validate().unwrap();
@@ -106,6 +107,19 @@ fn setting_values_of_release_cc75394_are_still_accepted() {
     ] {
         let config = three_nodes().with_vars([(variable.to_owned(), text.to_owned())]);
         assert_eq!(value(&config.unwrap(), name), meaning, "{variable}={text}");
+    }
+}
+
+#[test]
+fn setting_values_of_release_ad8f649_are_still_accepted() {
+    // Each of the delays lies beyond the other's default.
+    for (variable, text, name) in [
+        ("QUORUMLOCK_RESTART_GUARD", "trust-aof", "restart_guard"),
+        ("QUORUMLOCK_RETRY_DELAY", "2s", "retry.delay"),
+        ("QUORUMLOCK_RETRY_MAX_DELAY", "5ms", "retry.max_delay"),
+    ] {
+        let config = three_nodes().with_vars([(variable.to_owned(), text.to_owned())]);
+        assert_eq!(value(&config.unwrap(), name), text, "{variable}");
     }
 }
 

@@ -31,3 +31,8 @@ mod v0_1_1 {
 mod v0_1_2 {
     include!("011e7c9.rs");
 }
+
+/// What this release added.
+mod v0_1_3 {
+    include!("ad8f649.rs");
+}
