@@ -4,9 +4,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorumlock::testing::world::ProcessId;
-use quorumlock::{Held, Loss};
+use quorumlock::{Loss, ReleaseError};
 
 pub type Period = Range<Duration>;
+
+/// Later than the end of every run.
+pub const NEVER: Duration = Duration::from_secs(1 << 30);
 
 /// Whether two periods share a moment, including their ends.
 pub fn overlap(one: &Period, other: &Period) -> bool {
@@ -16,13 +19,13 @@ pub fn overlap(one: &Period, other: &Period) -> bool {
 #[derive(Default)]
 pub struct History {
     pub faults: Vec<Fault>,
+    /// The single slow commands of busy nodes.
+    pub stalls: Vec<(usize, Period)>,
+    /// The freeze of a killed process never ends.
     pub freezes: Vec<(ProcessId, Period)>,
-    /// When each job began to close its client.
-    pub exits: Vec<(ProcessId, Duration)>,
+    pub closes: Vec<Close>,
     pub calls: Vec<Call>,
     pub holds: Vec<Hold>,
-    /// How many lock names have been used.
-    pub names: usize,
 }
 
 #[derive(Debug)]
@@ -54,24 +57,80 @@ pub enum Comeback {
     Replaced,
 }
 
-#[derive(Debug)]
+/// Identifies a lock.
+pub type LockId = usize;
+
+/// A call of `acquire`, or of `attach` if it has a ticket.
+#[derive(Debug, Default)]
 pub struct Call {
     pub process: ProcessId,
-    pub name: String,
+    pub lock: LockId,
     pub period: Period,
     pub wait: Duration,
-    pub error: Option<String>,
-    /// The nodes that had the lock's key some time after the call failed, and that time.
-    pub leftovers: Option<(Vec<usize>, Duration)>,
+    pub attempts: Option<u32>,
+    pub ticket: Option<Ticket>,
+    pub outcome: Outcome,
+    /// The nodes that had the lock's key after they had read all that the failed call sent, and when.
+    pub leftovers: Vec<(usize, Duration)>,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Outcome {
+    /// The process was killed before the call returned.
+    #[default]
+    Unanswered,
+    Granted,
+    Contended,
+    Unavailable,
+    TooSlow,
+    TicketLost,
+    /// An error that no operation of these worlds can cause.
+    Other,
+}
+
+#[derive(Debug)]
+pub struct Ticket {
+    /// The index of the hold that was detached.
+    pub hold: usize,
+    /// The nodes on which the key would have lasted until the ticket's deadline, when the call began.
+    pub keys: Vec<usize>,
+}
+
+#[derive(Debug, Default)]
 pub struct Hold {
     pub process: ProcessId,
-    pub name: String,
-    pub held: Held,
-    /// From the grant to the loss, or to the end of the release.
+    pub lock: LockId,
+    /// From the grant until the holder has given the guard up, or has learnt of the loss.
     pub period: Period,
-    pub loss: Option<Loss>,
-    /// The start of another hold of the same lock that was still valid at this grant.
-    pub beside: Option<Duration>,
+    pub end: End,
+    /// The index of another hold of the same lock that was still valid at this grant.
+    pub beside: Option<usize>,
+}
+
+#[derive(Debug, Default)]
+pub enum End {
+    /// The process was killed with its guard.
+    #[default]
+    Abandoned,
+    Lost(Loss),
+    Released {
+        began: Duration,
+        result: Result<(), ReleaseError>,
+        /// How many nodes had the lock's key when `release` returned.
+        keys: usize,
+    },
+    Detached {
+        valid_until: Duration,
+    },
+}
+
+/// A call of `close` by a process that has used one lock.
+#[derive(Debug)]
+pub struct Close {
+    pub process: ProcessId,
+    pub lock: LockId,
+    pub period: Period,
+    pub is_ok: bool,
+    /// How many nodes had the lock's key when `close` returned.
+    pub keys: usize,
 }

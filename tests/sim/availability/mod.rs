@@ -1,18 +1,20 @@
 //! Availability as an invariant. A client that refuses every call passes all checks of safety, so these worlds check
-//! the opposite, during the faults, with default settings and realistic times:
+//! the opposite, during the faults, with realistic settings and times:
 //!
-//! - A call on a free lock succeeds if a quorum was usable for long enough during its wait.
+//! - A call on a free lock, or with a valid ticket, succeeds soon after a quorum is usable.
+//! - A call that fails does so on time, with the right error, and leaves no key.
 //! - A holder keeps its lock if it was running, and a quorum could have confirmed it before its deadline.
-//! - A failed call leaves no key once the bytes that it sent have arrived.
-//! - No lock has two holders.
+//! - `release` and `close` report what has happened on the nodes.
+//! - No lock has two holders, or is granted by nodes without a vote.
 //!
 //! `operations.rs` does what administrators and networks do, and `workload.rs` what services do. Both write the truth
-//! into a [`History`]. After the run, `judge.rs` demands a [`Cause`] for each failure. It knows the manual's rules, and
+//! into a [`History`]. After the run, the judge demands a [`Cause`] for each failure. It knows the manual's rules, and
 //! nothing of the client's state.
 
 mod history;
 mod judge;
 mod operations;
+mod settings;
 mod workload;
 
 use std::cell::RefCell;
@@ -21,14 +23,15 @@ use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use quorumlock::Held;
 use quorumlock::testing::world::World;
-use quorumlock::{Config, RestartGuard};
 
-use crate::common::{ms, restart_delay};
+use crate::common::ms;
 use crate::seeds::{self, Tally};
-use history::History;
+use history::{Comeback, History};
 use judge::{Cause, Judge};
 use operations::Operation;
+use settings::Settings;
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -41,56 +44,38 @@ fn pick<T: Copy>(world: &World, choices: &[T]) -> T {
 /// One world with its settings, and what has happened in it.
 struct Site {
     world: World,
-    ttl: Duration,
-    guard: RestartGuard,
-    /// The longest round trip to any node.
-    round_trip: Duration,
+    settings: Settings,
     history: RefCell<History>,
+    /// A view of the guard of each hold in the history.
+    guards: RefCell<Vec<Held>>,
 }
 
 impl Site {
-    fn draw(world: &World) -> Rc<Site> {
-        let ttl = secs(pick(world, &[1, 3, 10, 10, 10, 30, 60, 600]));
-        // The default `node_timeout` is a twentieth of the TTL, and must leave room for a round trip.
-        let round_trip = ms(pick(world, &[1, 20, 180])).min(ttl / 50);
+    fn draw(world: &World, operations: &[Operation]) -> Rc<Site> {
+        let settings = Settings::draw(world);
         for node in 0..world.nodes() {
             let server = world.server(node);
-            let latency = world.span(round_trip / 20, round_trip / 2);
+            let latency = world.span(settings.round_trip / 20, settings.round_trip / 2);
             server.latency(latency * 4 / 5, latency);
             server.append_only(true);
-            server.run_fast(world.chance(1_001) as i64 - 500);
+            // A replaced server keeps its rate, so beside it a slewed clock would seem to have jumped.
+            if operations.contains(&Operation::InTurn(Comeback::Replaced)) {
+                server.run_fast(world.chance(1_001) as i64 - 500);
+            } else {
+                world.spawn_outside(operations::slew(
+                    world.clone(),
+                    node,
+                    settings.clock_error(),
+                ));
+            }
         }
-        let guard = pick(
-            world,
-            &[
-                RestartGuard::Auto,
-                RestartGuard::Auto,
-                RestartGuard::TrustAof,
-                RestartGuard::TrustAof,
-                RestartGuard::Strict,
-            ],
-        );
-        world.note(|| format!("ttl {ttl:?}, {guard:?}, round trips up to {round_trip:?}"));
+        world.note(|| format!("{settings:?}"));
         Rc::new(Site {
             world: world.clone(),
-            ttl,
-            guard,
-            round_trip,
+            settings,
             history: RefCell::default(),
+            guards: RefCell::default(),
         })
-    }
-
-    fn max_ttl(&self) -> Duration {
-        self.ttl.max(secs(60))
-    }
-
-    fn restart_delay(&self) -> Duration {
-        restart_delay(self.max_ttl())
-    }
-
-    fn config(&self) -> Config {
-        let config = self.world.cluster().config().restart_guard(self.guard);
-        config.ttl(self.ttl).max_ttl(self.max_ttl())
     }
 
     /// Sleeps for a random time of at most `most`.
@@ -103,7 +88,7 @@ impl Site {
 async fn operate(site: Rc<Site>, operations: &'static [Operation]) {
     let world = &site.world;
     // The set is in use before the first operation.
-    workload::job(&site).await;
+    workload::job(&site, ms(0)).await;
     let services: Vec<_> = (0..pick(world, &[0, 1, 2, 2]))
         .map(|_| workload::start(&site))
         .collect();
@@ -126,7 +111,7 @@ async fn operate(site: Rc<Site>, operations: &'static [Operation]) {
                 futures::join!(operation.run(&site), beside);
             }
             if operation.restarts() {
-                site.pause(site.restart_delay() * 2).await;
+                site.pause(site.settings.restart_delay() * 2).await;
             }
         })
         .await;
@@ -141,14 +126,14 @@ fn check(test: &str, operations: &'static [Operation]) -> BTreeMap<Cause, u64> {
     // A seed takes seconds in a debug build, and the standard tier has a budget.
     let count = seeds::count(10, 1_000);
     let tally = seeds::all_pass(test, count, make, |world| {
-        let site = Site::draw(world);
+        let site = Site::draw(world, operations);
         let task = world.spawn_outside(operate(Rc::clone(&site), operations));
         let ran = world.run_until(&task, secs(86_400));
         world.end();
         ran?;
         world.offence().map_or(Ok(()), Err)?;
         let history = site.history.borrow();
-        for cause in Judge::new(&site, &history).causes()? {
+        for cause in Judge::new(&site.settings, &history).causes()? {
             *causes.lock().unwrap().entry(cause).or_insert(0) += 1;
         }
         let granted = history.holds.len() as u64;

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorumlock::testing::world::{Dial, ProcessId, Reset};
+use quorumlock::testing::world::{Dial, ProcessId, Reset, World};
 
-use super::history::{Comeback, Effect, Fault};
+use super::history::{Comeback, Effect, Fault, NEVER};
 use super::{Site, pick, secs};
 use crate::common::ms;
 
-/// The longest time that a busy server takes to answer.
-pub const LONGEST_STALL: Duration = secs(5);
+/// How long busy servers take to answer, at most.
+pub const STALLS: [Duration; 3] = [ms(700), secs(2), secs(5)];
 
 /// Each operation affects all nodes, or a random part of them.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Operation {
     InTurn(Comeback),
     AtOnce(Comeback),
@@ -72,7 +72,7 @@ impl Operation {
                 drop(join_all(nodes.map(|node| restart(site, node, comeback))).await)
             }
             Operation::Busy => {
-                let stall = pick(world, &[ms(700), secs(2), LONGEST_STALL]);
+                let stall = pick(world, &STALLS);
                 join_all(nodes.map(|node| busy(site, node, stall, span))).await;
             }
             Operation::BadLookups => {
@@ -122,9 +122,13 @@ async fn busy(site: &Site, node: usize, stall: Duration, span: Duration) {
     let end = world.elapsed() + span;
     while world.elapsed() < end {
         server.hang();
-        world
-            .sleep(world.span(stall / 2, stall).min(end - world.elapsed()))
-            .await;
+        let now = world.elapsed();
+        let span = world.span(stall / 2, stall).min(end - now);
+        site.history
+            .borrow_mut()
+            .stalls
+            .push((node, now..now + span));
+        world.sleep(span).await;
         server.resume();
     }
 }
@@ -172,6 +176,17 @@ fn drop_connections(site: &Site, node: usize) {
     }
 }
 
+/// A time daemon changes the rate of a node's clock by up to `error`, and keeps the clock within seconds of the others.
+pub async fn slew(world: World, node: usize, error: f64) {
+    let most = (error * 1e6) as u64;
+    let mut millionths = world.chance(2 * most + 1) as i64 - most as i64;
+    loop {
+        world.server(node).run_fast(millionths);
+        world.sleep(secs(100)).await;
+        millionths = -millionths;
+    }
+}
+
 pub fn freeze(site: &Site, process: ProcessId, span: Duration) {
     let now = site.world.elapsed();
     site.history
@@ -179,4 +194,25 @@ pub fn freeze(site: &Site, process: ProcessId, span: Duration) {
         .freezes
         .push((process, now..now + span));
     site.world.freeze(process, span);
+}
+
+/// Ends a process without running its destructors. Its kernel closes the connections, unless the whole machine died.
+pub fn kill(site: &Site, process: ProcessId) {
+    let world = &site.world;
+    freeze(site, process, NEVER);
+    if world.chance(2) == 0 {
+        (0..world.nodes()).for_each(|node| world.link(process, node).reset(Reset::After));
+    }
+    let history = &mut *site.history.borrow_mut();
+    let calls = history
+        .calls
+        .iter_mut()
+        .map(|call| (call.process, &mut call.period));
+    let holds = history
+        .holds
+        .iter_mut()
+        .map(|hold| (hold.process, &mut hold.period));
+    for (_, period) in calls.chain(holds).filter(|(owner, _)| *owner == process) {
+        period.end = period.end.min(world.elapsed());
+    }
 }

@@ -8,41 +8,49 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::{Either, join_all, select};
 use quorumlock::testing::world::{ProcessId, is_held};
-use quorumlock::{Client, Guard};
+use quorumlock::{AcquireError, AttachError, Client, DetachError, Guard, LeaseTicket};
 
-use super::history::{Call, Hold};
-use super::operations::{LONGEST_STALL, freeze};
+use super::history::{Call, Close, End, Hold, LockId, NEVER, Outcome, Ticket};
+use super::operations::{freeze, kill};
 use super::{Site, pick, secs};
 use crate::common::ms;
 
 pub type Process = (ProcessId, Client);
 
 pub fn start(site: &Site) -> Process {
-    site.world.client(site.config()).unwrap()
+    site.world
+        .client(site.settings.config(&site.world))
+        .unwrap()
 }
 
 /// Keeps the services and a series of jobs at work until `phase` ends, and lets them finish.
 pub async fn during(site: &Rc<Site>, services: &[Process], phase: impl Future<Output = ()>) {
     let over = Cell::new(false);
-    let scale = site.max_ttl() / 60;
+    let (scale, lease) = (site.settings.max_ttl / 60, site.settings.lease());
     let serve = async |process| {
         while !over.get() {
             site.pause(scale * 8).await;
-            let work = pick(&site.world, &[ms(50), ms(50), site.ttl]);
-            in_process(site, process, work).await;
+            let work = pick(&site.world, &[ms(50), ms(50), lease]);
+            use_lock(site, process, work).await;
         }
     };
     // The first service is also a leader, which holds one lock for long.
     let lead = async {
         while let Some(leader) = services.first().filter(|_| !over.get()) {
-            in_process(site, leader, site.ttl * 6).await;
+            use_lock(site, leader, lease.max(secs(5)) * 6).await;
             site.pause(scale * 10).await;
         }
     };
     let jobs = async {
         while !over.get() {
             site.pause(scale * 30).await;
-            job(site).await;
+            let work = pick(&site.world, &[ms(0), ms(0), lease * 3]);
+            match site.world.chance(5) {
+                0 => killed_job(site).await,
+                // A guard whose TTL exceeds `max_ttl` gives no ticket.
+                1 if lease == site.settings.ttl => jobs_with_ticket(site, work).await,
+                _ => job(site, work).await,
+            }
         }
     };
     let phase = async {
@@ -53,112 +61,308 @@ pub async fn during(site: &Rc<Site>, services: &[Process], phase: impl Future<Ou
 }
 
 /// Takes one lock in a new process, which then ends.
-pub async fn job(site: &Rc<Site>) {
+pub async fn job(site: &Rc<Site>, work: Duration) {
     let process = start(site);
-    in_process(
-        site,
-        &process,
-        pick(&site.world, &[ms(0), ms(0), site.ttl * 3]),
+    use_lock(site, &process, work).await;
+    close(site, &process).await;
+}
+
+/// A job that dies while it connects, waits or works.
+async fn killed_job(site: &Rc<Site>) {
+    let (process, settings) = (start(site), &site.settings);
+    let life = pick(&site.world, &[settings.handshake(), settings.lease()]);
+    select(
+        pin!(use_lock(site, &process, NEVER)),
+        pin!(site.pause(life)),
     )
     .await;
-    site.history
-        .borrow_mut()
-        .exits
-        .push((process.0, site.world.elapsed()));
-    let _ = process.1.close().await;
+    kill(site, process.0);
 }
 
-/// Runs [`call`] as a task of the process, so that a freeze stops it.
-async fn in_process(site: &Rc<Site>, process: &Process, work: Duration) {
-    let (done, ended) = oneshot::channel();
-    let call = call(Rc::clone(site), process.clone(), work);
-    site.world.spawn(process.0, async move {
-        call.await;
-        done.send(())
-    });
-    ended.await.unwrap();
-}
-
-/// Asks for a new lock or for one that is held, and holds it for up to `work`.
-async fn call(site: Rc<Site>, (process, client): Process, work: Duration) {
-    let world = &site.world;
-    let contended = held_name(&site).filter(|_| world.chance(4) == 0);
-    let name = contended.clone().unwrap_or_else(|| {
-        let mut history = site.history.borrow_mut();
-        history.names += 1;
-        format!("lock-{}", history.names)
-    });
-    let wait = secs(pick(world, &[0, 0, 5, 30]));
-    let began = world.elapsed();
-    world.note(|| format!("c{process} calls for {name}, and may wait {wait:?}"));
-    let result = client.lock(&name).wait(wait).acquire().await;
-    let error = result.as_ref().err().map(ToString::to_string);
-    world.note(|| format!("c{process} returns from {name}: {error:?}"));
-    let period = began..world.elapsed();
-    let index = site.history.borrow().calls.len();
-    site.history.borrow_mut().calls.push(Call {
-        process,
-        name: name.clone(),
-        period,
-        wait,
-        error,
-        leftovers: None,
-    });
-    match result {
-        Ok(guard) => hold(&site, process, name, guard, work).await,
-        Err(_) if contended.is_none() => {
-            // A serverless process is frozen as soon as its handler has returned the error.
-            if world.chance(4) == 0 {
-                freeze(&site, process, LONGEST_STALL * 2);
-            }
-            world.spawn_outside(find_leftovers(Rc::clone(&site), index));
+/// One job detaches its lock, and another attaches it, usually in time.
+async fn jobs_with_ticket(site: &Rc<Site>, work: Duration) {
+    let first = start(site);
+    let detached = in_process(site, &first, detach).await;
+    close(site, &first).await;
+    let Some(detached) = detached else { return };
+    site.pause(site.settings.lease() * 5 / 4).await;
+    let wait = secs(pick(&site.world, &[5, 30]));
+    let config = site.settings.config(&site.world).wait(wait);
+    let second = site.world.client(config).unwrap();
+    in_process(site, &second, async move |site, process| {
+        if let Some(holding) = attach(site, process, detached, wait).await {
+            holding.work(site, work).await;
         }
-        Err(_) => {}
+    })
+    .await;
+    close(site, &second).await;
+}
+
+/// Acquires a lock, and holds it for up to `work`.
+async fn use_lock(site: &Rc<Site>, process: &Process, work: Duration) {
+    in_process(site, process, async move |site, process| {
+        if let Some(holding) = acquire(site, process).await {
+            holding.work(site, work).await;
+        }
+    })
+    .await;
+}
+
+/// Runs `task` as a task of the process, so that a freeze stops it.
+async fn in_process<T: 'static>(
+    site: &Rc<Site>,
+    process: &Process,
+    task: impl AsyncFnOnce(&Rc<Site>, &Process) -> T + 'static,
+) -> T {
+    let (done, ended) = oneshot::channel();
+    let (own_site, process) = (Rc::clone(site), process.clone());
+    site.world.spawn(process.0, async move {
+        done.send(task(&own_site, &process).await)
+    });
+    ended.await.unwrap()
+}
+
+fn name(lock: LockId) -> String {
+    format!("lock-{lock}")
+}
+
+/// Asks for a new lock, or for one that a guard, a ticket or a dead process holds.
+async fn acquire(site: &Rc<Site>, (process, client): &Process) -> Option<Holding> {
+    let (world, held) = (&site.world, valid_holds(site));
+    let is_contended = !held.is_empty() && world.chance(3) == 0;
+    let call = Call {
+        process: *process,
+        lock: if is_contended {
+            site.history.borrow().holds[pick(world, &held)].lock
+        } else {
+            site.history.borrow().calls.len()
+        },
+        wait: secs(pick(world, &[0, 0, 5, 30, 30])),
+        attempts: pick(world, &[None, None, None, None, Some(3), Some(32)]),
+        ..Call::default()
+    };
+    let mut lock = client.lock(name(call.lock)).wait(call.wait);
+    if let Some(attempts) = call.attempts {
+        lock = lock.retry_attempts(attempts);
+    }
+    let index = site.history.borrow().calls.len();
+    let holding = record_call(site, call, lock.acquire(), acquire_outcome).await;
+    if holding.is_none() && !is_contended {
+        // A serverless process is frozen as soon as its handler has returned the error.
+        if world.chance(4) == 0 {
+            freeze(site, *process, secs(10));
+        }
+        for node in 0..world.nodes() {
+            world.spawn_outside(find_leftover(Rc::clone(site), index, node));
+        }
+    }
+    holding
+}
+
+fn acquire_outcome(error: &AcquireError) -> Outcome {
+    match error {
+        AcquireError::Contended(_) => Outcome::Contended,
+        AcquireError::Unavailable(_) => Outcome::Unavailable,
+        AcquireError::TooSlow(_) => Outcome::TooSlow,
+        _ => Outcome::Other,
     }
 }
 
-fn held_name(site: &Site) -> Option<String> {
-    let history = site.history.borrow();
-    let hold = history.holds.iter().find(|hold| is_held(&hold.held))?;
-    Some(hold.name.clone())
+struct Detached {
+    ticket: LeaseTicket,
+    hold: usize,
+    valid_until: Duration,
 }
 
-async fn hold(site: &Site, process: ProcessId, name: String, guard: Guard, work: Duration) {
-    let world = &site.world;
-    let index = {
-        let holds = &mut site.history.borrow_mut().holds;
-        let other = holds
+/// Acquires a lock, and turns it into a ticket.
+async fn detach(site: &Rc<Site>, process: &Process) -> Option<Detached> {
+    let Holding { guard, hold } = acquire(site, process).await?;
+    let valid_until = site.world.elapsed() + guard.remaining();
+    let result = guard.detach().await;
+    let end = match &result {
+        Ok(_) => End::Detached { valid_until },
+        Err(DetachError::Lost(loss)) => End::Lost(*loss),
+        Err(error) => panic!("{error}"),
+    };
+    record_end(site, hold, end);
+    Some(Detached {
+        ticket: result.ok()?,
+        hold,
+        valid_until,
+    })
+}
+
+async fn attach(
+    site: &Site,
+    (process, client): &Process,
+    detached: Detached,
+    wait: Duration,
+) -> Option<Holding> {
+    let (world, hold) = (&site.world, detached.hold);
+    let lock = site.history.borrow().holds[hold].lock;
+    let left = detached.valid_until.saturating_sub(world.elapsed());
+    let lasts = |&node: &usize| world.server(node).time_left(&name(lock)) >= Some(left);
+    let keys = (0..world.nodes()).filter(lasts).collect();
+    let call = Call {
+        process: *process,
+        lock,
+        wait,
+        ticket: Some(Ticket { hold, keys }),
+        ..Call::default()
+    };
+    let outcome = |error: &AttachError| match error {
+        AttachError::Lost(_) => Outcome::TicketLost,
+        AttachError::Unavailable(_) => Outcome::Unavailable,
+        AttachError::Other(error) => acquire_outcome(error),
+        _ => Outcome::Other,
+    };
+    record_call(site, call, client.attach(&detached.ticket), outcome).await
+}
+
+/// Runs `request`, and records it as `call`, with the hold that it begins.
+async fn record_call<E: std::fmt::Debug>(
+    site: &Site,
+    mut call: Call,
+    request: impl Future<Output = Result<Guard, E>>,
+    outcome: impl Fn(&E) -> Outcome,
+) -> Option<Holding> {
+    let (world, process, lock) = (&site.world, call.process, call.lock);
+    let detached = call.ticket.as_ref().map(|ticket| ticket.hold);
+    world.note(|| {
+        format!(
+            "c{process} calls for {}, and may wait {:?}",
+            name(lock),
+            call.wait
+        )
+    });
+    call.period = world.elapsed()..NEVER;
+    let index = site.history.borrow().calls.len();
+    site.history.borrow_mut().calls.push(call);
+
+    let result = request.await;
+    let error = result.as_ref().err();
+    world.note(|| format!("c{process} returns from {}: {error:?}", name(lock)));
+    let mut others = valid_holds(site)
+        .into_iter()
+        .filter(|&hold| Some(hold) != detached);
+    let mut history = site.history.borrow_mut();
+    history.calls[index].period.end = world.elapsed();
+    history.calls[index].outcome = error.map_or(Outcome::Granted, outcome);
+
+    let (guard, hold) = (result.ok()?, history.holds.len());
+    let beside = others.find(|&other| history.holds[other].lock == lock);
+    history.holds.push(Hold {
+        process,
+        lock,
+        period: world.elapsed()..NEVER,
+        beside,
+        ..Hold::default()
+    });
+    site.guards.borrow_mut().push(guard.held());
+    Some(Holding { guard, hold })
+}
+
+/// The indices of the holds whose guard or unused ticket is valid.
+fn valid_holds(site: &Site) -> Vec<usize> {
+    let (history, guards) = (site.history.borrow(), site.guards.borrow());
+    let is_attached = |hold| {
+        let granted = history
+            .calls
             .iter()
-            .find(|hold| hold.name == name && is_held(&hold.held));
-        let beside = other.map(|hold| hold.period.start);
-        holds.push(Hold {
-            process,
-            name,
-            held: guard.held(),
-            period: world.elapsed()..Duration::MAX,
-            loss: None,
-            beside,
-        });
-        holds.len() - 1
+            .filter(|call| call.outcome == Outcome::Granted);
+        granted
+            .flat_map(|call| &call.ticket)
+            .any(|ticket| ticket.hold == hold)
     };
-    let loss = match select(guard.lost(), pin!(site.pause(work))).await {
-        Either::Left((loss, _)) => Some(loss),
-        Either::Right(_) => None,
+    let is_valid = |&hold: &usize| match history.holds[hold].end {
+        End::Detached { valid_until } => site.world.elapsed() < valid_until && !is_attached(hold),
+        _ => is_held(&guards[hold]),
     };
-    world.note(|| format!("c{process} ends its hold: {loss:?}"));
-    if loss.is_none() {
-        let _ = guard.release().await;
-    }
-    let hold = &mut site.history.borrow_mut().holds[index];
-    (hold.period.end, hold.loss) = (world.elapsed(), loss);
+    (0..guards.len()).filter(is_valid).collect()
 }
 
-/// Records where the key of a failed call is left, once even a busy server has read all that the call sent.
-async fn find_leftovers(site: Rc<Site>, call: usize) {
+/// A guard, and the index of its hold.
+struct Holding {
+    guard: Guard,
+    hold: usize,
+}
+
+impl Holding {
+    /// Holds the lock for up to `work`, and releases it.
+    async fn work(self, site: &Site, work: Duration) {
+        let Holding { guard, hold } = self;
+        if let Either::Left((loss, _)) = select(guard.lost(), pin!(site.pause(work))).await {
+            return record_end(site, hold, End::Lost(loss));
+        }
+        let began = site.world.elapsed();
+        let result = guard.release().await;
+        let keys = count_keys(site, site.history.borrow().holds[hold].lock);
+        record_end(
+            site,
+            hold,
+            End::Released {
+                began,
+                result,
+                keys,
+            },
+        );
+    }
+}
+
+fn record_end(site: &Site, hold: usize, end: End) {
+    let hold = &mut site.history.borrow_mut().holds[hold];
+    site.world.note(|| {
+        format!(
+            "c{} ends its hold of {}: {end:?}",
+            hold.process,
+            name(hold.lock)
+        )
+    });
+    (hold.period.end, hold.end) = (site.world.elapsed(), end);
+}
+
+async fn close(site: &Site, (process, client): &Process) {
+    let began = site.world.elapsed();
+    let result = client.close().await;
+    site.world
+        .note(|| format!("c{process} has closed: {result:?}"));
+    let mut history = site.history.borrow_mut();
+    let call = history.calls.iter().rfind(|call| call.process == *process);
+    let lock = call.unwrap().lock;
+    history.closes.push(Close {
+        process: *process,
+        lock,
+        period: began..site.world.elapsed(),
+        is_ok: result.is_ok(),
+        keys: count_keys(site, lock),
+    });
+}
+
+fn has_key(site: &Site, node: usize, lock: LockId) -> bool {
+    site.world.server(node).owner_of(&name(lock)).is_some()
+}
+
+fn count_keys(site: &Site, lock: LockId) -> usize {
+    (0..site.world.nodes())
+        .filter(|&node| has_key(site, node, lock))
+        .count()
+}
+
+/// Looks for the key of a failed call as soon as `node` has read all that the call sent. Any later, a key with a short
+/// TTL would have expired by itself.
+async fn find_leftover(site: Rc<Site>, call: usize, node: usize) {
     let world = &site.world;
-    world.sleep(LONGEST_STALL + site.round_trip).await;
+    world.sleep(site.settings.round_trip).await;
+    let resumes = {
+        let history = site.history.borrow();
+        let stalls = history.stalls.iter().filter(|(busy, _)| *busy == node);
+        stalls
+            .map(|(_, stall)| stall.end)
+            .fold(world.elapsed(), Duration::max)
+    };
+    world.sleep(resumes - world.elapsed() + ms(1)).await;
     let call = &mut site.history.borrow_mut().calls[call];
-    let nodes =
-        (0..world.nodes()).filter(|&node| world.server(node).owner_of(&call.name).is_some());
-    call.leftovers = Some((nodes.collect(), world.elapsed()));
+    if has_key(&site, node, call.lock) {
+        call.leftovers.push((node, world.elapsed()));
+    }
 }

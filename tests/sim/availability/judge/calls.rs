@@ -1,0 +1,287 @@
+//! Judges `acquire` and `attach`: the result, its time, and what a failure leaves on the nodes.
+
+use std::time::Duration;
+
+use quorumlock::RestartGuard;
+
+use super::obstacles::{Obstacle, Obstacles, cause};
+use super::{Cause, Judge, Verdict, require};
+use crate::availability::history::{Call, Comeback, End, NEVER, Outcome, Period, Ticket, overlap};
+use crate::availability::secs;
+use crate::common::ms;
+
+/// The default of `retry.max_delay`.
+const MAX_DELAY: Duration = ms(500);
+
+impl Judge<'_> {
+    pub(super) fn call(&self, call: &Call) -> Verdict {
+        require(call.period.end <= self.latest_return(call), "late return")?;
+        // Most calls succeed at once, and need no search for an excuse.
+        if call.period.end > call.period.start + self.settings.round_trip * 8 {
+            self.promptness(call)?;
+        }
+        match call.outcome {
+            Outcome::Unanswered => Ok(None),
+            Outcome::Granted => self.had_votes(call).map(|()| None),
+            _ => self.failure(call).map(Some),
+        }
+    }
+
+    /// The time in which a caller that waits must notice a change: a round that times out, a backoff, and a new round.
+    fn reaction(&self) -> Duration {
+        self.settings.node_timeout() + MAX_DELAY + self.settings.round_trip * 4
+    }
+
+    fn latest_return(&self, call: &Call) -> Duration {
+        let (settings, began) = (self.settings, call.period.start);
+        let is_sound = |&node: &usize| {
+            self.is_connected(call.process, node, began)
+                && cause(&self.dialling(call.process, node), &call.period).is_none()
+        };
+        // settings.md: "`acquire` returns within `wait` plus one `node_timeout`"
+        let mut last_round = settings.node_timeout() + ms(1);
+        if call.wait.is_zero() && call.period.end > began + last_round || call.ticket.is_some() {
+            // settings.md: "a single try or a very short wait may take some seconds"
+            let unsound = settings.nodes - (0..settings.nodes).filter(is_sound).count();
+            last_round += secs(2) * unsound as u32;
+        }
+        self.has_run(call.process, began + call.wait, last_round)
+    }
+
+    /// A call must not go on waiting for a lock that it could have.
+    fn promptness(&self, call: &Call) -> Result<(), String> {
+        let (process, began) = (call.process, call.period.start);
+        let mut obstacles = self.obstacles(call);
+        for (node, obstacles) in obstacles.0.iter_mut().enumerate() {
+            if !self.is_connected(process, node, began) {
+                // redis.md: "delays the next call"
+                obstacles.push((
+                    began..self.has_run(process, began, self.recovery()),
+                    Cause::Unreachable,
+                ));
+            }
+        }
+        if let Some(at) = obstacles.first_chance(&call.period, self.reaction()) {
+            return Err(format!(
+                "needless wait, since a quorum was usable at {at:?}"
+            ));
+        }
+        // guarantees.md: "A minority of nodes that are down or slow delays no uncontended `acquire` on a connected client"
+        let is_healthy = |node: usize| {
+            let probes = self.dialling(process, node);
+            cause(&obstacles.0[node], &call.period)
+                .or(cause(&probes, &call.period))
+                .is_none()
+        };
+        require(!self.on_majority(is_healthy), "delay by a minority")
+    }
+
+    fn failure(&self, call: &Call) -> Result<Cause, String> {
+        let Period { start, end } = call.period;
+        let mut last_round = end.saturating_sub(self.reaction()).max(start)..end;
+        // protocol.md: "A caller that times out is answered from what the client already knows"
+        if cause(&self.pauses(call.process), &last_round).is_some() {
+            last_round.start = start;
+        }
+        let excuse = self
+            .obstacles(call)
+            .during(&last_round)
+            .ok_or("needless failure")?;
+        require(self.fits(call, &last_round), "wrong error")?;
+        self.patience(call)?;
+        // protocol.md: "A release whose outcome is unknown stays **pending**"
+        for &(node, at) in &call.leftovers {
+            let has_broken = self
+                .breaks(call.process, node)
+                .any(|broken| overlap(broken, &(start..at)));
+            require(has_broken, "no rollback")?;
+        }
+        Ok(excuse)
+    }
+
+    /// Whether the error names what was in the way during `period`.
+    fn fits(&self, call: &Call, period: &Period) -> bool {
+        let is_held = |node| cause(&self.rivals(call, node), period).is_some();
+        match (call.outcome, &call.ticket) {
+            // guarantees.md: "waits, and then fails with `Contended`"
+            (Outcome::Contended, None) => (0..self.settings.nodes).any(is_held),
+            // guarantees.md: "and then fails with `Unavailable`"
+            (Outcome::Unavailable, None) => self
+                .each_node(|node| self.outages(call, node))
+                .during(period)
+                .is_some(),
+            // Where some nodes lack the key, a single outage can leave it open whether a majority has it.
+            (Outcome::Unavailable, Some(_)) => (0..self.settings.nodes)
+                .any(|node| cause(&self.outages(call, node), period).is_some()),
+            // guarantees.md: "may fail with `TooSlow` or `Unavailable`"
+            (Outcome::TooSlow, _) => cause(&self.pauses(call.process), period).is_some(),
+            (Outcome::TicketLost, Some(ticket)) => {
+                self.on_majority(|node| self.key_ends(call, ticket, node) <= period.end)
+            }
+            _ => false,
+        }
+    }
+
+    /// settings.md: "A call ends with its last attempt or at the end of `wait`, whichever comes first"
+    fn patience(&self, call: &Call) -> Result<(), String> {
+        let (settings, took) = (self.settings, call.period.end - call.period.start);
+        let Some(attempts) = call.attempts else {
+            return require(
+                took >= call.wait || call.outcome == Outcome::TicketLost,
+                "early failure",
+            );
+        };
+        let delays = |default| settings.retry_delay.unwrap_or(default) * (attempts - 1);
+        require(took >= call.wait.min(delays(ms(0))), "early failure")?;
+        let is_undisturbed =
+            |node| cause(&self.dialling(call.process, node), &call.period).is_none();
+        let round = if (0..settings.nodes).all(is_undisturbed) {
+            settings.node_timeout()
+        } else {
+            self.recovery()
+        };
+        let limit = delays(MAX_DELAY) + round * attempts + self.recovery();
+        require(
+            call.period.end <= self.has_run(call.process, call.period.start, limit),
+            "too many attempts",
+        )
+    }
+
+    /// All that can keep each node from granting `call`.
+    fn obstacles(&self, call: &Call) -> Obstacles {
+        let Some(ticket) = &call.ticket else {
+            return self
+                .each_node(|node| [self.outages(call, node), self.rivals(call, node)].concat());
+        };
+        // redis.md: "can be attached if its key is on a majority with votes"
+        // redis.md: "it is also enough that all nodes answer and have its key"
+        let has_own_key = |node| {
+            cause(&self.dialling(call.process, node), &call.period).is_none()
+                && self.key_ends(call, ticket, node) > call.period.end
+                && self
+                    .restarts(node)
+                    .all(|restart| restart.comeback == Comeback::WithData)
+        };
+        if self.settings.guard != RestartGuard::Strict && (0..self.settings.nodes).all(has_own_key)
+        {
+            return self.each_node(|_| Vec::new());
+        }
+        self.each_node(|node| {
+            let mut obstacles = self.outages(call, node);
+            obstacles.push((self.key_ends(call, ticket, node)..NEVER, Cause::Held));
+            obstacles
+        })
+    }
+
+    fn outages(&self, call: &Call, node: usize) -> Vec<Obstacle> {
+        [
+            self.link(call.process, node, ms(0)),
+            self.without_vote(call.process, node),
+        ]
+        .concat()
+    }
+
+    /// From when `node` may lack the key of the ticket that `call` attaches.
+    fn key_ends(&self, call: &Call, ticket: &Ticket, node: usize) -> Duration {
+        let hold = &self.history.holds[ticket.hold];
+        let End::Detached { valid_until } = hold.end else {
+            unreachable!("a ticket comes from a detached hold");
+        };
+        // redis.md: "Nodes that are emptied in turn also lose tickets"
+        let emptied = |node, since| {
+            let losses = self
+                .restarts(node)
+                .filter(|restart| restart.comeback != Comeback::WithData);
+            losses
+                .filter(|loss| loss.down.end >= since)
+                .map(|loss| loss.down.start)
+                .fold(valid_until, Duration::min)
+        };
+        // A grant may miss a minority, but only a loss of data can take the key from a majority.
+        let was_on = |node| {
+            ticket.keys.contains(&node)
+                || emptied(node, self.life(hold.process).start) <= call.period.start
+        };
+        if ticket.keys.contains(&node) || !self.on_majority(was_on) {
+            emptied(node, call.period.start)
+        } else {
+            ms(0)
+        }
+    }
+
+    /// When `node` may have had another caller's key. A caller that only waits has none.
+    fn rivals(&self, call: &Call, node: usize) -> Vec<Obstacle> {
+        let settings = self.settings;
+        let expiry = settings.on_slowest_clock(settings.lease()) + settings.round_trip;
+        // guarantees.md: "keys that a dead or disconnected holder left, for up to their `ttl`"
+        let left_behind = |process, used: Period| {
+            let used = used.start..used.end + settings.round_trip;
+            let link = self.link(process, node, ms(0));
+            let met = link.iter().filter(|(outage, _)| overlap(outage, &used));
+            // A request that is held up arrives when the outage ends, unless the process was the obstacle.
+            let arrival = |(outage, cause): &Obstacle| {
+                if *cause == Cause::Paused || outage.end >= NEVER {
+                    used.end
+                } else {
+                    outage.end
+                }
+            };
+            met.map(|obstacle| {
+                obstacle
+                    .0
+                    .start
+                    .max(used.start)
+                    .saturating_sub(settings.node_timeout())
+                    ..arrival(obstacle) + expiry
+            })
+            .collect::<Vec<_>>()
+        };
+        let mut taken = Vec::new();
+        for hold in self
+            .history
+            .holds
+            .iter()
+            .filter(|hold| hold.lock == call.lock)
+        {
+            let Period { start, end } = hold.period;
+            if (hold.process, start) == (call.process, call.period.end)
+                && call.outcome == Outcome::Granted
+            {
+                continue;
+            }
+            let (last_request, lingers) = match hold.end {
+                End::Released { began, .. } if self.is_connected(hold.process, node, began) => {
+                    (began, ms(0))
+                }
+                _ => (end, expiry),
+            };
+            taken.push(start.saturating_sub(settings.node_timeout())..end + lingers);
+            taken.extend(left_behind(hold.process, last_request..end));
+        }
+        for other in self
+            .history
+            .calls
+            .iter()
+            .filter(|other| other.lock == call.lock && !std::ptr::eq(*other, call))
+        {
+            taken.extend(left_behind(other.process, other.period.clone()));
+            // An attachment renews the keys that it finds, even if they are too few.
+            if other.ticket.is_some() && other.outcome != Outcome::Granted {
+                taken.push(other.period.start..other.period.end + expiry);
+            }
+        }
+        // settings.md: "A free lock is taken within 2 s, however many waiters are dead or paused"
+        let mut handover = (secs(2) + settings.round_trip * 4).saturating_sub(self.reaction());
+        if self
+            .breaks(call.process, node)
+            .any(|broken| overlap(broken, &call.period))
+        {
+            // protocol.md: "In case notifications are lost"
+            handover += settings.extend_every().max(secs(2)) + self.recovery();
+        }
+        taken
+            .into_iter()
+            .map(|period| (period.start..period.end + handover, Cause::Held))
+            .collect()
+    }
+}

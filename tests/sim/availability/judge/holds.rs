@@ -1,0 +1,153 @@
+//! Judges how a hold has ended: by a loss, a release, or with its client.
+
+use std::iter::once;
+use std::time::Duration;
+
+use quorumlock::testing::world::ProcessId;
+use quorumlock::{Loss, ReleaseError};
+
+use super::obstacles::{Obstacle, cause, merge};
+use super::{Cause, Judge, Verdict, require};
+use crate::availability::history::{Close, End, Hold, LockId, Period, overlap};
+use crate::availability::operations::STALLS;
+use crate::common::ms;
+
+impl Judge<'_> {
+    pub(super) fn hold(&self, hold: &Hold) -> Verdict {
+        self.exclusion(hold)?;
+        match &hold.end {
+            End::Abandoned | End::Detached { .. } => Ok(None),
+            End::Lost(loss)
+            | End::Released {
+                result: Err(ReleaseError::Lost(loss)),
+                ..
+            } => self.loss(hold, *loss).map(Some),
+            End::Released {
+                began,
+                result,
+                keys,
+            } => {
+                let period = *began..hold.period.end;
+                let is_free = !self.is_majority(*keys) || self.is_contended(hold.lock, period.end);
+                require(
+                    result.is_err() || is_free,
+                    "confirmed release left the lock",
+                )?;
+                self.confirmation(hold.process, &period, result.is_ok())
+            }
+        }
+    }
+
+    /// protocol.md: "reports a rollback or release that no quorum has confirmed"
+    pub(super) fn close(&self, close: &Close) -> Verdict {
+        let mut holds = self
+            .history
+            .holds
+            .iter()
+            .filter(|hold| hold.lock == close.lock);
+        let is_free = !self.is_majority(close.keys)
+            || self.is_contended(close.lock, close.period.end)
+            || holds.any(|hold| matches!(hold.end, End::Detached { .. }));
+        require(!close.is_ok || is_free, "confirmed close left the lock")?;
+        self.confirmation(close.process, &close.period, close.is_ok)
+    }
+
+    /// Whether a second caller had asked for `lock` by `at`, so that its keys may be that caller's.
+    fn is_contended(&self, lock: LockId, at: Duration) -> bool {
+        let calls = self
+            .history
+            .calls
+            .iter()
+            .filter(|call| call.lock == lock && call.ticket.is_none());
+        calls.filter(|call| call.period.start <= at).count() > 1
+    }
+
+    /// A release is confirmed if a quorum answers, and otherwise ends when the connections time out.
+    fn confirmation(&self, process: ProcessId, period: &Period, is_ok: bool) -> Verdict {
+        // protocol.md: "the client repeats a release or a query once"
+        let limit = self.has_run(process, period.start, self.recovery() * 2);
+        require(period.end <= limit, "late return")?;
+        if is_ok {
+            return Ok(None);
+        }
+        let links = self.each_node(|node| self.link(process, node, ms(0)));
+        Ok(Some(links.during(period).ok_or("needlessly unconfirmed")?))
+    }
+
+    fn loss(&self, hold: &Hold, loss: Loss) -> Result<Cause, String> {
+        let (settings, deadline) = (self.settings, hold.period.end);
+        let mut rivals = self
+            .history
+            .holds
+            .iter()
+            .filter(|other| other.lock == hold.lock && other.process != hold.process);
+        // Whether there may be a second holder is for `exclusion` to judge.
+        if rivals.any(|other| other.beside.is_some() && overlap(&other.period, &hold.period)) {
+            return Ok(Cause::Held);
+        }
+        require(loss == Loss::Expired, "wrong loss")?;
+        let obstacles = |patience| {
+            self.each_node(|node| {
+                [
+                    self.link(hold.process, node, patience),
+                    self.uncounted(hold, node),
+                ]
+                .concat()
+            })
+        };
+        // guarantees.md: "is lost if the outage lasts to its deadline"
+        let due = deadline.saturating_sub(settings.notice())..deadline;
+        // guarantees.md: "is lost only if the replies miss its deadline"
+        for patience in once(ms(0)).chain(STALLS) {
+            // An extension that fails is retried after a pause, and a slow reply may follow that of an earlier request.
+            let needed = settings.lease() / 5 + (settings.round_trip + patience) * 2;
+            if let Some(at) = obstacles(patience).first_chance(&due, needed) {
+                return Err(format!(
+                    "needless loss, since a quorum could answer at {at:?}"
+                ));
+            }
+        }
+        Ok(obstacles(ms(0)).during(&due).ok_or("needless loss")?)
+    }
+
+    /// When `node` could not extend `hold` for lack of a vote.
+    /// redis.md: "is extended by the nodes that confirmed it while they had a vote"
+    fn uncounted(&self, hold: &Hold, node: usize) -> Vec<Obstacle> {
+        let settings = self.settings;
+        // In this time a reachable node confirms an extension.
+        let cycle = settings.extend_every() + settings.node_timeout();
+        let link = self.link(hold.process, node, ms(0));
+        let outages = merge(&link, cycle);
+        // redis.md: "unless they were down for longer than"
+        let is_too_long = |outage: &&Period| {
+            let is_restart = self
+                .restarts(node)
+                .any(|restart| restart.down.start == outage.start)
+                && link
+                    .iter()
+                    .filter(|(other, _)| overlap(other, outage))
+                    .count()
+                    == 1;
+            // Only a restart makes the holder extend at once. Otherwise the node has to wait for the next extension.
+            outage.end - outage.start + if is_restart { ms(0) } else { cycle } > settings.notice()
+        };
+        let uncounted = |wait: Period| {
+            let last_cycle = wait.start.saturating_sub(cycle).max(hold.period.start);
+            let asked = last_cycle.saturating_sub(settings.node_timeout())
+                ..wait.start.saturating_sub(ms(1));
+            let has_confirmed = hold.period.start + settings.node_timeout() < wait.start
+                && self.is_connected(hold.process, node, asked.start)
+                && cause(&link, &asked).is_none();
+            if !has_confirmed {
+                return Some((wait, Cause::NoVote));
+            }
+            let gap = outages
+                .iter()
+                .filter(|outage| overlap(outage, &wait))
+                .find(is_too_long)?;
+            Some((gap.start..wait.end, Cause::NoVote))
+        };
+        let waits = merge(&self.without_vote(hold.process, node), cycle);
+        waits.into_iter().filter_map(uncounted).collect()
+    }
+}
