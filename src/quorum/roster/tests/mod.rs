@@ -319,3 +319,17 @@ fn node_restarted_before_first_use_votes_only_if_a_quorum_is_seen_unused() {
     assert!(!votes([Unused, Unmarked, Unmarked], 0));
     assert!(!votes([Unused, Unused, Marked], 0));
 }
+
+/// The client last had a lease from the old server at 1000 s, and meets the new one `absence` seconds later.
+#[test]
+fn overlap_with_a_replaced_server_is_deducted() {
+    for (absence, age, wait) in [(50, 50, 12), (50, 61, 22), (0, 10, 62), (100, 200, 62)] {
+        let mut roster = settled(RestartGuard::Auto);
+        roster.heard(2, at(1000));
+        roster.used(2);
+        let now = 1000 + absence;
+        roster.heard(2, at(now));
+        roster.read(2, reading("d", age), at(now));
+        assert_eq!(roster.counts_from(2), Some(at(now + wait)), "{age}");
+    }
+}
