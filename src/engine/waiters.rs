@@ -6,6 +6,7 @@ use super::broken;
 use super::command::{Acquire, AcquireKind, AcquireReply, WeakHandle};
 use super::id::{LockId, WaiterId};
 use super::spec::{EngineConfig, Spec};
+use super::waiting::Standby;
 use crate::clock::Instant;
 use crate::error::WaitLimit;
 use crate::hash::FastMap;
@@ -82,12 +83,15 @@ impl Waiter {
         now < self.deadline && self.spec.terms.retry.attempts.is_none()
     }
 
-    /// The number of locks of which the caller would accept any one. It is 1 unless the caller asks for a lock of a
-    /// pool.
-    pub(super) fn choices(&self) -> u32 {
-        match &self.kind {
-            AcquireKind::Any(demand) => demand.choices(),
-            _ => 1,
+    pub(super) fn standby(&self, config: &EngineConfig, now: Instant) -> Standby {
+        Standby {
+            choices: match &self.kind {
+                AcquireKind::Any(demand) => demand.choices(),
+                _ => 1,
+            },
+            waited: now.since(self.entered),
+            // Only Redis keeps shared settings.
+            sees_expiry: config.shared.is_some(),
         }
     }
 

@@ -222,6 +222,8 @@ pub(crate) enum Reply {
     Restored,
     /// The key was absent, and was not restored.
     Absent,
+    /// A peek has found the key, which expires after this time.
+    Expires(Duration),
     /// The key no longer belongs to this client. `deleted` says whether this release deleted it, as opposed to finding
     /// it absent or owned by another client. `listeners` is the number of connections that are subscribed to the lock.
     Released { deleted: bool, listeners: u32 },

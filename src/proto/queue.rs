@@ -12,7 +12,7 @@ pub(crate) const TURN: Duration = Duration::from_millis(100);
 /// clients are delayed if that client is paused.
 const MAX_TURNS: u64 = 16;
 
-/// How often a client that is not first in a queue tests whether the lock is free, in case all clients ahead of it have
+/// How often a queued client tests whether the lock is free, in case all clients ahead of it have
 /// stopped. A free lock must be taken within 2 s: this is the time to notice it, and the rest is for the missed turns.
 pub(crate) const PEEK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -80,7 +80,7 @@ pub(crate) enum QueueOp {
     /// Remove a client, if one is given, and wake the clients that can take the lock now.
     Leave { client: Option<ClientId> },
     /// Test whether the lock is free, which costs a fraction of a grant. If it is, the reply is
-    /// [`Reply::Absent`](super::Reply::Absent).
+    /// [`Reply::Absent`](super::Reply::Absent). If not, Redis says when it expires.
     Peek,
 }
 

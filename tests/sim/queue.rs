@@ -603,3 +603,48 @@ fn free_lock_with_a_live_waiter_is_always_taken() {
         world.end();
     }
 }
+
+/// The count is that of the commands that clients send, without those inside scripts.
+#[test]
+fn standby_sends_little_more_than_its_peeks() {
+    let [alone, with_standbys] = [0, 2].map(|count| {
+        let world = world(1);
+        let _waiting = line_up(&world, count);
+        run(&world, ms(120_000));
+        let before = served(&world);
+        run(&world, ms(60_000));
+        served(&world) - before
+    });
+    assert!(with_standbys - alone <= 2 * 80, "{alone}, {with_standbys}");
+}
+
+#[test]
+fn standby_takes_over_when_the_lease_expires() {
+    for phase in [0, 300, 700, 45_000] {
+        let world = world(3);
+        let [holder, standby] = [(); 2].map(|()| process(&world, TTL));
+        let _guard = acquire(&world, &holder);
+        let task = wait(&world, &standby, false);
+        run(&world, ms(100_000 + phase));
+        world.freeze(holder.0, TTL * 100);
+        run(&world, HAND_OVER);
+        let left = world.server(1).time_left(JOB).unwrap();
+        drop(finish(&world, &task, left + HAND_OVER));
+    }
+}
+
+#[test]
+fn standbys_keep_their_order_and_pass_paused_ones() {
+    for (paused, phase) in [(0, 0), (2, 300), (4, 29_900)] {
+        let world = world(3);
+        let (guard, clients, tasks) = line_up(&world, paused + 3);
+        run(&world, ms(200_000 + phase));
+        assert_eq!(queued(&world), [paused + 3; 3]);
+        for who in &clients[..paused] {
+            world.freeze(who.0, TTL * 100);
+        }
+        drop(guard);
+        let guard = finish(&world, &tasks[paused], MAX_IDLE);
+        assert_served_in_order(&world, guard, &tasks[paused + 1..], HAND_OVER);
+    }
+}

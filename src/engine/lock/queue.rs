@@ -15,9 +15,7 @@ use crate::clock::Instant;
 use crate::engine::parts::Parts;
 use crate::engine::record::{PendingRound, State};
 use crate::engine::waiters::Waiter;
-use crate::engine::waiting::{
-    Env, QueueAccess, Request, Sleeper, Step, Waiting, pool_check_interval,
-};
+use crate::engine::waiting::{Env, QueueAccess, Request, Sleeper, Step, Waiting};
 use crate::proto::queue::{MIN_WAIT_TO_YIELD, Place, QueueMessage, QueueOp};
 use crate::proto::{Notification, Op, Reply, RequestId};
 use crate::quorum::{NodeSet, Shortfall, check_interval};
@@ -108,7 +106,7 @@ impl LockContext<'_> {
         let first = parts.waiters.get(first).filter(|it| !it.has_ticket())?;
         let client = parts.inbox.as_ref()?.client()?;
         let kind = (first.is_patient(now), first.spec.shared);
-        let longest_check = pool_check_interval(u32::MAX, first.choices());
+        let longest_check = first.standby(&parts.config, now).check_interval(u32::MAX);
         let keep = check_interval(first.spec.terms.timing.ttl()).max(longest_check) * 2;
         let rtt = parts.rtt.cautious();
         let saw_no_holder = waiting.saw_no_holder();
@@ -137,11 +135,14 @@ impl LockContext<'_> {
         self.with_waiting(now, |waiting, env| {
             waiting.on_reply(node, id, is_stray, env)
         });
-        if matches!(reply, Reply::Absent) {
-            self.deliver_message(now, |waiting, sleeper, _| {
-                waiting.on_seen_free(node, sleeper)
-            });
-        }
+        let left = match reply {
+            Reply::Absent => None,
+            Reply::Expires(left) => Some(*left),
+            _ => return,
+        };
+        self.deliver_message(now, |waiting, sleeper, _| {
+            waiting.on_peek(node, left, sleeper, now)
+        });
     }
 
     /// Restores the client's place in the nodes' queue if its round failed only because other clients were faster. This

@@ -107,9 +107,9 @@ impl LockContext<'_> {
         let is_new = slot.is_none();
         let waiting = slot.get_or_insert_with(|| Waiting::new(parts.quorum, now));
         let mut env = Env::new(now, parts.rtt.mean(), &mut parts.random.jitter);
-        let choices = waiter.choices();
+        let standby = waiter.standby(&parts.config, now);
         let decide = |failed: &Failed, jitter| waiter.on_round_failed(failed, jitter, now);
-        let step = waiting.on_refused(refused, access, choices, decide, &mut env);
+        let step = waiting.on_refused(refused, access, standby, decide, &mut env);
         // If the waiting state was created only for a refused single try, it is not worth keeping.
         if is_new && !waiting.is_needed() {
             *slot = None;

@@ -31,31 +31,13 @@ mod place;
 mod rivals;
 
 use peeks::Peeks;
+pub(crate) use peeks::Standby;
 use place::QueuePlace;
 use rivals::Rivals;
 
 /// How long the waiting state and its subscription are kept after the last caller needed them. A client that takes the
 /// lock repeatedly thus does not have to subscribe again each time.
 const LINGER: Duration = Duration::from_millis(250);
-
-/// How often a client that is not first in the queue checks its place with a round, in case the nodes have lost it. The
-/// Redis scripts use the same interval.
-const BACKUP_CHECK: Duration = Duration::from_secs(2);
-
-/// A caller that waits for any lock of a pool checks each lock at least once in this many [`BACKUP_CHECK`] intervals.
-const MAX_POOL_BACKOFF: u32 = 15;
-
-/// The interval between checks of one lock, for a client that waits for any of `choices` locks and has `ahead` other
-/// clients before it in that lock's queue.
-///
-/// The client waits in the queue of every lock of the pool, so at a fixed interval the number of checks would grow with
-/// the pool. A lost place matters less the further back it is, and [`Peeks`] find a free lock in between.
-pub(crate) fn pool_check_interval(ahead: u32, choices: u32) -> Duration {
-    match ahead.min(choices).min(MAX_POOL_BACKOFF) {
-        0 | 1 => Duration::ZERO,
-        backoff => BACKUP_CHECK * backoff,
-    }
-}
 
 /// One client's wait for one lock.
 #[cfg_attr(test, derive(Clone, Hash))]
@@ -349,14 +331,13 @@ impl Waiting {
         self.has_place()
     }
 
-    /// Chooses how the first caller waits after a refusal, or returns `None` if the caller gives up. `choices` is the
-    /// number of locks of which the caller would accept any one. `decide` counts the refusal for the caller, and
-    /// applies its retry settings.
+    /// Chooses how the first caller waits after a refusal, or returns `None` if the caller gives up. `decide` counts
+    /// the refusal for the caller, and applies its retry settings.
     pub(crate) fn on_refused(
         &mut self,
         refused: Refused,
         access: QueueAccess,
-        choices: u32,
+        standby: Standby,
         decide: impl FnOnce(&Failed, u64) -> Next,
         env: &mut Env<'_>,
     ) -> Option<Step> {
@@ -374,13 +355,18 @@ impl Waiting {
             freed: self.notifications.is_due(),
             rtt: env.rtt,
         };
-        let next_round = |until: Instant| match way {
+        let mut is_postponed = false;
+        let mut next_round = |until: Instant| match way {
             // The writer's intent blocks new readers until its next round, even if the writer dies meanwhile.
             Way::InQueue { .. } | Way::InQueueSubscribed if refused.by_readers => {
                 until.min(env.now.after(PEEK_INTERVAL))
             }
+            // The first client must not sleep through an expiry that comes before its first peek.
+            Way::InQueue { ahead: 0 } if until <= env.now.after(PEEK_INTERVAL) => until,
             Way::InQueue { ahead } if !refused.by_queue => {
-                until.max(env.now.after(pool_check_interval(ahead, choices)))
+                let earliest = env.now.after(standby.check_interval(ahead));
+                is_postponed = until < earliest;
+                until.max(earliest)
             }
             _ => until,
         };
@@ -397,8 +383,10 @@ impl Waiting {
             env.requests.push(Request::SetIntent(sleep.until));
         }
         let is_held = matches!(refused.contest, Some(Contested::Held { .. }));
-        let behind_others = sleep.filter(|_| matches!(way, Way::InQueue { ahead: 1.. }));
-        let peeks = behind_others.map(|sleep| Peeks::new(choices, sleep.until, env.now));
+        let is_behind = matches!(way, Way::InQueue { ahead: 1.. });
+        let peeks = sleep
+            .filter(|_| is_behind || is_postponed)
+            .map(|sleep| Peeks::new(standby.choices, !is_behind, sleep.until, env.now));
         self.queue.on_refused(refused.by_queue, peeks);
         match way {
             Way::InQueue { .. } => {
@@ -478,9 +466,17 @@ impl Waiting {
         Some(self.follow_messages(sleeper?.sleep, env.now))
     }
 
-    /// A peek has found the lock free on `node`.
-    pub(crate) fn on_seen_free(&mut self, node: usize, sleeper: Option<Sleeper>) -> Option<Step> {
-        (sleeper.is_some() && self.queue.on_seen_free(node, self.quorum)).then_some(Step::Ask)
+    /// A peek has found that the key on `node` expires after `left`, or is absent.
+    pub(crate) fn on_peek(
+        &mut self,
+        node: usize,
+        left: Option<Duration>,
+        sleeper: Option<Sleeper>,
+        now: Instant,
+    ) -> Option<Step> {
+        let sleep = sleeper?.sleep;
+        self.queue.on_peek(node, left, self.quorum, now);
+        Some(self.follow_messages(sleep, now))
     }
 
     /// Ends or shortens a sleep if the queue messages received so far require an earlier round.

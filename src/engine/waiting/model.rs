@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use super::peeks::BACKUP_CHECK;
 use super::*;
 use crate::proto::queue::TURN;
 use crate::quorum::search::{World, full, search};
@@ -352,7 +353,7 @@ impl Client {
         self.run(now, |waiting, _, env| {
             waiting.on_reply(0, 1, false, env);
             waiting.on_node_refused(0);
-            waiting.on_refused(refused, access, 1, decide, env)
+            waiting.on_refused(refused, access, Standby::default(), decide, env)
         });
     }
 

@@ -139,15 +139,21 @@ impl QueuePlace {
         entry.peeks.as_mut().is_some_and(|peeks| peeks.start(now))
     }
 
-    /// Records that a peek found the lock free on `node`. Returns whether it is free on a quorum.
-    pub(super) fn on_seen_free(&mut self, node: usize, quorum: Quorum) -> bool {
-        let State::Entered(entry) = &mut self.state else {
-            return false;
-        };
-        let free_on = entry.peeks.as_mut().map(|peeks| peeks.on_free(node));
-        let is_free = free_on.is_some_and(|nodes| quorum.reached_by(nodes));
-        entry.saw_no_holder |= is_free;
-        is_free
+    /// Uses the reply to a peek to bring the next round forward.
+    pub(super) fn on_peek(
+        &mut self,
+        node: usize,
+        left: Option<Duration>,
+        quorum: Quorum,
+        now: Instant,
+    ) {
+        if let State::Entered(entry) = &mut self.state
+            && let Some(peeks) = &mut entry.peeks
+            && let Some(free_at) = peeks.on_reply(node, left, quorum, now)
+        {
+            entry.saw_no_holder |= free_at <= now;
+            entry.wake_at = entry.wake_at.min(free_at);
+        }
     }
 
     /// Gives up the place. Returns whether there was one.

@@ -277,6 +277,10 @@ impl RedisChannel {
 
     /// Writes the checks of the server that are due ahead of `op`, and schedules the marker check behind it.
     fn write_checks(&mut self, op: &Op, now: Instant) {
+        // The reply to a peek is only a hint.
+        if matches!(op, Op::Queue { op, .. } if matches!(op, QueueOp::Peek)) {
+            return;
+        }
         if (self.time_asked).is_none_or(|last| now.since(last) >= TIME_EVERY) {
             self.ask_time(now);
         }

@@ -1,5 +1,7 @@
 //! The queue of waiting clients as Redis commands (P32). Its logic is in the scripts of this folder.
 
+use std::time::Duration;
+
 use redis::Value;
 
 use super::Script;
@@ -80,8 +82,12 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
 
 /// Parses the reply to the command that [`write`] has written.
 pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
-    if let (QueueOp::Peek, [Value::Int(NO_KEY)]) = (op, replies) {
-        return Ok(Reply::Absent);
+    match (op, replies) {
+        (QueueOp::Peek, [Value::Int(NO_KEY)]) => return Ok(Reply::Absent),
+        (QueueOp::Peek, [Value::Int(left @ 0..)]) => {
+            return Ok(Reply::Expires(Duration::from_millis(left.unsigned_abs())));
+        }
+        _ => {}
     }
     // The replies to the other operations are ignored. If such an operation fails, waiters are only delayed until their
     // next check.
