@@ -233,7 +233,7 @@ impl Engine {
                 Job::Round(id) => self.start_round(id, now),
             };
             if !found {
-                self.parts.scheduler.skipped(job.lane());
+                self.parts.scheduler.skipped(job.class());
             }
         }
         if self.parts.waiters.len() > 0 {

@@ -55,6 +55,8 @@ struct Node {
     since: Instant,
     /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
+    /// When the node last served a request.
+    served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
     error: Option<(Fault, Instant)>,
     /// When an outage of this node was last logged. `outage_logged` says whether the current outage has been logged.
@@ -135,6 +137,7 @@ impl Nodes {
             link: ConnectionState::Connecting(None),
             since: now,
             connected_at: None,
+            served_at: None,
             error: None,
             warned_at: None,
             outage_logged: false,
@@ -490,6 +493,9 @@ impl Nodes {
         }
         let node = &mut self.nodes[node];
         let had_error = node.error.is_some();
+        if !matches!(reply, Reply::Failed(_) | Reply::NotSent(_) | Reply::Done) {
+            node.served_at = Some(now);
+        }
         match reply {
             Reply::Failed(fault) => {
                 // These faults concern one key, or this client, and say nothing about the node.
@@ -513,10 +519,14 @@ impl Nodes {
             // a grant, or it was never sent.
             Reply::Renewed | Reply::Absent if node.is_out_of_memory(now) => {}
             Reply::Released { .. } | Reply::Superseded | Reply::Raised(_) | Reply::Admin(_) => {}
-            Reply::NotSent(_) | Reply::Done => {}
+            Reply::NotSent(_) | Reply::Done | Reply::Expires(_) => {}
             _ => node.error = None,
         }
         had_error != node.error.is_some()
+    }
+
+    pub(super) fn has_served_since(&self, node: usize, since: Instant) -> bool {
+        self.nodes[node].served_at > Some(since)
     }
 
     /// Stops counting a node's grants for the restart delay, because the node has lost its data (P10).

@@ -5,9 +5,9 @@
 //! priority: extensions, then releases, then rounds. This also keeps the requests about one lock in order (P2), since a
 //! lock's release is sent before its next round. Three rules keep held locks and new calls from starving each other:
 //!
-//! - **Each [`Lane`] has a reserve** that it may use although the window is full. For extensions that is what the held
-//!   leases need on this route, so other clients' load cannot squeeze them out. For calls it is a share of the window.
-//! - **Extensions are paced** while they have slack, so that a new call never finds thousands ahead of it at the nodes.
+//! - **Each [`JobClass`] has a reserve** that it may use although the window is full. For extensions that is what the held
+//!   leases need on this route, so other clients' load cannot squeeze them out. For calls it is a share of all jobs.
+//! - **Extensions are paced** over the round trip, so that a new call never finds thousands ahead of it at the nodes.
 //! - **No round starts while extensions are overdue.** The client then holds as many locks as it can keep alive.
 
 use std::cmp::Reverse;
@@ -37,17 +37,17 @@ pub(super) enum Job {
 
 /// The kinds of job whose numbers in flight are limited separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum JobClass {
     Extensions,
     /// Rounds and releases.
     Calls,
 }
 
 impl Job {
-    pub(super) fn lane(self) -> Lane {
+    pub(super) fn class(self) -> JobClass {
         match self {
-            Job::Extension(_) => Lane::Extensions,
-            Job::Release(_) | Job::Round(_) => Lane::Calls,
+            Job::Extension(_) => JobClass::Extensions,
+            Job::Release(_) | Job::Round(_) => JobClass::Calls,
         }
     }
 }
@@ -58,8 +58,6 @@ struct QueuedExtension {
     deadline: Instant,
     lock: LockId,
     overdue_at: Instant,
-    /// Whether the holder waits for the result, or a key has to be restored. Such an extension is not paced.
-    is_urgent: bool,
 }
 
 #[derive(Debug)]
@@ -69,14 +67,12 @@ pub(crate) struct Scheduler {
     rounds: VecDeque<LockId>,
     /// The locks in `rounds` whose caller has a ticket. Such a round may start while too few nodes have a vote.
     attachments: VecDeque<LockId>,
-    /// The number of jobs in flight in each lane.
+    /// The number of jobs in flight in each class.
     in_flight: [usize; 2],
     window: Window,
     pacer: Pacer,
     /// When the pacer lets the extension start that it has just held back.
     resume_at: Option<Instant>,
-    /// A lease with less validity than this does not wait for the pacer.
-    least_paced_validity: Duration,
     /// The automatic extensions that the held leases need in [`DEMAND_SPAN`]. As an integer, it collects no rounding
     /// errors while leases come and go.
     demand: u64,
@@ -87,26 +83,17 @@ pub(crate) struct Scheduler {
 
 const DEMAND_SPAN: Duration = Duration::from_secs(1_000_000);
 
-/// The smallest reserve of a lane.
+/// The smallest reserve of a class.
 const MIN_RESERVE: usize = 8;
 
-/// The reserve of calls is one part in this many of the window.
-const CALL_SHARE: usize = 4;
-
-/// It is at least one part in this many of the extensions in flight, whose reserve can be far larger than the window.
-const CALL_SHARE_OF_EXTENSIONS: usize = 32;
-
-/// Extensions are paced at this multiple of the demand.
-const PACING_GAIN: f32 = 2.0;
+/// The reserve of calls is one part in this many of the jobs in flight.
+const CALL_SHARE: usize = 16;
 
 /// Pacing always allows this many extensions in flight, which is enough to fill the stores' batches.
 const PACING_BURST: usize = 128;
 
 /// The pacer's quantum is one part in this many of the node timeout, so that its bursts do not shrink the window.
 const QUANTA_PER_TIMEOUT: u32 = 32;
-
-/// The pacer leaves a lease this many node timeouts for its extension.
-const UNPACED_TIMEOUTS: u32 = 8;
 
 /// An extension is overdue once it has waited for one part in this many of the lease's remaining validity. The rest is
 /// kept for outages.
@@ -127,7 +114,6 @@ impl Scheduler {
             window: Window::new(node_timeout, nodes > 1),
             pacer: Pacer::new(node_timeout / QUANTA_PER_TIMEOUT),
             resume_at: None,
-            least_paced_validity: node_timeout.saturating_mul(UNPACED_TIMEOUTS),
             demand: 0,
             full_at: None,
             overdue_at: None,
@@ -142,18 +128,11 @@ impl Scheduler {
     }
 
     /// Queues an extension that is due at `due`, of a lease that ends at `deadline`.
-    pub(super) fn push_extension(
-        &mut self,
-        lock: LockId,
-        deadline: Instant,
-        is_urgent: bool,
-        due: Instant,
-    ) {
+    pub(super) fn push_extension(&mut self, lock: LockId, deadline: Instant, due: Instant) {
         self.extensions.push(Reverse(QueuedExtension {
             deadline,
             lock,
             overdue_at: due.after(deadline.since(due) / SLACK_SHARE),
-            is_urgent,
         }));
     }
 
@@ -189,10 +168,16 @@ impl Scheduler {
     /// Takes the next job. It is in flight until [`Scheduler::finished`] or [`Scheduler::skipped`] is called.
     pub(super) fn next(&mut self, can: Capability, now: Instant) -> Option<Job> {
         self.resume_at = None;
+        if can.extend {
+            self.window.track_use(self.in_flight(), now);
+        } else {
+            // The next jobs may travel over new connections.
+            self.window.restart(0, now);
+        }
         // Without a quorum extensions and rounds are not worth sending.
         let extension = can.extend.then(|| self.next_extension(now)).flatten();
         let job = extension.or_else(|| self.next_call(can, now))?;
-        self.in_flight[job.lane() as usize] += 1;
+        self.in_flight[job.class() as usize] += 1;
         Some(job)
     }
 
@@ -202,22 +187,17 @@ impl Scheduler {
     }
 
     fn next_extension(&mut self, now: Instant) -> Option<Job> {
-        let Reverse(first) = self.extensions.peek()?;
+        self.extensions.peek()?;
         let rate = self.demand as f32 / DEMAND_SPAN.as_secs_f32();
-        let pace = PACING_BURST + self.window.jobs_at_latency(PACING_GAIN * rate);
-        let in_flight = self.in_flight[Lane::Extensions as usize];
-        if !first.is_urgent && now < first.overdue_at && in_flight >= pace {
-            return None;
-        }
-        let is_paced = !first.is_urgent
-            && in_flight >= PACING_BURST
-            && first.deadline.since(now) > self.least_paced_validity;
+        let is_paced = self.in_flight[JobClass::Extensions as usize] >= PACING_BURST;
         self.resume_at = self.pacer.blocked_until(now).filter(|_| is_paced);
         let reserve = MIN_RESERVE + self.window.reserve(rate);
-        if self.resume_at.is_some() || !self.admits(Lane::Extensions, reserve, now) {
+        if self.resume_at.is_some() || !self.admits(JobClass::Extensions, reserve, now) {
             return None;
         }
         if is_paced {
+            // Twice the rate that the limits allow, so that pacing does not lower it.
+            let pace = 2 * reserve.max(self.window.limit());
             self.pacer.on_start(self.window.interval(pace), now);
         }
         self.extensions
@@ -232,23 +212,21 @@ impl Scheduler {
             self.overdue_at = Some(now);
         }
         let has_round = !is_behind && self.has_round(can);
-        let reserve = MIN_RESERVE
-            .max(self.window.limit() / CALL_SHARE)
-            .max(self.in_flight[Lane::Extensions as usize] / CALL_SHARE_OF_EXTENSIONS);
-        if !(has_round || self.has_releases()) || !self.admits(Lane::Calls, reserve, now) {
+        let reserve = MIN_RESERVE.max(self.in_flight() / CALL_SHARE);
+        if !(has_round || self.has_releases()) || !self.admits(JobClass::Calls, reserve, now) {
             return None;
         }
         let release = self.releases.pop_front().map(Job::Release);
         release.or_else(|| self.next_round(can).map(Job::Round))
     }
 
-    /// Whether a job that waits in `lane` may start.
-    fn admits(&mut self, lane: Lane, reserve: usize, now: Instant) -> bool {
+    /// Whether a job that waits in `class` may start.
+    fn admits(&mut self, class: JobClass, reserve: usize, now: Instant) -> bool {
         let is_full = self.in_flight() >= self.window.limit();
         if is_full {
             self.full_at = Some(now);
         }
-        !is_full || self.in_flight[lane as usize] < reserve
+        !is_full || self.in_flight[class as usize] < reserve
     }
 
     /// Takes the next release even if the window is full, as long as the window could grow that far.
@@ -257,8 +235,13 @@ impl Scheduler {
             return None;
         }
         let lock = self.releases.pop_front()?;
-        self.in_flight[Lane::Calls as usize] += 1;
+        self.in_flight[JobClass::Calls as usize] += 1;
         Some(lock)
+    }
+
+    /// Counts a rollback as in flight. It cannot wait, but it keeps the next call from taking the place of its round.
+    pub(super) fn start_rollback(&mut self) {
+        self.in_flight[JobClass::Calls as usize] += 1;
     }
 
     /// Whether an extension has been overdue at any time since `since`.
@@ -291,12 +274,12 @@ impl Scheduler {
     }
 
     /// Ends a job, and adapts the window to its latency.
-    pub(super) fn finished(&mut self, lane: Lane, sample: Sample) {
+    pub(super) fn finished(&mut self, class: JobClass, sample: Sample) {
         // Jobs that the scheduler released together start a little after the time of its decision.
         let took = sample.ended.since(sample.started);
         let is_limiting = self.full_at >= Some(sample.started.before(took / 2));
         self.window.record(sample, self.in_flight(), is_limiting);
-        self.skipped(lane);
+        self.skipped(class);
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -304,8 +287,8 @@ impl Scheduler {
     }
 
     /// Ends a job that turned out to be unnecessary, so that nothing was sent for it.
-    pub(super) fn skipped(&mut self, lane: Lane) {
-        let in_flight = &mut self.in_flight[lane as usize];
+    pub(super) fn skipped(&mut self, class: JobClass) {
+        let in_flight = &mut self.in_flight[class as usize];
         debug_assert!(*in_flight > 0, "a job ends once");
         *in_flight = in_flight.saturating_sub(1);
     }

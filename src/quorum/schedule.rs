@@ -53,7 +53,6 @@ pub(crate) struct Schedule {
     /// When the next extension is due. This is the deadline if the holder extends manually, and `Instant::FAR` while an
     /// extension is in flight.
     next: Instant,
-    fine_ticks: bool,
 }
 
 impl Schedule {
@@ -70,8 +69,7 @@ impl Schedule {
         Schedule {
             deadline,
             hold_until,
-            next: extend_every.map_or(deadline, |every| due(started, every, false)),
-            fine_ticks: false,
+            next: extend_every.map_or(deadline, |every| due(started, every)),
         }
     }
 
@@ -118,15 +116,10 @@ impl Schedule {
         self.next = Instant::FAR;
     }
 
-    /// Makes extensions fall due on a finer grid, so that a client with very many leases sends them in smaller bursts.
-    pub(crate) fn use_fine_ticks(&mut self) {
-        self.fine_ticks = true;
-    }
-
     /// Brings the first extension forward by `span`. `every` is the extension period.
     pub(crate) fn bring_forward(&mut self, span: Duration, every: Duration) {
         if self.next < self.deadline {
-            self.next = self.next.before(span).floor(tick(every, self.fine_ticks));
+            self.next = self.next.before(span).floor(tick(every));
         }
     }
 
@@ -145,8 +138,7 @@ impl Schedule {
             let deadline = deadline.before(LEAD).min(self.hold_until);
             self.deadline = self.deadline.max(deadline);
         }
-        self.next =
-            extend_every.map_or(self.deadline, |every| due(started, every, self.fine_ticks));
+        self.next = extend_every.map_or(self.deadline, |every| due(started, every));
         in_time
     }
 
@@ -178,14 +170,14 @@ impl Schedule {
 const LEAD: Duration = Duration::from_millis(1);
 
 /// The time of the next extension, if the previous grant or extension began at `started`.
-fn due(started: Instant, every: Duration, fine: bool) -> Instant {
-    started.after(every).floor(tick(every, fine))
+fn due(started: Instant, every: Duration) -> Instant {
+    started.after(every).floor(tick(every))
 }
 
 /// The granularity of the times at which extensions are due. All leases of a client round down to it, so that many
 /// extensions reach a node in one pipeline. An extension is at most a 64th of its period early, and never late.
-fn tick(every: Duration, fine: bool) -> Duration {
-    Duration::from_millis(50).min(every / 64) / if fine { 8 } else { 1 }
+fn tick(every: Duration) -> Duration {
+    Duration::from_millis(50).min(every / 64)
 }
 
 #[cfg(test)]
@@ -224,14 +216,6 @@ mod tests {
         let shared = Instant::from_nanos(196_875_000);
         assert_eq!(lease.step(at(196)), Step::Sleep(shared));
         assert_eq!(lease.step(at(197)), Step::Extend);
-    }
-
-    #[test]
-    fn fine_ticks_are_an_eighth_as_long() {
-        let mut lease = lease(None);
-        lease.use_fine_ticks();
-        assert!(lease.renewed(at(30), at(26), at(9000), Some(ms(4000))));
-        assert_eq!(lease.due(), at(4025));
     }
 
     #[test]

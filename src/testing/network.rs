@@ -105,3 +105,57 @@ impl Item {
 
 /// The minimum and the maximum one-way latency.
 pub(super) type Latency = (Duration, Duration);
+
+/// The sending side of TCP on a link without loss: slow start, its restart after a pause, and a limited bandwidth.
+#[derive(Debug, Default)]
+pub(super) struct Sender {
+    /// The bytes by which the congestion window has grown.
+    growth: usize,
+    /// When each segment in flight is acknowledged, and its size.
+    unacknowledged: VecDeque<(Instant, usize)>,
+    /// When the link has transmitted the last segment.
+    busy_until: Option<Instant>,
+}
+
+impl Sender {
+    pub(super) const SEGMENT: usize = 1448;
+    const INITIAL_WINDOW: usize = 10 * Self::SEGMENT;
+    const MIN_RTO: Duration = Duration::from_millis(200);
+
+    /// Returns when a segment that is written at `now` has left the sender.
+    pub(super) fn transmit(
+        &mut self,
+        size: usize,
+        bits_a_second: u64,
+        round_trip: Duration,
+        now: Instant,
+    ) -> Instant {
+        let busy_until = self.busy_until.unwrap_or(now);
+        if now.since(busy_until) > Self::MIN_RTO + round_trip {
+            *self = Sender::default();
+        }
+        let mut start = now.max(busy_until);
+        let mut in_flight = size
+            + self
+                .unacknowledged
+                .iter()
+                .map(|(_, size)| size)
+                .sum::<usize>();
+        let peak = in_flight;
+        while let Some(&(at, acknowledged)) = self.unacknowledged.front()
+            && (at <= start || in_flight > Self::INITIAL_WINDOW + self.growth)
+        {
+            self.unacknowledged.pop_front();
+            // As on Linux, the window grows to at most twice its use.
+            if Self::INITIAL_WINDOW + self.growth < 2 * peak {
+                self.growth += acknowledged;
+            }
+            (start, in_flight) = (start.max(at), in_flight - acknowledged);
+        }
+        let end = start.after(Duration::from_nanos(
+            size as u64 * 8_000_000_000 / bits_a_second.max(1),
+        ));
+        self.unacknowledged.push_back((end.after(round_trip), size));
+        *self.busy_until.insert(end)
+    }
+}

@@ -18,7 +18,7 @@ use super::audit::Audit;
 use super::data::Data;
 use super::journal::Journal;
 use super::name::{Dial, MachineId, Name};
-use super::network::{Direction, Item, Latency, Path};
+use super::network::{Direction, Item, Latency, Path, Sender};
 use super::redis::{ConnId, Redis, Session};
 use super::resp::{self, Reply};
 use super::rng::Rng;
@@ -36,6 +36,7 @@ pub(super) struct Conn {
     session: Session,
     /// The service time that the connection's first packet still costs, even if the client has left by then.
     handshake: Duration,
+    sender: Sender,
     pub(super) to_server: Direction,
     pub(super) to_client: Direction,
     /// Whether a packet was lost. The connection then delivers nothing more, and neither side is notified.
@@ -67,6 +68,8 @@ pub(crate) struct Server {
     /// The next reply is truncated, after which its connection goes silent.
     pub(super) cut: bool,
     pub(super) latency: Latency,
+    /// The bits a second that each connection carries to the server. `None` means no limit, and no slow start.
+    pub(super) bandwidth: Option<u64>,
     /// The service time of each command.
     pub(super) service: Duration,
     /// The service time of each new connection.
@@ -103,6 +106,7 @@ impl Server {
             refusing: false,
             cut: false,
             latency: Latency::default(),
+            bandwidth: None,
             service: Duration::ZERO,
             handshake: Duration::ZERO,
             cpu_time: Duration::ZERO,
@@ -126,6 +130,7 @@ impl Server {
             machine: self.name.resolve(),
             session: Session::new(id),
             handshake: self.handshake,
+            sender: Sender::default(),
             to_server: Direction::default(),
             to_client: Direction::default(),
             silent: self.name.dial == Dial::Dropped,
@@ -146,7 +151,27 @@ impl Server {
 
     /// Sends bytes to the server.
     pub(crate) fn send(&mut self, id: ConnId, bytes: Vec<u8>, now: Instant) {
-        self.put(id, Item::Bytes(bytes), now, true);
+        let Some(bandwidth) = self.bandwidth else {
+            return self.put(id, Item::Bytes(bytes), now, true);
+        };
+        let mut rest = &bytes[..];
+        while !rest.is_empty()
+            && let Some(conn) = self.conns.get_mut(&id)
+        {
+            // A segment ends with a whole command.
+            let from = rest;
+            while !rest.is_empty() && from.len() - rest.len() < Sender::SEGMENT {
+                if resp::command(&mut rest).is_none() {
+                    rest = &[];
+                }
+            }
+            let segment = from[..from.len() - rest.len()].to_vec();
+            let (least, most) = *self.latencies.get(&conn.client).unwrap_or(&self.latency);
+            let sent = conn
+                .sender
+                .transmit(segment.len(), bandwidth, least + most, now);
+            self.put(id, Item::Bytes(segment), sent, true);
+        }
     }
 
     /// Closes the client's side of a connection. Commands that it has already sent may still be executed.

@@ -14,12 +14,17 @@ fn scene(round_trip: Duration, service: Duration) -> (World, ProcessId, Client) 
     let world = World::new(1, 3, false);
     set_round_trip(&world, round_trip);
     (0..3).for_each(|node| world.server(node).slow(service));
+    set_bandwidth(&world, 1_000_000_000);
     let (me, client) = process(&world, TTL);
     (world, me, client)
 }
 
 fn set_round_trip(world: &World, round_trip: Duration) {
     (0..3).for_each(|node| world.server(node).latency(round_trip / 2, round_trip / 2));
+}
+
+fn set_bandwidth(world: &World, bits_a_second: u64) {
+    (0..3).for_each(|node| world.server(node).bandwidth(bits_a_second));
 }
 
 /// Asks for `count` locks at once, and returns the guards and the errors. All calls must end `within` this time.
@@ -48,7 +53,8 @@ fn acquire_all(
 #[test]
 fn distant_nodes_carry_thousands_of_locks_while_the_round_trip_triples() {
     let (world, me, client) = scene(ms(150), Duration::ZERO);
-    let (guards, _) = acquire_all(&world, me, 2_000, ms(1_000), |name| client.lock(name));
+    // TCP alone needs six round trips for these grants.
+    let (guards, _) = acquire_all(&world, me, 2_000, ms(1_500), |name| client.lock(name));
     for round_trip in [ms(150), ms(450)] {
         set_round_trip(&world, round_trip);
         run(&world, TTL);
@@ -138,6 +144,62 @@ fn call_that_times_out_behind_a_burst_reports_overload() {
     for text in errors.iter().map(ToString::to_string) {
         assert!(
             text.contains("overloaded") && text.contains("raise `wait`"),
+            "{text}"
+        );
+    }
+}
+
+/// TCP starts slowly after each pause, however large the client's window was before.
+#[test]
+fn bursts_after_pauses_get_their_locks() {
+    for (round_trip, count) in [(120, 1_000), (300, 300)] {
+        let (world, me, client) = scene(ms(round_trip), Duration::ZERO);
+        for _ in 0..3 {
+            run(&world, ms(3_000));
+            let try_once = |name| client.lock(name).wait(Duration::ZERO);
+            let (_, errors) = acquire_all(&world, me, count, ms(2_100), try_once);
+            assert_eq!(errors.len(), 0, "{round_trip} ms: {}", errors[0]);
+        }
+    }
+}
+
+#[test]
+fn burst_on_a_narrow_link_costs_no_held_lock() {
+    for (round_trip, bandwidth) in [(20, 1_000_000), (120, 1_000_000), (20, 250_000)] {
+        let (world, me, client) = scene(ms(round_trip), Duration::ZERO);
+        set_bandwidth(&world, bandwidth);
+        let (held, _) = acquire_all(&world, me, 5, ms(2_000), |name| client.lock(name + "held"));
+        let lock = |name| client.lock(name).auto_extend(false).wait(TTL);
+        let (_, errors) = acquire_all(&world, me, 600, TTL + ms(1_000), lock);
+        assert_eq!(held.iter().filter(|guard| guard.is_held()).count(), 5);
+        assert_eq!(errors.len(), 0, "{bandwidth}: {}", errors[0]);
+    }
+}
+
+/// The link is so narrow that some rounds time out behind the client's earlier ones.
+#[test]
+fn timeout_in_our_own_backlog_blames_no_node() {
+    let (world, me, client) = scene(ms(2), Duration::ZERO);
+    set_bandwidth(&world, 200_000);
+    let call = |number: usize| {
+        let lock = client.lock(number.to_string());
+        run(&world, ms(1));
+        world.spawn(me, async move { lock.try_acquire().await })
+    };
+    let calls: Vec<_> = (0..200).map(call).collect();
+    run(&world, ms(3_000));
+    let errors: Vec<_> = calls
+        .iter()
+        .filter_map(|call| call.take().unwrap().err())
+        .collect();
+    assert!(
+        errors
+            .iter()
+            .any(|error| error.attempt().unwrap().rounds() > 0)
+    );
+    for text in errors.iter().map(ToString::to_string) {
+        assert!(
+            text.contains("overloaded") && !text.contains("no answer"),
             "{text}"
         );
     }

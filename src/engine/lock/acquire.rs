@@ -16,7 +16,7 @@ use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
 use crate::engine::record::{Decision, Lease, PendingRound, Refusal, State};
-use crate::engine::scheduler::{Lane, Sample};
+use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::waiters::{Position, Unqueued, Waiter};
 use crate::engine::wake::answer;
 use crate::error::Vote;
@@ -135,7 +135,7 @@ impl LockContext<'_> {
         let is_ready = matches!(self.record.state, State::Ready);
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
-            return self.parts.scheduler.skipped(Lane::Calls);
+            return self.parts.scheduler.skipped(JobClass::Calls);
         };
         if first.spec.shared && !self.record.is_reader {
             return self.start_reader(now);
@@ -146,7 +146,7 @@ impl LockContext<'_> {
             !first.is_patient(now),
         );
         let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
-            self.parts.scheduler.skipped(Lane::Calls);
+            self.parts.scheduler.skipped(JobClass::Calls);
             let vote = |_| Vote::Failed(FaultKind::Randomness.into());
             let refusal = Refusal::new(Shortfall::Rejected, &self.parts.nodes, now, vote);
             return self.on_refused(refusal, None, now);
@@ -218,7 +218,7 @@ impl LockContext<'_> {
             timeout: round.spec().terms.timing.node_timeout(),
             answered: self.parts.quorum.reached_by(votes),
         };
-        self.parts.scheduler.finished(Lane::Calls, sample);
+        self.parts.scheduler.finished(JobClass::Calls, sample);
         Some(round)
     }
 

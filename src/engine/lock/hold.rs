@@ -17,7 +17,7 @@ use crate::engine::broken;
 use crate::engine::command::{ExtendReply, Join};
 use crate::engine::log_event::LogEvent;
 use crate::engine::record::JoinStep;
-use crate::engine::scheduler::Lane;
+use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::Loss;
 use crate::proto::{Reply, RequestId};
@@ -56,7 +56,7 @@ impl LockContext<'_> {
         let lease = self.record.lease_mut();
         match lease.is_some_and(|lease| lease.start_extension(self.parts, now)) {
             true => self.evaluate_extension(now),
-            false => self.parts.scheduler.skipped(Lane::Extensions),
+            false => self.parts.scheduler.skipped(JobClass::Extensions),
         }
     }
 

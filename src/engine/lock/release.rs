@@ -72,10 +72,10 @@ impl LockContext<'_> {
         self.serve_next(now);
     }
 
-    /// Deletes the keys that a round may have set. The rollback bypasses the scheduler, because those keys block other
+    /// Deletes the keys that a round may have set. The rollback waits for no capacity, because those keys block other
     /// clients.
     pub(super) fn roll_back(&mut self, round: &PendingRound, now: Instant) {
-        if let Some(rollback) = PendingRelease::of_round(round, self.parts.quorum, now) {
+        if let Some(rollback) = PendingRelease::of_round(round, self.parts, now) {
             self.push_release(rollback);
             self.send_release(now);
         }

@@ -19,7 +19,7 @@ use crate::engine::id::LockId;
 use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
 use crate::engine::parts::Parts;
-use crate::engine::scheduler::{Lane, Sample};
+use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::spec::Spec;
 use crate::engine::wake::answer;
 use crate::error::{ExtendError, Loss};
@@ -29,16 +29,9 @@ use crate::quorum::{
     BLOCK, Cause, FencingToken, NodeSet, Outcome, Presence, Schedule, Step, Timing, block_end,
 };
 
-/// Once a client holds this many leases, the first extension of each new lease is brought forward by a varying time, so
-/// that the extensions do not all start at once.
-const SPREAD_FROM: usize = 64;
-
-/// From this many leases on, the first extensions are spread over nearly the whole interval, instead of its second half.
-/// That evens out the load, at the price of a needless extension for some short holds.
-const SPREAD_WIDELY_FROM: usize = 1024;
-
-/// From this many leases on, new ones fall due on a finer grid, which still fills the batches.
-const FINE_TICKS_FROM: usize = 8192;
+/// The first extension of a lease is brought forward by a varying time, so that the extensions do not all start at
+/// once. The range grows by an eighth of the interval for each this many leases that the client holds.
+const SPREAD_STEP: usize = 64;
 
 /// A silent node gets at most this many extensions of a lease in each TTL.
 const SILENT_EXTENSIONS_PER_TTL: u32 = 6;
@@ -126,15 +119,8 @@ impl Lease {
         let (quorum, tally, started) = (parts.quorum, round.tally(), round.started());
         let terms = &spec.terms;
         let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
-        if parts.leases >= FINE_TICKS_FROM {
-            schedule.use_fine_ticks();
-        }
-        if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_FROM) {
-            let span = if parts.leases < SPREAD_WIDELY_FROM {
-                every / 2
-            } else {
-                every - every / 8
-            };
+        if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_STEP) {
+            let span = every / 8 * (parts.leases / SPREAD_STEP).min(7) as u32;
             // The round's id serves as a random number. Leases that were acquired together have consecutive ids, so the
             // bytes are swapped to spread the values.
             schedule.bring_forward(fraction(span, round.id().swap_bytes()), every);
@@ -366,14 +352,9 @@ impl Lease {
 
     /// Queues the extension that is, or would have been, due at `due`.
     fn schedule_extension(&mut self, parts: &mut Parts, due: Instant) {
-        let is_requested = self
-            .requested
-            .as_ref()
-            .is_some_and(|queue| !queue.is_empty());
-        let is_urgent = is_requested || self.repair != Repair::Done;
         parts
             .scheduler
-            .push_extension(LockId::of(self.grant), self.deadline(), is_urgent, due);
+            .push_extension(LockId::of(self.grant), self.deadline(), due);
         self.schedule.begin();
     }
 
@@ -768,7 +749,7 @@ fn finish_extension(started: Instant, answered: bool, parts: &mut Parts, now: In
         timeout: parts.config.node_timeout,
         answered,
     };
-    parts.scheduler.finished(Lane::Extensions, sample);
+    parts.scheduler.finished(JobClass::Extensions, sample);
 }
 
 /// The delay before a failed extension is retried. It is a fraction of the node timeout, so that several

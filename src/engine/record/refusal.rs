@@ -90,7 +90,7 @@ impl Refusal {
         let unasked = self
             .votes
             .iter()
-            .filter(|vote| **vote == Vote::NotWaitedFor);
+            .filter(|vote| matches!(vote, Vote::NotWaitedFor | Vote::Granted));
         let overload = parts.scheduler.overload(waiter.entered, parts.leases);
         overload.filter(|_| unasked.count() >= parts.quorum.needed())
     }

@@ -6,7 +6,7 @@ use super::PendingRound;
 use crate::clock::Instant;
 use crate::engine::command::ReleaseReply;
 use crate::engine::parts::Parts;
-use crate::engine::scheduler::{Lane, Sample};
+use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::wake::answer;
 use crate::error::{Loss, ReleaseError};
 use crate::proto::{Op, OwnerToken, Reply, RequestId};
@@ -33,7 +33,7 @@ pub(crate) struct PendingRelease {
     taken: NodeSet,
     failed: NodeSet,
     /// When the release began to occupy a slot of the scheduler. It is `None` once the outcome is decided, and for a
-    /// rollback, which takes no slot.
+    /// rollback on a minority, which would keep its slot for as long as one node hangs.
     job: Option<Instant>,
     reply: Option<ReleaseReply>,
     /// Why the lock was lost before it was released, if it was.
@@ -82,11 +82,19 @@ impl PendingRelease {
     }
 
     /// The rollback of a round, for all nodes that were asked and did not refuse. `None` if there are none.
-    pub(crate) fn of_round(round: &PendingRound, quorum: Quorum, now: Instant) -> Option<Self> {
+    pub(crate) fn of_round(round: &PendingRound, parts: &mut Parts, now: Instant) -> Option<Self> {
         let targets = round.tally().rollback_nodes();
         let expired_at = round.spec().terms.timing.gone(now);
-        (!round.attaches() && !targets.is_empty()).then(|| PendingRelease {
-            absent: quorum.all().minus(targets),
+        if round.attaches() || targets.is_empty() {
+            return None;
+        }
+        let job = parts.quorum.reached_by(targets).then_some(now);
+        if job.is_some() {
+            parts.scheduler.start_rollback();
+        }
+        Some(PendingRelease {
+            absent: parts.quorum.all().minus(targets),
+            job,
             ..Self::new(round.owner(), targets, now, expired_at)
         })
     }
@@ -156,9 +164,9 @@ impl PendingRelease {
                     started,
                     ended: now,
                     timeout: parts.config.node_timeout,
-                    answered: quorum.reached_by(self.confirmed()),
+                    answered: self.ends_lease && quorum.reached_by(self.confirmed()),
                 };
-                parts.scheduler.finished(Lane::Calls, sample);
+                parts.scheduler.finished(JobClass::Calls, sample);
             }
         }
         if is_complete {

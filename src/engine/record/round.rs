@@ -457,6 +457,10 @@ impl PendingRound {
             (false, false) => Queued::Behind(self.ahead),
             (false, true) => Queued::Watching,
         };
+        // A node that is still answering this client's earlier requests is not to blame for a timeout.
+        let halfway = now.before(now.since(self.started()) / 2);
+        let is_overloaded = parts.scheduler.overload(self.started(), 0).is_some();
+        let is_busy = |node| is_overloaded && parts.nodes.has_served_since(node, halfway);
         Refusal::new(why, &parts.nodes, now, |node| match &self.reported[node] {
             Some(ReportedVote::Granted) if !voters.contains(node) => {
                 ReportedVote::Failed(parts.nodes.no_vote_reason(node, now))
@@ -466,7 +470,7 @@ impl PendingRound {
             }
             Some(vote) => vote.clone(),
             None if self.tally.retrying().contains(node) => ReportedVote::Held { left: None },
-            None if now >= self.expires() => {
+            None if now >= self.expires() && !is_busy(node) => {
                 let limit = self.spec.terms.timing.node_timeout().as_millis();
                 timeout(&format!("no answer within {limit} ms"))
             }

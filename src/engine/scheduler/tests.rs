@@ -29,7 +29,7 @@ fn extensions_go_before_releases_and_releases_before_grants() {
     let [asked, released, extended] = [0, 1, 2].map(LockId);
     scheduler.push_round(asked);
     scheduler.push_release(released);
-    scheduler.push_extension(extended, Instant::FAR, false, START);
+    scheduler.push_extension(extended, Instant::FAR, START);
     let expected = [
         Job::Extension(extended),
         Job::Release(released),
@@ -41,7 +41,7 @@ fn extensions_go_before_releases_and_releases_before_grants() {
 fn with_many_extensions() -> Scheduler {
     let mut scheduler = Scheduler::new(5, TIMEOUT);
     for lock in 1..10_000 {
-        scheduler.push_extension(LockId(lock), START.after(TTL), false, START);
+        scheduler.push_extension(LockId(lock), START.after(TTL), START);
     }
     scheduler
 }
@@ -49,7 +49,7 @@ fn with_many_extensions() -> Scheduler {
 #[test]
 fn earliest_deadline_is_extended_first() {
     let mut scheduler = with_many_extensions();
-    scheduler.push_extension(LockId(10_000), START.after(TTL / 10), false, START);
+    scheduler.push_extension(LockId(10_000), START.after(TTL / 10), START);
     assert_eq!(
         scheduler.next(ALL, START),
         Some(Job::Extension(LockId(10_000)))
@@ -105,7 +105,7 @@ impl Client {
             timeout: TIMEOUT,
             answered,
         };
-        self.scheduler.finished(job.lane(), sample);
+        self.scheduler.finished(job.class(), sample);
         report.longest = report.longest.max(now.since(started));
         match job {
             Job::Round(lock) if !answered => {
@@ -198,7 +198,7 @@ impl Model {
             {
                 client.due.pop();
                 let deadline = client.deadlines[lock.0 as usize];
-                client.scheduler.push_extension(lock, deadline, false, now);
+                client.scheduler.push_extension(lock, deadline, now);
             }
             let earlier = client.in_flight.len();
             while let Some(job) = client.scheduler.next(ALL, now) {
@@ -223,6 +223,8 @@ fn distance_does_not_limit_the_calls_in_flight() {
         model.add_client(0, 1);
         model.run(1);
         (1..500).for_each(|_| model.clients[0].scheduler.push_round(PAIRS));
+        // The slow start takes up to four round trips.
+        model.run(1);
         let limit = 500 * 1000 / (2 * round_trip);
         assert!(model.run(8).pairs_a_second > limit * 9 / 10);
     }
@@ -277,20 +279,18 @@ fn backlog_of_extensions_does_not_become_a_burst_in_each_round_trip() {
 }
 
 #[test]
-fn paced_extensions_set_a_timer_and_do_not_wait_near_their_deadline() {
+fn paced_extensions_set_a_timer() {
     let mut model = Model::new(300, 50_000);
     model.add_client(0, 1);
     model.run(1);
     let (scheduler, now) = (&mut model.clients[0].scheduler, model.now);
     for lock in 0..20_000 {
         scheduler.change_demand(None, Some(EVERY));
-        scheduler.push_extension(LockId(lock), now.after(TTL), false, now);
+        scheduler.push_extension(LockId(lock), now.after(TTL), now);
     }
     assert!(start_all(scheduler, now).len() < 400);
     let resume_at = scheduler.resume_at().expect("a timer");
     assert!((64..400).contains(&start_all(scheduler, resume_at).len()));
-    assert!(start_all(scheduler, now.after(TTL * 7 / 10)).len() > 1_000);
-    assert_eq!(scheduler.resume_at(), None);
 }
 
 /// Each newcomer takes the queue of the others for distance.

@@ -5,23 +5,31 @@
 //! multiplied by the target divided by the latency, within a half and two, much as in FAST TCP. By Little's law, that is
 //! the window at which the throughput just seen would meet the target.
 //!
-//! The base is the smallest latency seen. A longer route looks like a queue, so when latencies stay above the base, the
+//! The base is the smallest latency seen. A longer route looks like a queue, so when latencies stay above the target, the
 //! client drains its own queue and measures the base again, as BBR does. Other clients' queues remain in that
 //! measurement. The window therefore never grows at a latency above two thirds of the node timeout, whatever the base.
+//!
+//! TCP sends about 14 kB in the first round trip of a connection, and again after a pause (RFC 5681, section 4.1). A
+//! whole window would wait in the socket until its rounds had timed out. So an unused window has a slow start too.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
 
-/// The smallest window, which is also used while the base is measured.
+/// The smallest window.
 const MIN: usize = 32;
 
 /// The largest window on any route. It bounds the memory of the requests in flight.
 const MAX: usize = 8192;
 
-/// The first window, and the jobs that are added to it for each second of the first round trip. Without them, a burst
-/// of calls to distant nodes would spend several long round trips on growing the window.
-const INITIAL: f32 = 64.0;
+/// The grants that fit into TCP's initial window.
+const INITIAL: usize = 48;
+
+/// TCP's shortest retransmission timeout on Linux. It forgets a window that is unused for this time and a round trip.
+const IDLE: Duration = Duration::from_millis(200);
+
+/// The jobs that the first window gets for each second of the first round trip. Without them, a burst of calls to
+/// distant nodes would spend many long round trips on growing the window.
 const INITIAL_RATE: f32 = 4_000.0;
 
 /// The largest window for nearby nodes, and the jobs that are added to it for each second of the base. A larger window
@@ -39,12 +47,6 @@ const CATCH_UP: f32 = 1.25;
 /// have shrunk by then.
 const TRIPS_ABOVE_TARGET: u32 = 3;
 
-/// The base is also measured again after this many round trips without a latency near it.
-const TRIPS_ABOVE_BASE: u32 = 48;
-
-/// The fewest round trips between two such measurements, each of which costs about two.
-const TRIPS_BETWEEN_DRAINS: u32 = 32;
-
 /// The timing of a job that has ended.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Sample {
@@ -58,8 +60,6 @@ pub(in crate::engine) struct Sample {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No job has been answered yet.
-    Starting,
     Steady,
     /// The jobs in flight are ending, so that the base can be measured.
     Draining,
@@ -70,42 +70,59 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Window {
     size: f32,
-    /// A second limit, which doubles in each round trip after a drain. The whole window at once would be one long queue.
+    /// The limit of the slow start, which doubles in each round trip.
     ramp: usize,
+    /// When half of the limit was last in use.
+    used_at: Instant,
     phase: Phase,
+    /// [`INITIAL_RATE`], until the first answer has used it.
     initial_rate: f32,
     /// The client's node timeout, the base round trip and the latest latency, in seconds.
     timeout: f32,
     base: f32,
     latency: f32,
-    /// Since when all latencies have been well above the base, and above the target.
-    above_base: Option<Instant>,
+    /// Since when all latencies have been above the target.
     above_target: Option<Instant>,
-    drained_at: Option<Instant>,
 }
 
 impl Window {
     /// `pipelined` says that the nodes are known to work on any number of requests within one round trip.
     pub(super) fn new(client_timeout: Duration, pipelined: bool) -> Self {
         Window {
-            size: INITIAL,
-            ramp: MAX,
+            size: 2.0 * MIN as f32,
+            ramp: INITIAL,
+            used_at: Instant::from_nanos(0),
             timeout: client_timeout.as_secs_f32(),
-            drained_at: None,
-            phase: Phase::Starting,
+            phase: Phase::Measuring(Instant::from_nanos(0)),
             initial_rate: if pipelined { INITIAL_RATE } else { 0.0 },
             base: 0.0,
             latency: 0.0,
-            above_base: None,
             above_target: None,
         }
     }
 
     /// The most jobs that may be in flight now.
     pub(super) fn limit(&self) -> usize {
-        match self.phase {
-            Phase::Starting | Phase::Steady => self.ramp.min(self.size as usize),
-            Phase::Draining | Phase::Measuring(_) => MIN,
+        self.ramp.min(self.size as usize)
+    }
+
+    /// Notes the number of jobs in flight, and restarts a window that has been unused for a while.
+    pub(super) fn track_use(&mut self, in_flight: usize, now: Instant) {
+        if 2 * in_flight >= self.limit() {
+            self.used_at = now;
+        } else if now.since(self.used_at).as_secs_f32() > IDLE.as_secs_f32() + self.latency {
+            self.restart(in_flight, now);
+        }
+    }
+
+    /// Begins a slow start. If this client has no queue at the nodes, the base is measured again too.
+    pub(super) fn restart(&mut self, in_flight: usize, now: Instant) {
+        // On a short route, a job has the time to wait for TCP's second round trip.
+        let is_near = self.base > 0.0 && 3.0 * self.base < self.timeout;
+        self.ramp = in_flight.max(if is_near { 2 * INITIAL } else { INITIAL });
+        self.used_at = now;
+        if in_flight == 0 {
+            self.phase = Phase::Measuring(now);
         }
     }
 
@@ -125,11 +142,6 @@ impl Window {
         MAX.min((rate * queued.max(unqueued)) as usize)
     }
 
-    /// The jobs in flight that carry `rate` jobs a second at the current latency.
-    pub(super) fn jobs_at_latency(&self, rate: f32) -> usize {
-        MAX.min((rate * self.latency) as usize)
-    }
-
     /// The time between jobs at which `jobs` of them fill the base round trip.
     pub(super) fn interval(&self, jobs: usize) -> Duration {
         Duration::try_from_secs_f32(self.base / jobs as f32).unwrap_or_default()
@@ -144,13 +156,12 @@ impl Window {
         let latency = took.as_secs_f32().min(2.0 * timeout).max(1e-6);
         if sample.answered {
             self.latency = latency;
-            self.ramp = MAX.min(self.ramp + 1);
-            self.update_base(sample.started, timeout, in_flight);
+            self.update_base(sample, in_flight);
         }
         if self.phase == Phase::Draining && in_flight <= 2 * MIN {
             self.phase = Phase::Measuring(sample.ended);
         }
-        if matches!(self.phase, Phase::Draining | Phase::Measuring(_)) {
+        if self.phase != Phase::Steady {
             return;
         }
 
@@ -158,52 +169,46 @@ impl Window {
         let target = (self.base + allowance).min(HIGHEST_TARGET * timeout);
         // On a route beyond that limit the window neither grows nor shrinks, unless a queue shows.
         let tolerated = target.max(self.base + timeout / 16.0);
-        let step = if latency > tolerated {
-            (tolerated / latency - 1.0).max(-0.5)
-        } else if sample.answered && is_limiting && self.ramp as f32 >= self.size {
-            (target / latency - 1.0).clamp(0.0, 1.0)
-        } else {
-            0.0
-        };
-        self.size = (self.size + step).clamp(MIN as f32, self.ceiling() as f32);
+        if latency > tolerated {
+            // A queue ends the slow start.
+            if is_limiting {
+                self.size = self.size.min(self.ramp as f32);
+            }
+            self.size += (tolerated / latency - 1.0).max(-0.5);
+        } else if sample.answered && is_limiting {
+            self.ramp = MAX.min(self.ramp + 1);
+            if self.ramp as f32 >= self.size {
+                self.size += (target / latency - 1.0).clamp(0.0, 1.0);
+            }
+        }
+        self.size = self.size.clamp(MIN as f32, self.ceiling() as f32);
 
         if sample.answered {
-            let has_lasted = |since: &mut Option<Instant>, holds: bool, trips: u32| {
-                *since = holds.then(|| since.unwrap_or(sample.ended));
-                since.is_some_and(|since| sample.ended.since(since) / trips > took)
-            };
-            let (is_far, is_slow) = (
-                latency > self.base.midpoint(tolerated),
-                latency > tolerated * 1.03,
-            );
-            let is_stale = has_lasted(&mut self.above_base, is_far, TRIPS_ABOVE_BASE);
-            let is_wrong = has_lasted(&mut self.above_target, is_slow, TRIPS_ABOVE_TARGET);
-            // A stale base is not worth a drain that would hold up jobs which the window now lets through.
-            let is_worth_it = is_wrong || is_stale && (is_limiting || in_flight <= MIN);
-            let is_recent = |at| sample.ended.since(at) / TRIPS_BETWEEN_DRAINS < took;
-            if is_worth_it && !self.drained_at.is_some_and(is_recent) {
-                (self.phase, self.drained_at) = (Phase::Draining, Some(sample.ended));
+            let since = self.above_target.unwrap_or(sample.ended);
+            self.above_target = (latency > tolerated * 1.03).then_some(since);
+            if self.above_target.is_some() && sample.ended.since(since) / TRIPS_ABOVE_TARGET > took
+            {
+                (self.phase, self.ramp) = (Phase::Draining, MIN);
             }
         }
     }
 
-    fn update_base(&mut self, started: Instant, timeout: f32, in_flight: usize) {
-        let span = self.latency.min((timeout - self.latency) / 2.0).max(0.0);
-        let head_start = self.initial_rate * span;
-        match self.phase {
+    fn update_base(&mut self, sample: Sample, in_flight: usize) {
+        self.base = self.base.min(self.latency);
+        if matches!(self.phase, Phase::Measuring(since) if sample.started >= since) {
+            // The latency of a large burst includes its own queue.
+            if in_flight <= 2 * MIN || self.base == 0.0 {
+                self.base = self.latency;
+            }
+            (self.phase, self.above_target) = (Phase::Steady, None);
+            self.restart(in_flight, sample.ended);
+            let span = self
+                .base
+                .min((sample.timeout.as_secs_f32() - self.base) / 2.0);
             // A client that starts with a burst may be one of many, whose queue is part of this latency.
-            Phase::Starting if in_flight > MIN => self.size += head_start / 4.0,
-            Phase::Starting => self.size += head_start,
-            Phase::Measuring(since) if started >= since => {
-                self.ramp = (INITIAL + head_start) as usize
-            }
-            _ => {
-                self.base = self.base.min(self.latency);
-                return;
-            }
+            let share = if in_flight > MIN { 0.25 } else { 1.0 };
+            self.size += std::mem::take(&mut self.initial_rate) * span.max(0.0) * share;
         }
-        (self.base, self.phase) = (self.latency, Phase::Steady);
-        (self.above_base, self.above_target) = (None, None);
     }
 }
 
@@ -230,7 +235,7 @@ mod tests {
         record(&mut near, 1, 1, true, true);
         record(&mut near, 100, 300, true, true);
         record(&mut far, 100, 300, true, true);
-        assert_eq!((near.limit(), far.limit()), (MIN, 97));
+        assert_eq!((near.limit(), far.limit()), (MIN, 92));
     }
 
     #[test]
@@ -252,7 +257,7 @@ mod tests {
         let mut window = Window::new(TIMEOUT, false);
         record(&mut window, 1, 250, true, false);
         record(&mut window, 100, 0, false, true);
-        assert_eq!((window.limit(), window.base), (64, 0.25));
+        assert_eq!((window.limit(), window.base), (INITIAL, 0.25));
         record(&mut window, 100, 600, false, true);
         assert_eq!(window.limit(), MIN);
     }

@@ -109,6 +109,11 @@ impl Server {
         self.act("", |server, _| server.latency = (least, most.max(least)));
     }
 
+    /// Gives each connection to the server this bandwidth, and TCP's slow start.
+    pub fn bandwidth(&self, bits_a_second: u64) {
+        self.act("", |server, _| server.bandwidth = Some(bits_a_second));
+    }
+
     /// Sets the service time of each command.
     pub fn slow(&self, busy: Duration) {
         self.act("is slow", |server, _| server.service = busy);
