@@ -9,7 +9,7 @@ use tokio_postgres::{Error, Row};
 
 use crate::proto::queue::TURN;
 use crate::proto::{Fault, FaultKind, Owner, OwnerToken, Reply};
-use crate::store::queue::stall::{Eviction, StallTimer};
+use crate::store::queue::eviction::{Eviction, EvictionTimer};
 use crate::store::queue::{parse_turn, queued};
 use crate::store::replies::{HELD, refused};
 
@@ -26,7 +26,7 @@ struct Wait {
     /// Whether the last round has found the client's entry, and nothing to clear away before it.
     is_entered: bool,
     /// Times the first entry while the lease has one token, that is, while nobody takes the lock.
-    timer: StallTimer,
+    timer: EvictionTimer,
     /// The lease's fencing token in the last round. Each grant changes it.
     token: Option<i64>,
 }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_waiter_checks_a_stalled_queue_after_each_turn() {
+    fn every_waiter_checks_a_free_lock_after_each_turn() {
         let mut wait = Wait::default();
         assert!(sleep_after(&mut wait, 128, 60) > FIRST_TURN);
         assert!(sleep_after(&mut wait, 128, 60) <= FIRST_TURN);

@@ -18,7 +18,7 @@ use super::session::{LOCK_TIMEOUT, Rows, Session};
 use super::statements::{GRANT, NOTIFY, QUEUE_ENTER, QUEUE_EVICT, QUEUE_LEAVE, QUEUE_SETTLE};
 use crate::proto::queue::{ClientId, Place};
 use crate::proto::{Fault, FaultKind, OwnerToken, Reply};
-use crate::store::queue::stall::Eviction;
+use crate::store::queue::eviction::Eviction;
 use crate::store::queue::turn_of;
 use crate::store::replies::HELD;
 
@@ -39,7 +39,7 @@ pub(super) struct QueuedGrant<'a> {
 }
 
 /// A lock whose first entry has missed its turn, as the arguments of `queue_evict.sql`.
-struct Stall<'a> {
+struct MissedTurn<'a> {
     key: &'a [u8],
     first: String,
     token: i64,
@@ -114,7 +114,7 @@ impl Session {
             return Err(errors::unreadable());
         };
         let entered = entered.transpose();
-        let (mut replies, mut stalls) = (Vec::with_capacity(grants.len()), Vec::new());
+        let (mut replies, mut missed) = (Vec::with_capacity(grants.len()), Vec::new());
         for (index, grant) in grants.iter().enumerate() {
             let reply = row(&granted, index).and_then(|row| grant_reply(grant.proposal, row));
             let position = entered
@@ -126,7 +126,7 @@ impl Session {
             if let (Reply::Held { .. }, Ok(position)) = (&reply, &position)
                 && let Some(eviction) = self.places.take_eviction(grant.key, position, asked)
             {
-                stalls.push(Stall {
+                missed.push(MissedTurn {
                     key: grant.key,
                     first: position.first.clone(),
                     token: position.token,
@@ -138,27 +138,27 @@ impl Session {
                 replies.push(self.places.reply(grant.key, reply, position));
             }
         }
-        if !stalls.is_empty() {
-            self.evict(&stalls).await?;
+        if !missed.is_empty() {
+            self.evict(&missed).await?;
         }
         Ok((replies, committed.time))
     }
 
     /// Removes the entries that leave these locks free, and notifies the clients that are first then. If a statement
     /// fails, the entries miss another turn.
-    async fn evict(&self, stalls: &[Stall<'_>]) -> Result<(), Fault> {
+    async fn evict(&self, missed: &[MissedTurn<'_>]) -> Result<(), Fault> {
         let client = &self.places.client;
-        let queries = Vec::from_iter(stalls.iter().map(|stall| {
+        let queries = Vec::from_iter(missed.iter().map(|turn| {
             QUEUE_EVICT.with(&[
-                &stall.key,
+                &turn.key,
                 client,
-                &stall.first,
-                &stall.token,
-                &stall.evicts_all,
+                &turn.first,
+                &turn.token,
+                &turn.evicts_all,
             ])
         }));
         self.run(&queries, LOCK_TIMEOUT).await?;
-        let keys = Vec::from_iter(stalls.iter().map(|stall| stall.key));
+        let keys = Vec::from_iter(missed.iter().map(|turn| turn.key));
         self.notify(&keys).await.map(drop)
     }
 

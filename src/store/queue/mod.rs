@@ -7,7 +7,7 @@
 //! - A new caller who can wait is refused while there is an entry, and then queues.
 //! - Each entry states the length of its *turn*: the time that its client gets to take the free lock. If a waiter sees
 //!   the lock stay free for the whole turn of the first entry, it removes that entry. So a dead or paused client delays
-//!   the others only once. If the lock still stays free, the waiter removes all entries ahead of its own ([`stall`]).
+//!   the others only once. If the lock still stays free, the waiter removes all entries ahead of its own ([`eviction`]).
 //!
 //! The lock is still taken by the store's ordinary grant. These rules can only make a client skip that grant, so a
 //! wrong or lost queue affects fairness but never mutual exclusion.
@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::proto::queue::Place;
 use crate::proto::{Owner, Reply};
 
-pub(super) mod stall;
+pub(super) mod eviction;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 pub(super) mod watched;
 

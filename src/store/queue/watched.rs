@@ -22,8 +22,8 @@ use std::time::Duration;
 use futures::future::{OptionFuture, try_join_all};
 use tokio::time::Instant;
 
+use super::eviction::{Eviction, EvictionTimer};
 use super::queued;
-use super::stall::{Eviction, StallTimer};
 use crate::proto::queue::{Place, QueueMessage, QueueOp, TURN};
 use crate::proto::{Owner, OwnerToken, Reply};
 use crate::store::Notifier;
@@ -139,7 +139,7 @@ struct Wait {
     is_freed: bool,
     has_news: bool,
     listeners: u32,
-    timer: StallTimer,
+    timer: EvictionTimer,
 }
 
 /// A waiter watches the lock if fewer than this many entries are ahead of it.
@@ -271,7 +271,8 @@ impl Queues {
     ) -> Result<(), B::Error> {
         let nearest = view.ahead.iter().rev().take(FRONT);
         let mut entries: Vec<_> = nearest.map(|(entry, _)| entry.clone()).collect();
-        let needs_lock = view.ahead.len() < FRONT || self.with(key, |wait| wait.timer.is_stalled());
+        let needs_lock =
+            view.ahead.len() < FRONT || self.with(key, |wait| wait.timer.has_missed_turn());
         // The position is stored first, because the watches may fire before they are confirmed.
         let watched_lock = self.with(key, |wait| {
             (wait.ahead, wait.listeners) = (view.ahead.len(), view.listeners);

@@ -50,14 +50,18 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
             let (register, hex) = (register.as_deref(), owner.hex());
             let (ttl, token) = (digits(*ttl_millis), digits(proposal.unwrap_or(0)));
             let (key, readers, queue) = (Some(key), Some(&readers[..]), Some(&queue[..]));
-            let stalled = digits(place.saw_no_holder.into());
+            let no_holder = digits(place.saw_no_holder.into());
             if owner.is_shared() {
                 let intent = key.map(writer_intent_key);
                 let keys = [key, readers, intent.as_deref(), register, readers, queue];
-                call(&keys, &[&hex, &ttl, b"join", &token, &stalled], Some(place));
+                call(
+                    &keys,
+                    &[&hex, &ttl, b"join", &token, &no_holder],
+                    Some(place),
+                );
             } else {
                 let keys = [key, register, readers, queue];
-                call(&keys, &[&hex, &ttl, b"1", &token, &stalled], Some(place));
+                call(&keys, &[&hex, &ttl, b"1", &token, &no_holder], Some(place));
             }
         }
         QueueOp::Requeue { owner, place } => {

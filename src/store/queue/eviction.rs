@@ -1,7 +1,7 @@
 //! When a waiter removes the entries of other clients, because they leave the lock free (P32).
 //!
 //! A waiter cannot tell a stopped client from one that waits for its turn. Removing one entry after each missed turn
-//! keeps the order of the live clients, but takes time in proportion to the stopped ones. So after [`STALL_LIMIT`] the
+//! keeps the order of the live clients, but takes time in proportion to the stopped ones. So after [`MAX_FREE`] the
 //! waiter removes all entries ahead of its own, and the live clients among them enter the queue again.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// How long a waiter lets the lock stay free. That is enough for two missed turns and the grant of a third client, and
 /// less than 2 s together with [`PEEK_INTERVAL`](crate::proto::queue::PEEK_INTERVAL).
-const STALL_LIMIT: Duration = Duration::from_millis(700);
+const MAX_FREE: Duration = Duration::from_millis(700);
 
 /// Which entries a waiter removes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -21,10 +21,10 @@ pub(in crate::store) enum Eviction {
 
 /// Times a free lock, on the clock of a client that waits behind others.
 #[derive(Default)]
-pub(in crate::store) struct StallTimer {
+pub(in crate::store) struct EvictionTimer {
     turn: Option<Turn>,
     /// The start of the first turn that was missed since the lock was last held.
-    stalled_since: Option<Instant>,
+    missed_since: Option<Instant>,
 }
 
 struct Turn {
@@ -34,7 +34,7 @@ struct Turn {
     if_missed: Eviction,
 }
 
-impl StallTimer {
+impl EvictionTimer {
     /// Records that a reply showed the lock free and `first` at the front of the queue. Returns the remaining time of
     /// that entry's turn, whose stated length is `length`.
     pub(in crate::store) fn observe(
@@ -44,7 +44,7 @@ impl StallTimer {
         now: Instant,
     ) -> Duration {
         self.turn.take_if(|turn| turn.entry != first);
-        let (ends, if_missed) = match self.stalled_since.map(|since| since + STALL_LIMIT) {
+        let (ends, if_missed) = match self.missed_since.map(|since| since + MAX_FREE) {
             // The last entry gets at least the time for one round, which is a third of its turn.
             Some(limit) if limit < now + length => {
                 (limit.max(now + length / 3), Eviction::AllAhead)
@@ -69,26 +69,26 @@ impl StallTimer {
         let missed = self
             .turn
             .take_if(|turn| turn.entry == first && turn.ends <= asked)?;
-        self.stalled_since.get_or_insert(missed.began);
+        self.missed_since.get_or_insert(missed.began);
         Some(missed.if_missed)
     }
 
     /// Stops the timer, because the lock has been held in the meantime. The first entry then gets a full turn again.
     pub(in crate::store) fn reset(&mut self) {
-        *self = StallTimer::default();
+        *self = EvictionTimer::default();
     }
 }
 
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
-impl StallTimer {
+impl EvictionTimer {
     pub(super) fn is_running(&self) -> bool {
         self.turn.is_some()
     }
 
     /// Whether a turn was missed. From then on a new first entry does not restart the timer, so the waiter must
     /// [`reset`](Self::reset) it for each grant.
-    pub(super) fn is_stalled(&self) -> bool {
-        self.stalled_since.is_some()
+    pub(super) fn has_missed_turn(&self) -> bool {
+        self.missed_since.is_some()
     }
 }
 
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn each_first_entry_of_a_moving_queue_gets_a_whole_turn() {
-        let (mut timer, mut now) = (StallTimer::default(), Instant::now());
+        let (mut timer, mut now) = (EvictionTimer::default(), Instant::now());
         for entry in 0..10 {
             assert_eq!(timer.take_eviction(&[entry], now), None);
             assert_eq!(timer.observe(&[entry], TURN, now), TURN);
@@ -112,13 +112,13 @@ mod tests {
 
     #[test]
     fn third_missed_turn_evicts_all_entries_ahead() {
-        let (mut timer, start) = (StallTimer::default(), Instant::now());
+        let (mut timer, start) = (EvictionTimer::default(), Instant::now());
         let mut now = start;
         for (entry, eviction) in (0..).zip([Eviction::First, Eviction::First, Eviction::AllAhead]) {
             now += timer.observe(&[entry], TURN, now);
             assert_eq!(timer.take_eviction(&[entry], now), Some(eviction));
         }
-        assert_eq!(now - start, STALL_LIMIT);
+        assert_eq!(now - start, MAX_FREE);
         timer.reset();
         assert_eq!(timer.observe(b"next", TURN, now), TURN);
     }
