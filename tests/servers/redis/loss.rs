@@ -85,7 +85,7 @@ fn lock_loss_wakes_remaining_listeners_after_one_is_dropped() {
                 () = poll_loss_briefly(&other) => {}
             }
         };
-        let (loss, ()) = tokio::join!(biased; waits, looks);
+        let (loss, ()) = futures::join!(waits, looks);
         vec![loss]
     });
 }
@@ -95,7 +95,7 @@ fn lock_loss_wakes_all_listeners_after_one_moves_to_another_task() {
     freed_by_force(async |held: Held| {
         let (stays, mut moves) = (held.lost(), held.lost());
         let mut other = None;
-        let (loss, ()) = tokio::join!(biased; stays, async {
+        let (loss, ()) = futures::join!(stays, async {
             tokio::select! {
                 biased;
                 loss = &mut moves => panic!("lost already: {loss:?}"),

@@ -36,7 +36,8 @@ impl Book {
 impl Drop for Book {
     fn drop(&mut self) {
         if let Some(dir) = self.0.take().filter(|_| std::thread::panicking()) {
-            eprintln!("the history is left in {}", dir.keep().display());
+            eprintln!("the history is left in {}", dir.path().display());
+            std::mem::forget(dir);
         }
     }
 }
