@@ -248,9 +248,12 @@ impl Nodes {
         let Some(since) = self.starting_since else {
             return true;
         };
-        let until = *self
-            .starting_until
-            .get_or_insert(now.after(now.since(since)));
+        let mut patience = now.since(since);
+        if self.roster.is_founding() {
+            // The missing node may only be distant, and have a lease that the others have lost (P10).
+            patience = patience.max(self.node_timeout);
+        }
+        let until = *self.starting_until.get_or_insert(now.after(patience));
         let is_on_first_try = |node: &Node| matches!(node.link, ConnectionState::Connecting(None));
         if now >= until || self.select(is_on_first_try).is_empty() {
             (self.starting_since, self.starting_until) = (None, None);

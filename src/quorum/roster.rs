@@ -437,6 +437,11 @@ impl Roster {
         })
     }
 
+    /// Whether this client has accepted the set as new, and has not acted on that yet.
+    pub(crate) fn is_founding(&self) -> bool {
+        self.unrecorded
+    }
+
     /// The founding record that must be written before this client next sets a key, if there is one.
     pub(crate) fn take_record(&mut self) -> Option<FoundingRecord> {
         if !std::mem::take(&mut self.unrecorded) {

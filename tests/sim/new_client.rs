@@ -136,3 +136,20 @@ fn assert_late_node_prevents_second_holder(world: &World) {
     assert!(mine.is_held(), "{:?}", mine.loss());
     assert!(second.is_err(), "two hold {JOB}");
 }
+
+/// Four nodes come back empty while the holder is paused. The fifth is healthy, but so far from a new client that the
+/// others could grant the lock before it has answered.
+#[test]
+fn distant_node_with_data_prevents_a_second_holder() {
+    let world = world(5);
+    let me = process(&world, TTL);
+    let mine = acquire(&world, &me);
+    run(&world, ms(200));
+    world.freeze(me.0, ms(5_000));
+    (0..4).for_each(|node| world.server(node).restart_empty());
+    let newcomer = world.client(settings(&world, TTL)).unwrap();
+    world.link(newcomer.0, 4).latency(ms(60), ms(60));
+    let second = acquiring(&world, &newcomer, ms(2_000));
+    assert!(mine.is_held(), "{:?}", mine.loss());
+    assert!(second.is_err(), "two hold {JOB}");
+}
