@@ -8,7 +8,9 @@ use futures::future::select;
 use quorumlock::testing::world::{Reset, World};
 use quorumlock::{AttachError, FaultKind, LeaseTicket};
 
-use crate::common::{acquire, assert_clean, connected, finish, ms, process, run, settings, world};
+use crate::common::{
+    JOB, acquire, assert_clean, connected, finish, ms, process, run, settings, world,
+};
 
 const TTL: Duration = ms(6_000);
 
@@ -132,4 +134,23 @@ fn downgraded_lease_cannot_be_attached_again() {
     let again = attach();
     assert!(matches!(again, Err(AttachError::Lost(_))), "{again:?}");
     assert!(guard.is_held());
+}
+
+/// The key is on a bare majority, and a new client connects to one of those nodes much later than to the others.
+#[test]
+fn single_attach_waits_for_a_distant_node() {
+    let world = world(3);
+    let ticket = detached(&world);
+    run(&world, ms(50));
+    world.server(0).delete(JOB);
+    let config = settings(&world, TTL);
+    for config in [config.clone().wait(ms(0)), config.retry_attempts(1)] {
+        let (me, client) = world.client(config).unwrap();
+        world.link(me, 2).latency(ms(40), ms(40));
+        let ticket = ticket.clone();
+        let attach = world.spawn(me, async move {
+            client.attach(&ticket).await.unwrap().detach().await
+        });
+        finish(&world, &attach, ms(2_000)).unwrap();
+    }
 }

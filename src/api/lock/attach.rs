@@ -11,7 +11,8 @@ use crate::api::core::Core;
 use crate::api::guard::Guard;
 use crate::api::ticket::LeaseTicket;
 use crate::api::ticket_record;
-use crate::error::{AcquireError, WaitLimit};
+use crate::error::{AcquireError, Vote, WaitLimit};
+use crate::proto::Fault;
 use crate::quorum::Wait;
 
 impl Lock {
@@ -32,9 +33,19 @@ impl Lock {
                 self.claim(Wait::For(Duration::ZERO), Some(&secret)).await
             };
             let mut attempt = match once.await {
-                Err(AcquireError::Unavailable(attempt)) if !wait.is_zero() => attempt,
+                Err(AcquireError::Unavailable(attempt)) => attempt,
                 outcome => return outcome,
             };
+            // A new client may not have reached the nodes that have the key. Such a round is no attempt.
+            let connecting = Vote::Failed(Fault::not_connected_yet());
+            if attempt.votes.iter().any(|node| node.vote == connecting)
+                && nodes.now().since(started) < nodes.node_timeout * 2
+            {
+                nodes.sleep(nodes.node_timeout / 8).await?;
+                continue;
+            } else if wait.is_zero() {
+                return Err(AcquireError::Unavailable(attempt));
+            }
             let random = SmallRng::seed_from_u64(core.next_seed()).next_u64();
             let delay = retry.backoff(rounds, random);
             rounds = rounds.saturating_add(1);
