@@ -86,7 +86,7 @@ async fn jobs_with_ticket(site: &Rc<Site>, work: Duration) {
     close(site, &first).await;
     let Some(detached) = detached else { return };
     site.pause(site.settings.lease() * 5 / 4).await;
-    let wait = secs(pick(&site.world, &[5, 30]));
+    let wait = secs(pick(&site.world, &[0, 5, 30]));
     let config = site.settings.config(&site.world).wait(wait);
     let second = site.world.client(config).unwrap();
     in_process(site, &second, async move |site, process| {

@@ -6,7 +6,9 @@ use quorumlock::RestartGuard;
 
 use super::obstacles::{Obstacle, Obstacles, cause};
 use super::{Cause, Judge, Verdict, require};
-use crate::availability::history::{Call, Comeback, End, NEVER, Outcome, Period, Ticket, overlap};
+use crate::availability::history::{
+    Call, Comeback, Effect, End, NEVER, Outcome, Period, Ticket, overlap,
+};
 use crate::availability::secs;
 use crate::common::ms;
 
@@ -174,11 +176,23 @@ impl Judge<'_> {
     }
 
     fn outages(&self, call: &Call, node: usize) -> Vec<Obstacle> {
-        [
-            self.link(call.process, node, ms(0)),
-            self.without_vote(call.process, node),
-        ]
-        .concat()
+        let mut outages = self.link(call.process, node, ms(0));
+        outages.extend(self.without_vote(call.process, node));
+        // A waiter finds a dead connection only with its next request.
+        // protocol.md: "In case notifications are lost"
+        if self.is_contended(call.lock, call.period.start) {
+            let unnoticed = self.settings.extend_every().max(secs(2)) + self.recovery();
+            let cuts = self.faults(node).filter(|fault| {
+                fault.effect == Effect::Cut(call.process) && overlap(&fault.period, &call.period)
+            });
+            outages.extend(cuts.map(|cut| {
+                (
+                    cut.period.start..cut.period.end + unnoticed,
+                    Cause::Unreachable,
+                )
+            }));
+        }
+        outages
     }
 
     /// From when `node` may lack the key of the ticket that `call` attaches.
@@ -271,14 +285,7 @@ impl Judge<'_> {
             }
         }
         // settings.md: "A free lock is taken within 2 s, however many waiters are dead or paused"
-        let mut handover = (secs(2) + settings.round_trip * 4).saturating_sub(self.reaction());
-        if self
-            .breaks(call.process, node)
-            .any(|broken| overlap(broken, &call.period))
-        {
-            // protocol.md: "In case notifications are lost"
-            handover += settings.extend_every().max(secs(2)) + self.recovery();
-        }
+        let handover = (secs(2) + settings.round_trip * 4).saturating_sub(self.reaction());
         taken
             .into_iter()
             .map(|period| (period.start..period.end + handover, Cause::Held))

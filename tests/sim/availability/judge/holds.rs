@@ -53,7 +53,7 @@ impl Judge<'_> {
     }
 
     /// Whether a second caller had asked for `lock` by `at`, so that its keys may be that caller's.
-    fn is_contended(&self, lock: LockId, at: Duration) -> bool {
+    pub(super) fn is_contended(&self, lock: LockId, at: Duration) -> bool {
         let calls = self
             .history
             .calls
@@ -82,7 +82,9 @@ impl Judge<'_> {
             .iter()
             .filter(|other| other.lock == hold.lock && other.process != hold.process);
         // Whether there may be a second holder is for `exclusion` to judge.
-        if rivals.any(|other| other.beside.is_some() && overlap(&other.period, &hold.period)) {
+        if rivals.any(|other| {
+            other.beside.or(hold.beside).is_some() && overlap(&other.period, &hold.period)
+        }) {
             return Ok(Cause::Held);
         }
         require(loss == Loss::Expired, "wrong loss")?;
