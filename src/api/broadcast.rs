@@ -12,10 +12,19 @@ use super::core::Core;
 use crate::clock::{Clock, Instant};
 use crate::engine::{Command, WeakHandle};
 use crate::error::AcquireError;
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, Reply};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, NodeState, NodeStatus, Reply};
 use crate::quorum::Quorum;
 
 pub(crate) type NodeReply = Result<AdminReply, Fault>;
+
+/// The reply to a read of one lock.
+pub(crate) fn key_state(reply: NodeReply) -> KeyState {
+    match reply {
+        Ok(AdminReply::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
+        Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
+        Err(fault) => KeyState::Failed(fault),
+    }
+}
 
 /// A handle for sending admin operations to a running client's nodes, and for sleeping on its clock. The handle does
 /// not keep the client's thread alive.
@@ -123,13 +132,18 @@ impl Broadcaster {
         replies
     }
 
+    /// The state of each node, or nothing if the client's thread has ended.
+    pub(crate) async fn statuses(&self) -> Vec<NodeStatus> {
+        let (reply, statuses) = oneshot::channel();
+        self.handle.send(Command::Nodes(reply));
+        statuses.await.unwrap_or_default()
+    }
+
     /// Returns one entry per node: a fault if the node restarted recently and so may have lost data, and otherwise
     /// `None`.
     pub(crate) async fn restart_faults(&self) -> Vec<Option<Fault>> {
-        let (reply, statuses) = oneshot::channel();
-        self.handle.send(Command::Nodes(reply));
         let mut faults = vec![None; self.names.len()];
-        for (fault, status) in faults.iter_mut().zip(statuses.await.unwrap_or_default()) {
+        for (fault, status) in faults.iter_mut().zip(self.statuses().await) {
             if let (NodeState::Restarting { left }, Some(vote)) = (status.state, status.no_vote) {
                 *fault = Some(vote.fault(left));
             }

@@ -1,9 +1,9 @@
 //! Lists the locks on the nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use super::KeyState;
+use super::scan::{LISTING, Limits, Scan};
 use super::verdict::{self, LockState};
 use crate::api::client::Client;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
@@ -60,20 +60,6 @@ pub struct Listed {
     pub copies: usize,
 }
 
-/// The maximum number of locks in one listing, and the maximum total size of the key names read from one node.
-const MAX_LOCKS: usize = 10_000;
-const MAX_BYTES: usize = 16 << 20;
-
-/// The time limit for scanning one node's names, and again for reading its keys.
-const TIME_LIMIT: Duration = Duration::from_secs(10);
-
-/// The most locks of a listing, and the time for which each node is scanned, and then read.
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) locks: usize,
-    pub(super) time: Duration,
-}
-
 /// The maximum number of locks that one request reads, and the maximum total size of their names. Requests must be
 /// small, because extensions on the same connection wait behind them.
 const BATCH: usize = 128;
@@ -84,7 +70,7 @@ impl Client {
     /// Lists the locks whose resource begins with `prefix`, each with the state that a quorum reports. An empty prefix
     /// lists all locks.
     ///
-    /// Names are looked for with `SCAN` on all nodes, in small steps, for 10 s at most. The result has
+    /// Names are looked for on all nodes (on Redis with `SCAN`), in small steps, for 10 s at most. The result has
     /// up to 10,000 locks; [`Listing::complete`] says whether there may be more. The user needs `+scan`
     /// in addition to the permissions for a lock. The call never fails: the faults of nodes are reported in the
     /// listing.
@@ -114,32 +100,23 @@ impl Client {
     /// # }
     /// ```
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Listing {
-        let limits = Limits {
-            locks: MAX_LOCKS,
-            time: TIME_LIMIT,
-        };
-        self.list_within(prefix.as_ref(), limits).await
+        self.list_within(prefix.as_ref(), LISTING).await
     }
 
     pub(super) async fn list_within(&self, prefix: &[u8], limits: Limits) -> Listing {
-        let start = key::lock_key_start(&self.core().settings().prefix, prefix);
-        let found = self.all(|node| self.names_on(node, &start, limits)).await;
-        let ends: Vec<bool> = found.iter().map(|(_, end)| *end == Ok(true)).collect();
-        let reached_limit = found.iter().any(|(_, end)| *end == Ok(false));
+        let (names, ends) = self.scan(Scan::Locks, prefix, limits).await;
         let mut faults = BTreeMap::new();
-        let mut names = BTreeSet::new();
-        for (node, (some, end)) in self.names().iter().zip(found) {
-            names.extend(some);
-            if let Err(fault) = end {
-                faults.insert(node.to_string(), fault);
-            }
+        for (node, end) in self.names().iter().zip(&ends) {
+            faults.extend(end.clone().err().map(|fault| (node.to_string(), fault)));
         }
-        let few = names.len() <= limits.locks;
-        let names: Vec<_> = names.into_iter().take(limits.locks).collect();
+        let few = names.len() <= limits.names;
+        let names: Vec<_> = names.into_iter().take(limits.names).collect();
         let keys = self.all(|node| self.read_all(node, &names, limits)).await;
         let restart_faults = self.restart_faults().await;
         let whole = ends.iter().zip(&restart_faults);
-        let whole = whole.filter(|(end, why)| **end && why.is_none()).count();
+        let whole = whole
+            .filter(|node| matches!(node, (Ok(true), None)))
+            .count();
         // A held lock has keys on a quorum. If more nodes were scanned completely than a quorum can leave out, at least
         // one of them has the lock's key.
         let all_named = few && whole > self.quorum().spare();
@@ -168,46 +145,13 @@ impl Client {
         Listing {
             prefix: prefix.to_vec(),
             complete: all_named && all_read,
-            is_truncated: !all_named && (reached_limit || !few),
+            is_truncated: !all_named && (ends.contains(&Ok(false)) || !few),
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),
             faults,
             locks,
         }
-    }
-
-    /// Scans one node. Returns the resources that it has keys for, and whether the scan was complete or why it failed.
-    async fn names_on(
-        &self,
-        node: usize,
-        start: &[u8],
-        limits: Limits,
-    ) -> (BTreeSet<Vec<u8>>, Result<bool, Fault>) {
-        let until = self.now().after(limits.time);
-        let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
-        while names.len() <= limits.locks && bytes <= MAX_BYTES && self.now() < until {
-            let start = start.to_vec();
-            let (keys, next) = match self.ask(node, AdminOp::List { start, from }).await {
-                Ok(AdminReply::Names { names, next }) => (names, next),
-                Ok(_) => return (names, Err(FaultKind::Protocol.into())),
-                Err(fault) => return (names, Err(fault)),
-            };
-            // Skip the keys that are not locks: fencing registers, labels and the restart marker.
-            let resource = |key: Vec<u8>| key::resource_of(&self.core().settings().prefix, &key);
-            for key in keys {
-                let size = key.len();
-                if let Some(name) = resource(key) {
-                    bytes += size;
-                    names.insert(name);
-                }
-            }
-            if next.is_none() {
-                return (names, Ok(true));
-            }
-            from = next;
-        }
-        (names, Ok(false))
     }
 
     /// Reads the keys of `names` on one node. It sends no more requests after a failure.

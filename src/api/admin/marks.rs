@@ -1,10 +1,11 @@
 //! Lists and deletes done marks, the records that jobs store after a run so that other hosts skip it (P35).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime};
+use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use futures::future::join_all;
 
+use super::scan::{LISTING, Limits, Scan};
 use crate::api::broadcast::{Broadcaster, NodeReply};
 use crate::api::client::Client;
 use crate::api::jobs::LastRun;
@@ -12,8 +13,8 @@ use crate::api::jobs::done_mark::{DoneMark, system_time};
 use crate::api::jobs::store_time::Moment;
 use crate::clock::Instant;
 use crate::error::AcquireError;
-use crate::proto::record::{done_key, lock_of_done};
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
+use crate::proto::record::done_key;
+use crate::proto::{AdminOp, Fault, key};
 
 /// The done marks (records of the last run) of the jobs whose names begin with a prefix, from
 /// [`Client::marks`](crate::Client::marks).
@@ -102,22 +103,6 @@ pub enum ForgetError {
         fault: Fault,
     },
 }
-
-/// The limits of a search for marks.
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) marks: usize,
-    /// The time limit for scanning the names, and again for reading the marks.
-    pub(super) time: Duration,
-}
-
-const LISTING: Limits = Limits {
-    marks: 10_000,
-    time: Duration::from_secs(10),
-};
-
-/// The maximum total size of the job names that are read from one node.
-const MAX_BYTES: usize = 16 << 20;
 
 /// The number of marks that are read at a time. Extensions of this client's locks may queue behind them.
 const BATCH: usize = 32;
@@ -224,16 +209,9 @@ impl Client {
     }
 
     pub(super) async fn find_marks(&self, prefix: &[u8], limits: Limits) -> Marks {
-        let start = key::lock_key_start(&self.core().settings().prefix, prefix);
-        let found = self.all(|node| self.marked_on(node, &start, limits)).await;
-        let mut names = BTreeSet::new();
-        let mut ends = Vec::new();
-        for (some, end) in found {
-            names.extend(some);
-            ends.push(end);
-        }
-        let fits = names.len() <= limits.marks;
-        let names: Vec<_> = names.into_iter().take(limits.marks).collect();
+        let (names, ends) = self.scan(Scan::Marks, prefix, limits).await;
+        let fits = names.len() <= limits.names;
+        let names: Vec<_> = names.into_iter().take(limits.names).collect();
         let until = self.now().after(limits.time);
         let read = |node: usize| {
             let names = if ends[node].is_ok() { &names[..] } else { &[] };
@@ -262,36 +240,6 @@ impl Client {
             faults,
             marks: names.iter().enumerate().filter_map(mark).collect(),
         }
-    }
-
-    /// Scans one node for done marks. Returns the jobs' names, and whether the scan was complete or why it failed.
-    async fn marked_on(
-        &self,
-        node: usize,
-        start: &[u8],
-        limits: Limits,
-    ) -> (BTreeSet<Vec<u8>>, Result<bool, Fault>) {
-        let until = self.now().after(limits.time);
-        let prefix = &self.core().settings().prefix;
-        let (mut names, mut from, mut bytes) = (BTreeSet::new(), None, 0);
-        while names.len() <= limits.marks && bytes <= MAX_BYTES && self.now() < until {
-            let start = start.to_vec();
-            let (keys, next) = match self.ask(node, AdminOp::ListMarks { start, from }).await {
-                Ok(AdminReply::MarkKeys { keys, next }) => (keys, next),
-                Ok(_) => return (names, Err(FaultKind::Protocol.into())),
-                Err(fault) => return (names, Err(fault)),
-            };
-            let job = |key: &Vec<u8>| key::resource_of(prefix, lock_of_done(key)?);
-            for name in keys.iter().filter_map(job) {
-                bytes += name.len();
-                names.insert(name);
-            }
-            if next.is_none() {
-                return (names, Ok(true));
-            }
-            from = next;
-        }
-        (names, Ok(false))
     }
 
     /// Reads the marks of `names` from one node. Stops after a failure or at `until`, and then returns fewer replies.

@@ -14,9 +14,10 @@ use std::sync::Arc;
 use futures::future::{join_all, join3};
 use sha1_smol::Sha1;
 
-use crate::api::broadcast::Broadcaster;
+use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::client::Client;
 use crate::api::jobs::last_run;
+use crate::api::refusal::refused;
 use crate::clock::Instant;
 use crate::config::check_resource;
 use crate::error::{AcquireError, ConfigError};
@@ -31,6 +32,7 @@ mod json;
 mod label;
 mod list;
 mod marks;
+mod scan;
 mod table;
 mod text;
 pub(super) mod verdict;
@@ -131,21 +133,12 @@ impl Client {
         resource: &[u8],
         admin_op: fn(Vec<u8>) -> AdminOp,
     ) -> Result<Vec<KeyState>, ConfigError> {
-        check_resource(resource)?;
+        check_resource(resource).map_err(refused)?;
         let admin_op = admin_op(key::lock_key(&self.core().settings().prefix, resource));
         let answers = self.all(|node| self.ask(node, admin_op.clone())).await;
-        let key = |answer| match answer {
-            Ok(AdminReply::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
-            Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
-            Err(fault) => KeyState::Failed(fault),
-        };
-        let keys = answers
-            .into_iter()
-            .map(key)
-            .zip(self.restart_faults().await);
-        Ok(keys
-            .map(|(key, why)| verdict::discount_restarted(key, why))
-            .collect())
+        let answers = answers.into_iter().zip(self.restart_faults().await);
+        let key = |(answer, why)| verdict::discount_restarted(key_state(answer), why);
+        Ok(answers.map(key).collect())
     }
 
     /// Returns a fault for each node that restarted recently, and so may have forgotten a lock.

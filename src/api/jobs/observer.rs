@@ -13,13 +13,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::done_mark::record_of;
 use crate::api::admin::{LockState, verdict};
-use crate::api::broadcast::Broadcaster;
+use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Announcement;
 use crate::api::lock::Resource;
 use crate::engine::{Command, Signal};
 use crate::error::AcquireError;
 use crate::proto::record::leader_key;
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState};
+use crate::proto::{AdminOp, Fault, FaultKind, KeyState};
 
 /// The interval between reads while notifications cannot be relied on.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -115,11 +115,7 @@ impl Observer {
                 Some(nodes.send(node, AdminOp::ReadRecord(leader_key(&self.lock)))),
             ),
         };
-        let key = match key.await {
-            Ok(AdminReply::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
-            Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
-            Err(fault) => KeyState::Failed(fault),
-        };
+        let key = key_state(key.await);
         let announcement = match record {
             Some(record) => record_of(&record.await).and_then(Announcement::from_record),
             None => None,

@@ -10,15 +10,13 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use tokio::sync::oneshot;
 
 use super::{Lock, Part, Target};
 use crate::api::admin::verdict;
-use crate::api::broadcast::Broadcaster;
+use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Guard;
-use crate::engine::Command;
 use crate::error::{AcquireError, Headline};
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, key};
+use crate::proto::{AdminOp, Fault, key};
 
 /// How often a refused try is repeated while no holder can be confirmed. The pauses add up to about 3 s.
 const MAX_RETRIES: u32 = 12;
@@ -110,9 +108,7 @@ async fn await_lookups(part: &Part) -> Result<bool, AcquireError> {
     let nodes = Broadcaster::start(&part.core)?;
     let (until, mut has_waited) = (nodes.now().after(LOOKUP_WAIT), false);
     while nodes.now() < until {
-        let (reply, statuses) = oneshot::channel();
-        nodes.handle.send(Command::Nodes(reply));
-        let statuses = statuses.await.unwrap_or_default();
+        let statuses = nodes.statuses().await;
         let mut faults = statuses.iter().filter_map(|node| node.state.why());
         let voters = statuses.iter().filter(|node| node.votes()).count();
         if voters >= nodes.quorum().needed() || !faults.any(Fault::is_slow_lookup) {
@@ -127,13 +123,8 @@ async fn await_lookups(part: &Part) -> Result<bool, AcquireError> {
 async fn is_held(part: &Part) -> Result<bool, AcquireError> {
     let key = key::lock_key(&part.core.settings().prefix, &part.resource);
     let nodes = Broadcaster::start(&part.core)?;
-    let state = |reply| match reply {
-        Ok(AdminReply::Keys(mut keys)) if keys.len() == 1 => keys.remove(0),
-        Ok(_) => KeyState::Failed(FaultKind::Protocol.into()),
-        Err(fault) => KeyState::Failed(fault),
-    };
     let replies = nodes.read(&AdminOp::Read(vec![key])).await;
-    let keys: Vec<_> = replies.into_iter().map(state).collect();
+    let keys: Vec<_> = replies.into_iter().map(key_state).collect();
     // A lock that is reserved for the next waiting client counts as held, because that client is about to take it.
     Ok(verdict::judge(&keys).is_held() || verdict::is_reserved(keys.iter()))
 }

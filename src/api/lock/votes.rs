@@ -4,11 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-
 use super::Lock;
 use crate::api::broadcast::Broadcaster;
-use crate::engine::Command;
 use crate::error::Attempt;
 use crate::proto::NodeState;
 use crate::quorum::Quorum;
@@ -41,9 +38,7 @@ impl Lock {
         let Some(Ok(nodes)) = part.map(|part| Broadcaster::start(&part.core)) else {
             return false;
         };
-        let (reply, statuses) = oneshot::channel();
-        nodes.handle.send(Command::Nodes(reply));
-        let statuses = statuses.await.unwrap_or_default();
+        let statuses = nodes.statuses().await;
         let states: Vec<_> = statuses.into_iter().map(|it| it.state).collect();
         match time_to_quorum(&states, nodes.quorum()) {
             Some(left) if left <= limit => {

@@ -5,17 +5,11 @@ use std::time::Duration;
 use humantime::format_duration;
 
 use super::report::{Finding, Report, Severity};
-use crate::api::admin::list::Limits;
+use crate::api::admin::scan::SAMPLE;
 use crate::api::client::Client;
 use crate::error::Printable;
 use crate::proto::shared_settings::{NodeView, SharedSettings};
 use crate::proto::{AdminOp, AdminReply};
-
-/// `check` must stay quick on a server with many keys, so it reads only a sample of the locks.
-const SAMPLE: Limits = Limits {
-    locks: 1_000,
-    time: Duration::from_millis(500),
-};
 
 const REMEDY: &str = "give all clients of the same locks the same value, and unrelated applications a prefix each; \
                       `quorumlock config` shows a host's settings";

@@ -1,19 +1,12 @@
 //! The findings of `check` about done marks, the records that jobs store after a run.
 
-use std::time::Duration;
-
 use humantime::format_rfc3339_seconds;
 
 use super::report::{Finding, Report, Severity};
-use crate::api::admin::marks::{Limits, Mark};
+use crate::api::admin::marks::Mark;
+use crate::api::admin::scan::SAMPLE;
 use crate::api::client::Client;
 use crate::error::Printable;
-
-/// `check` must stay quick on a server with many keys, so it reads only a sample of the jobs' done marks.
-const SAMPLE: Limits = Limits {
-    marks: 1_000,
-    time: Duration::from_millis(500),
-};
 
 /// From this many marks without an expiry, `check` adds a note. So many marks suggest one job name per user or per
 /// order, so that their number keeps growing.
