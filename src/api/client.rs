@@ -208,7 +208,7 @@ impl Client {
     }
 
     /// Takes over a lease that [`Guard::detach`](crate::Guard::detach) detached, in this or another
-    /// process. The new guard holds it for a full TTL, and extends it.
+    /// process. The new guard holds it for the ticket's TTL, and extends it unless `auto_extend` is off.
     ///
     /// While too few nodes answer, the call tries again as [`Lock::acquire`] does, within the settings `wait` and
     /// `retry.attempts`. It does not wait for a lease that has ended.

@@ -32,8 +32,7 @@ impl Config {
     ///     r#"
     ///     nodes = ["redis://a:6379", { url = "redis://b:6379", password_env = "B_PASSWORD" }]
     ///     ttl = "5s"
-    ///     [retry]
-    ///     delay = "10ms"
+    ///     retry.delay = "10ms"
     ///     "#,
     /// )?;
     /// config.validate()?;

@@ -191,6 +191,7 @@ settings! {
 
     /// How long after a grant or an extension the next extension begins. Default: a third of the TTL, or half of the
     /// validity if that is less. The default also applies to a lock whose own TTL is too short for the given value.
+    /// If a long TTL is held by shorter leases, the interval is at most a third of such a lease.
     "extend_every" extend_every(Duration): Option<Duration> = None, Positive, ["renew_every"];
 
     /// How long a guard may hold its lock, however often the lease is extended. Default: no limit,

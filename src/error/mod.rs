@@ -24,7 +24,7 @@ pub(crate) use overload::Overload;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Another client holds the lock or is trying to get it. Try again later.
+    /// Another caller, possibly of this client, holds the lock or is trying to get it. Try again later.
     #[error("{0}")]
     Contended(Box<Attempt>),
     /// Too few nodes answered and had a vote, so it is unknown whether the lock is held. All may have answered, if they

@@ -136,8 +136,8 @@ impl Client {
         self.client.semaphore(name, permits).into()
     }
 
-    /// Takes over a lease that [`Guard::detach`] detached, in this or another process. Blocks until a quorum has
-    /// answered, which takes two round trips on Redis.
+    /// Takes over a lease that [`Guard::detach`] detached, in this or another process. That takes two round trips
+    /// on Redis, or up to `wait` while no quorum can confirm the lease.
     ///
     /// # Errors
     /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum

@@ -187,7 +187,7 @@ impl Guard {
         self.guard.held()
     }
 
-    /// Extends the lock to a full TTL from now, and blocks until a quorum has confirmed it. Not needed while the guard
+    /// Extends the lock to a full lease from now, and blocks until a quorum has confirmed it. Not needed while the guard
     /// extends the lock automatically.
     ///
     /// # Errors

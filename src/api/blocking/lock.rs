@@ -7,7 +7,7 @@ use crate::api::guard::Held;
 use crate::api::lock;
 use crate::error::{AcquireError, ConfigError, RunError};
 
-/// The lock on one resource: [`quorumlock::Lock`](crate::Lock) with calls that block. Holds nothing
+/// Describes what to lock: [`quorumlock::Lock`](crate::Lock) with calls that block. Holds nothing
 /// by itself.
 ///
 /// ```
@@ -217,7 +217,7 @@ impl Lock {
     }
 
     /// Blocks until the lock is acquired, and returns the guard that holds it. The wait is limited
-    /// by [`Lock::wait`] or the setting `wait`, 30 seconds by default. Threads and tasks of one
+    /// by [`Lock::wait`] or the setting `wait`, 30 seconds by default, and by `retry.attempts`. Threads and tasks of one
     /// client are served in order of arrival.
     ///
     /// For a single try see [`Lock::try_acquire`]; for work that is one closure see [`Lock::run`].
@@ -265,7 +265,7 @@ impl Lock {
     /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
     ///
     /// # Errors
-    /// The same errors as [`Lock::acquire`], returned within `node_timeout` once the client is connected.
+    /// The same errors as [`Lock::acquire`], within the time limit of [the async call](crate::Lock::try_acquire).
     ///
     /// # Round trips
     /// As for [`Lock::acquire`].

@@ -101,8 +101,8 @@ impl Guard {
     /// # Errors
     /// [`ExtendError::Invalid`] if `minimum` needs [`long_leases`](crate::Lock::long_leases), and
     /// [`ExtendError::Lost`] if the lock
-    /// is not held. [`ExtendError::Unconfirmed`] if no quorum has extended the keys within half a TTL; the
-    /// release then tries again.
+    /// is not held. [`ExtendError::Unconfirmed`] if no quorum has extended the keys within half of the client's
+    /// `ttl`, or of `max_ttl` if that is shorter; the release then tries again.
     ///
     /// # Cancel safety
     /// If the future is dropped, the previous minimum still applies. The keys may have been extended.

@@ -77,7 +77,8 @@ impl Lock {
     /// Each term starts by publishing `value`, such as this process's address, which
     /// [`Client::watch`](crate::Client::watch) reports. The campaign has no time limit, whatever
     /// [`Lock::wait`] says, and continues through outages. A leader that dies is replaced within one
-    /// TTL. Tasks that the work has spawned are not stopped; give them a clone of the [`Leader`].
+    /// TTL, or on ZooKeeper within its session's timeout.
+    /// Tasks that the work has spawned are not stopped; give them a clone of the [`Leader`].
     ///
     /// Each term runs a clone of `work`. So the closure may borrow anything immutably, and own anything
     /// that is `Clone`. State that must change across terms belongs in a `Mutex` or an atomic.

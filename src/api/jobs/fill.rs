@@ -30,7 +30,7 @@ impl Lock {
     ///
     /// `Ok` means that the lock was free at some moment during the call. It may be held again by the
     /// time the call returns, and a lock that is handed from waiter to waiter may never be seen free.
-    /// The wait is limited like that of [`Lock::acquire`].
+    /// The wait is limited by [`Lock::wait`] or the setting `wait`, and not by a number of attempts.
     ///
     /// # Errors
     /// [`AcquireError::Contended`] or [`AcquireError::Unavailable`] at the end of the wait,

@@ -336,7 +336,7 @@ impl Job {
     /// Returns `true` if some host has started a run that covers this call, whether or not that run has
     /// succeeded. Call this after an error for which [`JobError::is_contended`] is true. The result `false` then means
     /// that the lock's holder is busy with an earlier tick or with other work, so this tick may be missed. The result
-    /// is also `false` if the holder runs version 0.1.1 or earlier, which does not record the start of a run.
+    /// is also `false` if the holder is an older client that does not record the start of a run.
     ///
     /// # Errors
     /// The job's settings are invalid, or the client is closed.
@@ -479,7 +479,7 @@ impl JobRun {
     ///
     /// # Errors
     /// [`JobError::Lost`] if the lock is lost, and [`JobError::Unrecorded`] if no quorum stores the
-    /// mark within one TTL. Another host may then repeat the run.
+    /// mark within the client's `ttl`, or `max_ttl` if that is shorter. Another host may then repeat the run.
     ///
     /// # Cancel safety
     /// After a drop the run may or may not be recorded.
