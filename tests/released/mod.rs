@@ -6,6 +6,7 @@
 mod command;
 mod dependencies;
 mod first_release;
+mod long_leases;
 mod settings;
 mod side_by_side;
 mod stored;
