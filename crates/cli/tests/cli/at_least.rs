@@ -179,6 +179,8 @@ fn single_try_waits_for_its_proxy() {
     let proxies = Proxy::in_front_of_all(site.cluster.ports());
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     site.configure("quorumlock.toml", &urls);
+    // New nodes that appear one by one would have to wait for their votes.
+    assert_eq!(site.run(&["run", "first", "sleep", "0.2"]).code(), 0);
     proxies.iter().for_each(Proxy::refuse);
     let job = site.spawn_patient(&["run", "--if-held", "skip", "job", "touch", "ran"]);
     // This run gives up after half of its minimum, before another host's run can be over.
