@@ -9,7 +9,6 @@
 //! nodes.rs     command counts of the servers; proxy.rs adds latency
 //! scenario.rs  the workloads, and the columns shown for each
 //! report.rs    medians and ratios as RESULTS.md; chart.rs draws chart.svg
-//! delay.rs     a separate benchmark, of load across a network, beside rslock
 //! worker/      the worker of the Rust libraries; those of the others are in node/ and python/
 //! ```
 //!
@@ -18,7 +17,6 @@
 mod bench;
 mod chart;
 mod contenders;
-mod delay;
 mod figures;
 mod nodes;
 mod process;
@@ -33,7 +31,6 @@ use std::process::ExitCode;
 use bench::Options;
 
 const USAGE: &str = "Usage: peers [--quick]
-       peers delay
        peers worker NAME    (started by the bench)
 
 Environment: QUORUMLOCK_SERVER, QUORUMLOCK_BENCH_SEED, QUORUMLOCK_BENCH_ROUNDS (3; quick: 1)";
@@ -43,10 +40,6 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
         ["worker", name] => worker::serve(name),
-        ["delay"] => {
-            let servers = support::Cluster::start(5);
-            delay::run(&servers.urls()).map_err(|error| error.to_string())
-        }
         ["--help" | "-h"] => {
             println!("{USAGE}");
             return ExitCode::SUCCESS;
