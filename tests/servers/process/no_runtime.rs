@@ -143,3 +143,49 @@ fn child_process_drops_its_locks_and_exits_at_once() {
     drop((guard, many, lock, client));
     std::process::exit(0);
 }
+
+/// The last release goes by a digest that the servers no longer know, or do not allow.
+#[test]
+fn release_just_before_exit_survives_a_rejected_digest() {
+    let cluster = Cluster::start(3);
+    let (probe, urls) = (cluster.probe(), cluster.urls().join(" "));
+    for command in ["SCRIPT FLUSH", "ACL SETUSER default -evalsha"] {
+        let entry = "process::no_runtime::child_process_releases_after_a_command";
+        let worker = Worker::start(
+            entry,
+            &[("WORKER_URLS", &urls), ("WORKER_COMMAND", command)],
+        );
+        let (status, said) = worker.finish(Duration::from_secs(10));
+        assert!(status.success(), "{said:#?}");
+        assert!(
+            eventually(SLACK, || lock_keys(&probe).is_empty()),
+            "{command}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "runs as a child process of other tests"]
+fn child_process_releases_after_a_command() {
+    let client = open(settings(told_urls(), TTL));
+    // `status` waits for all nodes.
+    block_on(client.status("alone")).expect("a name");
+    drop(block_on(client.lock("first").acquire()).expect("the lock"));
+    let guard = block_on(client.lock("alone").acquire()).expect("the lock");
+    block_on(client.status("alone")).expect("a name");
+    let command = told("WORKER_COMMAND");
+    for url in told_urls() {
+        let port = url
+            .trim_end_matches('/')
+            .rsplit(':')
+            .next()
+            .expect("a port");
+        let mut probe = Probe::connect(port.parse().expect("a port")).expect("our server");
+        assert_eq!(
+            probe.command(&Vec::from_iter(command.split(' '))).error(),
+            None
+        );
+    }
+    drop((guard, client));
+    std::process::exit(0);
+}
