@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::address::NodeAddress;
 use super::duration::show;
+use super::password::Password;
 use super::settings::Settings;
 use super::table::Values;
 use super::{Config, NODES, Node};
@@ -81,12 +82,15 @@ impl Config {
         for (index, node) in self.nodes.iter().enumerate() {
             let name = format!("{NODES}[{index}]");
             let address = node
-                .address()
+                .address_with(&self.hooks)
                 .map_err(|error| error.of(&name, "", &node.origin))?;
             let wrong = |problem: String, remedy: &str| {
                 Err(ConfigError::new(problem, remedy).of(&name, &address.name, &node.origin))
             };
-            if self.hooks.credentials.is_some() && address.password.is_some() {
+            // The empty password of `redis://user:@host` only marks `user` as a name.
+            let is_empty =
+                matches!(&address.password, Some(Password::Given(given)) if given.is_empty());
+            if self.hooks.credentials.is_some() && address.password.is_some() && !is_empty {
                 let problem = "has a password, and credentials_with gives another".into();
                 return wrong(problem, "give it in one of the two places");
             }

@@ -156,9 +156,12 @@ impl Config {
     /// connection from its start to its end.
     ///
     /// The function runs on a thread of its own, and may block. Its tokio runtime shuts down once the connection is
-    /// made, which cancels any tasks that the function spawned. The function is called for every new connection, and
-    /// must return within two seconds or two node timeouts, whichever is longer. While four calls for one node have not
-    /// returned, no further call is started for that node.
+    /// made, which cancels any tasks that the function spawned. The function is called for every new connection,
+    /// which includes a probe of each node about four times a minute while the client uses locks.
+    ///
+    /// If a call takes longer than two seconds or two node timeouts, whichever is longer, a node without a connection
+    /// is reported as down. The oldest call goes on for at least four times as long, and others may start beside it.
+    /// While four calls for one node have not returned, no further call is started for that node.
     ///
     /// # Errors
     /// An error becomes the node's [`Fault`](crate::Fault), and its text appears in errors and logs.
@@ -195,8 +198,11 @@ impl Config {
     /// passwords that expire, such as the tokens of a cloud provider. The function receives the node's name:
     /// `host:port`, the path of a socket, or all members of a cluster.
     ///
-    /// If the function returns no user name, the node's user name is used, as in `redis://user:@host` or
+    /// If the function returns no user name, the node's user name is used, as in `redis://user@host` or
     /// `postgres://user@host`.
+    ///
+    /// Probes are new connections too, so a client that uses locks calls the function about four times a minute for
+    /// each Redis node, and more often during an outage. Cache a token that is costly to get.
     ///
     /// The function runs on its own thread, like the function of [`Config::connect_with`]. Password files and variables
     /// are also read for every new connection; see [`Node::password_file`].

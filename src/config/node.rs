@@ -8,6 +8,7 @@ use super::password::{Password, SentinelLogin};
 use super::url;
 use crate::error::{ConfigError, Origin};
 use crate::net::dial::Endpoint;
+use crate::net::hook::Hooks;
 use crate::net::tls::{TlsOptions, TlsVerify};
 
 /// One node: its URL, and optional credentials and TLS settings that are kept out of the URL.
@@ -234,6 +235,11 @@ impl Node {
     /// # Errors
     /// The node is invalid. The error contains no part of a password.
     pub(super) fn address(&self) -> Result<NodeAddress, ConfigError> {
+        self.address_with(&Hooks::default())
+    }
+
+    /// As [`Node::address`], for a client whose hooks may supply the password.
+    pub(super) fn address_with(&self, hooks: &Hooks) -> Result<NodeAddress, ConfigError> {
         let mut address = url::parse(&self.url)?;
         address.add_sentinel_login(&self.sentinel)?;
         let user_twice = self.username.is_some() && address.username.is_some();
@@ -258,7 +264,11 @@ impl Node {
                 "has two user names or passwords",
                 "give each once, in the URL or beside it",
             )
-        } else if address.username.is_some() && passwords == 0 && !address.is_store() {
+        } else if address.username.is_some()
+            && passwords == 0
+            && hooks.credentials.is_none()
+            && !address.is_store()
+        {
             let remedy = "add password, password_env or password_file; for a password alone write \
                           redis://:PASSWORD@host, and for a user without one redis://user:@host";
             ("has a user name without a password", remedy)
@@ -307,7 +317,6 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::net::hook::Hooks;
     use futures::executor::block_on;
     use proptest::prelude::*;
 
@@ -325,6 +334,15 @@ mod tests {
         let target = node.address().unwrap().target(&Hooks::default());
         let who = block_on(target.credentials()).map_err(|fault| fault.to_string())?;
         Ok((who.username, who.password))
+    }
+
+    #[test]
+    fn credentials_hook_allows_a_user_in_the_url() {
+        for (login, is_valid) in [("ada", true), ("ada:", true), ("ada:secret", false)] {
+            let config = crate::Config::new([format!("redis://{login}@h")])
+                .credentials_with(async |_| Ok(crate::Credentials::new("token")));
+            assert_eq!(config.validate().is_ok(), is_valid, "{login}");
+        }
     }
 
     #[test]
