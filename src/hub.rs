@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
-use crate::connection::{Connection, Settings};
+use crate::connection::{Activity, Connection, Settings};
 use crate::engine::{Command, Engine, EngineConfig, LogEvent, Random};
 use crate::proto::Event;
 
@@ -113,10 +113,12 @@ impl Hub {
         // Process replies before commands. An acquire command can make the engine decide a round that has timed out,
         // and that decision must include the replies that have already arrived.
         self.exchange(now);
-        if !self.takes_locks && self.commands.iter().any(Command::takes_locks) {
-            self.takes_locks = true;
-            (self.nodes.iter_mut()).for_each(|node| node.begin_taking_locks(now));
-            self.exchange(now);
+        if self.commands.iter().any(Command::takes_locks) {
+            self.nodes.iter_mut().for_each(|node| node.on_use(now));
+            if !std::mem::replace(&mut self.takes_locks, true) {
+                (self.nodes.iter_mut()).for_each(|node| node.begin_taking_locks(now));
+                self.exchange(now);
+            }
         }
         for command in self.commands.drain(..) {
             self.engine.command(command, now);
@@ -135,9 +137,16 @@ impl Hub {
         self.exchange(now);
         self.engine.handle_timeout(now);
         self.exchange(now);
-        if self.engine.holds_a_lock() {
-            self.nodes.iter_mut().for_each(Connection::on_lock_held);
-        }
+        let activity = if self.engine.holds_a_lock() {
+            Activity::Holding
+        } else if self.engine.has_waiters() {
+            Activity::Waiting
+        } else {
+            Activity::Idle
+        };
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.set_activity(activity));
         !self.engine.is_over() || self.lingers(now)
     }
 
@@ -215,10 +224,20 @@ impl Hub {
                 self.nodes[node].request(request, now);
             }
             let events: usize = (0..self.nodes.len()).map(|node| self.hear(node, now)).sum();
+            self.engine.awaits_probes = self.awaits_probes();
             if events == 0 && !self.engine.begin(now) {
                 return;
             }
         }
+    }
+
+    /// Whether a quorum depends on nodes that wait for a probe. A round that began now would spend its time on that.
+    fn awaits_probes(&self) -> bool {
+        let answering = self
+            .nodes
+            .iter()
+            .filter(|node| node.is_ready() && !node.awaits_probe());
+        self.nodes.iter().any(Connection::awaits_probe) && 2 * answering.count() <= self.nodes.len()
     }
 
     /// When [`Hub::turn`] must be called at the latest.
@@ -232,16 +251,22 @@ impl Hub {
 
     /// The next message for the log.
     pub(crate) fn poll_log_event(&mut self) -> Option<LogEvent> {
-        let ambiguous = self.nodes.iter_mut().position(Connection::poll_ambiguity);
-        let warning = ambiguous.map(|node| LogEvent::SeveralServers { node });
-        warning.or_else(|| self.engine.poll_log_event())
+        for (node, connection) in self.nodes.iter_mut().enumerate() {
+            if let Some(notice) = connection.poll_notice() {
+                return Some(LogEvent::Connection { node, notice });
+            }
+        }
+        self.engine.poll_log_event()
     }
 
     /// Records the size of the batch that is about to be written to a node.
     #[cfg(feature = "metrics")]
     pub(crate) fn count_sent(&mut self, node: usize) {
         let requests = std::mem::take(&mut self.asked[node]);
-        let bytes = self.nodes[node].outgoing().len();
+        let node = &mut self.nodes[node];
+        let bytes = node
+            .socket()
+            .map_or(0, |socket| node.outgoing(socket).len());
         if requests > 0 && bytes > 0 {
             let sent = crate::engine::Meter::Sent { requests, bytes };
             self.engine.meters().count(sent);

@@ -236,16 +236,6 @@ impl Core {
             false => Duration::ZERO,
         };
         let listed = listed(&source.peers);
-        let address_check = connection::CheckSettings {
-            restart_delay: settings.restart_delay,
-            is_guarded: settings.restart_guard != crate::quorum::RestartGuard::Off
-                && !settings.is_store(),
-            drift: settings.drift,
-            round_limit: match settings.node_timeout {
-                Some(_) => |ttl| ttl,
-                None => Settings::usual_node_timeout,
-            },
-        };
         let node = |peer: &Peer| {
             let keyspace = |database| {
                 let keyspace = Keyspace::new(Arc::clone(&prefix), database);
@@ -269,7 +259,7 @@ impl Core {
             };
             let settings = connection::Settings {
                 keyspace,
-                address_check: witnesses.is_none().then_some(address_check),
+                probes: witnesses.is_none().then(|| probe_rule(settings)),
                 witnesses,
                 node_timeout,
                 release_grace,
@@ -295,6 +285,13 @@ impl Core {
             random: random(),
         }
     }
+}
+
+/// The rule for probes of the nodes that have fixed addresses.
+pub(crate) fn probe_rule(settings: &Settings) -> connection::ProbeRule {
+    let is_guarded =
+        settings.restart_guard != crate::quorum::RestartGuard::Off && !settings.is_store();
+    connection::ProbeRule::new(settings.restart_delay, is_guarded)
 }
 
 /// The engine's sources of randomness. Owner tokens come from the operating system, because a user-space generator

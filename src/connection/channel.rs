@@ -24,6 +24,13 @@ pub(super) enum Channel {
 const MAX_SEARCHED: usize = 1000;
 
 impl Channel {
+    pub(super) fn redis(&mut self) -> Option<&mut RedisChannel> {
+        match self {
+            Channel::Redis(redis) => Some(redis),
+            Channel::Batched(_) => None,
+        }
+    }
+
     /// Sends a request. Returns the reply at once if the channel can answer without contacting the store.
     pub(super) fn send_request(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
         match self {

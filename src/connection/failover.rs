@@ -1,7 +1,7 @@
 //! Switches a connection to another server when the node's witnesses (sentinels or cluster members) report a new
 //! primary (P28).
 
-use super::{Connection, State};
+use super::Connection;
 use crate::clock::Instant;
 use crate::proto::{AdminReply, HostPort, Reply, WitnessReply};
 
@@ -9,6 +9,11 @@ impl Connection {
     /// The server to connect to, if the node has no fixed address.
     pub(crate) fn primary(&self) -> Option<&HostPort> {
         self.witnesses.as_ref()?.chosen()
+    }
+
+    /// Whether no majority of the witnesses has named a server to connect to.
+    pub(super) fn lacks_primary(&self) -> bool {
+        self.witnesses.is_some() && self.primary().is_none()
     }
 
     /// The primary that the sentinels or cluster members report, or `None` unless the connection to it is ready.
@@ -22,20 +27,12 @@ impl Connection {
             return;
         };
         witnesses.on_reply(reply);
-        let moved = witnesses.has_moved(now);
-        if let State::Locating { .. } = self.state
-            && !moved
-            && witnesses.lack_majority()
-        {
-            let why = witnesses.no_majority(now);
-            return self.reconnect(why, now);
+        if witnesses.chosen().is_none() && !witnesses.has_moved(now) && witnesses.lack_majority() {
+            return self.report_down(self.obstacle(now), now);
         }
         self.confirm_primary(now);
         self.update_observer(now);
-        // The failures of the previous server are no reason to wait before trying the new one.
-        if moved && matches!(self.state, State::Locating { .. } | State::Backoff { .. }) {
-            self.open(now);
-        }
+        self.dial(now);
     }
 
     /// Closes the connection unless a majority of the sentinels or cluster members reports its server as the primary at
@@ -44,11 +41,18 @@ impl Connection {
     /// The transport calls this after it has read bytes and before it calls [`Connection::received`]. `now` must be
     /// taken after the read, because the server may have produced the bytes at any time up to then.
     pub(crate) fn confirm_primary(&mut self, now: Instant) {
-        if let (State::Opening { .. } | State::Ready { .. }, Some(witnesses)) =
-            (self.state, &self.witnesses)
-            && let Err(why) = witnesses.confirm(now)
-        {
-            self.abort(why, now);
+        let Some(witnesses) = &mut self.witnesses else {
+            return;
+        };
+        match witnesses.confirm(now) {
+            Ok(()) => {}
+            Err(why) if self.session.is_some() => self.reconnect(why, now),
+            Err(_) => {
+                witnesses.choose(now);
+                self.dialler.candidates.clear();
+                // The failures of the previous server are no reason to wait before trying the new one.
+                self.dialler.budget.reset();
+            }
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::mem;
 
-use super::Connection;
 use super::channel::Channel;
+use super::{Connection, State};
 use crate::clock::Instant;
 use crate::proto::queue::QueueMessage;
 use crate::proto::{
@@ -13,16 +13,8 @@ use crate::proto::{
 use crate::store::redis::Output;
 
 impl Connection {
-    /// The buffer for the next bytes from Redis. It is never empty.
-    pub(crate) fn room(&mut self) -> &mut [u8] {
-        match &mut self.channel {
-            Channel::Redis(redis) => redis.room(),
-            Channel::Batched(_) => &mut [],
-        }
-    }
-
-    /// Processes `count` bytes that the transport has read into [`Connection::room`].
-    pub(crate) fn received(&mut self, count: usize, now: Instant) {
+    /// Processes `count` further bytes from Redis.
+    pub(super) fn read_replies(&mut self, count: usize, now: Instant) {
         let waited = self.liveness.waited(self.channel.oldest_sent(), now);
         self.on_input(now, |node| {
             if let Channel::Redis(redis) = &mut node.channel {
@@ -31,7 +23,7 @@ impl Connection {
             while let Channel::Redis(redis) = &mut node.channel {
                 match redis.poll(&mut node.events, now)? {
                     Some(output) => node.on_redis_output(output, now)?,
-                    None => return node.liveness.check_stall(redis.stalled()),
+                    None => return node.liveness.check_progress(redis.unproductive()),
                 }
             }
             Ok(())
@@ -53,11 +45,8 @@ impl Connection {
             }
             Output::Queue(key, message) => self.emit(Event::Queue { key, message }, false),
             Output::Identified(identity) => self.on_identity(identity, now),
-            Output::Replicated => {
-                if self.address_check.on_first_replica(now) {
-                    self.start_probe(now);
-                }
-            }
+            Output::ReplicaLost => self.on_replica_lost(now),
+            Output::Unchanged => {}
             // Confirmations and notifications may still arrive for a key that was unsubscribed. They are dropped.
             Output::Subscribed(key) => {
                 if let Some(key) = self.subscriptions.confirm(&key) {
@@ -120,21 +109,16 @@ impl Connection {
     /// Runs `read` to process input from the store, and updates the liveness tracking. An error from `read` ends the
     /// connection.
     fn on_input(&mut self, now: Instant, read: impl FnOnce(&mut Self) -> Result<(), Fault>) {
-        if self.transport_is_stale() {
-            return;
-        }
-        let late = self.stall.is_some()
-            || self.is_overdue()
-            || self.main_due().is_some_and(|due| due < now);
+        let late = !self.is_ready() || self.state_due().is_some_and(|due| due < now);
         let was_silent = self.liveness.on_input(late, now);
-        if self.stall.is_some() {
+        if let State::Stalled(_) = self.state {
             self.end_stall(now);
         } else if was_silent {
             self.events.push_back(Event::Responsive);
         }
         let oldest_sent = self.channel.oldest_sent();
         if let Err(fault) = read(self) {
-            return self.abort(fault, now);
+            return self.reconnect(fault, now);
         }
         if let Some(sent) = oldest_sent.filter(|_| self.channel.oldest_sent() != oldest_sent) {
             self.liveness.on_round_trip(sent, now);

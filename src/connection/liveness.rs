@@ -37,7 +37,7 @@ pub(super) enum Verdict {
 
 /// A server may keep sending bytes without completing a reply for this many times `longest_silence`, because a large
 /// reply takes time on a slow network.
-const STALL_FACTOR: u32 = 10;
+const UNPRODUCTIVE_FACTOR: u32 = 10;
 
 /// A connection that was unused for this long may have been dropped.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -57,10 +57,6 @@ impl Liveness {
             after_idle: false,
             commit_time: Duration::ZERO,
         }
-    }
-
-    pub(super) fn on_connected(&mut self, now: Instant) {
-        self.heard = now;
     }
 
     pub(super) fn on_disconnected(&mut self) {
@@ -155,12 +151,12 @@ impl Liveness {
         waited.unwrap_or_default().min(self.longest_silence())
     }
 
-    /// Checks `stalled`, the time for which the server has sent bytes without completing a reply.
+    /// Checks the time for which the server has sent bytes without completing a reply.
     ///
     /// # Errors
-    /// The time has reached `STALL_FACTOR` times `longest_silence`.
-    pub(super) fn check_stall(&self, stalled: Duration) -> Result<(), Fault> {
-        if stalled / STALL_FACTOR < self.longest_silence() {
+    /// The time has reached `UNPRODUCTIVE_FACTOR` times `longest_silence`.
+    pub(super) fn check_progress(&self, unproductive: Duration) -> Result<(), Fault> {
+        if unproductive / UNPRODUCTIVE_FACTOR < self.longest_silence() {
             return Ok(());
         }
         let detail = "it sends data, and no answer";

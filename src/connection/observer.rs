@@ -24,8 +24,10 @@ impl Connection {
 
     pub(super) fn update_observer(&mut self, now: Instant) {
         let observer = self.observer(now);
-        for probe in &mut self.probes {
-            probe.set_observer(&observer, now);
+        for candidate in &mut self.dialler.candidates {
+            if let (None, Some(redis)) = (&candidate.identity, candidate.channel.redis()) {
+                redis.set_observer(observer.clone(), now);
+            }
         }
         if let Channel::Redis(redis) = &mut self.channel {
             redis.set_observer(observer, now);

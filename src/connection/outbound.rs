@@ -70,7 +70,7 @@ impl Connection {
 
     /// Whether an admin request may wait for a connection: the last attempt has not failed, and the queue has room.
     fn can_queue_admin(&self) -> bool {
-        !self.is_ready() && !self.down && self.admin_queue.len() < MAX_ADMIN_QUEUE
+        !self.is_ready() && !self.is_down() && self.admin_queue.len() < MAX_ADMIN_QUEUE
     }
 
     /// Whether `op` is an extension that a silent Redis server may still answer in time. A store that takes batches
@@ -108,12 +108,7 @@ impl Connection {
                 self.channel.send_release(release, now);
             }
         }
-        if self
-            .address_check
-            .on_request(&op, self.backoff.handshake(), now)
-        {
-            self.start_probe(now);
-        }
+        self.on_use(now);
         if let Some(reply) = self.channel.send_request(id, op, now) {
             self.reply(id, reply);
         }
@@ -131,7 +126,7 @@ impl Connection {
             }
             return;
         }
-        if self.down
+        if self.is_down()
             && let Some(id) = release.id.take()
         {
             self.reply(id, Reply::Failed(self.last_fault.clone()));
@@ -179,22 +174,6 @@ impl Connection {
             && let Some((key, wanted)) = self.subscriptions.next()
         {
             self.channel.send_subscription(key, wanted, now);
-        }
-    }
-
-    /// The bytes that wait to be sent to Redis. Call this after all requests of the current event-loop turn have been
-    /// added, because it appends a read of the marker key, which detects data loss for all the requests before it.
-    pub(crate) fn outgoing(&mut self) -> &[u8] {
-        match &mut self.channel {
-            Channel::Redis(redis) => redis.outgoing(),
-            Channel::Batched(_) => &[],
-        }
-    }
-
-    /// The socket has taken `count` bytes of [`Connection::outgoing`].
-    pub(crate) fn sent(&mut self, count: usize) {
-        if let Channel::Redis(redis) = &mut self.channel {
-            redis.sent(count);
         }
     }
 

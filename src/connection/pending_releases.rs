@@ -90,15 +90,13 @@ impl PendingReleases {
         Some(self.take(&key))
     }
 
-    /// Drops releases whose keys have expired, so that a node which never returns costs no memory.
+    /// Drops releases whose keys have expired, so that a node which never returns costs no memory. Leases differ
+    /// in length, so an expired release may be anywhere in the queue.
     pub(super) fn expire(&mut self, now: Instant) {
-        while let Some((_, key)) = self.queue.front() {
-            let releases = self.by_key.get(key).into_iter().flatten();
-            if releases.into_iter().any(|release| release.until > now) {
-                return;
-            }
-            self.by_key.remove(key);
-            self.queue.pop_front();
+        self.by_key
+            .retain(|_, releases| releases.iter().any(|release| release.until > now));
+        if self.queue.len() > 2 * self.by_key.len() {
+            self.queue.retain(|(_, key)| self.by_key.contains_key(key));
         }
     }
 

@@ -6,18 +6,19 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use crate::clock::{Clock, Instant};
-use crate::connection::{Connection, MAIN, Wire};
+use crate::connection::{Connection, SocketId};
 use crate::net::dial::{Dialling, socket_fault};
 use crate::net::socket::Socket;
-use crate::proto::{Credentials, Fault, FaultKind};
+use crate::proto::{Credentials, DialStep, Fault, FaultKind};
 use crate::store::{StoreEvent, Worker};
 
 pub(super) struct Link {
+    pub(super) id: SocketId,
     state: State,
-    /// When the attempt to connect is reported as overdue, unless the socket is open by then.
-    overdue_at: Option<Instant>,
-    /// When a lookup that is still running is reported as slow, for callers that do not wait until `overdue_at`.
+    /// When a lookup that is still running is reported as slow.
     slow_at: Option<Instant>,
     /// The IP address and port that were reached, if they are known.
     pub(super) peer: Option<SocketAddr>,
@@ -34,67 +35,55 @@ pub(super) enum State {
     Socket(Box<dyn Socket>, Option<Credentials>),
     /// The thread of a store other than Redis.
     Store(Worker),
+    /// A routine probe of such a store, whose logins are costly. It connects only if the store's addresses have changed.
+    Lookup(
+        oneshot::Receiver<Result<bool, Fault>>,
+        Box<dyn Fn() -> Worker + Send>,
+    ),
 }
 
 /// The most consecutive reads from one socket, so that a busy node cannot starve the other nodes and the engine.
 const MAX_READS: usize = 16;
 
 impl Link {
-    /// `limit` is the time within which the attempt should succeed, if callers wait for it.
-    pub(super) fn new(state: State, limit: Option<Duration>, now: Instant) -> Self {
+    /// `limit` is the time within which the attempt should succeed.
+    pub(super) fn new(id: SocketId, state: State, limit: Duration, now: Instant) -> Self {
         Link {
+            id,
             state,
-            // This is just before the `Connection` would report the attempt, which does not know the step that is stuck.
-            overdue_at: limit.map(|limit| now.after(limit - limit / 64)),
-            slow_at: limit.map(|limit| now.after(limit / 4)),
+            slow_at: Some(now.after(limit / 4)),
             peer: None,
             unflushed: false,
             write_fault: None,
         }
     }
 
-    /// Passes the input that has arrived to its lane. Returns `true` if there may be more input.
+    /// Passes the input that has arrived to the node. Returns `true` if there may be more input.
     ///
     /// # Errors
     /// The connection has ended, or could not be made.
     pub(super) fn receive(
         &mut self,
         node: &mut Connection,
-        lane: usize,
+
         now: Instant,
         context: &mut Context<'_>,
     ) -> Result<bool, Fault> {
-        if let State::Dialling(dialling) = &mut self.state
-            && let Poll::Ready(result) = Pin::new(&mut dialling.result).poll(context)
-        {
-            let panicked = |_| Fault::new(FaultKind::Unreachable, "its thread has ended");
-            let (socket, credentials) = result.map_err(panicked)??;
-            (self.peer, self.overdue_at) = (dialling.peer(), None);
-            self.state = State::Socket(socket, Some(credentials));
-        }
-        if self.slow_at.take_if(|due| *due <= now).is_some()
-            && let Some(why) = self.obstacle().filter(Fault::is_slow_lookup)
-        {
-            node.on_delayed(why);
-        }
-        if self.overdue_at.take_if(|due| *due <= now).is_some()
-            && let Some(why) = self.obstacle()
-        {
-            node.on_overdue(why, now);
-        }
+        let id = self.id;
+        self.advance_dial(node, now, context)?;
         let (socket, credentials) = match &mut self.state {
-            State::Dialling(_) => return Ok(false),
+            State::Dialling(_) | State::Lookup(..) => return Ok(false),
             State::Socket(socket, credentials) => (socket, credentials),
-            State::Store(worker) => return receive_from_store(worker, node, lane, now, context),
+            State::Store(worker) => return receive_from_store(worker, node, id, now, context),
         };
         if credentials.is_some() && socket.poll_open(context)?.is_pending() {
             return Ok(false);
         }
         if let Some(credentials) = credentials.take() {
-            node.wire(lane).connected(credentials, now);
+            node.connected(id, credentials, now);
         }
         for _ in 0..MAX_READS {
-            match socket.poll_read(context, node.wire(lane).room()) {
+            match socket.poll_read(context, node.room(id)) {
                 Poll::Ready(Ok(0)) => {
                     let detail = "the server closed the connection";
                     return Err(Fault::new(FaultKind::ConnectionLost, detail));
@@ -105,7 +94,7 @@ impl Link {
                         // `now`.
                         node.confirm_primary(Clock::Boot.now());
                     }
-                    node.wire(lane).received(count, now);
+                    node.received(id, count, now);
                 }
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Poll::Ready(Err(error)) => return Err(socket_fault(error)),
@@ -115,30 +104,64 @@ impl Link {
         Ok(true)
     }
 
-    /// The step at which an attempt to connect is stuck, if the connection itself cannot tell.
-    fn obstacle(&self) -> Option<Fault> {
-        match &self.state {
-            State::Dialling(dialling) => Some(dialling.timeout_fault()),
-            State::Store(worker) => worker.pending_lookup(),
-            State::Socket(..) => None,
+    /// Tells the node how far the attempt has come, and takes over what its thread has made.
+    fn advance_dial(
+        &mut self,
+        node: &mut Connection,
+        now: Instant,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fault> {
+        let panicked = |_| Fault::new(FaultKind::Unreachable, "its thread has ended");
+        let is_slow = self.slow_at.take_if(|due| *due <= now).is_some();
+        let mut report = |step| {
+            node.on_step(self.id, step, now);
+            if is_slow && step == DialStep::Lookup {
+                node.on_slow_lookup();
+            }
+        };
+        match &mut self.state {
+            State::Dialling(dialling) => {
+                let result = Pin::new(&mut dialling.result).poll(context);
+                report(dialling.step());
+                if let Poll::Ready(result) = result {
+                    let (socket, credentials) = result.map_err(panicked)??;
+                    self.peer = dialling.peer();
+                    self.state = State::Socket(socket, Some(credentials));
+                }
+            }
+            State::Lookup(has_changed, open) => {
+                report(DialStep::Lookup);
+                match Pin::new(has_changed).poll(context).map_err(panicked)?? {
+                    Poll::Pending => {}
+                    Poll::Ready(true) => {
+                        report(DialStep::Connect);
+                        self.state = State::Store(open());
+                    }
+                    Poll::Ready(false) => node.on_unchanged(self.id, now),
+                }
+            }
+            State::Store(worker) if worker.pending_lookup().is_some() => report(DialStep::Lookup),
+            State::Store(_) => report(DialStep::Connect),
+            State::Socket(..) => {}
         }
+        Ok(())
     }
 
-    /// Writes what the lane has to send. Returns `true` if another turn is needed.
+    /// Writes what the node has to send. Returns `true` if another turn is needed.
     pub(super) fn send(
         &mut self,
         node: &mut Connection,
-        lane: usize,
+
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
         match &mut self.state {
             State::Socket(socket, None) if self.write_fault.is_none() => {
-                let written = write(&mut **socket, node.wire(lane), &mut self.unflushed, context);
+                let written = write(&mut **socket, node, self.id, &mut self.unflushed, context);
                 self.write_fault = written.err().map(socket_fault);
                 return self.write_fault.is_some();
             }
-            State::Store(worker) if lane == MAIN => {
+            State::Store(worker) if node.socket() == Some(self.id) => {
                 if let Some(batch) = node.next_batch(worker.max_batch(), now) {
                     worker.send(batch);
                 }
@@ -151,7 +174,7 @@ impl Link {
     /// When [`Link::receive`] must be called even if no I/O event wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match &self.state {
-            State::Dialling(_) | State::Store(_) => self.slow_at.or(self.overdue_at),
+            State::Dialling(_) | State::Store(_) | State::Lookup(..) => self.slow_at,
             State::Socket(socket, _) => socket.next_arrival(),
         }
     }
@@ -164,7 +187,7 @@ impl Link {
 fn receive_from_store(
     worker: &mut Worker,
     node: &mut Connection,
-    lane: usize,
+    id: SocketId,
     now: Instant,
     context: &mut Context<'_>,
 ) -> Result<bool, Fault> {
@@ -172,14 +195,14 @@ fn receive_from_store(
     const MAX_EVENTS: usize = 256;
     for _ in 0..MAX_EVENTS {
         match worker.poll_event(context) {
-            Poll::Ready(StoreEvent::Ready(identity)) => {
-                node.wire(lane).on_store_ready(identity, now)
-            }
-            Poll::Ready(StoreEvent::Reached) => {}
+            Poll::Ready(StoreEvent::Ready(identity)) => node.on_store_ready(id, identity, now),
+            Poll::Ready(StoreEvent::Reached) => node.on_step(id, DialStep::Login, now),
+            Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
+            // The node has closed this connection in the present turn.
+            Poll::Ready(_) if node.socket() != Some(id) => {}
             Poll::Ready(StoreEvent::Replies(replies)) => node.on_batch_reply(replies, now),
             Poll::Ready(StoreEvent::Released(prefix)) => node.on_locks_released(&prefix),
             Poll::Ready(StoreEvent::Queue(key, message)) => node.on_queue_message(key, message),
-            Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
             Poll::Pending => return Ok(false),
         }
     }
@@ -189,19 +212,20 @@ fn receive_from_store(
 /// Writes as many of the connection's outgoing bytes as the socket accepts.
 fn write(
     socket: &mut dyn Socket,
-    wire: &mut dyn Wire,
+    node: &mut Connection,
+    id: SocketId,
     unflushed: &mut bool,
     context: &mut Context<'_>,
 ) -> io::Result<()> {
     loop {
-        let bytes = wire.outgoing();
+        let bytes = node.outgoing(id);
         if bytes.is_empty() {
             break;
         }
         match socket.poll_write(context, bytes) {
             Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
             Poll::Ready(Ok(count)) => {
-                wire.sent(count);
+                node.sent(id, count);
                 *unflushed = true;
             }
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -9,6 +9,7 @@ use tracing::{debug, debug_span, info, warn};
 
 use crate::engine::LogEvent;
 use crate::error::Printable;
+use crate::proto::Notice;
 
 /// The capacity of the queue. Further lines are dropped, and the next queued line reports how many.
 const MAX_QUEUED: usize = 1024;
@@ -89,11 +90,7 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
             let (node, same_as) = (&names[node], &names[other]);
             warn!(%node, %same_as, "two configured nodes are one server, and have one vote");
         }
-        LogEvent::SeveralServers { node } => warn!(
-            node = %names[node],
-            "the node's address leads to several servers, so two clients can hold one lock: list \
-             each server under an address of its own"
-        ),
+        LogEvent::Connection { node, notice } => write_notice(notice, &names[node]),
         LogEvent::NoInfo { node } => warn!(
             node = %names[node],
             "INFO is not allowed here: the marker alone tells how old the node's data is, and one \
@@ -119,6 +116,23 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
             );
             span.in_scope(|| debug!("extended"));
         }
+    }
+}
+
+fn write_notice(notice: Notice, node: &str) {
+    match notice {
+        Notice::SeveralServers => warn!(
+            %node,
+            "the node's address leads to several servers, so two clients can hold one lock: list \
+             each server under an address of its own"
+        ),
+        Notice::ProbesFail(fault) => warn!(
+            %node, %fault,
+            "probes fail: the connection works, but the client cannot replace it or follow its address"
+        ),
+        Notice::ProbesRecovered => info!(%node, "probes succeed again"),
+        Notice::FellBack => info!(%node, "the node hung up on HELLO: using RESP2, so waiters poll"),
+        Notice::FallbackEnded => info!(%node, "the node accepts HELLO again"),
     }
 }
 

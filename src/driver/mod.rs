@@ -34,6 +34,7 @@ use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
 use crate::engine::{Command, EngineConfig, Handle, LogEvent, Random};
 use crate::hub::Hub;
+use crate::proto::Notice;
 
 mod barrier;
 mod link;
@@ -96,6 +97,8 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
 }
 
 struct Driver {
+    /// Declared first, so that the sockets are closed before `close` returns.
+    links: Vec<NodeTransport>,
     hub: Hub,
     clock: Clock,
     commands: mpsc::UnboundedReceiver<Command>,
@@ -106,7 +109,6 @@ struct Driver {
     ended: bool,
     /// The threads that are blocked until the releases have been sent.
     waiters: Waiters,
-    links: Vec<NodeTransport>,
     /// Compare the servers behind the addresses of a name, each for the node with this index.
     monitors: Vec<(usize, Monitor)>,
     /// The tasks that ask sentinels and cluster members for the primaries. `None` if every node has a fixed address.
@@ -225,7 +227,8 @@ impl Driver {
         self.waiters.poll(self.has_handles, all_sent, context);
         for (node, monitor) in &mut self.monitors {
             if self.hub.node(*node).is_ready() && monitor.poll(context) {
-                self.logs.write(LogEvent::SeveralServers { node: *node });
+                let (node, notice) = (*node, Notice::SeveralServers);
+                self.logs.write(LogEvent::Connection { node, notice });
             }
         }
         while let Some(event) = self.hub.poll_log_event() {

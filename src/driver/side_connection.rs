@@ -11,14 +11,14 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::net::attempts::DialAttempts;
-use crate::net::dial::{Endpoint, Route, Target, dial, socket_fault};
+use crate::net::dial::{Endpoint, Target, dial, socket_fault};
 use crate::net::socket::Socket;
 use crate::proto::{Fault, FaultKind};
 use crate::store::redis::{Replies, witness};
 
 /// The timeout for each command. It is generous because a late reply is harmless: the answer of a
 /// sentinel or cluster member is trusted for a fixed time from when the query was sent.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The dial ends just before the node's own attempt does, so that the node's error can name the step that is stuck.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1900);
@@ -31,35 +31,38 @@ pub(super) struct SideConnection {
     replies: Replies,
     /// Whether a command has been sent, and its reply has not been read.
     owes_reply: bool,
+    /// The timeout for the next command.
+    limit: Duration,
     /// The IP address and port that were reached, if they are known.
     pub(super) peer: Option<SocketAddr>,
 }
 
 impl SideConnection {
-    /// Connects and logs in. `attempts` is shared by all attempts to reach this server.
+    /// Connects and logs in. `attempts` is shared by all attempts to reach this server. Once the server has accepted
+    /// the connection, each step may take as long as `patience`, since an abandoned handshake costs it no less.
     ///
     /// # Errors
     /// Why there is no connection.
     pub(super) async fn open(
         server: (Target, Endpoint),
         attempts: &Arc<DialAttempts>,
+        patience: Duration,
     ) -> Result<Self, Fault> {
-        let mut dialling = dial(
-            server,
-            Route::Any,
-            DIAL_TIMEOUT,
-            Handle::current(),
-            attempts,
-        )?;
-        let (socket, credentials) = match timeout(DIAL_TIMEOUT, &mut dialling.result).await {
+        let mut dialling = dial(server, None, DIAL_TIMEOUT, Handle::current(), attempts)?;
+        let mut made = timeout(DIAL_TIMEOUT, &mut dialling.result).await;
+        if made.is_err() && dialling.step().is_accepted() {
+            made = timeout(patience.saturating_sub(DIAL_TIMEOUT), &mut dialling.result).await;
+        }
+        let (socket, credentials) = match made {
             Ok(Ok(made)) => made?,
             Ok(Err(_)) => return Err(Fault::new(FaultKind::Unreachable, "its thread has ended")),
-            Err(_) => return Err(dialling.timeout_fault()),
+            Err(_) => return Err(dialling.step().timed_out(DIAL_TIMEOUT)),
         };
         let mut connection = SideConnection {
             socket,
             replies: Replies::default(),
             owes_reply: false,
+            limit: patience.max(TIMEOUT),
             peer: dialling.peer(),
         };
         if let Some(auth) = witness::auth(&credentials) {
@@ -73,13 +76,12 @@ impl SideConnection {
     /// # Errors
     /// The connection is unusable, or [stalled](SideConnection::is_stalled).
     pub(super) async fn call(&mut self, command: &[u8]) -> Result<Value, Fault> {
+        let limit = std::mem::replace(&mut self.limit, TIMEOUT);
         let late = |_| {
-            let detail = format!("no answer for {} ms", TIMEOUT.as_millis());
+            let detail = format!("no answer for {} ms", limit.as_millis());
             Fault::new(FaultKind::Timeout, detail)
         };
-        timeout(TIMEOUT, self.exchange(command))
-            .await
-            .map_err(late)?
+        timeout(limit, self.exchange(command)).await.map_err(late)?
     }
 
     async fn exchange(&mut self, mut command: &[u8]) -> Result<Value, Fault> {

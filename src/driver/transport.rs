@@ -9,9 +9,9 @@ use tokio::runtime::Handle;
 
 use super::link::{Link, State};
 use crate::clock::Instant;
-use crate::connection::{Connection, LANES, MAIN, Transport};
+use crate::connection::{Connection, SocketId};
 use crate::net::attempts::{DialAttempts, Lookups};
-use crate::net::dial::{Endpoint, Route, Target, dial};
+use crate::net::dial::{Endpoint, Target, dial};
 use crate::net::discovery::Discovery;
 use crate::net::socket::Socket;
 use crate::proto::{Credentials, Fault, FaultKind, HostPort};
@@ -32,9 +32,9 @@ pub(crate) enum Peer {
 
 pub(super) struct NodeTransport {
     peer: Peer,
-    links: [Option<Link>; LANES],
+    links: Vec<Link>,
     attempts: Arc<DialAttempts>,
-    /// The IP address of the main connection. Probes and the first reconnect prefer it, so that a client does not hop
+    /// The IP address of the connection. Probes and the first reconnect prefer it, so that a client does not hop
     /// between the addresses of a name as their order changes.
     address: Option<SocketAddr>,
     /// Whether a connection has ended since [`NodeTransport::take_lost_primary`] was last called.
@@ -60,16 +60,10 @@ impl NodeTransport {
         context: &mut Context<'_>,
     ) -> bool {
         let mut more = false;
-        for lane in 0..LANES {
-            let Some(link) = &mut self.links[lane] else {
-                continue;
-            };
-            match link.receive(node, lane, now, context) {
+        for link in &mut self.links {
+            match link.receive(node, now, context) {
                 Ok(has_more) => more |= has_more,
-                Err(fault) => {
-                    self.close(lane);
-                    node.wire(lane).disconnected(fault, now);
-                }
+                Err(fault) => node.disconnected(link.id, fault, now),
             }
         }
         more
@@ -77,10 +71,6 @@ impl NodeTransport {
 
     pub(super) fn lookups(&self) -> Arc<Lookups> {
         Arc::clone(self.attempts.lookups())
-    }
-
-    fn close(&mut self, lane: usize) {
-        self.ended |= self.links[lane].take().is_some();
     }
 
     /// Whether a Sentinel or cluster node has lost a connection since the last call, which may indicate a failover.
@@ -95,59 +85,68 @@ impl NodeTransport {
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
-        if let Some(lane) = node.poll_switch() {
-            self.links.swap(MAIN, lane);
-        }
-        if let Some(main) = self.links[MAIN].as_ref().filter(|_| node.is_connected()) {
-            self.address = main.peer;
-        }
+        let open = self.links.len();
+        self.links
+            .retain(|link| node.sockets().any(|id| id == link.id));
+        self.ended |= self.links.len() < open;
         let mut more = false;
-        for lane in 0..LANES {
-            while let Some(request) = node.wire(lane).poll_transport() {
-                self.close(lane);
-                if let Transport::Connect { within } = request {
-                    let limit = (lane == MAIN).then_some(within);
-                    match self.connect(node.primary(), within) {
-                        Ok(state) => self.links[lane] = Some(Link::new(state, limit, now)),
-                        Err(fault) => node.wire(lane).disconnected(fault, now),
-                    }
-                    self.address.take_if(|_| lane == MAIN);
-                    more = true;
-                }
+        while let Some(id) = self.undialled(node) {
+            let (within, is_routine) = (node.connect_timeout(), node.is_routine_probe(id));
+            match self.connect(node.primary(), within, is_routine) {
+                Ok(state) => self.links.push(Link::new(id, state, within, now)),
+                Err(fault) => node.disconnected(id, fault, now),
             }
-            if let Some(link) = &mut self.links[lane] {
-                more |= link.send(node, lane, now, context);
+            (self.address, more) = (None, true);
+        }
+        for link in &mut self.links {
+            more |= link.send(node, now, context);
+            if node.socket() == Some(link.id) {
+                self.address = link.peer;
             }
         }
         more
     }
 
-    fn connect(&self, primary: Option<&HostPort>, within: Duration) -> Result<State, Fault> {
+    fn undialled(&self, node: &Connection) -> Option<SocketId> {
+        node.sockets()
+            .find(|id| self.links.iter().all(|link| link.id != *id))
+    }
+
+    fn connect(
+        &self,
+        primary: Option<&HostPort>,
+        within: Duration,
+        is_routine_probe: bool,
+    ) -> Result<State, Fault> {
         let server = match &self.peer {
             Peer::Memory(server) => {
                 return Ok(State::Socket(server(), Some(Credentials::default())));
             }
             Peer::Store(target, address, ttl) => {
-                return Ok(State::Store(address.open(
-                    target,
-                    *ttl,
-                    self.attempts.begin()?,
-                )));
+                let (target, address, ttl) = (target.clone(), address.clone(), *ttl);
+                let attempt = self.attempts.begin()?;
+                let open = move || address.open(&target, ttl, Arc::clone(&attempt));
+                if is_routine_probe {
+                    return Ok(State::Lookup(self.lookups().refresh()?, Box::new(open)));
+                }
+                return Ok(State::Store(open()));
             }
             Peer::Redis(target, endpoint) => (target.clone(), endpoint.clone()),
             Peer::Discovered(discovery) => discovery.primary(primary.ok_or(FaultKind::NotServing)?),
         };
-        let route = self.address.map_or(Route::Any, Route::Prefer);
-        dial(server, route, within, Handle::current(), &self.attempts).map(State::Dialling)
+        dial(
+            server,
+            self.address,
+            within,
+            Handle::current(),
+            &self.attempts,
+        )
+        .map(State::Dialling)
     }
 
     /// When [`NodeTransport::receive`] must be called even if no I/O event wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
-        self.links
-            .iter()
-            .flatten()
-            .filter_map(Link::next_timeout)
-            .min()
+        self.links.iter().filter_map(Link::next_timeout).min()
     }
 }
 
@@ -180,7 +179,7 @@ mod tests {
             hooks: Default::default(),
         };
         let link = NodeTransport::new(Peer::Redis(target, endpoint), Arc::default());
-        let connect = || link.connect(None, Duration::from_secs(2));
+        let connect = || link.connect(None, Duration::from_secs(2), false);
         // An attempt that is dropped would end, so keep them all.
         let attempts: Vec<_> = (0..MAX_ATTEMPTS).map(|_| connect().ok()).collect();
         assert!(attempts.iter().all(Option::is_some));

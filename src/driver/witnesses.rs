@@ -10,13 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use self::redial::Redial;
 use self::session::{Server, Session};
+use super::side_connection::TIMEOUT;
 use crate::clock::{Clock, Instant};
+use crate::connection::Budget;
 use crate::hub::Hub;
 use crate::net::discovery::Discovery;
 use crate::proto::{Fault, FaultKind, HostPort, WitnessReply};
@@ -31,11 +34,6 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// The shortest interval between queries, which applies when a node has lost its connection.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
-
-/// The additional pause after a witness has rejected this client. It doubles with each refused login, because
-/// providers ban addresses that fail to log in too often.
-const REJECTED_PAUSE: Duration = Duration::from_secs(1);
-const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
 
 /// The state of the client that the witnesses' tasks need.
 #[derive(Default)]
@@ -77,12 +75,13 @@ impl Witnesses {
                     server: Arc::new(Server::new(discovery.clone(), address.clone())),
                     nodes: nodes.collect(),
                     session: None,
-                    replacement: None,
+                    candidate: None,
+                    fault: None,
                     redial: Redial::default(),
                     client: Arc::clone(&client),
                     clock: clock.clone(),
                     waker: Arc::default(),
-                    refusals: 0,
+                    budget: Budget::new(TIMEOUT, TIMEOUT, getrandom::u64().unwrap_or(0)),
                 };
                 wakers.push(Arc::clone(&task.waker));
                 tokio::spawn(task.run(sender.clone()));
@@ -132,144 +131,167 @@ struct Witness {
     /// The nodes whose primaries this witness is asked for, each with its index.
     nodes: Arc<[(usize, Keyspace)]>,
     session: Option<Session>,
-    /// A second connection that is being opened. It may replace a session that does not name the primaries to which the
-    /// client is connected.
-    replacement: Option<JoinHandle<Result<Replacement, Fault>>>,
+    /// A connection that is being opened, because the session is missing, stalled, or due for a [`Redial`].
+    candidate: Option<JoinHandle<Result<Candidate, Fault>>>,
+    /// Why there is no session that answers.
+    fault: Option<Fault>,
+    budget: Budget,
     redial: Redial,
     client: Arc<ClientState>,
     clock: Clock,
     /// Ends the pause between two rounds of questions.
     waker: Arc<Notify>,
-    /// How many logins the witness has refused since it last answered.
-    refusals: u32,
 }
 
 /// A new session, with the number of nodes for which it has named a primary.
-struct Replacement {
+struct Candidate {
     session: Session,
     named: usize,
 }
 
 impl Witness {
     async fn run(mut self, replies: mpsc::Sender<(usize, WitnessReply)>) {
-        loop {
-            // After a failure the queries for the remaining nodes are skipped, as each would run into the same timeout.
-            let mut failed = self.connect().await.err();
-            let mut answers = Vec::with_capacity(self.nodes.len());
-            for (node, keyspace) in self.nodes.iter() {
-                let asked = self.clock.now();
-                let primary = match (&failed, &mut self.session) {
-                    (None, Some(session)) => session.ask(keyspace).await,
-                    (failed, _) => Err(failed.clone().unwrap_or_else(not_connected)),
-                };
-                failed = primary.as_ref().err().cloned();
-                let primary = primary.and_then(|named| named);
-                let mut report = None;
-                if let (Ok(primary), Some(session)) = (&primary, &mut self.session) {
-                    match session.ask_report(keyspace, primary).await {
-                        Ok(known) => report = known,
-                        Err(fault) => failed = Some(fault),
-                    }
-                }
-                answers.push(primary.as_ref().ok().cloned());
-                let reply = WitnessReply {
-                    witness: self.index,
-                    asked,
-                    primary,
-                    report,
-                };
-                if replies.send((*node, reply)).await.is_err() {
-                    return;
-                }
-            }
-            match failed {
-                Some(fault) => self.on_failure(&fault).await,
-                None => self.refusals = 0,
+        let mut answers = Vec::new();
+        while !replies.is_closed() {
+            self.dial_if_due(&answers);
+            let is_new = self.pause(answers.iter().flatten().count()).await;
+            answers = self.ask(&replies).await;
+            if is_new && self.fault.is_none() {
+                self.budget.reset();
             }
             // This pause lets the nodes' connections act on the answers.
             sleep(MIN_PAUSE).await;
-            self.redial_if_useless(&answers);
-            let _ = timeout(ASK_EVERY - MIN_PAUSE, self.waker.notified()).await;
-            self.adopt_replacement(answers.iter().flatten().count())
-                .await;
         }
     }
 
-    /// Drops the connection unless it has only stalled, and
-    /// pauses if the witness has rejected this client. A node that loses its connection does
-    /// not shorten the pause. The pause does end early while the client holds a lock, whose extension may depend on
-    /// this witness.
-    async fn on_failure(&mut self, fault: &Fault) {
-        self.session.take_if(|session| !session.is_stalled());
-        if let Some(replacement) = self.replacement.take() {
-            replacement.abort();
-        }
-        if !fault.is_permanent() {
-            return;
-        }
-        let mut left = REJECTED_PAUSE;
-        if fault.kind() == FaultKind::Auth {
-            left = MAX_LOGIN_PAUSE.min(left * (1 << self.refusals.min(5)));
-            self.refusals = self.refusals.saturating_add(1);
-        }
-        while !left.is_zero() {
-            sleep(ASK_EVERY).await;
-            left = match self.client.holds_a_lock.load(Relaxed) {
-                true => Duration::ZERO,
-                false => left.saturating_sub(ASK_EVERY),
+    /// Asks for the primary of each node, and passes the replies on. After a failure the remaining questions are
+    /// skipped, as each would run into the same timeout.
+    async fn ask(
+        &mut self,
+        replies: &mpsc::Sender<(usize, WitnessReply)>,
+    ) -> Vec<Option<HostPort>> {
+        let mut answers = Vec::with_capacity(self.nodes.len());
+        for (node, keyspace) in Arc::clone(&self.nodes).iter() {
+            let asked = self.clock.now();
+            let primary = match (&self.fault, &mut self.session) {
+                (Some(fault), _) => Err(fault.clone()),
+                (None, Some(session)) => session
+                    .ask(keyspace)
+                    .await
+                    .inspect_err(|why| self.on_failure(why)),
+                (None, None) => break,
             };
+            let (primary, mut report) = (primary.and_then(|named| named), None);
+            if let (Ok(primary), Some(session)) = (&primary, &mut self.session) {
+                match session.ask_report(keyspace, primary).await {
+                    Ok(known) => report = known,
+                    Err(why) => self.on_failure(&why),
+                }
+            }
+            answers.push(primary.as_ref().ok().cloned());
+            let reply = WitnessReply {
+                witness: self.index,
+                asked,
+                primary,
+                report,
+            };
+            let _ = replies.send((*node, reply)).await;
+        }
+        answers
+    }
+
+    /// Drops the session, unless it has only stalled.
+    fn on_failure(&mut self, why: &Fault) {
+        self.fault = Some(why.clone());
+        if self
+            .session
+            .take_if(|session| !session.connection.is_stalled())
+            .is_some()
+        {
+            self.budget.on_failure(why, true, self.clock.now());
         }
     }
 
-    async fn connect(&mut self) -> Result<(), Fault> {
-        match &mut self.session {
-            Some(session) if session.is_stalled() => session.recover().await?,
-            Some(_) => {}
-            None => self.session = Some(Session::open(Arc::clone(&self.server)).await?),
-        }
-        Ok(())
-    }
-
-    /// Opens a second connection to the witness's address if [`Redial`] decides to. The current session stays in use
-    /// meanwhile, because other nodes may still need it and the server may refuse new connections.
-    fn redial_if_useless(&mut self, answers: &[Option<HostPort>]) {
-        if self.session.as_ref().is_none_or(Session::is_stalled) || self.replacement.is_some() {
+    /// Starts a candidate if one is needed and the budget allows it. The session stays in use meanwhile, because the
+    /// server may refuse new connections.
+    fn dial_if_due(&mut self, answers: &[Option<HostPort>]) {
+        let (now, holds_a_lock) = (self.clock.now(), self.client.holds_a_lock.load(Relaxed));
+        if self.candidate.is_some() || self.budget.next_attempt(now, holds_a_lock) > now {
             return;
         }
-        let connected = self.client.connected_primaries();
-        let useful = (self.nodes.iter().zip(answers))
-            .filter(|((node, _), named)| named.is_some() && connected.get(node) == named.as_ref())
-            .count();
-        drop(connected);
-        let holds_a_lock = self.client.holds_a_lock.load(Relaxed);
-        if !(self.redial).is_due(answers, useful, holds_a_lock, self.clock.now()) {
-            return;
+        let has_rival = self.session.is_some();
+        if has_rival && self.fault.is_none() {
+            let connected = self.client.connected_primaries();
+            let useful = (self.nodes.iter().zip(answers))
+                .filter(|((node, _), named)| {
+                    named.is_some() && connected.get(node) == named.as_ref()
+                })
+                .count();
+            if !self
+                .redial
+                .is_due(answers, useful, holds_a_lock, self.budget.draw(), now)
+            {
+                return;
+            }
         }
-        let (server, nodes) = (Arc::clone(&self.server), Arc::clone(&self.nodes));
-        let waker = Arc::clone(&self.waker);
-        self.replacement = Some(tokio::spawn(async move {
-            let mut session = Session::open(server).await?;
-            let mut named = 0;
-            for (_, keyspace) in nodes.iter() {
+        // An attempt that the server accepts lasts until the next may start. The first one reports its obstacle early.
+        self.budget.on_accepted(now);
+        let until = if answers.is_empty() {
+            now
+        } else {
+            self.budget.next_attempt(now, true)
+        };
+        let open = Session::open(Arc::clone(&self.server), until.since(now));
+        let nodes = Arc::clone(&self.nodes);
+        self.candidate = Some(tokio::spawn(async move {
+            let (mut session, mut named) = (open.await?, 0);
+            for (_, keyspace) in nodes.iter().filter(|_| has_rival) {
                 named += usize::from(session.ask(keyspace).await?.is_ok());
             }
-            waker.notify_one();
-            Ok(Replacement { session, named })
+            Ok(Candidate { session, named })
         }));
     }
 
-    /// Switches to the second connection if it is ready and has named at least as many primaries as the current
-    /// session, which named `named`.
-    async fn adopt_replacement(&mut self, named: usize) {
-        let Some(finished) = self.replacement.take_if(|it| it.is_finished()) else {
-            return;
-        };
-        match finished.await {
-            Ok(Ok(new)) if new.named >= named => self.session = Some(new.session),
-            Ok(Err(fault)) if fault.is_permanent() => {
-                (self.redial).postpone(self.clock.now().after(MAX_LOGIN_PAUSE));
+    /// Waits for the next round of questions, and returns whether a candidate has completed. It is adopted if it has
+    /// named at least as many primaries as the session, which named `named`.
+    async fn pause(&mut self, named: usize) -> bool {
+        let stalled = self.session.as_mut().filter(|_| self.fault.is_some());
+        let late_reply = OptionFuture::from(stalled.map(|session| session.connection.reply()));
+        tokio::select! {
+            biased;
+            Some(late) = late_reply => match late {
+                Ok(_) => self.fault = None,
+                Err(why) => self.on_failure(&why),
+            },
+            Some(made) = OptionFuture::from(self.candidate.as_mut()) => {
+                self.candidate = None;
+                match made.unwrap_or_else(|_| Err(not_connected())) {
+                    Ok(new) => {
+                        if new.named >= named || self.fault.is_some() {
+                            (self.session, self.fault) = (Some(new.session), None);
+                        }
+                        return true;
+                    }
+                    Err(why) => self.on_candidate_failed(why),
+                }
             }
-            _ => {}
+            () = self.waker.notified() => {}
+            () = sleep(ASK_EVERY - MIN_PAUSE) => {}
+        }
+        false
+    }
+
+    fn on_candidate_failed(&mut self, why: Fault) {
+        use FaultKind::{ConnectionRefused, Timeout, Unreachable, Unresolved};
+        let now = self.clock.now();
+        let is_rejected = self.budget.next_attempt(now, true) > now
+            && !matches!(
+                why.kind(),
+                ConnectionRefused | Timeout | Unreachable | Unresolved
+            );
+        self.budget.on_failure(&why, is_rejected, now);
+        if self.session.is_none() {
+            self.fault = Some(why);
         }
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::Loss;
-use crate::proto::Fault;
 use crate::proto::shared_settings::Disagreement;
+use crate::proto::{Fault, Notice};
 
 /// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]
@@ -26,8 +26,8 @@ pub(crate) enum LogEvent {
     },
     /// Two configured nodes are the same server, which counts only once towards a quorum.
     SameServer { node: usize, other: usize },
-    /// A node's address leads to several independent servers.
-    SeveralServers { node: usize },
+    /// News about a node's working connection.
+    Connection { node: usize, notice: Notice },
     /// The node's age cannot be read, since `INFO` is forbidden.
     NoInfo { node: usize },
     /// Another client of the nodes has settings that endanger exclusion.

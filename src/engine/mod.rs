@@ -101,6 +101,8 @@ pub(crate) struct Engine {
     alarms: Alarms,
     watchers: Watchers,
     announcer: Option<Announcer>,
+    /// Whether new rounds wait, because their replies would be held back for probes (P31).
+    pub(crate) awaits_probes: bool,
     /// Declared last, so that `close` returns only after everything else has been dropped.
     parts: Parts,
 }
@@ -114,6 +116,7 @@ impl Engine {
             alarms: Alarms::default(),
             watchers: Watchers::default(),
             announcer: config.shared.clone().map(Announcer::new),
+            awaits_probes: false,
             parts: Parts::new(config, clock, random),
         }
     }
@@ -219,7 +222,7 @@ impl Engine {
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
         loop {
             let mut capability = self.parts.nodes.capability(now);
-            capability.grant &= !self.awaits_clock(now);
+            capability.grant &= !self.awaits_probes && !self.awaits_clock(now);
             let Some(job) = self.parts.scheduler.next(capability, now) else {
                 break;
             };
@@ -318,6 +321,10 @@ impl Engine {
     /// Whether every release has been passed to the connections.
     pub(crate) fn releases_sent(&self) -> bool {
         !self.parts.scheduler.has_releases()
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.parts.waiters.len() > 0
     }
 
     pub(crate) fn holds_a_lock(&self) -> bool {

@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::proto::{Cause, Fault, FaultKind};
+use tokio::sync::oneshot;
+
+use crate::proto::{Fault, FaultKind};
 
 /// The most connection attempts that may run at once. An attempt that blocks indefinitely occupies a thread, so their
 /// number must be limited.
@@ -85,7 +87,7 @@ impl DialAttempts {
 impl Lookups {
     /// The fault to report for an overdue attempt, if a lookup is running.
     pub(crate) fn pending(&self) -> Option<Fault> {
-        (self.running.load(Relaxed) > 0).then(slow_lookup)
+        (self.running.load(Relaxed) > 0).then(Fault::slow_lookup)
     }
 
     /// All addresses that the server's names have, if they have changed since the last call.
@@ -97,6 +99,30 @@ impl Lookups {
             .then(|| self.answers.try_lock().ok())??;
         self.has_changed.store(false, Relaxed);
         Some(answers.values().flatten().copied().collect())
+    }
+
+    /// Looks up the server's names again, on a thread of its own. The result says whether their addresses have changed.
+    pub(crate) fn refresh(
+        self: Arc<Self>,
+    ) -> Result<oneshot::Receiver<Result<bool, Fault>>, Fault> {
+        if self.running.load(Relaxed) >= MAX_ATTEMPTS {
+            return Err(Fault::slow_lookup());
+        }
+        let (reply, has_changed) = oneshot::channel();
+        spawn("quorumlock-dns", move || {
+            let answers = || {
+                self.answers
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .clone()
+            };
+            let before = answers();
+            // The name of a member that is down may have no address, so one answer is enough.
+            let results = before.keys().map(|(host, port)| self.resolve(host, *port));
+            let found = results.reduce(Result::or).transpose();
+            let _ = reply.send(found.map(|_| answers() != before));
+        })?;
+        Ok(has_changed)
     }
 
     fn record(&self, name: (String, u16), addresses: &[SocketAddr]) {
@@ -155,9 +181,9 @@ pub(crate) async fn lookup(host: &str, port: u16) -> Result<Vec<SocketAddr>, Fau
         LOOKUPS.try_with(Arc::clone).unwrap_or_default(),
     );
     if lookups.running.load(Relaxed) >= MAX_LOOKUPS {
-        return Err(slow_lookup());
+        return Err(Fault::slow_lookup());
     }
-    let (reply, answer) = tokio::sync::oneshot::channel();
+    let (reply, answer) = oneshot::channel();
     // tokio's own lookup panics if the system refuses a thread.
     spawn("quorumlock-dns", move || {
         drop(reply.send(lookups.resolve(&host, port)))
@@ -179,11 +205,6 @@ pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(
         );
         Fault::new(FaultKind::Unreachable, detail)
     })
-}
-
-pub(super) fn slow_lookup() -> Fault {
-    let detail = "no address for the host name yet: the name server is slow or does not answer";
-    Fault::new(FaultKind::Timeout, detail).caused_by(Cause::SlowLookup)
 }
 
 /// The fault for `error`, if it says that this process or its machine has run out of file descriptors.

@@ -16,14 +16,14 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-use super::attempts::{DialAttempts, out_of_descriptors, slow_lookup, spawn};
+use super::attempts::{DialAttempts, out_of_descriptors, spawn};
 use super::first_reply::FirstReply;
 use super::hook::{Hooks, Stream};
 #[cfg(unix)]
 use super::no_signal::NoSignal;
 use super::socket::Socket;
 use super::tls::{self, TlsOptions};
-use crate::proto::{Credentials, Fault, FaultKind};
+use crate::proto::{Credentials, DialStep, Fault, FaultKind};
 
 /// Reads the password, or says why it cannot be read.
 pub(crate) type ReadPassword = dyn Fn() -> Result<Option<String>, Fault> + Send + Sync;
@@ -89,7 +89,6 @@ pub(crate) struct Dialling {
     pub(crate) result: oneshot::Receiver<Result<Dialled, Fault>>,
     stage: Arc<AtomicU8>,
     peer: Arc<OnceLock<SocketAddr>>,
-    within: Duration,
 }
 
 impl Dialling {
@@ -98,55 +97,31 @@ impl Dialling {
         self.peer.get().copied()
     }
 
-    /// The fault for an attempt that has run out of time. It names the stage that did not finish.
-    pub(crate) fn timeout_fault(&self) -> Fault {
-        let (kind, what) = match self.stage.load(Relaxed) {
-            READING_CREDENTIALS => (FaultKind::Timeout, "no credentials"),
-            RESOLVING => return slow_lookup(),
-            CONNECTING => (FaultKind::Timeout, "no connection"),
-            // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
-            _ => (
-                FaultKind::Tls,
-                "not a TLS port? Then write redis://. No handshake",
-            ),
-        };
-        let limit = self.within.as_millis();
-        Fault::new(kind, format!("{what} within {limit} ms"))
+    /// How far the attempt has come.
+    pub(crate) fn step(&self) -> DialStep {
+        use DialStep::{Connect, Credentials, Lookup, Tls};
+        [Credentials, Lookup, Connect, Tls][usize::from(self.stage.load(Relaxed))]
     }
 }
 
-/// The stages of an attempt.
-const READING_CREDENTIALS: u8 = 0;
-const RESOLVING: u8 = 1;
-const CONNECTING: u8 = 2;
-const HANDSHAKING: u8 = 3;
-
-/// Which of a host name's addresses an attempt uses.
-#[derive(Clone, Copy)]
-pub(crate) enum Route {
-    /// The first that accepts a connection.
-    Any,
-    /// As `Any`, but this address goes first if the name still has it.
-    Prefer(SocketAddr),
-}
-
 /// Starts a connection attempt, which should succeed `within` this time and goes on until it is dropped. The socket is
-/// registered with `reactor`, the runtime of the client's thread.
+/// registered with `reactor`, the runtime of the client's thread. The `preferred` address goes first if the name
+/// still has it.
 ///
 /// # Errors
 /// There is no thread for the attempt.
 pub(crate) fn dial(
     (target, endpoint): (Target, Endpoint),
-    route: Route,
+    preferred: Option<SocketAddr>,
     within: Duration,
     reactor: Handle,
     attempts: &Arc<DialAttempts>,
 ) -> Result<Dialling, Fault> {
     let (mut reply, result) = oneshot::channel();
-    let stage = Arc::new(AtomicU8::new(READING_CREDENTIALS));
+    let stage = Arc::new(AtomicU8::new(DialStep::Credentials as u8));
     let peer = Arc::default();
     let dialler = Dialler {
-        route,
+        preferred,
         within,
         stage: Arc::clone(&stage),
         peer: Arc::clone(&peer),
@@ -178,12 +153,11 @@ pub(crate) fn dial(
         result,
         stage,
         peer,
-        within,
     })
 }
 
 struct Dialler {
-    route: Route,
+    preferred: Option<SocketAddr>,
     within: Duration,
     stage: Arc<AtomicU8>,
     peer: Arc<OnceLock<SocketAddr>>,
@@ -210,12 +184,12 @@ impl Dialler {
                     let detail = "TLS is laid over TCP only, and connect_with gave something else";
                     return Err(Fault::new(FaultKind::Tls, detail));
                 };
-                self.stage.store(HANDSHAKING, Relaxed);
+                self.stage.store(DialStep::Tls as u8, Relaxed);
                 Box::new(tls::handshake(self.register_tcp(tcp)?, host, options, &[]).await?)
             }
             #[cfg(unix)]
             Endpoint::Unix { path } => {
-                self.stage.store(CONNECTING, Relaxed);
+                self.stage.store(DialStep::Connect as u8, Relaxed);
                 self.register_unix(UnixStream::connect(path).map_err(socket_fault)?)?
             }
             #[cfg(not(unix))]
@@ -227,12 +201,12 @@ impl Dialler {
     /// Connects to a host, whose name is resolved anew each time.
     async fn open_stream(&self, target: &Target, host: &str, port: u16) -> Result<Stream, Fault> {
         let connected = if let Some(hook) = &target.hooks.connect {
-            self.stage.store(CONNECTING, Relaxed);
+            self.stage.store(DialStep::Connect as u8, Relaxed);
             hook((host.to_owned(), port)).await.map_err(socket_fault)?
         } else {
-            self.stage.store(RESOLVING, Relaxed);
+            self.stage.store(DialStep::Lookup as u8, Relaxed);
             let addresses = self.resolve(host, port)?;
-            self.stage.store(CONNECTING, Relaxed);
+            self.stage.store(DialStep::Connect as u8, Relaxed);
             // Each address gets an equal share of the time, and one share is kept for TLS and the login.
             let shares = u32::try_from(addresses.len() + 1).unwrap_or(u32::MAX);
             let tcp = connect_any(&addresses, self.within / shares).await?;
@@ -247,9 +221,7 @@ impl Dialler {
     /// Resolves a host name. The lookup may block for a long time, and the attempt counts as running until it returns.
     fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Fault> {
         let mut addresses = self.attempts.lookups().resolve(host, port)?;
-        if let Route::Prefer(first) = self.route {
-            addresses.sort_by_key(|address| *address != first);
-        }
+        addresses.sort_by_key(|address| Some(*address) != self.preferred);
         Ok(addresses)
     }
 

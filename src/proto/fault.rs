@@ -196,6 +196,11 @@ impl Fault {
         Fault::new(FaultKind::Timeout, "no connection yet")
     }
 
+    pub(crate) fn slow_lookup() -> Self {
+        let detail = "no address for the host name yet: the name server is slow or does not answer";
+        Fault::new(FaultKind::Timeout, detail).caused_by(Cause::SlowLookup)
+    }
+
     /// Adds the name of the failed step to the detail of a `ServerError`. The other kinds are specific enough without
     /// it.
     pub(crate) fn during(self, step: &str) -> Self {

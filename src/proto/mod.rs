@@ -20,6 +20,7 @@ use crate::clock::Instant;
 pub(crate) use crate::quorum::NodeIdentity;
 
 mod admin;
+mod dial;
 mod fault;
 mod finding;
 #[cfg(feature = "serde")]
@@ -37,6 +38,7 @@ pub(crate) mod topology;
 mod work;
 
 pub(crate) use admin::{AdminOp, AdminReply, ServerInfo, printable};
+pub(crate) use dial::{DialStep, Notice};
 pub(crate) use fault::Cause;
 pub use fault::{Fault, FaultKind};
 pub use finding::Severity;

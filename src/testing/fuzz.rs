@@ -44,21 +44,21 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
         witnesses: None,
         node_timeout: Duration::from_secs(1),
         release_grace: Duration::ZERO,
-        address_check: None,
+        probes: None,
         seed: 1,
     };
     let mut node = Connection::new(settings, now);
-    let _ = node.poll_transport();
-    node.connected(Credentials::default(), now);
-    read(&mut node, INTRODUCTION, now);
+    let socket = node.sockets().next().unwrap_or_default();
+    node.connected(socket, Credentials::default(), now);
+    read(&mut node, socket, INTRODUCTION, now);
     for (id, op) in (0..).zip(ops()) {
         node.request(Request { id, op }, now);
     }
-    let count = node.outgoing().len();
-    node.sent(count);
+    let count = node.outgoing(socket).len();
+    node.sent(socket, count);
     bytes
         .chunks(piece.max(1))
-        .for_each(|piece| read(&mut node, piece, now));
+        .for_each(|piece| read(&mut node, socket, piece, now));
     let events: Vec<Event> = std::iter::from_fn(|| node.poll_event()).collect();
     let ready = |event: &Event| matches!(event, Event::Ready(_));
     assert!(events.iter().any(ready), "{events:?}");

@@ -8,17 +8,17 @@ use super::node::Node;
 use super::redis::ConnId;
 use super::server::ClientId;
 use crate::clock::Instant;
-use crate::connection::Wire;
+use crate::connection::{Connection, SocketId};
 use crate::driver::Socket;
 use crate::proto::Fault;
 
 /// Feeds received bytes to a connection.
-pub(super) fn read(node: &mut dyn Wire, mut bytes: &[u8], now: Instant) {
-    while !bytes.is_empty() && !node.room().is_empty() {
-        let room = node.room();
+pub(super) fn read(node: &mut Connection, socket: SocketId, mut bytes: &[u8], now: Instant) {
+    while !bytes.is_empty() && !node.room(socket).is_empty() {
+        let room = node.room(socket);
         let count = room.len().min(bytes.len());
         room[..count].copy_from_slice(&bytes[..count]);
-        node.received(count, now);
+        node.received(socket, count, now);
         bytes = &bytes[count..];
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorumlock::Loss;
 
 use crate::common::{
-    JOB, acquire, assert_clean, finish, heal, ms, process, restart_delay, run, served, time_left,
-    world,
+    JOB, acquire, assert_clean, connected, finish, heal, ms, process, restart_delay, run, served,
+    time_left, world,
 };
 
 const TTL: Duration = ms(3_000);
@@ -31,7 +31,8 @@ fn auto_extension_keeps_the_lock_beyond_its_ttl() {
 #[test]
 fn lock_without_auto_extension_expires_at_ttl() {
     let world = world(5);
-    let me = process(&world, TTL);
+    // With the default `max_ttl`, no probe falls into the lease.
+    let me = connected(&world, world.cluster().config().ttl(TTL));
     let lock = me.1.lock(JOB).auto_extend(false);
     let task = world.spawn(me.0, async move { lock.acquire().await });
     let guard = finish(&world, &task, ms(1_000)).unwrap();

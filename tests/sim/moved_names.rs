@@ -124,3 +124,26 @@ fn holder_checks_rarely_and_idle_client_never() {
     run(&world, ms(3_600_000));
     assert_eq!(world.server(0).dials(), dials);
 }
+
+/// Two round trips fit into `node_timeout`, but not together with a handshake. A nearby client takes the lock while the
+/// try is on its way, so that the fencing token needs the second trip.
+#[test]
+fn wait_for_a_probe_leaves_the_round_its_time() {
+    for delay in (0..12).map(|step| ms(40 * step)) {
+        let world = world(3);
+        let near = process(&world, ms(60_000));
+        let me = world
+            .client(settings(&world, ms(60_000)).node_timeout(ms(500)))
+            .unwrap();
+        (0..3).for_each(|node| world.link(me.0, node).latency(ms(88), ms(88)));
+        drop(acquire(&world, &me));
+        run(&world, ms(100_000));
+        let lock = me.1.lock(JOB);
+        let task = world.spawn(me.0, async move { lock.try_acquire().await });
+        run(&world, delay);
+        drop(acquiring(&world, &near, ms(0)));
+        if let Err(error) = finish(&world, &task, ms(2_000)) {
+            assert!(error.is_contended(), "{delay:?}: {error}");
+        }
+    }
+}

@@ -13,7 +13,7 @@ fn store() -> Bench {
 }
 
 fn join(bench: &mut Bench) {
-    assert!(bench.transport().ends_with(&[connect()]));
+    assert!(bench.transport().ends_with(&[Transport::Connect]));
     let identity = NodeIdentity {
         run_id: Some("abc".into()),
         since: SECOND,
@@ -21,7 +21,7 @@ fn join(bench: &mut Bench) {
         founded: SECOND,
         ..NodeIdentity::default()
     };
-    bench.node.on_store_ready(identity, bench.now);
+    bench.node.on_store_ready(bench.socket, identity, bench.now);
 }
 
 fn serve(bench: &mut Bench, replies: Vec<Reply>) {
@@ -33,7 +33,10 @@ fn serve(bench: &mut Bench, replies: Vec<Reply>) {
 
 /// The requests of the next batch, each as the first letter of its operation and its key.
 fn batch(bench: &mut Bench) -> Vec<String> {
-    assert!(bench.node.outgoing().is_empty(), "bytes for a store");
+    assert!(
+        bench.node.outgoing(bench.socket).is_empty(),
+        "bytes for a store"
+    );
     let ops = bench.node.next_batch(3, bench.now).unwrap_or_default();
     let name = |op: &Op| {
         let letter = format!("{op:?}").remove(0);
@@ -207,7 +210,7 @@ fn silent_store_is_reported_then_probed() {
         events[..],
         [Event::Silent, Event::Disconnected(_), Event::Stalled]
     ));
-    assert!(bench.probes() && bench.transport().is_empty());
+    assert!(bench.dials_beside());
 }
 
 #[test]
@@ -242,19 +245,6 @@ fn unexpected_reply_ends_the_connection() {
     assert!(matches!(bench.events()[..], [Event::Disconnected(_)]));
 }
 
-#[test]
-fn login_time_limit_grows_after_timeouts() {
-    let mut bench = Bench::new(0);
-    assert_eq!(bench.transport(), [connect()]);
-    for seconds in [8, 16, 32, 32] {
-        for _ in 0..seconds {
-            assert_eq!(bench.transport(), []);
-            bench.wait(SECOND);
-        }
-        assert_eq!(bench.transport(), [Transport::Close, connect()]);
-    }
-}
-
 /// The store logs clients in at once, but needs 2.5 s for each commit. One new connection is tried, and then kept.
 #[test]
 fn slow_commits_do_not_replace_every_connection() {
@@ -262,19 +252,18 @@ fn slow_commits_do_not_replace_every_connection() {
     bench.ask(1, extend());
     bench.node.next_batch(1, bench.now).unwrap();
     bench.wait(SECOND);
-    assert!(bench.probes());
+    assert!(bench.dials_beside());
     bench
         .node
-        .wire(1)
-        .on_store_ready(NodeIdentity::default(), bench.now);
+        .on_store_ready(bench.open[1], NodeIdentity::default(), bench.now);
     bench.wait(Duration::ZERO);
-    assert_eq!(bench.node.poll_switch(), Some(1));
+    assert_eq!(bench.node.socket(), Some(bench.open[1]));
     bench.events();
     for id in 2..5 {
         bench.ask(id, extend());
         bench.node.next_batch(1, bench.now).unwrap();
         (0..5).for_each(|_| bench.wait(TIMEOUT));
-        assert!(!bench.probes());
+        assert!(!bench.dials_beside());
         serve(&mut bench, vec![Reply::Renewed]);
         assert_eq!(bench.answers(), [(id, Reply::Renewed)]);
     }

@@ -48,7 +48,9 @@ fn pipelined_grant_checks_the_owner_after_updating_the_fencing_counter() {
 fn grant_uses_the_script_before_redis_6_2() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(Credentials::default(), bench.now);
+    bench
+        .node
+        .connected(bench.socket, Credentials::default(), bench.now);
     bench.commands();
     let without_zadd_gt = introduction(MARKER).replace(":1\r\n", ":0\r\n");
     bench.says(&format!("%1\r\n+proto\r\n:3\r\n{without_zadd_gt}{TIME}"));
@@ -206,7 +208,9 @@ fn replies_to_extension_and_release_are_parsed() {
 fn grant_uses_script_if_zadd_gt_or_node_time_is_unavailable() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(Credentials::default(), bench.now);
+    bench
+        .node
+        .connected(bench.socket, Credentials::default(), bench.now);
     let old = introduction(MARKER).replace(":1\r\n", ":0\r\n");
     bench.says(&format!("-ERR unknown command\r\n{old}{TIME}"));
     bench.commands();

@@ -118,7 +118,7 @@ fn unsent_release_is_answered_after_reconnect() {
     bench.transport();
     bench
         .node
-        .disconnected(FaultKind::ConnectionRefused.into(), bench.now);
+        .disconnected(bench.socket, FaultKind::ConnectionRefused.into(), bench.now);
     let refused = Some(FaultKind::ConnectionRefused);
     assert_eq!(kinds(&bench.answers()), [(2, refused)]);
     bench.ask(3, release_of("other", until));
@@ -316,7 +316,7 @@ fn moved_error_replaces_the_connection() {
     bench.commands();
     bench.says(&format!("{TIME}-MOVED 1 a:1\r\n-MOVED 2 a:1\r\n"));
     assert_eq!(kinds(&bench.answers()), [(1, Some(FaultKind::WrongSlot))]);
-    assert_eq!(bench.transport(), [Transport::Close, connect()]);
+    assert_eq!(bench.transport(), [Transport::Close, Transport::Connect]);
 }
 
 #[test]
@@ -345,9 +345,9 @@ fn unresponsive_connection_stalls_sooner_if_other_nodes_answer() {
     bench.ask(1, grant());
     bench.wait(TIMEOUT);
     bench.wait(TIMEOUT - MS);
-    assert!(!bench.probes());
+    assert!(!bench.dials_beside());
     bench.wait(MS);
-    assert!(bench.probes() && bench.transport().is_empty());
+    assert!(bench.dials_beside());
     let mut bench = Bench::ready();
     // Keep the connection busy, because an idle connection would stall this early even if the peers were silent.
     bench.keep_busy(2 * TIMEOUT);
@@ -355,7 +355,7 @@ fn unresponsive_connection_stalls_sooner_if_other_nodes_answer() {
     bench.peers = bench.now.after(MS);
     bench.wait(TIMEOUT);
     assert_eq!(kinds(&bench.answers()), [(1, Some(FaultKind::Timeout))]);
-    assert!(bench.probes() && bench.transport().is_empty());
+    assert!(bench.dials_beside());
     // The request has had its reply, so the late one is dropped.
     bench.commands();
     bench.says(&format!("{TIME}+OK\r\n{}", bulk(MARKER)));
@@ -389,7 +389,7 @@ fn pauses_between_connections_grow_to_half_a_second() {
     // A connection that has lasted for a second resets the backoff.
     bench.wait(Duration::from_secs(1));
     bench.hang_up();
-    assert_eq!(bench.transport(), [connect()]);
+    assert_eq!(bench.transport(), [Transport::Connect]);
 }
 
 #[test]
@@ -466,7 +466,7 @@ fn send_buffer_is_bounded() {
         };
         bench.ask(id, op);
     }
-    assert!(bench.node.outgoing().len() < (4 << 20) + 130_000);
+    assert!(bench.node.outgoing(bench.socket).len() < (4 << 20) + 130_000);
     let answers = bench.answers();
     assert!(answers.len() > 400);
     assert!(
@@ -568,11 +568,24 @@ fn connection_is_closed_if_server_sends_push_messages_but_no_replies() {
     assert_eq!(talks(&mut bench, 8), []);
     bench.says(":1\r\n");
     assert_eq!(talks(&mut bench, 9), []);
-    assert_eq!(talks(&mut bench, 2), [Transport::Close, connect()]);
+    assert_eq!(
+        talks(&mut bench, 2)[..2],
+        [Transport::Close, Transport::Connect]
+    );
     assert_eq!(
         kinds(&bench.answers()),
         [(1, None), (2, Some(FaultKind::Timeout))]
     );
     // A server with no request outstanding may send push messages indefinitely.
     assert_eq!(talks(&mut Bench::ready(), 60), []);
+}
+
+#[test]
+fn long_lease_does_not_keep_expired_releases_pending() {
+    let mut bench = Bench::new(0);
+    bench.ask(0, release_of("long", bench.now.after(10_000 * TIMEOUT)));
+    bench.ask(1, release_of("short", bench.now.after(TIMEOUT)));
+    bench.wait(10 * TIMEOUT);
+    let pending = bench.node.pending_releases.unconfirmed();
+    assert!(pending.map(|release| &release.key).eq([&key("long")]));
 }

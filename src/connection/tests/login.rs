@@ -17,9 +17,11 @@ fn introduced(bench: &mut Bench) -> bool {
 #[test]
 fn handshake_without_password_is_pipelined() {
     let mut bench = Bench::new(3);
-    assert_eq!(bench.transport(), [connect()]);
+    assert_eq!(bench.transport(), [Transport::Connect]);
     assert_eq!(bench.commands().len(), 0);
-    bench.node.connected(Credentials::default(), bench.now);
+    bench
+        .node
+        .connected(bench.socket, Credentials::default(), bench.now);
     let words = bench.words();
     assert_eq!(words[0], ["HELLO", "3"]);
     assert_eq!(words[1], ["SELECT", "3"]);
@@ -45,7 +47,9 @@ fn handshake_without_password_is_pipelined() {
 fn handshake_waits_for_the_login_reply() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(who(Some("ann"), "secret"), bench.now);
+    bench
+        .node
+        .connected(bench.socket, who(Some("ann"), "secret"), bench.now);
     assert_eq!(bench.words(), [["HELLO", "3", "AUTH", "ann", "secret"]]);
     bench.says("%0\r\n");
     assert_eq!(bench.commands(), ["EVAL", "TIME"]);
@@ -57,7 +61,9 @@ fn handshake_waits_for_the_login_reply() {
 fn login_falls_back_to_auth_on_old_servers() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(who(Some("ann"), "secret"), bench.now);
+    bench
+        .node
+        .connected(bench.socket, who(Some("ann"), "secret"), bench.now);
     bench.commands();
     bench.says("-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `secret`\r\n");
     assert_eq!(bench.words(), [["AUTH", "ann", "secret"]]);
@@ -86,7 +92,9 @@ fn password_in_a_login_reply_is_not_shown() {
     ] {
         let mut bench = Bench::new(0);
         bench.transport();
-        bench.node.connected(who(None, "secret"), bench.now);
+        bench
+            .node
+            .connected(bench.socket, who(None, "secret"), bench.now);
         bench.ask(1, release(bench.now.after(TIMEOUT)));
         bench.says(answer);
         bench.commands();
@@ -103,7 +111,9 @@ fn password_in_a_login_reply_is_not_shown() {
 fn password_in_a_later_error_is_not_shown() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(who(None, "secret"), bench.now);
+    bench
+        .node
+        .connected(bench.socket, who(None, "secret"), bench.now);
     bench.says("%0\r\n-ERR the backend rejects secret\r\n");
     let told = format!("{:?}", bench.events());
     assert!(
@@ -116,7 +126,9 @@ fn password_in_a_later_error_is_not_shown() {
 fn wrong_password_is_an_auth_fault() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(who(None, "secret"), bench.now);
+    bench
+        .node
+        .connected(bench.socket, who(None, "secret"), bench.now);
     bench.says("-WRONGPASS invalid username-password pair or user is disabled.\r\n");
     assert_eq!(bench.transport(), [Transport::Close]);
     let [Event::Down(fault)] = &bench.events()[..] else {
@@ -131,11 +143,15 @@ fn wrong_password_is_an_auth_fault() {
 fn disconnect_on_hello_falls_back_to_auth() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(who(None, "secret"), bench.now);
+    bench
+        .node
+        .connected(bench.socket, who(None, "secret"), bench.now);
     bench.hang_up();
     assert_eq!(bench.events(), []);
-    assert_eq!(bench.transport(), [connect()]);
-    bench.node.connected(who(None, "secret"), bench.now);
+    assert_eq!(bench.transport(), [Transport::Connect]);
+    bench
+        .node
+        .connected(bench.socket, who(None, "secret"), bench.now);
     assert_eq!(bench.words(), [["AUTH", "secret"]]);
     bench.hang_up();
     assert!(matches!(bench.events()[..], [Event::Down(_)]));
@@ -146,7 +162,9 @@ fn disconnect_on_hello_falls_back_to_auth() {
 fn max_clients_error_is_reported_instead_of_the_disconnect() {
     let mut bench = Bench::new(0);
     bench.transport();
-    bench.node.connected(Credentials::default(), bench.now);
+    bench
+        .node
+        .connected(bench.socket, Credentials::default(), bench.now);
     bench.says("-ERR max number of clients reached\r\n");
     bench.hang_up();
     let [Event::Down(fault)] = &bench.events()[..] else {
@@ -158,16 +176,16 @@ fn max_clients_error_is_reported_instead_of_the_disconnect() {
 #[test]
 fn connection_attempt_times_out() {
     let mut bench = Bench::new(0);
-    assert_eq!(bench.transport(), [connect()]);
-    let limit = bench.now.after(Duration::from_secs(2));
-    assert_eq!(bench.node.next_timeout(), Some(limit));
+    assert_eq!(bench.transport(), [Transport::Connect]);
     bench.wait(Duration::from_millis(1999));
     assert_eq!(bench.events(), []);
     bench.wait(Duration::from_millis(1));
-    assert!(bench.probes() && bench.transport().is_empty());
+    assert!(bench.dials_beside());
     assert!(matches!(bench.events()[..], [Event::Down(_)]));
     // The attempt is abandoned after 8 s, and a late report about it from the transport is ignored.
     bench.wait(Duration::from_secs(6));
+    assert!(bench.node.sockets().all(|id| id != bench.socket));
+    bench.events();
     bench.hang_up();
-    assert_eq!(bench.transport(), [Transport::Close, connect()]);
+    assert_eq!(bench.events(), []);
 }

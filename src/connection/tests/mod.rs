@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::{Connection, Settings, Transport};
+use super::{Activity, Connection, Settings, SocketId};
 use crate::clock::Instant;
 use crate::proto::*;
 use crate::store::redis::Keyspace;
 use crate::store::redis::Script;
 
 mod batches;
+mod budget;
 mod commands;
 mod extension_batches;
 mod failover_model;
 mod faults;
 mod login;
+mod probes;
 mod properties;
 mod proxies;
 #[cfg(unix)]
@@ -27,9 +29,19 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 const PREFIX: &[u8] = b"q:";
 const MARKER: &str = "1 abc 1000 1000";
 
+/// What a transport does to follow [`Connection::sockets`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Transport {
+    Connect,
+    Close,
+}
+
 /// The fixture: a connection and a manual clock.
 struct Bench {
     node: Connection,
+    /// The open sockets, oldest first, and the one on which the test plays the server.
+    open: Vec<SocketId>,
+    socket: SocketId,
     now: Instant,
     /// When the other nodes last sent anything.
     peers: Instant,
@@ -43,11 +55,13 @@ impl Bench {
             witnesses: None,
             node_timeout: TIMEOUT,
             release_grace: Duration::ZERO,
-            address_check: None,
+            probes: None,
             seed: 7,
         };
         Bench {
             node: Connection::new(settings, now),
+            open: Vec::new(),
+            socket: 0,
             now,
             peers: Instant::from_nanos(0),
         }
@@ -63,8 +77,9 @@ impl Bench {
 
     /// Completes the requested connection attempt and its handshake, acting as a server that speaks RESP3.
     fn connect(&mut self) {
-        assert!(self.transport().ends_with(&[connect()]));
-        self.node.connected(Credentials::default(), self.now);
+        assert!(self.transport().ends_with(&[Transport::Connect]));
+        self.node
+            .connected(self.socket, Credentials::default(), self.now);
         assert_eq!(self.commands(), ["HELLO", "EVAL", "TIME"]);
         self.says(&format!(
             "%1\r\n+proto\r\n:3\r\n{}{TIME}",
@@ -72,17 +87,21 @@ impl Bench {
         ));
     }
 
+    /// Closes and dials sockets as the node asks. The test goes on with the oldest.
     fn transport(&mut self) -> Vec<Transport> {
-        std::iter::from_fn(|| self.node.poll_transport()).collect()
+        let before = std::mem::replace(&mut self.open, self.node.sockets().collect());
+        self.socket = self.open.first().copied().unwrap_or(self.socket);
+        let closed = before.iter().filter(|id| !self.open.contains(id));
+        let dialled = self.open.iter().filter(|id| !before.contains(id));
+        closed
+            .map(|_| Transport::Close)
+            .chain(dialled.map(|_| Transport::Connect))
+            .collect()
     }
 
-    /// Whether a probe has been started since the last call.
-    fn probes(&mut self) -> bool {
-        let mut requests = Vec::new();
-        for lane in 1..super::LANES {
-            requests.extend(std::iter::from_fn(|| self.node.wire(lane).poll_transport()));
-        }
-        requests.contains(&connect())
+    /// Whether a candidate has started beside the open socket.
+    fn dials_beside(&mut self) -> bool {
+        self.transport() == [Transport::Connect] && self.open.len() > 1
     }
 
     fn events(&mut self) -> Vec<Event> {
@@ -104,8 +123,8 @@ impl Bench {
 
     /// Takes the outgoing commands, each as a list of its words.
     fn words(&mut self) -> Vec<Vec<String>> {
-        let bytes = self.node.outgoing().to_vec();
-        self.node.sent(bytes.len());
+        let bytes = self.node.outgoing(self.socket).to_vec();
+        self.node.sent(self.socket, bytes.len());
         commands(&bytes)
     }
 
@@ -121,10 +140,13 @@ impl Bench {
 
     fn says_bytes(&mut self, mut text: &[u8]) {
         while !text.is_empty() {
-            let room = self.node.room();
+            let room = self.node.room(self.socket);
+            if room.is_empty() {
+                return;
+            }
             let count = text.len().min(room.len());
             room[..count].copy_from_slice(&text[..count]);
-            self.node.received(count, self.now);
+            self.node.received(self.socket, count, self.now);
             text = &text[count..];
         }
     }
@@ -142,14 +164,13 @@ impl Bench {
     }
 
     fn hang_up(&mut self) {
-        self.node
-            .disconnected(FaultKind::ConnectionLost.into(), self.now);
+        self.fail(FaultKind::ConnectionLost);
     }
-}
 
-fn connect() -> Transport {
-    let within = Duration::from_secs(2);
-    Transport::Connect { within }
+    fn fail(&mut self, kind: FaultKind) {
+        self.open.retain(|id| *id != self.socket);
+        self.node.disconnected(self.socket, kind.into(), self.now);
+    }
 }
 
 /// Parses RESP commands.

@@ -181,21 +181,22 @@ impl Chaos {
                 self.answers.push(id);
             }
         }
-        assert!(self.bench.node.outgoing().len() < 2 << 20);
+        assert!(self.bench.node.outgoing(self.bench.socket).len() < 2 << 20);
     }
 
     fn connect(&mut self, works: bool) {
-        for transport in self.bench.transport() {
-            self.connected = false;
-            if transport != Transport::Close {
-                match works {
-                    true => {
-                        let nobody = Credentials::default();
-                        self.bench.node.connected(nobody, self.bench.now);
-                        self.connected = true;
-                    }
-                    false => self.bench.hang_up(),
-                }
+        let before = self.bench.socket;
+        self.bench.transport();
+        if self.bench.socket != before {
+            self.connected = works;
+            if works {
+                self.bench.node.connected(
+                    self.bench.socket,
+                    Credentials::default(),
+                    self.bench.now,
+                );
+            } else {
+                self.bench.hang_up();
             }
         }
     }

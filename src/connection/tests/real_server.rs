@@ -14,7 +14,7 @@ use crate::clock::Clock;
 struct Live {
     node: Connection,
     who: Credentials,
-    socket: Option<UnixStream>,
+    socket: Option<(SocketId, UnixStream)>,
     events: Vec<Event>,
     last: RequestId,
     server: Child,
@@ -55,7 +55,7 @@ impl Live {
             witnesses: None,
             node_timeout: Duration::from_secs(5),
             release_grace: Duration::ZERO,
-            address_check: None,
+            probes: None,
             seed: 7,
         };
         let mut node = Connection::new(settings, Clock::Boot.now());
@@ -88,36 +88,35 @@ impl Live {
     }
 
     fn turn(&mut self, now: Instant) {
-        match self.node.poll_transport() {
-            Some(Transport::Close) => self.socket = None,
-            Some(Transport::Connect { .. }) => {
-                match UnixStream::connect(self.dir.path().join("socket")) {
-                    Ok(socket) => {
-                        let pause = Some(Duration::from_millis(1));
-                        socket.set_read_timeout(pause).unwrap();
-                        self.socket = Some(socket);
-                        self.node.connected(self.who.clone(), now);
-                    }
-                    Err(_) => self
-                        .node
-                        .disconnected(FaultKind::ConnectionRefused.into(), now),
+        let wanted = self.node.sockets().next();
+        self.socket.take_if(|(id, _)| Some(*id) != wanted);
+        if let (Some(id), None) = (wanted, &self.socket) {
+            match UnixStream::connect(self.dir.path().join("socket")) {
+                Ok(socket) => {
+                    let pause = Some(Duration::from_millis(1));
+                    socket.set_read_timeout(pause).unwrap();
+                    self.socket = Some((id, socket));
+                    self.node.connected(id, self.who.clone(), now);
                 }
+                Err(_) => self
+                    .node
+                    .disconnected(id, FaultKind::ConnectionRefused.into(), now),
             }
-            None => {}
         }
-        let Some(socket) = &mut self.socket else {
+        let Some((id, socket)) = &mut self.socket else {
             sleep(Duration::from_millis(1));
             return self.node.handle_timeout(now, now);
         };
-        let sent = socket.write(self.node.outgoing()).unwrap_or(0);
-        self.node.sent(sent);
-        match socket.read(self.node.room()) {
+        let id = *id;
+        let sent = socket.write(self.node.outgoing(id)).unwrap_or(0);
+        self.node.sent(id, sent);
+        match socket.read(self.node.room(id)) {
             Ok(0) => {
                 self.socket = None;
                 self.node
-                    .disconnected(FaultKind::ConnectionLost.into(), now);
+                    .disconnected(id, FaultKind::ConnectionLost.into(), now);
             }
-            Ok(count) => self.node.received(count, now),
+            Ok(count) => self.node.received(id, count, now),
             Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
         }
         self.node.handle_timeout(now, Instant::from_nanos(0));

@@ -28,7 +28,7 @@ const REFRESH: Duration = Duration::from_secs(30);
 pub(super) struct Redial {
     /// `None` while all answers are useful.
     streak: Option<Streak>,
-    not_before: Option<Instant>,
+
     refresh_at: Option<Instant>,
 }
 
@@ -36,24 +36,27 @@ pub(super) struct Redial {
 #[derive(Debug)]
 struct Streak {
     answers: Vec<Option<HostPort>>,
-    /// The time of the streak's first round, or of the last redial if there was one.
+    /// The time of the streak's first round, or of the last redial less some jitter.
     since: Instant,
     pause: Duration,
 }
 
 impl Redial {
     /// Records one round of queries, and returns whether to redial. `answers` has the primary that the witness named
-    /// for each node, and `useful` counts the answers that match the node's current connection.
+    /// for each node, and `useful` counts the answers that match the node's current connection. `draw` is a
+    /// random number from 0 to 1.
     pub(super) fn is_due(
         &mut self,
         answers: &[Option<HostPort>],
         useful: usize,
         holds_a_lock: bool,
+        draw: f64,
         now: Instant,
     ) -> bool {
         if useful == answers.len() {
             self.streak = None;
-            self.refresh_at.get_or_insert(now.after(REFRESH));
+            self.refresh_at
+                .get_or_insert(now.after(REFRESH.mul_f64(1.0 + draw / 2.0)));
             return self.refresh_at.take_if(|due| *due <= now).is_some();
         }
         self.streak.take_if(|streak| streak.answers != answers);
@@ -63,21 +66,17 @@ impl Redial {
             pause: FIRST_PAUSE,
         });
         // A witness without any useful answer is effectively down. If the client holds a lock, whose extension may
-        // depend on this witness, the redials do not back off.
+        // depend on this witness, the redials back off less.
         let pause = match useful == 0 && holds_a_lock {
-            true => FIRST_PAUSE,
+            true => FIRST_PAUSE.max(streak.pause / 4),
             false => streak.pause,
         };
-        if now < streak.since.after(pause) || self.not_before.is_some_and(|it| now < it) {
+        if now < streak.since.after(pause) {
             return false;
         }
-        (streak.since, streak.pause) = (now, MAX_PAUSE.min(streak.pause * 2));
+        streak.since = now.before(pause.mul_f64(draw / 2.0));
+        streak.pause = MAX_PAUSE.min(streak.pause * 2);
         true
-    }
-
-    /// Prevents redials before `until`, because the witness has rejected the last new connection.
-    pub(super) fn postpone(&mut self, until: Instant) {
-        self.not_before = Some(until);
     }
 }
 
@@ -105,7 +104,7 @@ mod tests {
         useful: usize,
         holds_a_lock: bool,
     ) -> Vec<u32> {
-        let is_due = |round: &u32| redial.is_due(answers, useful, holds_a_lock, at(*round));
+        let is_due = |round: &u32| redial.is_due(answers, useful, holds_a_lock, 0.0, at(*round));
         rounds.filter(is_due).collect()
     }
 
@@ -132,15 +131,11 @@ mod tests {
     }
 
     #[test]
-    fn sentinel_naming_no_primary_is_redialled_without_backoff_while_lock_is_held() {
+    fn sentinel_naming_no_primary_is_redialled_sooner_while_lock_is_held() {
         let redial = &mut Redial::default();
-        assert_eq!(redials(redial, 0..5, &[None], 0, true), [1, 2, 3, 4]);
-    }
-
-    #[test]
-    fn reconnect_to_a_sentinel_is_postponed_after_it_rejects_the_client() {
-        let redial = &mut Redial::default();
-        redial.postpone(at(60));
-        assert_eq!(redials(redial, 0..61, &[None], 0, true), [60]);
+        assert_eq!(
+            redials(redial, 0..18, &[None], 0, true),
+            [1, 2, 3, 5, 9, 13, 17]
+        );
     }
 }

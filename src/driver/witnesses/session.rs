@@ -86,7 +86,9 @@ impl Server {
     ) -> Option<SlotOwner> {
         let target = self.discovery.witness(address);
         let attempts = &self.verification_attempts;
-        let mut connection = SideConnection::open(target, attempts).await.ok()?;
+        let mut connection = SideConnection::open(target, attempts, Duration::ZERO)
+            .await
+            .ok()?;
         let reply = connection.call(&witness::ask_member(keyspace)).await.ok()?;
         if witness::read_member(&reply, &address.host) != Ok(None) {
             return None;
@@ -98,7 +100,7 @@ impl Server {
 
 pub(super) struct Session {
     server: Arc<Server>,
-    connection: SideConnection,
+    pub(super) connection: SideConnection,
     /// The address to report when this cluster member is itself the primary, once it is known.
     own_address: Option<HostPort>,
     /// Whether this sentinel has refused `SENTINEL MASTER`. If so, the command is not sent again, because each refusal
@@ -112,32 +114,14 @@ type Named = Result<HostPort, Fault>;
 impl Session {
     /// # Errors
     /// Why there is no connection.
-    pub(super) async fn open(server: Arc<Server>) -> Result<Self, Fault> {
+    pub(super) async fn open(server: Arc<Server>, patience: Duration) -> Result<Self, Fault> {
         let target = server.discovery.witness(&server.address);
         Ok(Session {
-            connection: SideConnection::open(target, &server.attempts).await?,
+            connection: SideConnection::open(target, &server.attempts, patience).await?,
             server,
             own_address: None,
             refuses_reports: false,
         })
-    }
-
-    /// Whether the last question has had no answer in time.
-    pub(super) fn is_stalled(&self) -> bool {
-        self.connection.is_stalled()
-    }
-
-    /// Waits until a stalled session answers or a new one is open, whichever is first. The late answer is discarded.
-    ///
-    /// # Errors
-    /// The connection is broken, or it is still stalled and no new one could be made.
-    pub(super) async fn recover(&mut self) -> Result<(), Fault> {
-        tokio::select! {
-            biased;
-            late = self.connection.reply() => drop(late?),
-            new = Session::open(Arc::clone(&self.server)) => *self = new?,
-        }
-        Ok(())
     }
 
     /// Asks for the primary of one node.

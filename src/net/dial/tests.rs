@@ -67,7 +67,7 @@ async fn refused_socket_options_are_no_fault() {
     let (socket, _peer) = UnixStream::pair().unwrap();
     assert!(SockRef::from(&socket).set_tcp_nodelay(true).is_err());
     let dialler = Dialler {
-        route: Route::Any,
+        preferred: None,
         within: Duration::ZERO,
         stage: Arc::default(),
         peer: Arc::default(),

@@ -21,6 +21,7 @@ use super::identity::{Identification, Observer};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
 use super::releases::Releases;
+use super::replicas::Replicas;
 use super::restricted::{self, Restrictions};
 use super::{Keyspace, identity, plain, requests, wrong_url};
 use crate::clock::Instant;
@@ -34,8 +35,10 @@ use crate::proto::{
 pub(crate) enum Output {
     /// The server has been identified. This happens after the handshake, and again after the server has lost its data.
     Identified(NodeIdentity),
-    /// The server has gained a replica since it was identified.
-    Replicated,
+    /// A probe has reached the server that it expected, and has skipped the rest of the handshake.
+    Unchanged,
+    /// A replica has left the server, perhaps because it was promoted.
+    ReplicaLost,
     /// The reply to a request that was written at `sent`.
     Reply {
         id: RequestId,
@@ -77,11 +80,12 @@ pub(crate) struct RedisChannel {
     held_back: Vec<Event>,
     /// When the server was last asked for its time.
     time_asked: Option<Instant>,
-    /// When the client last checked whether the server has replicas. It is set only for a server at a fixed address
-    /// that has none so far (P31).
-    replicas_asked: Option<Instant>,
+    /// `None` unless the server is at a fixed address and allows `INFO`.
+    replicas: Option<Replicas>,
+    /// For a probe, the `run_id` of the server that it expects to reach.
+    expected: Option<Arc<str>>,
     /// For how long the server has sent bytes without completing a reply.
-    stalled: Duration,
+    unproductive: Duration,
     releases: Releases,
     extensions: Extensions,
     restrictions: Restrictions,
@@ -91,16 +95,6 @@ pub(crate) struct RedisChannel {
 
 /// The server's time is read with the first request after this interval.
 const TIME_EVERY: Duration = Duration::from_millis(100);
-
-/// The minimum time since the last check for replicas after which `op` triggers another check, on a server that has
-/// none so far. The interval is longer for grants, because they are far more frequent than extensions and a caller
-/// waits for each.
-fn replicas_interval(op: &Op) -> Option<Duration> {
-    match op {
-        Op::Extend { .. } => Some(Duration::from_secs(1)),
-        op => op.grant_ttl_millis().map(|_| Duration::from_secs(10)),
-    }
-}
 
 impl RedisChannel {
     /// A channel whose transport is not open yet.
@@ -118,8 +112,9 @@ impl RedisChannel {
             marker_due: None,
             held_back: Vec::new(),
             time_asked: None,
-            replicas_asked: None,
-            stalled: Duration::ZERO,
+            replicas: None,
+            expected: None,
+            unproductive: Duration::ZERO,
             releases: Releases::default(),
             extensions: Extensions::default(),
             restrictions: Restrictions::default(),
@@ -138,6 +133,19 @@ impl RedisChannel {
         })
     }
 
+    /// A channel for a probe beside this one. If this one does without `HELLO`, so does the probe unless `tries_hello`.
+    pub(crate) fn probe(&self, tries_hello: bool) -> Self {
+        let mut probe = RedisChannel::new(self.keyspace.clone());
+        probe.login.skip_hello = self.skips_hello() && !tries_hello;
+        // Beside a RESP2 connection the probe may be adopted, and so needs the whole handshake.
+        probe.expected = self
+            .identification
+            .run_id
+            .clone()
+            .filter(|_| self.login.is_resp3());
+        probe
+    }
+
     /// Begins the handshake on a transport that has just been opened.
     pub(crate) fn begin(&mut self, credentials: Credentials, observer: Observer, now: Instant) {
         self.observer = observer;
@@ -151,9 +159,9 @@ impl RedisChannel {
         self.identification.run_id.as_deref()
     }
 
-    /// Whether the transport has been opened.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.login.has_begun()
+    /// Whether this channel is a [fallback](RedisChannel::fallback).
+    pub(crate) fn skips_hello(&self) -> bool {
+        self.login.skip_hello
     }
 
     /// Whether the server can push notifications. If it cannot, waiters poll. That is the case over RESP2, where a
@@ -164,6 +172,10 @@ impl RedisChannel {
     }
 
     fn select(&mut self, now: Instant) {
+        if self.expected.is_some() {
+            self.pipeline.write(&[b"INFO", b"server"]);
+            return self.pipeline.expect(1, Purpose::Login(Step::RunId), now);
+        }
         if self.keyspace.database() != 0 {
             let database = self.keyspace.database().to_string();
             self.pipeline.write(&[b"SELECT", database.as_bytes()]);
@@ -237,7 +249,11 @@ impl RedisChannel {
         };
         let identity = identified.identity;
         self.restrictions.no_run_id = identity.run_id.is_none();
-        self.replicas_asked = identified.may_gain_a_replica.then_some(sent);
+        self.replicas = identified.replicas.map(|count| Replicas {
+            count,
+            is_replicated: identity.replicated,
+            asked: sent,
+        });
         self.marker = Some(identified.marker);
         (self.is_provisional, self.owes_a_write) = (identity.is_provisional, !identified.is_stored);
         self.zadd_gt = identified.zadd_gt;
@@ -292,10 +308,11 @@ impl RedisChannel {
         if self.is_provisional && matches!(op, Op::Admin(AdminOp::Inspect(_))) {
             self.identify_again(now);
         }
-        if let Some(asked) = &mut self.replicas_asked
-            && replicas_interval(op).is_some_and(|interval| now.since(*asked) >= interval)
+        if self
+            .replicas
+            .as_mut()
+            .is_some_and(|replicas| replicas.ask_before(op, now))
         {
-            *asked = now;
             self.pipeline.write(&[b"INFO", b"replication"]);
             self.pipeline.expect(1, Purpose::Replication, now);
         }
@@ -374,13 +391,13 @@ impl RedisChannel {
     /// reply.
     pub(crate) fn received(&mut self, count: usize, waited: Duration) {
         self.login.on_bytes();
-        self.stalled += waited;
+        self.unproductive += waited;
         self.pipeline.received(count);
     }
 
     /// For how long the server has sent bytes without completing a reply.
-    pub(crate) fn stalled(&self) -> Duration {
-        self.stalled
+    pub(crate) fn unproductive(&self) -> Duration {
+        self.unproductive
     }
 
     /// Processes the received bytes until there is an `Output` for the connection. Events that need no action go
@@ -398,7 +415,7 @@ impl RedisChannel {
                 Incoming::Push(kind, data) => self.on_push(&kind, data)?,
                 Incoming::DigestRejected(purpose, sent) => self.repeat(purpose, sent, now),
                 Incoming::Replies(purpose, sent, replies) => {
-                    self.stalled = Duration::ZERO;
+                    self.unproductive = Duration::ZERO;
                     let output = self.on_replies(purpose, sent, &replies, events, now)?;
                     self.pipeline.reuse(replies);
                     output
@@ -466,6 +483,15 @@ impl RedisChannel {
             Purpose::BatchProbe => self.releases.on_probe_reply(first),
             // A subscription is confirmed by a push, so this reply is a refusal. Waiters then poll.
             Purpose::Work(Work::Subscription { .. }) => {}
+            Purpose::Login(Step::RunId) => {
+                let info = redis::from_redis_value_ref::<String>(first).unwrap_or_default();
+                let is_expected =
+                    identity::Info(&info).get("run_id") == self.expected.take().as_deref();
+                if is_expected && !self.identification.says_replica {
+                    return Ok(Some(Output::Unchanged));
+                }
+                self.select(now);
+            }
             Purpose::Login(step) => {
                 if step == Step::Hello {
                     self.identification.on_hello(first);
@@ -490,8 +516,11 @@ impl RedisChannel {
                 events.extend(time.map(|time| Event::Time { sent, time }));
             }
             Purpose::Replication => {
-                let found = (self.replicas_asked).take_if(|_| identity::shows_a_replica(first));
-                return Ok(found.map(|_| Output::Replicated));
+                let is_lost = self
+                    .replicas
+                    .as_mut()
+                    .is_some_and(|replicas| replicas.has_lost_one(first));
+                return Ok(is_lost.then_some(Output::ReplicaLost));
             }
             Purpose::Marker => self.check_marker(first, events, now)?,
         }
@@ -643,7 +672,7 @@ impl RedisChannel {
         if matches!(kind, Subscribe | Unsubscribe | SSubscribe | SUnsubscribe)
             && self.pipeline.confirm_subscription()
         {
-            self.stalled = Duration::ZERO;
+            self.unproductive = Duration::ZERO;
         }
         Ok(match (kind, payload) {
             (Subscribe | SSubscribe, _) => Some(Output::Subscribed(key)),

@@ -24,6 +24,8 @@ pub(super) enum Step {
     /// `AUTH` without a user name, as before Redis 6.0.
     LegacyAuth,
     Select,
+    /// `INFO server`, with which a probe recognises the server that it expects.
+    RunId,
     /// `SENTINEL MASTERS`, on a node that has turned out to be a sentinel.
     Services,
 }
@@ -39,7 +41,7 @@ impl Step {
 #[derive(Default)]
 pub(super) struct Login {
     /// Whether `HELLO` is skipped, because some proxies close the connection on an unknown command.
-    skip_hello: bool,
+    pub(super) skip_hello: bool,
     /// Set once the transport is open.
     credentials: Option<Credentials>,
     /// Whether the server has sent any bytes.
@@ -116,10 +118,6 @@ impl Login {
         self.heard = true;
     }
 
-    pub(super) fn has_begun(&self) -> bool {
-        self.credentials.is_some()
-    }
-
     pub(super) fn is_resp3(&self) -> bool {
         self.resp3
     }
@@ -129,7 +127,7 @@ impl Login {
     /// # Errors
     /// A different handshake would not help. The error is the fault to report.
     pub(super) fn fallback(&self, why: Fault) -> Result<Login, Fault> {
-        if why.kind() != FaultKind::ConnectionLost || !self.has_begun() {
+        if why.kind() != FaultKind::ConnectionLost || self.credentials.is_none() {
             return Err(why);
         }
         if self.heard || self.skip_hello {

@@ -8,6 +8,7 @@
 //! | `script_cache` | whether a call carries its script's text or its digest |
 //! | `releases`, `extensions` | several releases or extensions in one script call |
 //! | `keyspace`, `witness` | the names of keys on a cluster, and the queries that find a primary |
+//! | `replicas` | the sign of a failover behind one address (P31) |
 //! | `plain` | lock keys that other Redlock libraries share (P39) |
 //! | `restricted`, `wrong_url` | servers that lack commands (P38), or are not what their URL says |
 //! | `errors`, `redaction` | the meaning of error replies, and their text without secrets |
@@ -26,6 +27,7 @@ mod plain;
 mod queue;
 mod redaction;
 mod releases;
+mod replicas;
 mod replies;
 mod requests;
 mod restricted;

@@ -14,7 +14,7 @@ use super::super::rng::Rng;
 use super::super::server::ClientId;
 use crate::api::core::Start;
 use crate::clock::Instant;
-use crate::connection::{LANES, MAIN, Transport};
+use crate::connection::SocketId;
 use crate::driver::Setup;
 use crate::engine::{Command, Handle, Random};
 use crate::hub::Hub;
@@ -38,7 +38,7 @@ struct Running {
     commands: UnboundedReceiver<Command>,
     /// Whether the command channel still has senders.
     called: bool,
-    conns: Vec<[Option<ConnId>; LANES]>,
+    conns: Vec<Vec<(SocketId, ConnId)>>,
 }
 
 impl Process {
@@ -72,7 +72,7 @@ impl Process {
                 settings.seed = self.rng.draw();
                 settings
             });
-            let conns = vec![[None; LANES]; self.nodes.len()];
+            let conns = vec![Vec::new(); self.nodes.len()];
             let settings = settings.collect();
             let hub = Hub::new(setup.rules, settings, setup.clock, random(&mut self.rng));
             self.running.push(Running {
@@ -127,8 +127,8 @@ impl Process {
 
 impl Running {
     fn open<'a>(&self, nodes: &'a [Node]) -> impl Iterator<Item = (&'a Node, ConnId)> {
-        let lanes = nodes.iter().zip(&self.conns);
-        lanes.flat_map(|(node, lanes)| lanes.iter().flatten().map(move |conn| (node, *conn)))
+        let sockets = nodes.iter().zip(&self.conns);
+        sockets.flat_map(|(node, sockets)| sockets.iter().map(move |(_, conn)| (node, *conn)))
     }
 
     fn due(&self, nodes: &[Node], now: Instant) -> Option<Instant> {
@@ -144,19 +144,20 @@ impl Running {
     /// One iteration of the event loop, as in the driver. Returns `false` when the client has ended.
     fn turn(&mut self, id: ClientId, nodes: &[Node], now: Instant) -> bool {
         for (index, mut server) in nodes.iter().map(Node::server).enumerate() {
-            for (lane, conn) in self.conns[index].iter_mut().enumerate() {
-                while let Some(item) = conn.and_then(|conn| server.receive(conn, now)) {
-                    let wire = self.hub.node(index).wire(lane);
+            let node = self.hub.node(index);
+            self.conns[index].retain(|&(socket, conn)| {
+                while let Some(item) = server.receive(conn, now) {
                     match item {
-                        Item::Open => wire.connected(Credentials::default(), now),
-                        Item::Bytes(bytes) => read(wire, &bytes, now),
+                        Item::Open => node.connected(socket, Credentials::default(), now),
+                        Item::Bytes(bytes) => read(node, socket, &bytes, now),
                         Item::End(why) => {
-                            *conn = None;
-                            wire.disconnected(why.into(), now);
+                            node.disconnected(socket, why.into(), now);
+                            return false;
                         }
                     }
                 }
-            }
+                true
+            });
         }
         while let Ok(command) = self.commands.try_recv() {
             self.hub.command(command);
@@ -168,22 +169,21 @@ impl Running {
         let goes_on = self.hub.turn(now);
         for (index, mut server) in nodes.iter().map(Node::server).enumerate() {
             let node = self.hub.node(index);
-            if let Some(lane) = node.poll_switch() {
-                self.conns[index].swap(MAIN, lane);
+            let conns = &mut self.conns[index];
+            for (_, conn) in
+                conns.extract_if(.., |(open, _)| node.sockets().all(|socket| socket != *open))
+            {
+                server.close(conn, now);
             }
-            for (lane, conn) in self.conns[index].iter_mut().enumerate() {
-                let wire = node.wire(lane);
-                while let Some(wish) = wire.poll_transport() {
-                    if let Some(conn) = conn.take() {
-                        server.close(conn, now);
-                    }
-                    if let Transport::Connect { .. } = wish {
-                        *conn = Some(server.connect(id, now));
-                    }
+            for socket in node.sockets() {
+                if conns.iter().all(|(open, _)| *open != socket) {
+                    conns.push((socket, server.connect(id, now)));
                 }
-                let bytes = wire.outgoing().to_vec();
-                if let Some(conn) = conn.filter(|_| !bytes.is_empty()) {
-                    wire.sent(bytes.len());
+            }
+            for &mut (socket, conn) in conns {
+                let bytes = node.outgoing(socket).to_vec();
+                if !bytes.is_empty() {
+                    node.sent(socket, bytes.len());
                     server.send(conn, bytes, now);
                 }
             }

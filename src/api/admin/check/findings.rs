@@ -52,6 +52,7 @@ pub(super) fn judge(
     let mut findings = [case.findings, of_stores].concat();
     findings.extend(topology::findings(settings, &nodes));
     findings.extend(failover::findings(settings, &nodes, grace));
+    findings.extend(restarts::probe_rate(settings));
     findings.extend(restarts::findings(settings, &nodes));
     let votes = nodes.iter().filter(|node| node.votes).count();
     let mut report = Report {

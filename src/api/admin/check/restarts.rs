@@ -1,6 +1,7 @@
 //! Findings about the effect that restarts of independent nodes would have on locks, with the client's settings.
 
 use super::report::{Finding, NodeReport, Severity};
+use crate::api::core::probe_rule;
 use crate::config::{Settings, show};
 use crate::proto::register::origin_key;
 use crate::quorum::RestartGuard;
@@ -49,6 +50,23 @@ fn misplaced_trust(settings: &Settings, node: &NodeReport) -> Option<Finding> {
     };
     let name = Some(&*node.name);
     Some(Finding::new(Severity::Warning, name, measured, remedy))
+}
+
+/// Reports a `restart_delay` so short that clients probe their nodes more than five times a minute (P31).
+pub(super) fn probe_rate(settings: &Settings) -> Option<Finding> {
+    let is_probed =
+        !settings.is_store() && settings.nodes.iter().any(|node| node.topology.is_none());
+    let rate = (60.0 / probe_rule(settings).interval().as_secs_f64()).round();
+    (is_probed && rate > 5.0).then(|| Finding {
+        severity: Severity::Note,
+        node: None,
+        measured: format!(
+            "with a restart_delay of {}, each client that uses locks opens about {rate} connections \
+             a minute to each node",
+            show(settings.restart_delay)
+        ),
+        remedy: "with many clients, above all on TLS, raise max_ttl or restart_delay towards 1m".to_owned(),
+    })
 }
 
 fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
@@ -111,4 +129,25 @@ fn without_aof(settings: &Settings, nodes: &[&NodeReport]) -> Option<Finding> {
         ),
         remedy: "set appendonly to yes on the servers".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::Config;
+
+    #[test]
+    fn only_a_short_restart_delay_raises_the_probe_rate() {
+        let config = || Config::new(["redis://a", "redis://b", "redis://c"]);
+        assert!(probe_rate(&config().check().unwrap()).is_none());
+        let short = config().max_ttl(Duration::from_secs(10)).check().unwrap();
+        assert!(
+            probe_rate(&short)
+                .unwrap()
+                .measured
+                .contains("about 20 connections")
+        );
+    }
 }

@@ -17,8 +17,8 @@ use redis::Value;
 
 use self::marker::{format_marker, parse_marker};
 pub(super) use self::marker::{is_word, marker_key};
-pub(super) use self::observation::write_observe;
-use self::observation::{Info, Observation};
+use self::observation::Observation;
+pub(super) use self::observation::{Info, write_observe};
 use super::Keyspace;
 use super::errors::fault;
 use super::pipeline::Pipeline;
@@ -47,9 +47,8 @@ pub(super) struct Identified {
     /// Whether the server's marker, origin and epoch are up to date, so that none needs a write.
     pub(super) is_stored: bool,
     pub(super) zadd_gt: bool,
-    /// Whether to keep checking the server for replicas: it has a fixed address, has no replica so far, and allows
-    /// `INFO`.
-    pub(super) may_gain_a_replica: bool,
+    /// How many replicas the server has, if it is at a fixed address and allows `INFO`.
+    pub(super) replicas: Option<u64>,
 }
 
 /// The state of one connection's identification.
@@ -57,7 +56,7 @@ pub(super) struct Identified {
 pub(super) struct Identification {
     /// Whether the reply to `HELLO` said that the server is a replica. This works even for a user who may not run
     /// `INFO`.
-    says_replica: bool,
+    pub(super) says_replica: bool,
     /// How often `mark.lua` was sent since the server was last identified.
     writes: u8,
     /// The server's error for the last call of `mark.lua`, if that call failed.
@@ -194,7 +193,8 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
     });
     let replicated = facts.is_replicated();
     Identified {
-        may_gain_a_replica: keyspace.locator().is_none() && !replicated && run_id.is_some(),
+        replicas: (keyspace.locator().is_none() && run_id.is_some())
+            .then_some(observation.replicas),
         identity: NodeIdentity {
             run_id,
             since: Duration::from_millis(decision.marker.since),
@@ -213,12 +213,4 @@ fn identified(observation: Observation, decision: &Decision, keyspace: &Keyspace
         is_stored: decision.is_stored(&facts.stored),
         zadd_gt,
     }
-}
-
-/// Whether this reply to `INFO replication` shows that the server has a replica, or recently had one. The replication
-/// backlog reveals a replica that has since been promoted, because the server normally keeps it for another hour.
-pub(super) fn shows_a_replica(reply: &Value) -> bool {
-    let text = redis::from_redis_value_ref::<String>(reply).unwrap_or_default();
-    let is_set = |name| Info(&text).number(name).is_some_and(|count| count > 0);
-    is_set("connected_slaves") || is_set("repl_backlog_active")
 }

@@ -22,6 +22,7 @@ pub(super) struct Observation {
     pub(super) founders: Vec<Arc<str>>,
     /// Whether the server has `ZADD GT`, which Redis has had since 6.2.
     pub(super) zadd_gt: bool,
+    pub(super) replicas: u64,
     /// The address of the server's primary, if the server is a replica and reports that address.
     pub(super) follows: Option<String>,
 }
@@ -64,6 +65,7 @@ impl Observation {
             founders: founders.map(Arc::from).collect(),
             values: [marker, origin, epoch],
             zadd_gt,
+            replicas: info.replicas(),
             follows: (info.get("master_host").zip(info.number("master_port")))
                 .map(|(host, port)| format!("{}:{port}", printable(host))),
         })
@@ -92,20 +94,20 @@ impl Observation {
 }
 
 /// Lines of `INFO`.
-pub(super) struct Info<'a>(pub(super) &'a str);
+pub(in crate::store::redis) struct Info<'a>(pub(in crate::store::redis) &'a str);
 
 impl Info<'_> {
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(in crate::store::redis) fn get(&self, name: &str) -> Option<&str> {
         (self.0.lines()).find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 
-    pub(super) fn number(&self, name: &str) -> Option<u64> {
+    pub(in crate::store::redis) fn number(&self, name: &str) -> Option<u64> {
         self.get(name)?.parse().ok()
     }
 
     /// The number of connected replicas. The server also counts a backup by `redis-cli --rdb`, which cannot take its
     /// place. Such a client announces no port, and leaves before it is online.
-    pub(super) fn replicas(&self) -> u64 {
+    pub(in crate::store::redis) fn replicas(&self) -> u64 {
         let is_backup = |line: &&str| line.contains(",port=0,") && !line.contains("state=online");
         let backups = self.0.lines().filter(is_backup).count() as u64;
         let connected = self.number("connected_slaves").unwrap_or(0);

@@ -1,0 +1,142 @@
+//! The pace of attempts to connect, by what they cost the server.
+
+use super::*;
+
+const STEP: Duration = Duration::from_millis(10);
+
+/// Lets `server` handle each attempt for two minutes, and returns the seconds between the attempts.
+fn pauses(bench: &mut Bench, server: impl Fn(&mut Bench)) -> Vec<f64> {
+    let mut starts = Vec::new();
+    for _ in 0..12_000 {
+        if bench.transport().contains(&Transport::Connect) {
+            starts.push(bench.now);
+            bench.socket = *bench.open.last().unwrap();
+            server(bench);
+        }
+        assert!(bench.node.dialler.candidates.len() <= 2);
+        bench.wait(STEP);
+    }
+    starts
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]).as_secs_f64())
+        .collect()
+}
+
+fn accept(bench: &mut Bench) {
+    bench
+        .node
+        .connected(bench.socket, Credentials::default(), bench.now);
+}
+
+fn reject(kind: FaultKind) -> impl Fn(&mut Bench) {
+    move |bench| {
+        accept(bench);
+        bench.fail(kind);
+    }
+}
+
+#[track_caller]
+fn assert_within(pauses: &[f64], least: f64, most: f64) {
+    let fits = |pause| (least..=most + STEP.as_secs_f64()).contains(pause);
+    assert!(!pauses.is_empty() && pauses.iter().all(fits), "{pauses:?}");
+}
+
+#[test]
+fn refused_port_is_retried_quickly() {
+    let pauses = pauses(&mut Bench::new(0), |bench| {
+        bench.fail(FaultKind::ConnectionRefused)
+    });
+    assert_within(&pauses[..1], 0.0, 0.025);
+    assert_within(&pauses[5..], 0.25, 0.5);
+}
+
+#[test]
+fn lost_attempts_are_repeated_within_two_seconds() {
+    let mut bench = Bench::ready();
+    bench.hang_up();
+    let pauses = pauses(&mut bench, |_| {});
+    assert_within(&pauses[..4], 0.25, 0.5);
+    assert_within(&pauses, 0.25, 2.0);
+}
+
+#[test]
+fn unanswered_attempts_back_off_with_jitter() {
+    let pauses = pauses(&mut Bench::new(0), accept);
+    assert_within(&pauses[..1], 1.5, 3.0);
+    assert_within(&pauses[1..2], 3.0, 6.0);
+    assert_within(&pauses[2..], 6.0, 12.0);
+    assert!(
+        pauses[2..]
+            .iter()
+            .any(|pause| (pause - pauses[2]).abs() > 1.0)
+    );
+}
+
+#[test]
+fn rejected_attempts_back_off() {
+    let pauses = pauses(&mut Bench::new(0), reject(FaultKind::ServerError));
+    assert_within(&pauses[..6], 0.0, 0.5);
+    assert_within(&pauses[pauses.len() - 8..], 4.0, 8.0);
+}
+
+#[test]
+fn refused_logins_back_off_less_for_a_holder() {
+    let idle = pauses(&mut Bench::new(0), reject(FaultKind::Auth));
+    assert!(idle.len() < 15, "{idle:?}");
+    assert_within(&idle[7..], 15.0, 30.0);
+    let mut holder = Bench::new(0);
+    holder.node.set_activity(Activity::Holding);
+    let holding = pauses(&mut holder, reject(FaultKind::Auth));
+    assert_within(&holding[..6], 0.0, 0.5);
+    assert_within(&holding, 0.0, 8.0);
+}
+
+/// The oldest attempt outlasts a slow lookup, and for longer a slow login.
+#[test]
+fn oldest_attempt_is_kept() {
+    for (is_accepted, seconds) in [(false, 8), (true, 32)] {
+        let mut bench = Bench::new(0);
+        bench.transport();
+        if is_accepted {
+            accept(&mut bench);
+        }
+        for _ in 0..seconds {
+            assert_eq!(bench.node.sockets().next(), Some(bench.socket));
+            bench.wait(Duration::from_secs(1));
+        }
+        assert_ne!(bench.node.sockets().next(), Some(bench.socket));
+    }
+}
+
+/// The server takes a second for every request. A handshake for each of these stalls would keep it slow.
+#[test]
+fn late_replies_do_not_renew_the_budget() {
+    let (mut bench, mut attempts) = (Bench::ready(), 0);
+    for id in 0..60 {
+        bench.ask(id, grant());
+        let reply = |command: String| match &*command {
+            "TIME" => TIME.to_owned(),
+            "GETRANGE" => bulk(MARKER),
+            _ => "+OK\r\n".to_owned(),
+        };
+        let replies: String = bench.commands().into_iter().map(reply).collect();
+        bench.wait(2 * TIMEOUT);
+        assert!(!bench.node.is_ready());
+        let candidate = bench.node.sockets().nth(1);
+        if let Some(socket) = candidate {
+            bench
+                .node
+                .connected(socket, Credentials::default(), bench.now);
+        }
+        bench.says(&replies);
+        if let Some(socket) = candidate {
+            attempts += 1;
+            bench.socket = socket;
+            bench.says(&format!("%0\r\n{}{TIME}", introduction(MARKER)));
+            bench.wait(Duration::ZERO);
+            assert_eq!(bench.transport(), []);
+        }
+        assert!(bench.node.is_ready(), "{:?}", bench.events());
+    }
+    assert!((5..=12).contains(&attempts), "{attempts}");
+}

@@ -1,0 +1,168 @@
+//! The rule for probes, and what a connection does with their results (P31).
+
+use super::*;
+use crate::connection::ProbeRule;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn default_rule_gives_at_most_five_connections_a_minute() {
+    for is_guarded in [true, false] {
+        let (shortest, _) = ProbeRule::new(62 * SECOND, is_guarded).next(None, 0.0);
+        assert!(shortest > 12 * SECOND, "{shortest:?}");
+    }
+}
+
+/// A holder finds a new server before that votes even if one probe is lost, and a client in use never has a stale one.
+#[test]
+fn two_probes_fit_into_any_restart_delay() {
+    for delay in (2..4000).map(|seconds| seconds * SECOND) {
+        for alert in [None, Some(Duration::ZERO), Some(9 * SECOND), Some(delay)] {
+            let (longest, stale) = ProbeRule::new(delay, true).next(alert, 1.0);
+            assert!(longest < stale && stale <= delay / 2, "{delay:?} {alert:?}");
+        }
+    }
+}
+
+#[test]
+fn alert_fades_into_the_usual_interval() {
+    let (mut since, mut starts) = (Duration::ZERO, Vec::new());
+    for _ in 0..7 {
+        since += ProbeRule::USUAL.next(Some(since), 0.3).0;
+        starts.push(since.as_secs());
+    }
+    assert_eq!(starts, [1, 2, 4, 8, 16, 31, 46]);
+}
+
+/// A client that holds a lock, on a server that adds `info` to its identity.
+fn holder(info: &str) -> Bench {
+    let mut bench = Bench::new(0);
+    bench.node.settings.probes = Some(ProbeRule::USUAL);
+    bench.node.set_activity(Activity::Holding);
+    accept(&mut bench);
+    let identity =
+        introduction(MARKER).replace(&bulk("run_id:abc"), &bulk(&format!("run_id:abc\n{info}")));
+    bench.says(&format!("%0\r\n{identity}{TIME}"));
+    bench.events();
+    bench
+}
+
+/// Waits for the next candidate, accepts it, and returns its first commands.
+fn accept(bench: &mut Bench) -> Vec<String> {
+    for _ in 0..300 {
+        if bench.transport().contains(&Transport::Connect) {
+            bench.socket = *bench.open.last().unwrap();
+            bench
+                .node
+                .connected(bench.socket, Credentials::default(), bench.now);
+            return bench.commands();
+        }
+        bench.wait(SECOND / 10);
+    }
+    panic!("no candidate");
+}
+
+fn notices(bench: &mut Bench) -> Vec<Notice> {
+    std::iter::from_fn(|| bench.node.poll_notice()).collect()
+}
+
+fn answer_as(bench: &mut Bench, run_id: &str) {
+    bench.says(&format!("%0\r\n{}", bulk(&format!("run_id:{run_id}"))));
+}
+
+#[test]
+fn probe_of_the_same_server_runs_no_script() {
+    let mut bench = holder("");
+    assert_eq!(accept(&mut bench), ["HELLO", "INFO"]);
+    answer_as(&mut bench, "abc");
+    assert_eq!(bench.transport(), [Transport::Close]);
+    assert_eq!(bench.events(), []);
+}
+
+#[test]
+fn failing_probes_and_their_recovery_are_logged_once() {
+    let mut bench = holder("");
+    for _ in 0..10 {
+        accept(&mut bench);
+        bench.fail(FaultKind::Auth);
+    }
+    assert_eq!(
+        notices(&mut bench),
+        [Notice::ProbesFail(FaultKind::Auth.into())]
+    );
+    let failed_at = bench.now;
+    for count in 1..=2 {
+        accept(&mut bench);
+        assert!(bench.now.since(failed_at) > count * 12 * SECOND);
+        answer_as(&mut bench, "abc");
+    }
+    assert_eq!(notices(&mut bench), [Notice::ProbesRecovered]);
+    assert_eq!(bench.events(), []);
+}
+
+/// The old primary still confirms the extension. That counts only if the address still leads there.
+#[test]
+fn reply_waits_for_a_probe_when_a_replica_is_gone() {
+    for (replication, is_gone) in [
+        ("connected_slaves:1\r\nslave0:state=online,lag=1\r\n", false),
+        ("connected_slaves:2\r\n", false),
+        ("connected_slaves:1\r\nslave0:state=online,lag=4\r\n", true),
+        ("connected_slaves:0\r\n", true),
+    ] {
+        let mut bench = holder("connected_slaves:1");
+        bench.wait(SECOND);
+        bench.ask(1, extend());
+        assert_eq!(bench.commands()[..2], ["TIME", "INFO"]);
+        bench.says(&format!(
+            "{TIME}{}:1\r\n{}",
+            bulk(replication),
+            bulk(MARKER)
+        ));
+        assert_eq!(bench.answers().is_empty(), is_gone, "{replication}");
+        if is_gone {
+            accept(&mut bench);
+            answer_as(&mut bench, "xyz");
+            bench.says(&introduction(MARKER).replace("abc", "xyz"));
+            bench.wait(Duration::ZERO);
+            assert_eq!(kind(&bench.answers()[0].1), Some(FaultKind::NotServing));
+            assert_eq!(bench.node.run_id(), Some("xyz"));
+        }
+    }
+}
+
+/// Plays a proxy that hangs up on `HELLO`, and returns how many connections one handshake took.
+fn refuse_hello(bench: &mut Bench) -> u32 {
+    let says_hello = accept(bench)[0] == "HELLO";
+    if says_hello {
+        bench.hang_up();
+        accept(bench);
+    }
+    bench.says(&format!("{}{TIME}", introduction(MARKER)));
+    1 + u32::from(says_hello)
+}
+
+#[test]
+fn fallback_ends_with_its_cause() {
+    let mut bench = Bench::new(0);
+    bench.node.set_activity(Activity::Holding);
+    refuse_hello(&mut bench);
+    bench.ask(1, Op::Subscribe { key: key("job") });
+    let since = bench.now;
+    assert_eq!(accept(&mut bench)[0], "HELLO");
+    assert!(bench.now.since(since) <= SECOND);
+    bench.says(&format!("%0\r\n{}{TIME}", introduction(MARKER)));
+    bench.wait(Duration::ZERO);
+    assert_eq!(bench.commands(), ["SUBSCRIBE"]);
+    assert_eq!(
+        notices(&mut bench),
+        [Notice::FellBack, Notice::FallbackEnded]
+    );
+}
+
+#[test]
+fn lasting_fallback_rarely_costs_a_second_connection() {
+    let mut bench = Bench::new(0);
+    bench.node.set_activity(Activity::Holding);
+    assert_eq!((0..100).map(|_| refuse_hello(&mut bench)).sum::<u32>(), 108);
+    assert_eq!(notices(&mut bench), [Notice::FellBack]);
+}

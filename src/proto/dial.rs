@@ -1,0 +1,50 @@
+//! The progress of an attempt to connect, and what a node's connection has to tell the log.
+
+use std::time::Duration;
+
+use super::{Fault, FaultKind};
+
+/// The step that an attempt to connect has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum DialStep {
+    Credentials,
+    Lookup,
+    Connect,
+    Tls,
+    Login,
+}
+
+impl DialStep {
+    /// Whether the server has accepted the connection. From then on the attempt costs it work.
+    pub(crate) fn is_accepted(self) -> bool {
+        matches!(self, DialStep::Tls | DialStep::Login)
+    }
+
+    /// The fault of an attempt that is still at this step after `limit`.
+    pub(crate) fn timed_out(self, limit: Duration) -> Fault {
+        let (kind, what) = match self {
+            DialStep::Credentials => (FaultKind::Timeout, "no credentials"),
+            DialStep::Lookup => return Fault::slow_lookup(),
+            DialStep::Connect => (FaultKind::Timeout, "no connection"),
+            // A server without TLS treats the handshake as an incomplete command, and waits for more bytes.
+            DialStep::Tls => (
+                FaultKind::Tls,
+                "not a TLS port? Then write redis://. No handshake",
+            ),
+            DialStep::Login => (FaultKind::Timeout, "connected, but no answer"),
+        };
+        Fault::new(kind, format!("{what} within {} ms", limit.as_millis()))
+    }
+}
+
+/// A change in a working connection that is worth one log line.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Notice {
+    /// The node's address leads to several independent servers.
+    SeveralServers,
+    ProbesFail(Fault),
+    ProbesRecovered,
+    /// The server hung up on `HELLO`, so the connection uses RESP2.
+    FellBack,
+    FallbackEnded,
+}
