@@ -45,6 +45,7 @@ mod election;
 mod exclusion;
 mod extend;
 mod fencing;
+mod fleet;
 mod hand_over;
 mod invariants;
 mod jobs;
