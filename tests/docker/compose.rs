@@ -31,6 +31,7 @@ fn cluster(base_port: u16, kind: &str, arguments: &str) -> Result<String, String
     }
 }
 
+#[support::tier(standard, "runs scripts/cluster")]
 #[test]
 fn compose_file_has_five_independent_nodes() {
     let text = fs::read_to_string(format!("{ROOT}/docker-compose.yml")).unwrap();
