@@ -48,15 +48,24 @@ fn dangling(text: &str, read: impl Fn(&str) -> Option<String>) -> Vec<String> {
         .collect()
 }
 
-/// The targets of a text's relative links, without their fragments.
-fn local_links(text: &str) -> Vec<&str> {
-    let links = text.split("](").skip(1).filter_map(|rest| {
-        let (target, _) = rest.split_once(')')?;
-        target.split('#').next()
-    });
+/// The file and the fragment of each relative link in a text. Either may be empty.
+fn local_links(text: &str) -> Vec<(&str, &str)> {
+    let links = text.split("](").skip(1);
     links
-        .filter(|target| !target.is_empty() && !target.contains("://"))
+        .filter_map(|rest| Some(rest.split_once(')')?.0))
+        .filter(|target| !target.contains("://"))
+        .map(|target| target.split_once('#').unwrap_or((target, "")))
         .collect()
+}
+
+/// Whether GitHub gives one of the page's headings this fragment.
+fn has_heading(page: &str, fragment: &str) -> bool {
+    let mut headings = page.lines().filter(|line| line.starts_with('#'));
+    headings.any(|heading| {
+        let mut words = heading.to_lowercase();
+        words.retain(|letter| letter.is_alphanumeric() || " -_".contains(letter));
+        words.trim().replace(' ', "-") == fragment
+    })
 }
 
 /// The contents of the fenced code blocks in `text` that are marked with `language`.
@@ -111,14 +120,15 @@ fn dangling_test_reference_is_detected() {
 }
 
 #[test]
-fn every_link_leads_to_a_file() {
+fn links_lead_to_files_and_headings() {
     assert_eq!(
         local_links("[a](b.md#c) [d](#e) [f](https://g) h"),
-        ["b.md"]
+        [("b.md", "c"), ("", "e")]
     );
     let mut all = pages();
     for name in [
         "README.md",
+        "CHANGELOG.md",
         ".github/CONTRIBUTING.md",
         ".github/SECURITY.md",
     ] {
@@ -129,8 +139,17 @@ fn every_link_leads_to_a_file() {
     assert!(links > 15, "the links are not read");
     for (page, text) in all {
         let beside = page.parent().unwrap();
-        for link in local_links(&text) {
-            assert!(beside.join(link).exists(), "{page:?} links to {link}");
+        for (file, fragment) in local_links(&text) {
+            let target = if file.is_empty() {
+                page.clone()
+            } else {
+                beside.join(file)
+            };
+            assert!(target.exists(), "{page:?} links to {file}");
+            assert!(
+                fragment.is_empty() || has_heading(&fs::read_to_string(target).unwrap(), fragment),
+                "{page:?} links to {file}#{fragment}"
+            );
         }
     }
 }
