@@ -79,8 +79,8 @@ impl Budget {
     /// The server has accepted an attempt. A further one helps only if a proxy has lost this one, and otherwise adds to
     /// the queue of a server that is already slow.
     pub(crate) fn on_accepted(&mut self, now: Instant) {
-        let first = self.timeout.saturating_mul(3) / 2;
-        let pause = doubling((first, first.saturating_mul(4)), &mut self.pauses.accepted);
+        let first = self.timeout.saturating_mul(2);
+        let pause = doubling((first, first.saturating_mul(3)), &mut self.pauses.accepted);
         self.pauses.until = self.after(now, pause);
     }
 

@@ -148,7 +148,7 @@ impl Dialler {
         let limit = usual.unwrap_or_default() * 2 + self.timeout / 4;
         self.handshake = Some(match usual {
             Some(usual) if took > limit => usual + (limit - usual) / 8,
-            _ => took,
+            _ => took.min(limit),
         });
         took <= limit
     }

@@ -41,9 +41,10 @@ impl ProbeRule {
     /// number from 0 to 1.
     ///
     /// `since_alert` is the time since a sign that the address is about to move. Taking it as the interval makes that
-    /// double with each probe, until it is the usual one again.
+    /// double with each probe, until it is the usual one again. All clients see the same sign, and a restart of a
+    /// replica gives it too, so the rate is at most four times the usual one.
     pub(super) fn next(self, since_alert: Option<Duration>, draw: f64) -> (Duration, Duration) {
-        let alerted = since_alert.map(|since| since.max(Duration::from_secs(1)));
+        let alerted = since_alert.map(|since| since.max(self.interval() / 4));
         let (interval, stale) = match alerted {
             Some(interval) if interval < self.interval() => (interval, interval * 2),
             _ => (self.interval(), self.window / 2),

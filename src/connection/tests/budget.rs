@@ -62,8 +62,8 @@ fn lost_attempts_are_repeated_within_two_seconds() {
 #[test]
 fn unanswered_attempts_back_off_with_jitter() {
     let pauses = pauses(&mut Bench::new(0), accept);
-    assert_within(&pauses[..1], 1.5, 3.0);
-    assert_within(&pauses[1..2], 3.0, 6.0);
+    assert_within(&pauses[..1], 2.0, 4.0);
+    assert_within(&pauses[1..2], 4.0, 8.0);
     assert_within(&pauses[2..], 6.0, 12.0);
     assert!(
         pauses[2..]

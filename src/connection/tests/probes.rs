@@ -27,11 +27,11 @@ fn two_probes_fit_into_any_restart_delay() {
 #[test]
 fn alert_fades_into_the_usual_interval() {
     let (mut since, mut starts) = (Duration::ZERO, Vec::new());
-    for _ in 0..7 {
+    for _ in 0..5 {
         since += ProbeRule::USUAL.next(Some(since), 0.3).0;
         starts.push(since.as_secs());
     }
-    assert_eq!(starts, [1, 2, 4, 8, 16, 31, 46]);
+    assert_eq!(starts, [3, 7, 15, 30, 45]);
 }
 
 /// A client that holds a lock, on a server that adds `info` to its identity.
