@@ -17,7 +17,7 @@ use super::dialler::{Candidate, Purpose};
 use super::probes::Probes;
 use super::{Activity, Connection, SocketId, State};
 use crate::clock::Instant;
-use crate::proto::{DialStep, Fault, FaultKind, NodeIdentity, Notice};
+use crate::proto::{Fault, FaultKind, NodeIdentity, Notice};
 use crate::store::redis::RedisChannel;
 
 /// A busy server that resumes answers all its connections at about the same time. If a candidate won that race, the
@@ -70,7 +70,7 @@ impl Connection {
             probes.schedule(now, self.dialler.budget.draw());
             probes.count += 1;
             let is_routine =
-                self.failed_probe <= Some(DialStep::Lookup) && self.address.strangers.is_empty();
+                self.failed_probe != Some(Purpose::Probe) && self.address.strangers.is_empty();
             purpose = if is_routine {
                 Purpose::RoutineProbe
             } else {
@@ -216,7 +216,7 @@ impl Connection {
                     self.with_probes(|probes, draw| probes.alert(draw, now));
                 }
             }
-            self.failed_probe = self.failed_probe.max(Some(candidate.step));
+            self.failed_probe = Some(candidate.purpose);
         }
     }
 }

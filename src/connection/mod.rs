@@ -33,8 +33,8 @@ use self::address::Address;
 use self::awaited::Awaited;
 pub(crate) use self::budget::Budget;
 use self::channel::Channel;
-use self::dialler::Dialler;
 pub(crate) use self::dialler::SocketId;
+use self::dialler::{Dialler, Purpose};
 use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
 pub(crate) use self::probes::ProbeRule;
@@ -42,7 +42,7 @@ use self::probes::{HeldReplies, Probes};
 use self::subscriptions::Subscriptions;
 use self::witnesses::Witnesses;
 use crate::clock::Instant;
-use crate::proto::{DialStep, Event, Fault, NodeIdentity, Notice, Reply, Request, RequestId};
+use crate::proto::{Event, Fault, NodeIdentity, Notice, Reply, Request, RequestId};
 use crate::store::redis::{Keyspace, RedisChannel};
 
 mod address;
@@ -109,8 +109,8 @@ pub(crate) struct Connection {
     takes_locks: bool,
     /// Whether this client has seen a marker on any server of the node. A missing marker is then a loss of data.
     has_seen_marker: bool,
-    /// While probes fail, the furthest step at which one has failed.
-    failed_probe: Option<DialStep>,
+    /// While probes fail, the kind of the last. After a full one, a change of address is still unconfirmed.
+    failed_probe: Option<Purpose>,
     /// Whether the latest connection does without `HELLO`.
     is_fallback: bool,
     notices: VecDeque<Notice>,

@@ -40,6 +40,14 @@ impl Connection {
             .is_some_and(|candidate| candidate.purpose == Purpose::RoutineProbe)
     }
 
+    /// The lookup of a routine probe has found other addresses, so a full probe takes its place.
+    pub(crate) fn on_addresses_changed(&mut self, socket: SocketId, now: Instant) {
+        if let Some(Channel::Redis(unopened)) = self.dialler.take(socket).map(|probe| probe.channel)
+        {
+            self.dialler.start(Purpose::Probe, unopened, now);
+        }
+    }
+
     /// Records how far an attempt has come.
     pub(crate) fn on_step(&mut self, socket: SocketId, step: DialStep, now: Instant) {
         self.dialler.on_step(socket, step, now);

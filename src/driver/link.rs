@@ -36,10 +36,7 @@ pub(super) enum State {
     /// The thread of a store other than Redis.
     Store(Worker),
     /// A routine probe of such a store, whose logins are costly. It connects only if the store's addresses have changed.
-    Lookup(
-        oneshot::Receiver<Result<bool, Fault>>,
-        Box<dyn Fn() -> Worker + Send>,
-    ),
+    Lookup(oneshot::Receiver<Result<bool, Fault>>),
 }
 
 /// The most consecutive reads from one socket, so that a busy node cannot starve the other nodes and the engine.
@@ -129,14 +126,11 @@ impl Link {
                     self.state = State::Socket(socket, Some(credentials));
                 }
             }
-            State::Lookup(has_changed, open) => {
+            State::Lookup(has_changed) => {
                 report(DialStep::Lookup);
                 match Pin::new(has_changed).poll(context).map_err(panicked)?? {
                     Poll::Pending => {}
-                    Poll::Ready(true) => {
-                        report(DialStep::Connect);
-                        self.state = State::Store(open());
-                    }
+                    Poll::Ready(true) => node.on_addresses_changed(self.id, now),
                     Poll::Ready(false) => node.on_unchanged(self.id, now),
                 }
             }

@@ -123,13 +123,11 @@ impl NodeTransport {
                 return Ok(State::Socket(server(), Some(Credentials::default())));
             }
             Peer::Store(target, address, ttl) => {
-                let (target, address, ttl) = (target.clone(), address.clone(), *ttl);
                 let attempt = self.attempts.begin()?;
-                let open = move || address.open(&target, ttl, Arc::clone(&attempt));
                 if is_routine_probe {
-                    return Ok(State::Lookup(self.lookups().refresh()?, Box::new(open)));
+                    return self.lookups().refresh().map(State::Lookup);
                 }
-                return Ok(State::Store(open()));
+                return Ok(State::Store(address.open(target, *ttl, attempt)));
             }
             Peer::Redis(target, endpoint) => (target.clone(), endpoint.clone()),
             Peer::Discovered(discovery) => discovery.primary(primary.ok_or(FaultKind::NotServing)?),

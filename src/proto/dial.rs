@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Fault, FaultKind};
 
 /// The step that an attempt to connect has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DialStep {
     Credentials,
     Lookup,
