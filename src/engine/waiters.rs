@@ -89,7 +89,8 @@ impl Waiter {
                 AcquireKind::Any(demand) => demand.choices(),
                 _ => 1,
             },
-            waited: now.since(self.entered),
+            // A reader may be admitted while the key stays, which no peek shows.
+            waited: now.since(if self.spec.shared { now } else { self.entered }),
             // Only Redis keeps shared settings.
             sees_expiry: config.shared.is_some(),
         }

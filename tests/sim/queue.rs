@@ -648,3 +648,17 @@ fn standbys_keep_their_order_and_pass_paused_ones() {
         assert_served_in_order(&world, guard, &tasks[paused + 1..], HAND_OVER);
     }
 }
+
+/// The lock stays held by a reader, so no peek shows that the writer has gone.
+#[test]
+fn standby_reader_joins_soon_after_the_writer_dies() {
+    let world = world(3);
+    let [holder, writer, reader] = [(); 3].map(|()| process(&world, TTL));
+    let _guard = wait(&world, &holder, true).take().unwrap();
+    let _dead = wait(&world, &writer, false);
+    let behind = wait(&world, &reader, true);
+    run(&world, ms(100_000));
+    world.freeze(writer.0, TTL * 100);
+    (0..3).for_each(|node| world.link(writer.0, node).reset(Reset::Before));
+    drop(finish(&world, &behind, 2 * MAX_IDLE));
+}
