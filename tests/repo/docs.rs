@@ -7,12 +7,13 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The path and the text of each Markdown page in docs/.
+/// The path and the text of each Markdown page in docs/, and of the page on adding a store.
 fn pages() -> Vec<(PathBuf, String)> {
     let pages = fs::read_dir(root().join("docs")).unwrap();
     let pages = pages.map(|page| page.unwrap().path());
     let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
     pages
+        .chain([root().join(".github/ADDING_A_STORE.md")])
         .map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
         .collect()
 }
