@@ -42,7 +42,8 @@ impl Config {
     pub(super) fn given_as_toml(&self) -> Result<String, ConfigError> {
         for (index, node) in self.nodes.iter().enumerate() {
             let name = format!("{NODES}[{index}]");
-            (node.address()).map_err(|error| error.of(&name, "", &node.origin))?;
+            node.address_with(&self.hooks)
+                .map_err(|error| error.of(&name, "", &node.origin))?;
         }
         self.write_toml(None)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumlock::{Config, Node, Origin};
+use quorumlock::{Config, Credentials, Node, Origin};
 use serde_json::{Value, json};
 
 fn read(value: Value) -> Result<Config, String> {
@@ -111,6 +111,14 @@ fn serialization_omits_defaults_and_passwords() {
 
     let error = serde_json::to_string(&Config::new(["redis://app:47/11@a"])).unwrap_err();
     assert!(error.to_string().starts_with("nodes[0]") && !error.to_string().contains("47"));
+}
+
+#[test]
+fn user_whose_password_comes_from_a_hook_is_serialized() {
+    let config = Config::new(["redis://app@a"])
+        .credentials_with(async |_node| Ok(Credentials::new("token")));
+    let value = serde_json::to_value(&config).unwrap();
+    assert_eq!(value, json!({ "nodes": ["redis://app@a"] }));
 }
 
 #[test]
