@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::password::{Password, SentinelLogin};
-use crate::net::dial::{Endpoint, Target};
+use crate::net::dial::{Endpoint, ReadPassword, Target};
 use crate::net::discovery::Discovery;
 use crate::net::hook::Hooks;
 use crate::net::tls::TlsVerify;
@@ -35,17 +35,11 @@ pub(crate) struct NodeAddress {
 impl NodeAddress {
     /// The name, database, credentials and hooks with which a connection to this node logs in.
     pub(crate) fn target(&self, hooks: &Hooks) -> Target {
-        let password = self.password.clone();
         Target {
             name: self.name.clone(),
             database: self.database,
             username: self.username.clone(),
-            password: Arc::new(move || {
-                password
-                    .as_ref()
-                    .map(|source| source.for_login("password_env"))
-                    .transpose()
-            }),
+            password: reader(self.password.clone(), "password_env"),
             hooks: hooks.clone(),
         }
     }
@@ -122,16 +116,16 @@ impl NodeAddress {
         let Some(topology) = &self.topology else {
             return vec![self];
         };
-        let node = |locator: &Locator| {
-            let topology = Topology {
+        let node = |locator: &Locator| NodeAddress {
+            name: match locator {
+                Locator::Slot(slot) => format!("slot-{slot}@{}", self.name),
+                Locator::Service(_) => self.name.clone(),
+            },
+            topology: Some(Topology {
                 locators: vec![locator.clone()],
                 ..topology.clone()
-            };
-            NodeAddress {
-                name: topology.node_name(&self.name),
-                topology: Some(topology),
-                ..self.clone()
-            }
+            }),
+            ..self.clone()
         };
         topology.locators.iter().map(node).collect()
     }
@@ -150,8 +144,7 @@ impl NodeAddress {
             // The password of the data servers is never sent to a sentinel.
             let password = topology.sentinel.passwords.first().cloned();
             witness_login.username = topology.sentinel.usernames.first().cloned();
-            let read = |it: &Password| it.for_login("sentinel_password_env");
-            witness_login.password = Arc::new(move || password.as_ref().map(read).transpose());
+            witness_login.password = reader(password, "sentinel_password_env");
             witness_login.hooks.credentials = None;
         }
         Some(Discovery {
@@ -162,6 +155,11 @@ impl NodeAddress {
             endpoint: endpoint.clone(),
         })
     }
+}
+
+fn reader(password: Option<Password>, env_setting: &'static str) -> Arc<ReadPassword> {
+    let read = move |source: &Password| source.read(env_setting);
+    Arc::new(move || password.as_ref().map(read).transpose())
 }
 
 impl fmt::Debug for NodeAddress {
@@ -191,13 +189,5 @@ impl Topology {
     fn is_same_node(&self, other: &Topology) -> bool {
         self.locators == other.locators
             && self.witnesses.iter().any(|it| other.witnesses.contains(it))
-    }
-
-    /// The node's display name: `name`, which comes from the URL, prefixed with the slot for a cluster.
-    fn node_name(&self, name: &str) -> String {
-        match self.locator() {
-            Locator::Slot(slot) => format!("slot-{slot}@{name}"),
-            Locator::Service(_) => name.to_owned(),
-        }
     }
 }

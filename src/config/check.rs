@@ -40,12 +40,9 @@ impl Config {
             max_ttl: given.max_ttl,
             long_leases: given.long_leases,
             wait: given.wait.0.map_or(Wait::Forever, Wait::For),
-            node_timeout: given.node_timeout,
             drift,
-            min_validity: given.min_validity,
             retry: given.retry(),
             auto_extend: given.auto_extend,
-            extend_every: given.extend_every,
             max_hold: given.max_hold.0,
             cohort: Cohort {
                 max_handoffs: given.cohort_max_handoffs,
@@ -54,7 +51,6 @@ impl Config {
             restart_guard,
             restart_delay,
             fencing: given.fencing,
-            queue: given.queue,
             plain_keys: given.plain_keys,
             given: given.clone(),
         };

@@ -80,37 +80,27 @@ impl Config {
 fn node_to_toml(node: &Node, index: usize) -> String {
     let (url, had_password) = without_password(&node.url);
     let path = |path: &Path| path.display().to_string();
-    let placeholder = ("password_env", format!("LOCK_NODE_{index}_PASSWORD"));
-    let password = match node.passwords.first() {
-        Some(Password::Env(variable)) => Some(("password_env", variable.clone())),
-        Some(Password::File(file)) => Some(("password_file", path(file))),
-        Some(Password::Given(_)) => Some(placeholder),
-        None => had_password.then_some(placeholder),
+    let password = |key: &str, source: Option<&Password>, in_url: bool| match source {
+        Some(Password::Env(variable)) => Some((format!("{key}_env"), variable.clone())),
+        Some(Password::File(file)) => Some((format!("{key}_file"), path(file))),
+        None if !in_url => None,
+        Some(Password::Given(_)) | None => {
+            let variable = format!("LOCK_NODE_{index}_{}", key.to_ascii_uppercase());
+            Some((format!("{key}_env"), variable))
+        }
     };
+    let field = |key: &str, value: Option<String>| Some((key.to_owned(), value?));
+    let (files, sentinel) = (&node.files, &node.sentinel);
     let in_url = topology::has_sentinel_password(&node.url);
-    let placeholder = (
-        "sentinel_password_env",
-        format!("LOCK_NODE_{index}_SENTINEL_PASSWORD"),
-    );
-    let sentinel_password = match node.sentinel.passwords.first() {
-        Some(Password::Env(variable)) => Some(("sentinel_password_env", variable.clone())),
-        Some(Password::File(file)) => Some(("sentinel_password_file", path(file))),
-        Some(Password::Given(_)) => Some(placeholder),
-        None => in_url.then_some(placeholder),
-    };
-    let files = &node.files;
     let fields = [
-        node.username.clone().map(|name| ("username", name)),
-        password,
-        (node.sentinel.usernames.first()).map(|name| ("sentinel_username", name.clone())),
-        sentinel_password,
-        files.ca.as_deref().map(|it| ("ca_file", path(it))),
-        files
-            .certificate
-            .as_deref()
-            .map(|it| ("cert_file", path(it))),
-        files.key.as_deref().map(|it| ("key_file", path(it))),
-        node.tls_verify.clone().map(|level| ("tls_verify", level)),
+        field("username", node.username.clone()),
+        password("password", node.passwords.first(), had_password),
+        field("sentinel_username", sentinel.usernames.first().cloned()),
+        password("sentinel_password", sentinel.passwords.first(), in_url),
+        field("ca_file", files.ca.as_deref().map(path)),
+        field("cert_file", files.certificate.as_deref().map(path)),
+        field("key_file", files.key.as_deref().map(path)),
+        field("tls_verify", node.tls_verify.clone()),
     ];
     let fields = fields.into_iter().flatten();
     let fields: String = fields

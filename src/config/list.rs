@@ -36,10 +36,9 @@ impl Node {
             return vec![self];
         }
         let urls = split(&std::mem::take(&mut self.url));
-        let node = |url| {
-            let mut node = self.clone();
-            node.url = url;
-            node
+        let node = |url| Node {
+            url,
+            ..self.clone()
         };
         urls.into_iter().take(MAX_ENTRIES).map(node).collect()
     }

@@ -121,15 +121,11 @@ impl Config {
     /// assert!(Config::new(["a:6379"]).validate().is_err());
     /// ```
     pub fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        Config {
-            nodes: urls
-                .into_iter()
-                .map(Node::url)
-                .flat_map(Node::split)
-                .collect(),
+        let empty = Config {
             nodes_origin: Origin::Code,
             ..Config::default()
-        }
+        };
+        urls.into_iter().fold(empty, Config::node)
     }
 
     /// Adds one node.
@@ -377,14 +373,7 @@ impl Config {
             // The first release wrote `max_hold = "none"` for no limit. `wait` rejects the word, which could mean zero.
             let is_none = name == "max_hold" && text::unquote(text).eq_ignore_ascii_case("none");
             let text = if is_none { "forever" } else { text };
-            return match self.values.set(name, text, origin)? {
-                true => Ok(()),
-                false => Err(names::unknown(
-                    name,
-                    origin,
-                    names::hint(name, str::to_owned),
-                )),
-            };
+            return self.values.set(name, text, origin);
         }
         self.nodes = Node::url(text).from(origin).split();
         for node in &self.nodes {

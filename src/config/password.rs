@@ -16,17 +16,10 @@ pub(super) enum Password {
 }
 
 impl Password {
-    /// Reads the password for a new connection. A file's fault is temporary, since a sidecar may write it late.
-    pub(super) fn for_login(&self, env_setting: &str) -> Result<String, Fault> {
-        self.read(env_setting).map_err(|detail| match self {
-            Password::File(_) => Fault::new(FaultKind::Auth, detail).passing(),
-            _ => Fault::new(FaultKind::Auth, detail),
-        })
-    }
-
     /// Reads the password from its source on every call, since it may have changed. Errors contain no part of the
     /// password. If the source is an environment variable, errors cite `env_setting` as the setting that named it.
-    pub(super) fn read(&self, env_setting: &str) -> Result<String, String> {
+    pub(super) fn read(&self, env_setting: &str) -> Result<String, Fault> {
+        let denied = |detail| Fault::new(FaultKind::Auth, detail);
         match self {
             Password::Given(password) => Ok(password.clone()),
             Password::Env(name) => {
@@ -36,12 +29,14 @@ impl Password {
                     Err(VarError::NotPresent) => "is not set",
                     Err(VarError::NotUnicode(_)) => "is not UTF-8 text",
                 };
-                Err(format!(
+                Err(denied(format!(
                     "the environment variable {name}, named by {env_setting}, {why}"
-                ))
+                )))
             }
             Password::File(file) => {
-                let wrong = |why: &str| format!("the password file {} {why}", file.display());
+                // The fault is temporary, since a sidecar may write the file late.
+                let path = file.display();
+                let wrong = |why: &str| denied(format!("the password file {path} {why}")).passing();
                 let text = fs::read_to_string(file)
                     .map_err(|error| wrong(&format!("cannot be read: {error}")))?;
                 // Strip the one newline that editors append. Further newlines are part of the password.

@@ -86,13 +86,7 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
             (key, _) if TlsOptions::is_parameter(key) => tls.push((key.to_owned(), decode(value)?)),
             (key, _) if IGNORED.split(' ').any(|ignored| ignored == key) => {}
             // After `pass=`, an unknown name may be the rest of a password with an unencoded `&`.
-            (key, _) => {
-                return Err(unknown_parameter(
-                    key,
-                    url.query()
-                        .is_some_and(|it| it.to_ascii_lowercase().contains("pass")),
-                ));
-            }
+            (key, _) => return Err(unknown_parameter(key, has_password_parameter(&url))),
         }
     }
     if let Endpoint::Tls { options, .. } = &mut endpoint {
@@ -122,6 +116,11 @@ pub(super) fn parse(text: &str) -> Result<NodeAddress, ConfigError> {
 pub(super) fn decode(text: &str) -> Result<String, ConfigError> {
     let problem = "a part of the URL is not UTF-8 text once it is decoded";
     syntax::decode(text).ok_or_else(|| ConfigError::new(problem, ENCODING))
+}
+
+fn has_password_parameter(url: &Url) -> bool {
+    let query = url.query().unwrap_or_default();
+    query.to_ascii_lowercase().contains("pass")
 }
 
 fn unknown_parameter(key: &str, may_be_secret: bool) -> ConfigError {
@@ -155,11 +154,7 @@ fn read(text: &str) -> Result<Url, ConfigError> {
     match url.fragment() {
         // After `pass=`, `#insecure` may be the end of a password with an unencoded `#`, which must not switch
         // verification off.
-        Some("insecure")
-            if url
-                .query()
-                .is_some_and(|it| it.to_ascii_lowercase().contains("pass")) =>
-        {
+        Some("insecure") if has_password_parameter(&url) => {
             let remedy = "write &tls_verify=none, or # in a password as %23";
             Err(ConfigError::new("the URL has a # after a password", remedy))
         }

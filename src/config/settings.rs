@@ -27,22 +27,16 @@ pub(crate) struct Settings {
     pub(crate) max_ttl: Duration,
     pub(crate) long_leases: bool,
     pub(crate) wait: Wait,
-    /// `None` if it is derived from the TTL.
-    pub(crate) node_timeout: Option<Duration>,
     pub(crate) drift: Drift,
-    pub(crate) min_validity: Duration,
     pub(crate) retry: Retry,
     pub(crate) auto_extend: bool,
-    /// `None` if it is derived from the TTL.
-    pub(crate) extend_every: Option<Duration>,
     pub(crate) max_hold: Option<Duration>,
     pub(crate) cohort: Cohort,
     pub(crate) restart_guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) fencing: bool,
-    pub(crate) queue: bool,
     pub(crate) plain_keys: bool,
-    /// The values as they were given, for error messages.
+    /// The values as they were given, with their origins.
     pub(super) given: Values,
 }
 
@@ -51,7 +45,7 @@ impl Settings {
     pub(crate) fn has_queue(&self) -> bool {
         // Plain keys are shared with other lock libraries. Those would mistake a key that is reserved for the next
         // waiter for a held lock, and their releases would never wake the queue.
-        self.queue && !self.plain_keys
+        self.given.queue && !self.plain_keys
     }
 
     /// The TTL that a lock asks for: its `own`, or else the client's.
@@ -114,20 +108,18 @@ impl Settings {
         let allowance = self.drift.allowance(ttl);
         let validity = ttl.saturating_sub(allowance);
         let derived = || self.derived_node_timeout(ttl, validity);
-        let node_timeout = self.node_timeout.unwrap_or_else(derived);
-        let timing = Timing::new(ttl, self.drift, node_timeout, self.min_validity);
-        let too_long = || {
+        let node_timeout = self.given.node_timeout.unwrap_or_else(derived);
+        let timing = Timing::new(ttl, self.drift, node_timeout, self.given.min_validity);
+        let too_long = |name| {
             let (ttl, validity) = (show(ttl), show(validity));
-            format!("a ttl of {ttl} gives a validity of {validity}, and this must be less")
+            let problem =
+                format!("a ttl of {ttl} gives a validity of {validity}, and this must be less");
+            (name, problem, "lower it, or raise ttl")
         };
         let (names, problem, remedy) = match timing {
             Ok(timing) => return Ok(timing),
-            Err(TimingError::NodeTimeout { .. }) => {
-                ("node_timeout", too_long(), "lower it, or raise ttl")
-            }
-            Err(TimingError::MinValidity { .. }) => {
-                ("min_validity", too_long(), "lower it, or raise ttl")
-            }
+            Err(TimingError::NodeTimeout { .. }) => too_long("node_timeout"),
+            Err(TimingError::MinValidity { .. }) => too_long("min_validity"),
             Err(TimingError::Ttl | TimingError::NoValidity { .. }) => {
                 let (ttl, allowance) = (show(ttl), show(allowance));
                 let problem =
@@ -187,7 +179,10 @@ impl Settings {
         let fits = |every: &Duration| every.saturating_add(node_timeout) < validity;
         // If the lock's own TTL is too short for the client's `extend_every`, the default interval for that TTL
         // applies.
-        let every = self.extend_every.filter(|it| own.is_none() || fits(it));
+        let every = self
+            .given
+            .extend_every
+            .filter(|it| own.is_none() || fits(it));
         let every = every.unwrap_or((ttl / 3).min(validity / 2));
         if fits(&every) {
             return Ok((timing, Some(every)));
@@ -215,7 +210,7 @@ impl Settings {
         // The longer timeout applies only where it fits, so that settings that are valid with the usual timeout stay
         // valid.
         let longer = usual.max((ttl / 10).min(Duration::from_secs(1)));
-        let every = self.extend_every.filter(|every| *every < validity);
+        let every = self.given.extend_every.filter(|every| *every < validity);
         let room = validity.saturating_sub(every.unwrap_or_default());
         if self.is_store() && longer < room.min(validity / 2) {
             longer
@@ -244,7 +239,7 @@ impl Settings {
         values.retry_delay = self.retry.delay;
         values.retry_max_delay = self.retry.max_delay;
         values.node_timeout = Some(timing.node_timeout());
-        let every = every.or(self.extend_every).unwrap_or(self.ttl / 3);
+        let every = every.or(self.given.extend_every).unwrap_or(self.ttl / 3);
         // A derived interval may have a fraction of a millisecond, which a config file cannot express.
         let millis = u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
         values.extend_every = Some(Duration::from_millis(millis.max(1)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::names::{hint, unknown};
 use super::value::{Limit, Range, Value};
 use super::{Config, Effective, NODES};
 use crate::error::{ConfigError, Origin};
@@ -50,25 +51,25 @@ macro_rules! settings {
         }
 
         impl Values {
-            /// Reads one setting from text. Returns `false` if the table has no setting of this name.
+            /// Reads one setting from text.
             ///
             /// # Errors
-            /// The value cannot be read.
+            /// The value cannot be read, or the table has no setting of this name.
             pub(super) fn set(
                 &mut self,
                 name: &str,
                 text: &str,
                 origin: &Origin,
-            ) -> Result<bool, ConfigError> {
+            ) -> Result<(), ConfigError> {
                 match name {
                     $($name => {
                         self.$field = Value::read(text)
                             .map_err(|error| error.of(name, &format!("{text:?}"), origin))?;
                         self.origins.insert($name, origin.clone());
                     })*
-                    _ => return Ok(false),
+                    _ => return Err(unknown(name, origin, hint(name, str::to_owned))),
                 }
-                Ok(true)
+                Ok(())
             }
 
             pub(super) fn rows(&self) -> Vec<Effective> {

@@ -167,13 +167,9 @@ fn witnesses(hosts: &str, is_sentinel: bool) -> Result<Vec<HostPort>, &'static s
 fn read_slots(text: &str) -> Result<Vec<u16>, ConfigError> {
     let mut slots = Vec::new();
     for slot in text.split(',') {
-        match slot
-            .parse()
-            .ok()
-            .filter(|slot| *slot < SLOTS && !slots.contains(slot))
-        {
-            Some(slot) => slots.push(slot),
-            None => {
+        match slot.parse() {
+            Ok(slot) if slot < SLOTS && !slots.contains(&slot) => slots.push(slot),
+            _ => {
                 let problem = "slots is not a list of different numbers from 0 to 16383";
                 return Err(ConfigError::new(problem, "write ?slots=2730,8192,13653"));
             }
