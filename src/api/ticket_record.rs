@@ -105,7 +105,7 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
         node: Arc::clone(node),
         vote: (vote.and_then(Result::err)).map_or(Vote::NotWaitedFor, Vote::Failed),
     };
-    let attempt = Box::new(Attempt {
+    let attempt = Attempt {
         headline,
         resource: ticket.resource.as_slice().into(),
         votes: nodes.names.iter().zip(votes).map(vote).collect(),
@@ -114,11 +114,8 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
         waited: nodes.now().since(started),
         held_here: false,
         limit: None,
-    });
-    Err(match headline {
-        Headline::Rejected => AcquireError::Rejected(attempt),
-        _ => AcquireError::Unavailable(attempt),
-    })
+    };
+    Err(attempt.into_error())
 }
 
 /// Reads the record until a quorum has answered without a fault or a contradicting token, or until all nodes have

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Overload, WaitLimit};
+use super::{AcquireError, Overload, WaitLimit};
 use crate::proto::{Fault, FaultKind};
 
 /// Details of a failed acquisition, including each node's answer in the last round.
@@ -94,6 +94,17 @@ impl Attempt {
         self.limit
     }
 
+    /// Wraps the attempt in the error that its headline stands for.
+    pub(crate) fn into_error(self) -> AcquireError {
+        let error = match self.headline {
+            Headline::Contended | Headline::Over => AcquireError::Contended,
+            Headline::Unavailable | Headline::Overloaded(_) => AcquireError::Unavailable,
+            Headline::Rejected => AcquireError::Rejected,
+            Headline::TooSlow | Headline::NotJoined => AcquireError::TooSlow,
+        };
+        error(Box::new(self))
+    }
+
     /// How many nodes granted.
     pub(crate) fn granted(&self) -> usize {
         self.count(|vote| matches!(vote, Vote::Granted))
@@ -102,9 +113,7 @@ impl Attempt {
     fn count(&self, wanted: impl Fn(&Vote) -> bool) -> usize {
         self.votes.iter().filter(|vote| wanted(&vote.vote)).count()
     }
-}
 
-impl Attempt {
     fn write_only_vote(&self, only: &NodeVote, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let said = match &only.vote {
             Vote::Failed(fault) => fault.to_string(),

@@ -135,29 +135,23 @@ impl fmt::Debug for ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Details {
-            setting,
-            value,
-            origin,
-            problem,
-            remedy,
-        } = &*self.0;
+        let (setting, value, origin) = (self.setting(), self.value(), self.origin());
         f.write_str(setting)?;
         if let Some(value) = value {
             write!(f, " = {value}")?;
         }
         let known = match origin {
             Origin::Default => value.is_none(),
-            Origin::Env(variable) => **variable == **setting,
+            Origin::Env(variable) => **variable == *setting,
             _ => false,
         };
         if !known {
             write!(f, " ({origin})")?;
         }
-        write!(f, ": {problem}")?;
-        match remedy.is_empty() {
-            true => Ok(()),
-            false => write!(f, "; {remedy}"),
+        write!(f, ": {}", self.problem())?;
+        match self.remedy() {
+            "" => Ok(()),
+            remedy => write!(f, "; {remedy}"),
         }
     }
 }

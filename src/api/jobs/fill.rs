@@ -219,26 +219,20 @@ fn not_free(
             KeyState::Failed(fault) => Vote::Failed(fault.clone()),
         },
     };
-    let attempt = |headline| {
-        Box::new(Attempt {
-            headline,
-            resource: Arc::clone(&resource.name),
-            votes: nodes
-                .names
-                .iter()
-                .zip(&observation.keys)
-                .map(vote)
-                .collect(),
-            needed: nodes.quorum().needed(),
-            rounds: 0,
-            waited,
-            held_here: false,
-            limit: None,
-        })
-    };
-    match observation.state {
-        _ if is_rejected(nodes, observation) => AcquireError::Rejected(attempt(Headline::Rejected)),
-        LockState::Unknown => AcquireError::Unavailable(attempt(Headline::Unavailable)),
-        _ => AcquireError::Contended(attempt(Headline::Contended)),
+    let votes = nodes.names.iter().zip(&observation.keys).map(vote);
+    Attempt {
+        headline: match observation.state {
+            _ if is_rejected(nodes, observation) => Headline::Rejected,
+            LockState::Unknown => Headline::Unavailable,
+            _ => Headline::Contended,
+        },
+        resource: Arc::clone(&resource.name),
+        votes: votes.collect(),
+        needed: nodes.quorum().needed(),
+        rounds: 0,
+        waited,
+        held_here: false,
+        limit: None,
     }
+    .into_error()
 }

@@ -103,22 +103,16 @@ impl Refusal {
         parts: &Parts,
         now: Instant,
     ) -> AcquireError {
-        let (headline, error): (_, fn(Box<Attempt>) -> AcquireError) = match self.why {
-            Shortfall::Contended => (Headline::Contended, AcquireError::Contended),
-            Shortfall::Unavailable if parts.nodes.is_misconfigured() => {
-                (Headline::Rejected, AcquireError::Rejected)
-            }
-            Shortfall::Unavailable => {
-                let overload = self.overload(waiter, parts);
-                (
-                    overload.map_or(Headline::Unavailable, Headline::Overloaded),
-                    AcquireError::Unavailable,
-                )
-            }
-            Shortfall::Rejected => (Headline::Rejected, AcquireError::Rejected),
-            Shortfall::TooSlow => (Headline::TooSlow, AcquireError::TooSlow),
+        let headline = match self.why {
+            Shortfall::Contended => Headline::Contended,
+            Shortfall::Unavailable if parts.nodes.is_misconfigured() => Headline::Rejected,
+            Shortfall::Unavailable => self
+                .overload(waiter, parts)
+                .map_or(Headline::Unavailable, Headline::Overloaded),
+            Shortfall::Rejected => Headline::Rejected,
+            Shortfall::TooSlow => Headline::TooSlow,
         };
-        error(Box::new(Attempt {
+        Attempt {
             headline,
             resource: waiter.spec.resource().into(),
             votes: parts.nodes.with_names(self.votes),
@@ -127,7 +121,8 @@ impl Refusal {
             waited: now.since(waiter.entered),
             held_here,
             limit: waiter.reached_limit(now),
-        }))
+        }
+        .into_error()
     }
 }
 

@@ -3,7 +3,6 @@
 //! Settings differ during every rollout, so a difference alone is no alarm. Where the record leaves a doubt, the
 //! comparison assumes the harmless case.
 
-use std::fmt;
 use std::time::Duration;
 
 use humantime::format_duration;
@@ -22,7 +21,12 @@ pub(crate) struct NodeView {
 }
 
 /// A setting in which another client differs from this one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{setting} is {ours} here, but {theirs} for a client that used locks {}s ago \
+     (settings {fingerprint}): {effect}",
+    last_seen.as_secs()
+)]
 pub(crate) struct Disagreement {
     pub(crate) setting: &'static str,
     pub(crate) ours: String,
@@ -33,25 +37,6 @@ pub(crate) struct Disagreement {
     /// The fingerprint of the other client's settings.
     pub(crate) fingerprint: String,
     last_seen: Duration,
-}
-
-impl fmt::Display for Disagreement {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Disagreement {
-            setting,
-            ours,
-            theirs,
-            effect,
-            fingerprint,
-            ..
-        } = self;
-        let ago = self.last_seen.as_secs();
-        write!(
-            f,
-            "{setting} is {ours} here, but {theirs} for a client that used locks {ago}s ago \
-             (settings {fingerprint}): {effect}"
-        )
-    }
 }
 
 impl NodeView {
@@ -104,21 +89,12 @@ impl SharedSettings {
             let effect = "the shorter restart_delay does not cover the longer leases, so both can hold one lock \
                           after nodes restart";
             let is_dangerous = self.forgets_leases_of(other) || is_concurrent;
-            if self.max_ttl == other.max_ttl {
-                report(
-                    "drift.factor",
-                    |of| of.drift_factor.to_string(),
-                    effect,
-                    is_dangerous,
-                );
+            let (setting, show): (_, fn(&Self) -> String) = if self.max_ttl == other.max_ttl {
+                ("drift.factor", |of| of.drift_factor.to_string())
             } else {
-                report(
-                    "max_ttl",
-                    |of| format_duration(of.max_ttl).to_string(),
-                    effect,
-                    is_dangerous,
-                );
-            }
+                ("max_ttl", |of| format_duration(of.max_ttl).to_string())
+            };
+            report(setting, show, effect, is_dangerous);
         }
         if self.has_restart_guard() != other.has_restart_guard() {
             // A single node has no guard by default, and gets one client by client before a second node is added.
