@@ -1,12 +1,12 @@
 //! The state that all clones of a client share: the settings, and the engine once it runs.
 
-use std::any::Any;
-use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::sync::oneshot;
 
 use super::lock::Overrides;
@@ -72,7 +72,7 @@ pub(crate) struct Core {
     closed: AtomicBool,
     seeds: AtomicU64,
     /// The validated lock settings (TTL, extension, retry) for locks that override none of the client's settings.
-    terms: Result<Arc<Terms>, ConfigError>,
+    pub(super) terms: Result<Arc<Terms>, ConfigError>,
     /// ZooKeeper's `maxSessionTimeout` in milliseconds, once it has refused a longer TTL, and zero until then.
     pub(super) session_limit: AtomicU64,
     /// Whether the log has said that a lock has shorter leases than its TTL.
@@ -88,11 +88,7 @@ struct EngineSlot {
     /// The handle of the running engine. A caller takes the write lock only to start an engine, so callers do not block
     /// each other once it runs.
     engine: RwLock<Option<Handle>>,
-    /// The values that this process's callers share by key: see [`Core::shared`].
-    shared: Mutex<SharedValues>,
 }
-
-type SharedValues = HashMap<Arc<[u8]>, Weak<dyn Any + Send + Sync>>;
 
 /// How many generations of forked processes get their own slot.
 const GENERATIONS: usize = 8;
@@ -127,14 +123,9 @@ impl Core {
         &self.source
     }
 
-    /// Returns a new seed for a random choice that safety does not depend on.
-    pub(crate) fn next_seed(&self) -> u64 {
-        self.seeds.fetch_add(1, Relaxed)
-    }
-
-    /// The validated lock settings for locks that override none of the client's settings.
-    pub(crate) fn terms(&self) -> Result<Arc<Terms>, ConfigError> {
-        self.terms.clone()
+    /// Returns a new generator for random choices that safety does not depend on.
+    pub(crate) fn rng(&self) -> SmallRng {
+        SmallRng::seed_from_u64(self.seeds.fetch_add(1, Relaxed))
     }
 
     /// Returns the engine, and starts one if none is running in this process. That is the case at the first lock, after
@@ -182,34 +173,7 @@ impl Core {
         self.closed.load(SeqCst)
     }
 
-    /// Returns the value that this process's callers share under `key`. The table keeps only weak references, so
-    /// `create` is called if no caller holds the value at present.
-    pub(crate) fn shared<T: Any + Send + Sync, E>(
-        &self,
-        key: &Arc<[u8]>,
-        create: impl FnOnce() -> Result<T, E>,
-    ) -> Result<Arc<T>, E> {
-        let values = self.process_slot().shared.lock();
-        let mut values = values.unwrap_or_else(PoisonError::into_inner);
-        if let Some(value) = values.get(key).and_then(|it| it.upgrade()?.downcast().ok()) {
-            return Ok(value);
-        }
-        // Remove dead entries only when the table is full, so that an insertion takes amortized constant time.
-        if values.len() == values.capacity() {
-            values.retain(|_, value| value.strong_count() > 0);
-            let live = values.len();
-            values.reserve(live);
-        }
-        let value = Arc::new(create()?);
-        values.insert(Arc::clone(key), Arc::downgrade(&value) as _);
-        Ok(value)
-    }
-
     fn slot(&self) -> &RwLock<Option<Handle>> {
-        &self.process_slot().engine
-    }
-
-    fn process_slot(&self) -> &EngineSlot {
         let process = std::process::id();
         let is_ours = |slot: &&EngineSlot| {
             let taken = slot.process.compare_exchange(0, process, SeqCst, SeqCst);
@@ -218,7 +182,7 @@ impl Core {
         // If all slots are taken, this process shares the last one with an ancestor. The only risk is that it has
         // inherited that slot in a locked state.
         let slot = self.engines.iter().find(is_ours);
-        slot.unwrap_or(&self.engines[GENERATIONS - 1])
+        &slot.unwrap_or(&self.engines[GENERATIONS - 1]).engine
     }
 
     /// The comparison of the servers behind a node's name, if the node needs one.
@@ -298,9 +262,8 @@ pub(crate) fn probe_rule(settings: &Settings) -> connection::ProbeRule {
 /// would produce the same tokens on both sides of a fork, and in clones of a VM snapshot. Jitter uses a fast user-space
 /// generator.
 fn random() -> Random {
-    use rand::{RngExt, SeedableRng};
     let seed = getrandom::u64().unwrap_or(0x9e37_79b9_7f4a_7c15);
-    let mut jitter = rand::rngs::SmallRng::seed_from_u64(seed);
+    let mut jitter = SmallRng::seed_from_u64(seed);
     Random {
         owner: Box::new(|| {
             let mut bytes = [0; 20];

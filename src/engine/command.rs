@@ -280,7 +280,11 @@ impl Handle {
     }
 
     /// Returns the value that the callers of this engine share under `key`, and creates it with `new` if there is none.
-    pub(crate) fn shared<T: Any + Send + Sync>(&self, key: u64, new: impl FnOnce() -> T) -> Arc<T> {
+    pub(crate) fn shared<T: Any + Send + Sync>(
+        &self,
+        key: &[u8],
+        new: impl FnOnce() -> T,
+    ) -> Arc<T> {
         self.0.registry.get_or_insert(key, new)
     }
 

@@ -1,4 +1,4 @@
-//! State that the callers of one client share when each caller wants any one lock out of a pool (P22).
+//! State that the callers of one client share, as when each wants any one lock out of a pool (P22).
 
 use std::any::Any;
 use std::sync::atomic::{AtomicIsize, Ordering};
@@ -49,7 +49,7 @@ pub(super) struct Registry(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    by_key: FastMap<u64, Weak<dyn Any + Send + Sync>>,
+    by_key: FastMap<Box<[u8]>, Weak<dyn Any + Send + Sync>>,
     /// When the map reaches this size, its unused entries are removed.
     prune_at: usize,
 }
@@ -57,11 +57,11 @@ struct Entries {
 impl Registry {
     pub(super) fn get_or_insert<T: Any + Send + Sync>(
         &self,
-        key: u64,
+        key: &[u8],
         new: impl FnOnce() -> T,
     ) -> Arc<T> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = entries.by_key.get(&key).and_then(Weak::upgrade);
+        let known = entries.by_key.get(key).and_then(Weak::upgrade);
         if let Some(Ok(value)) = known.map(Arc::downcast) {
             return value;
         }
@@ -70,7 +70,9 @@ impl Registry {
             entries.prune_at = 64 + 2 * entries.by_key.len();
         }
         let value = Arc::new(new());
-        entries.by_key.insert(key, Arc::<T>::downgrade(&value));
+        entries
+            .by_key
+            .insert(key.into(), Arc::<T>::downgrade(&value));
         value
     }
 }
@@ -82,7 +84,7 @@ mod tests {
     #[test]
     fn registry_shares_values_and_drops_unused_ones() {
         let registry = Registry::default();
-        let get = |key| registry.get_or_insert(key, || key);
+        let get = |key: u64| registry.get_or_insert(&key.to_be_bytes(), || key);
         let (one, same, other) = (get(1), get(1), get(2));
         assert!(Arc::ptr_eq(&one, &same) && !Arc::ptr_eq(&one, &other));
         (3..10_000).for_each(|key| drop(get(key)));

@@ -52,7 +52,7 @@ impl Drop for Extras {
     /// If a minimum hold time remains, detaches the guard's claims and lets the keys expire at the end of that time.
     /// This runs before the claims are dropped, which would otherwise release the locks.
     fn drop(&mut self) {
-        let held = self.writer.held();
+        let held = &self.writer.held;
         let Some(left) = self.take_minimum().filter(|_| held.is_held()) else {
             return;
         };

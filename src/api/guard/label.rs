@@ -120,7 +120,7 @@ pub(crate) enum Await {
 pub(super) struct LabelWriter {
     /// The guard's locks, grouped by client. There is at least one group.
     groups: Vec<Group>,
-    held: Held,
+    pub(super) held: Held,
     /// The longer of `max_ttl` and the lock's TTL.
     longest_ttl: Duration,
     refresh_every: Duration,
@@ -197,14 +197,6 @@ impl LabelWriter {
         {
             drop(self.send(&self.advance(Some(&text)).0, Await::Quorum));
         }
-    }
-
-    fn first_lock(&self) -> (Arc<[u8]>, OwnerToken) {
-        self.groups[0].locks[0].clone()
-    }
-
-    pub(super) fn held(&self) -> &Held {
-        &self.held
     }
 
     pub(super) fn text(&self) -> Option<String> {
@@ -353,7 +345,7 @@ impl LabelWriter {
         if term == FencingToken::NONE || term.is_shared() || !self.held.others.is_empty() {
             return None;
         }
-        let (lock, owner) = self.first_lock();
+        let (lock, owner) = self.groups[0].locks[0].clone();
         let announcement = Announcement {
             term: term.into(),
             revision: state.revision,

@@ -33,10 +33,6 @@ impl LossLink {
 
 impl Wake for LossLink {
     fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
         let loss = self.holds.iter().find_map(|claim| claim.hold.loss());
         // On a release or detach there is nothing to do here, because the guard itself ends each of its locks.
         let Some(loss) = loss.filter(|loss| *loss != Loss::Released && *loss != Loss::Detached)

@@ -45,14 +45,10 @@ impl Lost {
 impl Future for Lost {
     type Output = Loss;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Loss> {
-        let Lost {
-            hold,
-            others,
-            waiter,
-        } = &mut *self;
-        let of_others = others.iter().find_map(|other| other.loss());
-        match hold.poll_loss(waiter, context) {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Loss> {
+        let this = self.get_mut();
+        let of_others = this.others.iter().find_map(|other| other.loss());
+        match this.hold.poll_loss(&mut this.waiter, context) {
             Poll::Pending => of_others.map_or(Poll::Pending, Poll::Ready),
             lost => lost,
         }

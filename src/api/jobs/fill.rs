@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
+use rand::RngExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::observer::{Interest, Observation, Observer, not_awaited};
@@ -110,8 +109,7 @@ impl Lock {
                 if !backoff.is_zero() {
                     // The lock became free but the cache is still empty. Either the caller that ran `fill` failed, or
                     // several callers tried the lock at once and none got it. A random pause lets one caller win.
-                    let mut random = SmallRng::seed_from_u64(resource.core.next_seed());
-                    let pause = backoff.mul_f64(random.random()).min(left());
+                    let pause = backoff.mul_f64(resource.core.rng().random()).min(left());
                     Broadcaster::start(&resource.core)?.sleep(pause).await?;
                 }
                 match lock.try_acquire().await {
@@ -167,12 +165,13 @@ async fn wait_until_free(resource: &Resource, limit: Duration) -> Result<(), Acq
 /// Returns the channel on which callers register with the client's observer task for this lock, and starts that task if
 /// none is running. The task ends when the last caller drops the channel.
 fn join_group(resource: &Resource) -> Result<Arc<UnboundedSender<Waiter>>, AcquireError> {
-    resource.core.shared(&resource.key, || {
+    let engine = resource.core.engine()?;
+    Ok(engine.shared(&resource.key, || {
         let (inlet, arrivals) = mpsc::unbounded_channel();
-        let observer = Observer::start(resource, Interest::Release)?;
+        let observer = Observer::start(resource, &engine, Interest::Release);
         background::spawn(observe(observer, arrivals));
-        Ok(inlet)
-    })
+        inlet
+    }))
 }
 
 async fn observe(observer: Observer, mut arrivals: UnboundedReceiver<Waiter>) {

@@ -16,7 +16,7 @@ use crate::api::admin::{LockState, verdict};
 use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Announcement;
 use crate::api::lock::Resource;
-use crate::engine::{Command, Signal};
+use crate::engine::{Command, Handle, Signal};
 use crate::error::AcquireError;
 use crate::proto::record::leader_key;
 use crate::proto::{AdminOp, Fault, FaultKind, KeyState};
@@ -60,20 +60,20 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    pub(super) fn start(resource: &Resource, interest: Interest) -> Result<Self, AcquireError> {
-        let nodes = Broadcaster::start(&resource.core)?;
+    pub(super) fn start(resource: &Resource, engine: &Handle, interest: Interest) -> Self {
+        let nodes = Broadcaster::new(&resource.core, engine.downgrade());
         let signal = Signal::new(match interest {
             Interest::Release => Arc::clone(&resource.key),
             Interest::Leader => leader_key(&resource.key).into(),
         });
         nodes.handle.send(Command::Watch(Arc::clone(&signal)));
-        Ok(Observer {
+        Observer {
             nodes,
             lock: Arc::clone(&resource.key),
             interest,
             signal,
             recheck: (resource.core.settings().time_scale() / 3).max(Duration::from_secs(2)),
-        })
+        }
     }
 
     /// Reads from all nodes, and returns as soon as the replies so far are conclusive.

@@ -13,7 +13,7 @@ use tracing::{debug, warn};
 
 use super::calendar::Calendar;
 use super::done_mark::{DoneMark, MAX_TIME, millis, since_epoch};
-use super::schedule::Schedule;
+use super::schedule::{Call, Schedule};
 use super::skip::{JobOutcome, Skip, SkipReason};
 use super::store_time::Moment;
 use super::tick::{RETRY_DELAY, Retry, Tick, still_held};
@@ -448,8 +448,7 @@ impl Job {
         // If the lock was lost since the mark was read, another host may have run the tick meanwhile.
         still_held(guard)?;
         Ok(Ok(JobRun {
-            started: call.now,
-            fired: call.fired,
+            call,
             tick: tick.clone(),
             nodes,
             mark,
@@ -469,9 +468,8 @@ pub struct JobRun {
     tick: Tick,
     nodes: Broadcaster,
     mark: DoneMark,
-    /// When the timer fired and when the run started, on the store's clock.
-    fired: u64,
-    started: u64,
+    /// The call as it was when the run started.
+    call: Call,
 }
 
 impl JobRun {
@@ -485,8 +483,8 @@ impl JobRun {
     /// After a drop the run may or may not be recorded.
     pub async fn finish(mut self, guard: &Guard) -> Result<(), JobError> {
         self.tick.owner(guard).await?;
-        let now = self.tick.on_store(self.fired, self.nodes.now());
-        self.mark.success = Some((self.started, now.max(1)));
+        let now = self.tick.on_store(self.call.fired, self.nodes.now());
+        self.mark.success = Some((self.call.now, now.max(1)));
         let (tick, failure) = (&self.tick, JobError::Unrecorded);
         tick.store(&self.nodes, guard, self.mark, now, failure)
             .await

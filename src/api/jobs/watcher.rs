@@ -94,7 +94,7 @@ impl Client {
     pub fn watch(&self, resource: impl AsRef<[u8]>) -> Result<Watcher, AcquireError> {
         let resource = self.lock(resource).single("watch")?;
         let state = WatchState {
-            observer: Observer::start(&resource, Interest::Leader)?,
+            observer: Observer::start(&resource, &resource.core.engine()?, Interest::Leader),
             resource,
             latest: None,
             reported: None,

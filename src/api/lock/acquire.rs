@@ -12,8 +12,7 @@ use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::engine::{Acquired, Secret};
 use crate::error::{AcquireError, Headline, Loss, RunError, Vote};
-use crate::quorum::NodeSet;
-use crate::quorum::Wait;
+use crate::quorum::{NodeSet, Wait};
 
 impl Lock {
     /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
@@ -178,9 +177,6 @@ pub(super) fn run_span(names: &Names<'_>) -> Span {
 }
 
 pub(super) fn record_run(span: &Span, error: Option<&RunError>) {
-    if span.is_disabled() {
-        return;
-    }
     match error {
         None => span.record("outcome", "done"),
         Some(RunError::Acquire(error)) => span.record("outcome", outcome_name(error)),

@@ -44,7 +44,7 @@ pub(super) async fn acquire(
         .iter()
         .map(|part| Member::new(part, &part.overrides_or(&overrides.for_members())));
     let mut members: Vec<Member<'_>> = members.collect::<Result<_, _>>()?;
-    let mut limit = Deadline::new(parts, overrides, wait);
+    let mut limit = Deadline::new(&parts[0], overrides, wait);
     let set = AcquireKind::All(Arc::default());
     let (mut uncontended, mut tries) = (true, 0);
     loop {

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{Either, select};
+use futures::future::{Either, Join, Ready, join, ready, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use thin_vec::ThinVec;
 use tokio::sync::Semaphore;
@@ -43,12 +43,15 @@ const MAX_SWEEPS: usize = 16;
 /// The index of the lock that was granted, and the grant.
 type Outcome = Result<(usize, Acquired), AcquireError>;
 
+/// A request that resolves to the index of its lock and the engine's answer.
+type IndexedCall = Join<Ready<usize>, Call>;
+
 pub(super) async fn acquire(
     pool: &Arc<Pool>,
     overrides: &Overrides,
     wait: Wait,
 ) -> Result<Guard, AcquireError> {
-    let mut limit = Deadline::new(&pool.parts, overrides, wait);
+    let mut limit = Deadline::new(&pool.parts[0], overrides, wait);
     let overrides = &overrides.for_members();
     pool.validate(overrides)?;
     let engine = pool.parts[0].core.engine()?;
@@ -79,28 +82,22 @@ impl Request {
         wait: Wait,
         limit: Option<&Deadline>,
         kind: &AcquireKind,
-    ) -> Result<Vec<Call>, AcquireError> {
+    ) -> Result<Vec<IndexedCall>, AcquireError> {
         let wanted = indices.iter().map(|&index| {
             let part = &self.pool.parts[index];
             Ok((part, part.spec(&part.overrides_or(&self.overrides))?))
         });
-        send_all(
-            wanted.collect::<Result<_, ConfigError>>()?,
-            wait,
-            limit,
-            kind,
-        )
+        let wanted = wanted.collect::<Result<_, ConfigError>>()?;
+        let calls = indices.iter().zip(send_all(wanted, wait, limit, kind)?);
+        Ok(calls.map(|(&at, call)| join(ready(at), call)).collect())
     }
 
     /// Tries each of these locks once, and returns the first grant. Any further grants are released.
     async fn try_any(&self, indices: &[usize], wait: Wait, limit: &Deadline) -> Outcome {
         let kind = AcquireKind::Any(Arc::new(Demand::new(1, indices.len())));
         let mut refusal = Refusal::default();
-        let calls = indices
-            .iter()
-            .zip(self.send(indices, wait, Some(limit), &kind)?);
-        let calls = calls.map(|(&index, call)| call.map(move |result| (index, result)));
-        let mut answers: FuturesUnordered<_> = calls.collect();
+        let mut answers =
+            FuturesUnordered::from_iter(self.send(indices, wait, Some(limit), &kind)?);
         while let Some((index, result)) = answers.next().await {
             match result {
                 Ok(won) => return Ok((index, won)),
@@ -138,7 +135,7 @@ impl Search {
         };
         let mut hasher = DefaultHasher::new();
         (pool.id, overrides).hash(&mut hasher);
-        let shared = engine.shared(hasher.finish(), new);
+        let shared = engine.shared(&hasher.finish().to_be_bytes(), new);
         // The hash may collide, so use the shared search only if its locks and settings really match.
         match shared.request.overrides == *overrides && shared.request.pool.has_same_locks(pool) {
             true => shared,

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 use super::Lock;
 use crate::api::broadcast::Broadcaster;
@@ -46,8 +45,7 @@ impl Lock {
             } else if wait.is_zero() {
                 return Err(AcquireError::Unavailable(attempt));
             }
-            let random = SmallRng::seed_from_u64(core.next_seed()).next_u64();
-            let delay = retry.backoff(rounds, random);
+            let delay = retry.backoff(rounds, core.rng().next_u64());
             rounds = rounds.saturating_add(1);
             (attempt.rounds, attempt.waited) = (rounds, nodes.now().since(started));
             attempt.limit = match retry.attempts {

@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 use tokio::sync::oneshot;
 
 use super::part::{Overrides, Part};
@@ -127,18 +126,17 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    pub(super) fn new(parts: &[Part], overrides: &Overrides, wait: Wait) -> Self {
-        let first = parts.first().map(|part| part.core.source().clock.clone());
-        let clock = first.unwrap_or(Clock::Boot);
+    /// Starts the wait, on the clock and with the retry settings of the `first` lock's client.
+    pub(super) fn new(first: &Part, overrides: &Overrides, wait: Wait) -> Self {
+        let clock = first.core.source().clock.clone();
         let started = clock.now();
         let wait = match wait {
             Wait::For(limit) => Some(limit),
             Wait::Forever | Wait::InTurn => None,
         };
-        let attempts = parts.first().and_then(|part| {
-            let retry = part.retry(overrides);
-            let limit = WaitLimit::Attempts(retry.attempts?.get());
-            let mut random = SmallRng::seed_from_u64(part.core.next_seed());
+        let retry = first.retry(overrides);
+        let attempts = retry.attempts.and_then(|most| {
+            let (limit, mut random) = (WaitLimit::Attempts(most.get()), first.core.rng());
             Some((limit, retry.total_delay(|| random.next_u64())?))
         });
         let mut deadline = Deadline {

@@ -138,7 +138,7 @@ impl Part {
         let mut terms = if has_own || limit.is_some() {
             overrides.terms(self.core.settings(), limit)?
         } else {
-            self.core.terms()?
+            self.core.terms.clone()?
         };
         let retry = self.retry(overrides);
         if terms.retry != retry {

@@ -8,8 +8,7 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use rand::rngs::SmallRng;
-use rand::{RngExt, SeedableRng};
+use rand::RngExt;
 
 use super::{Lock, Part, Target};
 use crate::api::admin::verdict;
@@ -86,8 +85,7 @@ impl Lock {
             }
             retries += 1;
             let longest = Duration::from_millis(20 << retries.min(5));
-            let fraction = SmallRng::seed_from_u64(core.next_seed()).random();
-            nodes.sleep(longest.mul_f64(fraction)).await?;
+            nodes.sleep(longest.mul_f64(core.rng().random())).await?;
             outcome = self.try_acquire().await;
         }
     }

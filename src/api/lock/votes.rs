@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Lock;
 use crate::api::broadcast::Broadcaster;
 use crate::error::Attempt;
-use crate::proto::NodeState;
+use crate::proto::{NodeState, NodeStatus};
 use crate::quorum::Quorum;
 
 /// Extra time to sleep after a node's restart delay, so that its vote is back before the next attempt.
@@ -39,8 +39,7 @@ impl Lock {
             return false;
         };
         let statuses = nodes.statuses().await;
-        let states: Vec<_> = statuses.into_iter().map(|it| it.state).collect();
-        match time_to_quorum(&states, nodes.quorum()) {
+        match time_to_quorum(&statuses, nodes.quorum()) {
             Some(left) if left <= limit => {
                 tracing::warn!(left = %format!("{left:.1?}"), "trying again when enough nodes have a vote");
                 nodes.sleep(left + MARGIN).await.is_ok()
@@ -54,13 +53,13 @@ impl Lock {
 ///
 /// The result is `None` if too few nodes are reachable to form a quorum even then. It is also `None` if a quorum is
 /// possible without the restarted nodes: another client may reach that quorum, and may already have done the work.
-fn time_to_quorum(states: &[NodeState], quorum: Quorum) -> Option<Duration> {
-    let left = |state: &NodeState| match state {
+fn time_to_quorum(nodes: &[NodeStatus], quorum: Quorum) -> Option<Duration> {
+    let left = |node: &NodeStatus| match node.state {
         NodeState::Ready => Some(Duration::ZERO),
-        NodeState::Restarting { left } => Some(*left),
+        NodeState::Restarting { left } => Some(left),
         _ => None,
     };
-    let mut known: Vec<_> = states.iter().filter_map(left).collect();
+    let mut known: Vec<_> = nodes.iter().filter_map(left).collect();
     known.sort_unstable();
     let waiting = known.iter().filter(|left| !left.is_zero()).count();
     let left = known.get(quorum.needed() - 1).copied();

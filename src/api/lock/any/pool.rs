@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 use crate::api::lock::part::{Overrides, Part};
 use crate::engine::Hold;
@@ -35,7 +34,7 @@ impl Pool {
             id,
             distinct: (0..parts.len()).filter(differs).collect(),
             last_granted: AtomicUsize::new(usize::MAX),
-            cursor: AtomicUsize::new(random(&parts).next_u32() as usize),
+            cursor: AtomicUsize::new(parts[0].core.rng().next_u32() as usize),
             holds: Mutex::new(parts.iter().map(|_| Weak::new()).collect()),
             parts,
         }
@@ -83,7 +82,7 @@ impl Pool {
     /// Yields the index of every lock, other than `except`, that this client is not known to hold. The order is random,
     /// and is generated without allocating.
     pub(super) fn candidates(&self, except: Option<usize>) -> impl Iterator<Item = usize> {
-        let (count, mut random) = (self.parts.len(), random(&self.parts));
+        let (count, mut random) = (self.parts.len(), self.parts[0].core.rng());
         let start = random.next_u32() as usize % count;
         let mut stride = random.next_u32() as usize % count;
         // A stride that is coprime to the count visits every index once.
@@ -102,10 +101,6 @@ impl Pool {
             .and_then(|it| it[index].upgrade());
         hold.is_some_and(|hold| hold.valid_until().is_some())
     }
-}
-
-fn random(parts: &[Part]) -> SmallRng {
-    SmallRng::seed_from_u64(parts.first().map_or(0, |part| part.core.next_seed()))
 }
 
 fn gcd(a: usize, b: usize) -> usize {

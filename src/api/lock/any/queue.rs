@@ -15,8 +15,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures::stream::{FuturesUnordered, StreamExt};
 use futures::task::AtomicWaker;
 
-use super::{Outcome, Request, lock};
-use crate::api::lock::call::Call;
+use super::{IndexedCall, Outcome, Request, lock};
 use crate::engine::{AcquireKind, Acquired, Demand, Handle};
 use crate::error::AcquireError;
 use crate::quorum::Wait;
@@ -39,7 +38,7 @@ struct State {
     waiting: BTreeMap<Position, Waker>,
     /// Results that are assigned to a caller, until that caller is polled again.
     answered: BTreeMap<Position, Outcome>,
-    standing: FuturesUnordered<Standing>,
+    standing: FuturesUnordered<IndexedCall>,
     /// The indices of the locks that have no standing request at present, and need one to be sent.
     unsent: Vec<usize>,
     /// The indices of the locks that the nodes rejected. They are requested again whenever a new caller joins.
@@ -90,7 +89,7 @@ impl Queue {
             }
             let mut context = Context::from_waker(&waker);
             match state.standing.poll_next_unpin(&mut context) {
-                Poll::Ready(Some(answer)) => self.on_answer(state, answer),
+                Poll::Ready(Some((index, result))) => self.on_answer(state, index, result),
                 _ if state.unsent.is_empty() => return,
                 _ => self.send_missing(state),
             }
@@ -101,11 +100,7 @@ impl Queue {
         let indices = std::mem::take(&mut state.unsent);
         let kind = AcquireKind::Any(Arc::clone(&self.demand));
         match self.request.send(&indices, Wait::Forever, None, &kind) {
-            Ok(calls) => {
-                let standing = |(index, call)| Standing { index, call };
-                let calls = indices.into_iter().zip(calls);
-                state.standing.extend(calls.map(standing));
-            }
+            Ok(calls) => state.standing.extend(calls),
             Err(error) => {
                 state.unsent = indices;
                 self.fail_callers(state, &error);
@@ -113,7 +108,7 @@ impl Queue {
         }
     }
 
-    fn on_answer(&self, state: &mut State, (index, result): Answer) {
+    fn on_answer(&self, state: &mut State, index: usize, result: Result<Acquired, AcquireError>) {
         match result {
             Ok(won) => {
                 state.unsent.push(index);
@@ -195,23 +190,5 @@ struct Front([AtomicWaker; 2]);
 impl Wake for Front {
     fn wake(self: Arc<Self>) {
         self.0.iter().for_each(AtomicWaker::wake);
-    }
-}
-
-/// The queue's pending request for one lock of the pool.
-struct Standing {
-    index: usize,
-    call: Call,
-}
-
-/// The index of a standing request, and the engine's answer to it.
-type Answer = (usize, Result<Acquired, AcquireError>);
-
-impl Future for Standing {
-    type Output = Answer;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        let result = Pin::new(&mut self.call).poll(context);
-        result.map(|result| (self.index, result))
     }
 }
