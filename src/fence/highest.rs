@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{Seen, Stale};
+use super::Stale;
 use crate::quorum::FencingToken;
 
 /// The highest token that one resource of this process has seen.
@@ -34,8 +34,19 @@ use crate::quorum::FencingToken;
 /// assert!(highest.check(FencingToken::from_u64(35)).is_ok());
 /// assert_eq!(highest.highest(), Some(FencingToken::from_u64(35)));
 /// ```
-#[derive(Default)]
 pub struct Highest(Mutex<Seen>);
+
+/// The highest tokens of exclusive and of shared holders.
+struct Seen {
+    exclusive: FencingToken,
+    shared: FencingToken,
+}
+
+impl Default for Highest {
+    fn default() -> Self {
+        Highest::new()
+    }
+}
 
 impl Highest {
     /// Creates a fence for a resource that has seen no token yet, so that any granted token is accepted.
@@ -49,7 +60,10 @@ impl Highest {
     /// refused too.
     #[must_use]
     pub const fn starting_at(token: FencingToken) -> Self {
-        Highest(Mutex::new(Seen::starting_at(token)))
+        Highest(Mutex::new(Seen {
+            exclusive: token,
+            shared: FencingToken::NONE,
+        }))
     }
 
     /// Checks `token`, and records it if it is accepted, so that lower tokens are refused from then on.
@@ -75,15 +89,29 @@ impl Highest {
     /// # Guarantee
     /// Of the writes that go through this `Highest`, none runs after a write with a higher token.
     pub fn write<T>(&self, token: FencingToken, write: impl FnOnce() -> T) -> Result<T, Stale> {
+        if token.is_none() {
+            return Err(Stale::NO_TOKEN);
+        }
         let mut seen = self.lock();
-        seen.offer(token)?;
+        let (highest, own) = match token.is_shared() {
+            true => (seen.exclusive, &mut seen.shared),
+            false => (seen.exclusive.max(seen.shared), &mut seen.exclusive),
+        };
+        if token < highest {
+            return Err(Stale {
+                offered: token,
+                highest,
+            });
+        }
+        *own = token.max(*own);
         Ok(write())
     }
 
     /// The highest token seen so far.
     #[must_use]
     pub fn highest(&self) -> Option<FencingToken> {
-        let highest = self.lock().highest();
+        let seen = self.lock();
+        let highest = seen.exclusive.max(seen.shared);
         (!highest.is_none()).then_some(highest)
     }
 

@@ -73,46 +73,6 @@ pub struct Stale {
     pub highest: FencingToken,
 }
 
-/// The state of a fenced resource: the highest tokens of exclusive and of shared holders.
-#[derive(Clone, Copy, Debug)]
-struct Seen {
-    exclusive: FencingToken,
-    shared: FencingToken,
-}
-
-impl Default for Seen {
-    fn default() -> Self {
-        Seen::starting_at(FencingToken::NONE)
-    }
-}
-
-impl Seen {
-    const fn starting_at(exclusive: FencingToken) -> Self {
-        let shared = FencingToken::NONE;
-        Seen { exclusive, shared }
-    }
-
-    /// Accepts a token and remembers it, or refuses it.
-    fn offer(&mut self, offered: FencingToken) -> Result<(), Stale> {
-        if offered.is_none() {
-            return Err(Stale::NO_TOKEN);
-        }
-        let (highest, seen) = match offered.is_shared() {
-            true => (self.exclusive, &mut self.shared),
-            false => (self.highest(), &mut self.exclusive),
-        };
-        if offered < highest {
-            return Err(Stale { offered, highest });
-        }
-        *seen = offered.max(*seen);
-        Ok(())
-    }
-
-    fn highest(&self) -> FencingToken {
-        self.exclusive.max(self.shared)
-    }
-}
-
 impl Stale {
     /// The error for [`FencingToken::NONE`], which no resource accepts.
     const NO_TOKEN: Stale = Stale {

@@ -34,23 +34,15 @@ impl Discovery {
         if let Endpoint::Tcp { host, port } | Endpoint::Tls { host, port, .. } = &mut endpoint {
             (*host, *port) = (address.host.to_string(), address.port);
         }
-        let name = address.to_string();
-        (
-            Target {
-                name,
-                ..login.clone()
-            },
-            endpoint,
-        )
+        let mut target = login.clone();
+        target.name = address.to_string();
+        (target, endpoint)
     }
 
     /// Whether `self` and `other` are both cluster slots, and are discovered through the same cluster nodes.
     pub(crate) fn is_same_cluster(&self, other: &Discovery) -> bool {
-        let slots = matches!(
-            (&self.locator, &other.locator),
-            (Locator::Slot(_), Locator::Slot(_))
-        );
-        slots && self.witnesses == other.witnesses
+        let is_slot = |node: &Discovery| matches!(node.locator, Locator::Slot(_));
+        is_slot(self) && is_slot(other) && self.witnesses == other.witnesses
     }
 
     /// The witnesses' addresses, for messages.

@@ -43,23 +43,10 @@ pub(crate) fn lock_key_start(prefix: &str, start: &[u8]) -> Vec<u8> {
 /// `:readers`, `:wish`), registers, the marker, and keys with other prefixes.
 pub(crate) fn resource_of(prefix: &str, key: &[u8]) -> Option<Vec<u8>> {
     let start = lock_key_start(prefix, b"");
-    let mut rest = key.strip_prefix(&start[..])?.strip_suffix(b"}")?;
-    let mut resource = Vec::with_capacity(rest.len());
-    while let Some((&byte, after)) = rest.split_first() {
-        let (byte, taken) = match byte {
-            b'%' => match after {
-                [b'7', b'B', ..] => (b'{', 3),
-                [b'7', b'D', ..] => (b'}', 3),
-                [b'2', b'5', ..] => (b'%', 3),
-                _ => return None,
-            },
-            b'{' | b'}' => return None,
-            other => (other, 1),
-        };
-        resource.push(byte);
-        rest = &rest[taken..];
-    }
-    (!resource.is_empty()).then_some(resource)
+    let escaped = key.strip_prefix(&start[..])?.strip_suffix(b"}")?;
+    let resource: Vec<u8> = percent_encoding::percent_decode(escaped).collect();
+    // Decoding also accepts bare braces, and escapes that `lock_key` never writes.
+    (!resource.is_empty() && lock_key(prefix, &resource) == key).then_some(resource)
 }
 
 fn escape(text: &[u8], into: &mut Vec<u8>) {

@@ -175,21 +175,12 @@ impl Op {
 
     /// Whether the reply must be discarded if it comes from a node that has lost its data (P10).
     pub(crate) fn depends_on_data(&self) -> bool {
-        matches!(
-            self,
-            Op::Grant { .. }
-                | Op::Queue {
-                    op: queue::QueueOp::Grant { .. },
-                    ..
-                }
-                | Op::Extend { .. }
-                | Op::Admin(
-                    AdminOp::Read(_)
-                        | AdminOp::ReadAndNotify(_)
-                        | AdminOp::ReadRecord(_)
-                        | AdminOp::ForceRelease(_)
-                )
-        )
+        use AdminOp::{ForceRelease, Read, ReadAndNotify, ReadRecord};
+        match self {
+            Op::Admin(Read(_) | ReadAndNotify(_) | ReadRecord(_) | ForceRelease(_)) => true,
+            Op::Extend { .. } => true,
+            other => other.grant_ttl_millis().is_some(),
+        }
     }
 }
 
@@ -265,21 +256,17 @@ impl Notification {
     pub(crate) fn parse(text: &[u8]) -> Notification {
         let text = std::str::from_utf8(text).unwrap_or_default();
         let words: Vec<&str> = text.split(' ').collect();
-        let notification = match words[..] {
-            ["1", "crowd", listeners] => {
-                let listeners = listeners.parse().ok();
-                listeners.map(|listeners| Notification::Crowd { listeners })
-            }
-            ["1", "taken", contender, left] => {
-                let contender = ContenderId::from_str_radix(contender, 16).ok();
-                let left = left.parse().ok().map(Duration::from_millis);
-                contender
-                    .zip(left)
-                    .map(|(contender, left)| Notification::Taken { contender, left })
-            }
+        let known = || match words[..] {
+            ["1", "crowd", listeners] => Some(Notification::Crowd {
+                listeners: listeners.parse().ok()?,
+            }),
+            ["1", "taken", contender, left] => Some(Notification::Taken {
+                contender: ContenderId::from_str_radix(contender, 16).ok()?,
+                left: Duration::from_millis(left.parse().ok()?),
+            }),
             _ => None,
         };
-        notification.unwrap_or(Notification::Released)
+        known().unwrap_or(Notification::Released)
     }
 }
 

@@ -189,13 +189,8 @@ impl NodeStatus {
 
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NodeStatus {
-            name,
-            state,
-            since,
-            no_vote,
-        } = self;
-        if let (Some(vote), NodeState::Restarting { left }) = (no_vote, state) {
+        let (name, state, since) = (&self.name, &self.state, self.since);
+        if let (Some(vote), NodeState::Restarting { left }) = (&self.no_vote, state) {
             return write!(f, "{name} has a vote in {left:.1?}: {}", vote.why);
         }
         let word = state.word();

@@ -28,7 +28,7 @@
 
 use ::redis::aio::ConnectionLike;
 use ::redis::{ErrorKind, FromRedisValue, RedisError, ServerErrorKind};
-use once_cell::race::OnceBox;
+use sha1_smol::Sha1;
 
 use super::Stale;
 use crate::quorum::FencingToken;
@@ -135,7 +135,7 @@ pub async fn read(
     key: impl AsRef<[u8]>,
 ) -> Result<Option<Entry>, Error> {
     type Answer = (i64, Vec<u8>, Vec<u8>, Option<Vec<u8>>);
-    let answer: Answer = READ.run(connection, key.as_ref(), &[]).await?;
+    let answer: Answer = run(READ, connection, key.as_ref(), &[]).await?;
     match answer {
         (1, fence, shared, value) => Ok(Some(Entry {
             value,
@@ -157,11 +157,9 @@ async fn offer(
     }
     let digits = u64::from(token).to_string();
     let whose = if token.is_shared() { "shared" } else { "fence" };
-    let arguments: Vec<&[u8]> = [Some(digits.as_bytes()), Some(whose.as_bytes()), value]
-        .into_iter()
-        .flatten()
-        .collect();
-    let answer: (i64, Vec<u8>) = WRITE.run(connection, key, &arguments).await?;
+    let mut arguments = vec![digits.as_bytes(), whose.as_bytes()];
+    arguments.extend(value);
+    let answer: (i64, Vec<u8>) = run(WRITE, connection, key, &arguments).await?;
     match answer {
         (1, _) => Ok(()),
         (0, highest) => Err(Error::Stale(Stale {
@@ -187,45 +185,28 @@ fn foreign(found: &[u8]) -> Error {
     }
 }
 
-/// A script and its digest.
-struct Script {
-    text: &'static str,
-    sha: OnceBox<::redis::Script>,
-}
+const WRITE: &str = include_str!("write.lua");
+const READ: &str = include_str!("read.lua");
 
-static WRITE: Script = Script::new(include_str!("write.lua"));
-static READ: Script = Script::new(include_str!("read.lua"));
-
-impl Script {
-    const fn new(text: &'static str) -> Self {
-        let sha = OnceBox::new();
-        Script { text, sha }
-    }
-
-    /// Runs the script with `EVALSHA`, and falls back to `EVAL` after `NOSCRIPT`, which means that nothing ran. `EVAL`
-    /// also caches the script, and needs no permission for `SCRIPT LOAD`.
-    async fn run<T: FromRedisValue>(
-        &self,
-        connection: &mut impl ConnectionLike,
-        key: &[u8],
-        arguments: &[&[u8]],
-    ) -> Result<T, RedisError> {
-        let command = |name: &str, script: &str| {
-            let mut command = ::redis::cmd(name);
-            command.arg(script).arg(1).arg(key);
-            for argument in arguments {
-                command.arg(*argument);
-            }
-            command
-        };
-        let script = || Box::new(::redis::Script::new(self.text));
-        let sha = self.sha.get_or_init(script).get_hash();
-        let answer = command("EVALSHA", sha).query_async(connection).await;
-        match answer {
-            Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                command("EVAL", self.text).query_async(connection).await
-            }
-            answer => answer,
+/// Runs the script with `EVALSHA`, and falls back to `EVAL` after `NOSCRIPT`, which means that nothing ran. `EVAL`
+/// also caches the script, and needs no permission for `SCRIPT LOAD`.
+async fn run<T: FromRedisValue>(
+    script: &str,
+    connection: &mut impl ConnectionLike,
+    key: &[u8],
+    arguments: &[&[u8]],
+) -> Result<T, RedisError> {
+    let command = |name: &str, script: &str| {
+        let mut command = ::redis::cmd(name);
+        command.arg(script).arg(1).arg(key).arg(arguments);
+        command
+    };
+    let sha = Sha1::from(script).digest().to_string();
+    let answer = command("EVALSHA", &sha).query_async(connection).await;
+    match answer {
+        Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
+            command("EVAL", script).query_async(connection).await
         }
+        answer => answer,
     }
 }
