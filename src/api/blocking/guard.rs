@@ -191,11 +191,7 @@ impl Guard {
     /// extends the lock automatically.
     ///
     /// # Errors
-    /// [`ExtendError::Unconfirmed`] if no quorum answered; the old deadline still applies.
-    /// [`ExtendError::Lost`] if the lock is no longer held.
-    ///
-    /// # Round trips
-    /// One, after any extension in progress has finished.
+    /// As for [`Guard::extend`](crate::Guard::extend).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -276,9 +272,6 @@ impl Guard {
     /// # Errors
     /// As for [`Guard::release`](crate::Guard::release): the lock was lost earlier, or the release was not confirmed in
     /// time.
-    ///
-    /// # Round trips
-    /// One. None if the lock is lost already, or is handed over.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

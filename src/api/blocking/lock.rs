@@ -227,12 +227,7 @@ impl Lock {
     /// the client during the call. Nothing is held after an error, and partial grants are released.
     ///
     /// # Guarantee
-    /// No other client holds the lock for [`Guard::remaining`], apart from the [documented
-    /// exceptions](crate#guarantees). A paused process may wake up after that: check
-    /// [`Guard::is_held`] before each step that matters.
-    ///
-    /// # Round trips
-    /// One if the lock is free. For the other cases see [`Lock::acquire`](crate::Lock::acquire).
+    /// As for [the async call](crate::Lock::acquire): check [`Guard::is_held`] before each step that matters.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -267,9 +262,6 @@ impl Lock {
     /// # Errors
     /// The same errors as [`Lock::acquire`], within the time limit of [the async call](crate::Lock::try_acquire).
     ///
-    /// # Round trips
-    /// As for [`Lock::acquire`].
-    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// use quorumlock::{AcquireError, blocking::Client};
@@ -291,11 +283,7 @@ impl Lock {
     /// matters.
     ///
     /// # Errors
-    /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
-    /// [`RunError::Lost`] if the lock was lost while the work ran; the result of the work is then discarded.
-    ///
-    /// # Round trips
-    /// Those of [`Lock::acquire`], and one for the release.
+    /// As for [the async call](crate::Lock::run). After [`RunError::Lost`] the result of the work is discarded.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

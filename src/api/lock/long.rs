@@ -9,8 +9,8 @@ use crate::proto::Cause;
 impl Lock {
     /// Sets whether this lock's leases may be longer than `max_ttl`, overriding the client's `long_leases`.
     ///
-    /// A Redis node that has lost its data waits for `max_ttl`, a minute by default, before its grants count again.
-    /// That wait protects only leases that end within it. So a longer TTL is treated as follows:
+    /// A Redis node that has lost its data waits for `restart_delay`, just over `max_ttl`, before it votes again.
+    /// That protects only leases of up to `max_ttl`, a minute by default. So a longer TTL is treated as follows:
     ///
     /// | nodes | a guard that extends itself | a fixed lease |
     /// |---|---|---|
