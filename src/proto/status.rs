@@ -48,7 +48,8 @@ pub enum NodeState {
         why: Fault,
     },
     /// There is no connection, or the node's last reply was a transient error (loading, busy, out of memory). The
-    /// client keeps retrying, with pauses of up to half a second.
+    /// client keeps retrying, within half a second if the server cannot be reached, and less often if it accepts
+    /// connections without serving them.
     Down {
         /// What went wrong.
         why: Fault,
