@@ -4,7 +4,6 @@
 //! they cannot delay the engine, which has to report a lost lease on time.
 
 use std::cell::RefCell;
-use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -61,19 +60,28 @@ impl Worker {
         default_ttl: Duration,
         attempt: Arc<DialAttempts>,
     ) -> Worker {
-        let (batches, inbox) = mpsc::unbounded_channel();
-        let (notifier, [events, deferred]) = Notifier::new();
-        let inbox = Inbox {
-            batches: inbox,
-            deferred,
-        };
+        let (batches, mut inbox) = mpsc::unbounded_channel::<Vec<Op>>();
+        let (notifier, [events, mut deferred]) = Notifier::new();
         let (address, target) = (address.clone(), target.clone());
         let (lookups, on_failure) = (Arc::clone(attempt.lookups()), notifier.clone());
         let run = move || {
-            let run = || run::<S>(address, &target, default_ttl, inbox, &notifier);
-            if let Err(error) = LOOKUPS.sync_scope(Arc::clone(attempt.lookups()), run) {
-                notifier.disconnected(socket_fault(error));
-            }
+            let connection = async {
+                let credentials = target.credentials().await?;
+                let connect = S::connect(address, credentials, notifier.clone(), default_ttl);
+                let (mut store, identity) = CONNECTING.scope(notifier.clone(), connect).await?;
+                notifier.send(StoreEvent::Ready(identity));
+                loop {
+                    tokio::select! {
+                        biased;
+                        Some(event) = deferred.recv() => notifier.send(event),
+                        batch = inbox.recv() => {
+                            let batch = batch.ok_or(FaultKind::ConnectionLost)?;
+                            notifier.send(StoreEvent::Replies(store.serve(&batch).await?));
+                        }
+                    }
+                }
+            };
+            LOOKUPS.sync_scope(Arc::clone(attempt.lookups()), || run(connection, &notifier));
         };
         if let Err(why) = spawn("quorumlock-store", run) {
             on_failure.disconnected(why);
@@ -109,73 +117,21 @@ impl Worker {
     }
 }
 
-/// The channels on which the store's thread waits between batches.
-struct Inbox {
-    batches: UnboundedReceiver<Vec<Op>>,
-    deferred: UnboundedReceiver<StoreEvent>,
-}
-
-impl Inbox {
-    /// Waits for a batch, and meanwhile passes the deferred events on.
-    async fn next_batch(&mut self, notifier: &Notifier) -> Option<Vec<Op>> {
-        loop {
-            tokio::select! {
-                biased;
-                Some(event) = self.deferred.recv() => notifier.send(event),
-                batch = self.batches.recv() => return batch,
-            }
-        }
-    }
-}
-
-/// Runs one connection, from the attempt to make it to its end.
-fn run<S: Store>(
-    address: S::Address,
-    target: &Target,
-    default_ttl: Duration,
-    inbox: Inbox,
-    notifier: &Notifier,
-) -> io::Result<()> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+/// Runs one connection until it ends or the driver abandons it.
+fn run(connection: impl Future<Output = Result<(), Fault>>, notifier: &Notifier) {
+    let runtime = match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return notifier.disconnected(socket_fault(error)),
+    };
     runtime.block_on(async {
         tokio::select! {
             biased;
-            // The driver has abandoned the connection.
             () = notifier.events.closed() => {}
-            why = serve::<S>(address, target, default_ttl, inbox, notifier) => notifier.disconnected(why),
+            Err(why) = connection => notifier.disconnected(why),
         }
-let _ = tokio::time::timeout(CLOSE_LIMIT, join_all(SOCKET_TASKS.take())).await;
+        let _ = tokio::time::timeout(CLOSE_LIMIT, join_all(SOCKET_TASKS.take())).await;
     });
     // A hook's blocking task cannot be cancelled. Dropping the runtime waits for it, so that this thread counts as an
     // attempt until the task returns.
     drop(runtime);
-    Ok(())
-}
-
-/// Serves batches until the connection ends, and returns the reason.
-async fn serve<S: Store>(
-    address: S::Address,
-    target: &Target,
-    default_ttl: Duration,
-    mut inbox: Inbox,
-    notifier: &Notifier,
-) -> Fault {
-    let connect = async {
-        let credentials = target.credentials().await?;
-        S::connect(address, credentials, notifier.clone(), default_ttl).await
-    };
-    let mut store = match CONNECTING.scope(notifier.clone(), connect).await {
-        Ok((store, identity)) => {
-            notifier.send(StoreEvent::Ready(identity));
-            store
-        }
-        Err(why) => return why,
-    };
-    while let Some(batch) = inbox.next_batch(notifier).await {
-        match store.serve(&batch).await {
-            Ok(replies) => notifier.send(StoreEvent::Replies(replies)),
-            Err(why) => return why,
-        }
-    }
-    Fault::new(FaultKind::ConnectionLost, "the client has ended")
 }

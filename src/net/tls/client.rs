@@ -90,7 +90,9 @@ impl Handshake<'_> {
             // `tls-session-caching no`.
             Err(error) if may_resume && failure::is_internal_error(&error) => {
                 cache.refuses_tickets.store(true, Relaxed);
-                Err(fault("the server failed to resume a TLS session; further handshakes will be full ones").passing())
+                Err(fault(
+                    "the server failed to resume a TLS session; further handshakes will be full ones",
+                ))
             }
             Err(error) => {
                 let explained = failure::explain(&error, dialect, has_identity);

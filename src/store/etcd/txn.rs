@@ -73,6 +73,10 @@ impl Txn {
         self
     }
 
+    fn if_equal(self, key: &[u8], operand: Operand) -> Self {
+        self.condition(Compare::new(key, Compare::EQUAL, operand))
+    }
+
     pub(super) fn if_absent(self, key: &[u8]) -> Self {
         self.if_created_at(key, 0)
     }
@@ -86,30 +90,18 @@ impl Txn {
     }
 
     pub(super) fn if_created_at(self, key: &[u8], revision: i64) -> Self {
-        self.condition(Compare::new(
-            key,
-            Compare::EQUAL,
-            Operand::CreateRevision(revision),
-        ))
+        self.if_equal(key, Operand::CreateRevision(revision))
     }
 
     /// Adds the condition that the key has not been written since `seen` was read. If `seen` is `None`, the key must
     /// still be absent.
     pub(super) fn if_unchanged(self, key: &[u8], seen: Option<&KeyValue>) -> Self {
         let revision = seen.map_or(0, |seen| seen.mod_revision);
-        self.condition(Compare::new(
-            key,
-            Compare::EQUAL,
-            Operand::ModRevision(revision),
-        ))
+        self.if_equal(key, Operand::ModRevision(revision))
     }
 
     pub(super) fn if_value(self, key: &[u8], value: &[u8]) -> Self {
-        self.condition(Compare::new(
-            key,
-            Compare::EQUAL,
-            Operand::Value(value.to_vec()),
-        ))
+        self.if_equal(key, Operand::Value(value.to_vec()))
     }
 
     /// Adds the condition that the key's value is bytewise less than `value`. The condition is false for an absent key.
@@ -122,7 +114,7 @@ impl Txn {
     }
 
     pub(super) fn if_lease(self, key: &[u8], lease: i64) -> Self {
-        self.condition(Compare::new(key, Compare::EQUAL, Operand::Lease(lease)))
+        self.if_equal(key, Operand::Lease(lease))
     }
 
     fn then(mut self, operation: Operation) -> Self {

@@ -15,8 +15,8 @@ use crate::store::worker::spawn_socket_task;
 /// Drives `connection` until it ends or the returned handle is dropped.
 ///
 /// Several addresses may be tried at once, and the end of a connection that lost is no news. So
-/// the end is reported only after [`Carrier::report_end`].
-pub(super) fn spawn(connection: Connection, notifier: Notifier) -> Carrier {
+/// the end is reported only once the handle is set to `true`.
+pub(super) fn spawn(connection: Connection, notifier: Notifier) -> watch::Sender<bool> {
     let (chosen, mut is_chosen) = watch::channel(false);
     spawn_socket_task(async move {
         let why = tokio::select! {
@@ -29,15 +29,7 @@ pub(super) fn spawn(connection: Connection, notifier: Notifier) -> Carrier {
             notifier.disconnected(why);
         }
     });
-    Carrier(chosen)
-}
-
-pub(super) struct Carrier(watch::Sender<bool>);
-
-impl Carrier {
-    pub(super) fn report_end(&mut self) {
-        self.0.send_replace(true);
-    }
+    chosen
 }
 
 async fn carry(mut connection: Connection, notifier: &Notifier) -> Fault {

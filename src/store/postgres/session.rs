@@ -14,7 +14,7 @@ use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement};
 
 use super::address::{Address, PoolMode};
 use super::errors::{self, fault};
-use super::notifications::{self, Carrier};
+use super::notifications;
 use super::places::Places;
 use super::pooler;
 use super::statements::{PREPARED, Query, Sql};
@@ -54,7 +54,7 @@ pub(super) const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub(crate) struct Session {
     client: Client,
-    carrier: Carrier,
+    carrier: tokio::sync::watch::Sender<bool>,
     table: Table,
     /// When the server started, as [`IDENTIFY`] encodes it.
     encoded_start: String,
@@ -146,7 +146,7 @@ impl Session {
 
     /// From now on the end of this connection is reported to the driver.
     pub(super) fn report_end(&mut self) {
-        self.carrier.report_end();
+        self.carrier.send_replace(true);
     }
 
     pub(super) fn table(&self) -> &Table {
