@@ -83,6 +83,7 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
             let mut driver = Driver::new(setup, commands, waiters);
             // tokio's cooperative budget is not needed, since each turn is bounded.
             unconstrained(poll_fn(|context| driver.poll(context))).await;
+            driver.end();
         });
     };
     let thread = std::thread::Builder::new();
@@ -223,7 +224,7 @@ impl Driver {
         if let Some(witnesses) = &self.witnesses {
             witnesses.update(&self.hub);
         }
-        let all_sent = || self.commands.is_empty() && self.hub.releases_sent();
+        let all_sent = || !self.ended && self.commands.is_empty() && self.hub.releases_sent();
         self.waiters.poll(self.has_handles, all_sent, context);
         for (node, monitor) in &mut self.monitors {
             if self.hub.node(*node).is_ready() && monitor.poll(context) {
@@ -303,6 +304,19 @@ impl Driver {
             return None;
         }
         Some(now)
+    }
+
+    /// Closes the connections before `close` or the last handle's drop returns, since the process may exit then. A
+    /// store's thread gets a moment to say goodbye to its server. It holds the node's lookups until it ends.
+    fn end(mut self) {
+        const LIMIT: Duration = Duration::from_millis(20);
+        let lookups = |link: NodeTransport| std::sync::Arc::downgrade(&link.lookups());
+        let nodes: Vec<_> = self.links.drain(..).map(lookups).collect();
+        self.monitors.clear();
+        let start = std::time::Instant::now();
+        while nodes.iter().any(|node| node.strong_count() > 0) && start.elapsed() < LIMIT {
+            std::thread::sleep(LIMIT / 200);
+        }
     }
 
     /// Drains the command queue after the client has ended. A caller may be in the middle of sending a command, and
