@@ -7,8 +7,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorumlock::Client;
-use quorumlock::testing::world::{ProcessId, Restart, Server, World};
+use quorumlock::testing::world::{ProcessId, Reset, Restart, Server, World};
+use quorumlock::{Client, FaultKind};
 
 use crate::common::{acquire, connected, ms, restart_delay, run};
 
@@ -59,6 +59,7 @@ impl Fleet {
         };
         for server in servers(&fleet.world) {
             server.latency(ms(1), ms(1));
+            server.replicated(true);
             server.slow(COMMAND * 1_000 / fleet.clients);
             server.slow_handshakes(HANDSHAKE * 1_000 / fleet.clients);
         }
@@ -214,6 +215,52 @@ fn rolling_restart_costs_no_lock() {
 fn simultaneous_start_settles() {
     let (_, load) = Fleet::healthy();
     Fleet::start(Duration::ZERO).assert_recovers(load);
+}
+
+/// A lost replica may have been promoted, so every client wants to know where the address leads.
+#[support::tier(standard, "a large sample")]
+#[test]
+fn lost_replica_costs_no_lock() {
+    let (fleet, load) = Fleet::healthy();
+    servers(&fleet.world).for_each(|server| server.replicated(false));
+    run(&fleet.world, ms(10_000));
+    servers(&fleet.world).for_each(|server| server.replicated(true));
+    fleet.assert_recovers(load);
+}
+
+#[support::tier(standard, "a large sample")]
+#[test]
+fn reset_of_all_connections_costs_no_lock() {
+    let (fleet, load) = Fleet::healthy();
+    for client in 0..fleet.world.processes() {
+        (0..NODES).for_each(|node| fleet.world.link(client, node).reset(Reset::Before));
+    }
+    fleet.assert_recovers(load);
+}
+
+/// Each attempt costs the node a handshake, and then fails.
+#[support::tier(standard, "a large sample")]
+#[test]
+fn load_returns_after_rejections() {
+    let (fleet, load) = Fleet::healthy();
+    let server = fleet.world.server(0);
+    for fault in [FaultKind::Loading, FaultKind::ConnectionLost] {
+        server.restart(Restart::WithData);
+        server.fail_with(fault);
+        println!("{fault}: {:.2?}", measure(&fleet.world, ms(20_000)));
+        server.fail_next(fault, 0);
+        fleet.assert_recovers(load);
+    }
+}
+
+#[support::tier(standard, "a large sample")]
+#[test]
+fn moved_name_costs_no_lock() {
+    let (fleet, load) = Fleet::healthy();
+    fleet.world.server(0).move_name();
+    // Each client finds the new server with its next probe.
+    run(&fleet.world, ms(20_000));
+    fleet.assert_recovers(load);
 }
 
 /// The connections per minute that one client opens to a node, in the hour after `begin`.
