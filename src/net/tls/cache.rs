@@ -19,7 +19,7 @@ pub(super) struct Entry {
     pub(super) built: Instant,
 }
 
-/// The configuration of the latest successful handshake. Clones share it.
+/// The configuration of the latest handshake, unless TLS itself failed in it. Clones share it.
 ///
 /// Nobody waits for the mutex, because a forked child may have inherited it locked.
 #[derive(Clone, Default)]

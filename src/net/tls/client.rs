@@ -79,7 +79,9 @@ impl Handshake<'_> {
         };
         let connector = TlsConnector::from(Arc::clone(&entry.config));
         let connected = connector.connect(name, NoSignal(stream)).await;
-        cache.set(connected.is_ok().then_some(entry));
+        // A reset says nothing about the configuration, and an overloaded server needs resumed handshakes most.
+        let is_refused = connected.as_ref().is_err_and(failure::is_tls_error);
+        cache.set((!is_refused).then_some(entry));
         let (dialect, has_identity) = (self.dialect, self.options.certificate.is_some());
         match connected {
             // With TLS 1.3, the client learns only from the first reply that its own certificate was refused.
