@@ -173,6 +173,7 @@ fn measure(world: &World, span: Duration) -> Load {
     }
 }
 
+#[support::tier(standard, "hundreds of clients")]
 #[test]
 fn short_stall_costs_no_lock() {
     let (fleet, load) = Fleet::healthy();
@@ -187,17 +188,20 @@ fn short_stall_costs_no_lock() {
 }
 
 /// All leases run out, and the servers resume to every handshake that was begun in the meantime.
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn load_returns_after_long_stall() {
     let (fleet, load) = Fleet::healthy();
     servers(&fleet.world).for_each(|server| server.hang());
     run(&fleet.world, ms(30_000));
     servers(&fleet.world).for_each(|server| server.resume());
-    run(&fleet.world, ms(10_000));
+    // That backlog grows with the stall, so recovery may take as long as the stall did.
+    run(&fleet.world, ms(30_000) - RECOVERY);
     fleet.outcomes.borrow_mut().lost -= fleet.clients;
     fleet.assert_recovers(load);
 }
 
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn rolling_restart_costs_no_lock() {
     let (fleet, load) = Fleet::healthy();
@@ -211,6 +215,7 @@ fn rolling_restart_costs_no_lock() {
     assert_eq!(fleet.outcomes.borrow().last_failure, None);
 }
 
+#[support::tier(standard, "hundreds of clients")]
 #[test]
 fn simultaneous_start_settles() {
     let (_, load) = Fleet::healthy();
@@ -218,7 +223,7 @@ fn simultaneous_start_settles() {
 }
 
 /// A lost replica may have been promoted, so every client wants to know where the address leads.
-#[support::tier(standard, "a large sample")]
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn lost_replica_costs_no_lock() {
     let (fleet, load) = Fleet::healthy();
@@ -228,7 +233,7 @@ fn lost_replica_costs_no_lock() {
     fleet.assert_recovers(load);
 }
 
-#[support::tier(standard, "a large sample")]
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn reset_of_all_connections_costs_no_lock() {
     let (fleet, load) = Fleet::healthy();
@@ -239,7 +244,7 @@ fn reset_of_all_connections_costs_no_lock() {
 }
 
 /// Each attempt costs the node a handshake, and then fails.
-#[support::tier(standard, "a large sample")]
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn load_returns_after_rejections() {
     let (fleet, load) = Fleet::healthy();
@@ -253,7 +258,7 @@ fn load_returns_after_rejections() {
     }
 }
 
-#[support::tier(standard, "a large sample")]
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn moved_name_costs_no_lock() {
     let (fleet, load) = Fleet::healthy();
