@@ -346,6 +346,7 @@ fn invalid_set_is_refused_before_any_request() {
     let client = &me.1;
     let before = crate::common::served(&world);
     let nothing: [&str; 0] = [];
+    let too_long = |lock: Lock| lock.ttl(TTL * 2).auto_extend(false);
     let wrong = [
         (client.lock_all(nothing), "locks = 0"),
         (client.lock_all(["a", "b", "a"]), "\"a\""),
@@ -353,8 +354,8 @@ fn invalid_set_is_refused_before_any_request() {
         (client.semaphore("s", 0), "permits = 0"),
         (client.semaphore("s", 1_001), "permits = 1001"),
         (Lock::any([client.semaphore("s", 2)]), "another set"),
-        (client.lock_all(["a", "b"]).ttl(TTL * 2), "ttl"),
-        (client.semaphore("s", 2).ttl(TTL * 2), "ttl"),
+        (too_long(client.lock_all(["a", "b"])), "ttl"),
+        (too_long(client.semaphore("s", 2)), "ttl"),
     ];
     for (lock, what) in wrong {
         let refused = world.spawn(me.0, async move { lock.acquire().await });
