@@ -264,10 +264,10 @@ fn simulate(seed: u64, case: &Case, days: usize) -> [usize; 3] {
     ]
 }
 
-fn simulate_all(seeds: std::ops::Range<u64>, days: usize) {
+fn simulate_all(seeds: std::ops::Range<u64>, cases: &[Case], days: usize) {
     let mut totals = [0; 3];
     for seed in seeds {
-        for (number, case) in (0..).zip(&CASES) {
+        for (number, case) in (0..).zip(cases) {
             let counts = simulate(seed * 5 + number, case, days);
             println!("seed {seed}, {:?}: {counts:?}", case.expression);
             (totals.iter_mut().zip(counts)).for_each(|(total, count)| *total += count);
@@ -277,15 +277,16 @@ fn simulate_all(seeds: std::ops::Range<u64>, days: usize) {
     assert!(!totals.contains(&0), "the year lacks a kind of event");
 }
 
-/// The simulation begins in November, so 135 days include the start of summer time.
+/// The simulation begins in November, so 135 days include the start of summer time. The other schedules are left
+/// to the full tier, because clients probe and check all through the days of a stuck run, which is slow to simulate.
 #[support::tier(standard, "takes a large sample")]
 #[test]
 fn scheduled_jobs_run_once_per_tick_over_135_simulated_days() {
-    simulate_all(0..1, 135);
+    simulate_all(0..1, &CASES[..1], 135);
 }
 
 #[support::tier(full, "simulates each schedule for three years")]
 #[test]
 fn scheduled_jobs_run_once_per_tick_over_simulated_years() {
-    simulate_all(1..4, 366);
+    simulate_all(1..4, &CASES, 366);
 }
