@@ -201,7 +201,10 @@ pub fn kill(site: &Site, process: ProcessId) {
     let world = &site.world;
     freeze(site, process, NEVER);
     if world.chance(2) == 0 {
-        (0..world.nodes()).for_each(|node| world.link(process, node).reset(Reset::After));
+        for node in 0..world.nodes() {
+            record(site, node, ms(0), Effect::Cut(process));
+            world.link(process, node).reset(Reset::After);
+        }
     }
     let history = &mut *site.history.borrow_mut();
     let calls = history
