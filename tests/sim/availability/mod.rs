@@ -123,8 +123,8 @@ async fn operate(site: Rc<Site>, operations: &'static [Operation]) {
 fn check(test: &str, operations: &'static [Operation]) -> BTreeMap<Cause, u64> {
     let causes = Mutex::new(BTreeMap::new());
     let make = |seed, logged| World::new(seed, [3, 5][seed as usize % 2], logged);
-    // A seed takes seconds in a debug build, and the standard tier has a budget.
-    let count = seeds::count(10, 1_000);
+    // Fewer seeds miss some of the planted faults.
+    let count = seeds::count(30, 1_000);
     let tally = seeds::all_pass(test, count, make, |world| {
         let site = Site::draw(world, operations);
         let task = world.spawn_outside(operate(Rc::clone(&site), operations));
@@ -152,12 +152,14 @@ fn check(test: &str, operations: &'static [Operation]) -> BTreeMap<Cause, u64> {
     causes
 }
 
+#[support::tier(standard, "runs many seeds")]
 #[test]
 fn restarts_with_data() {
     let causes = check("availability::restarts_with_data", Operation::WITH_DATA);
     assert!(causes.contains_key(&Cause::NoVote), "{causes:?}");
 }
 
+#[support::tier(standard, "runs many seeds")]
 #[test]
 fn restarts_without_data() {
     let causes = check(
@@ -167,6 +169,7 @@ fn restarts_without_data() {
     assert!(causes.contains_key(&Cause::NoVote), "{causes:?}");
 }
 
+#[support::tier(standard, "runs many seeds")]
 #[test]
 fn busy_servers_and_bad_networks() {
     let causes = check(
