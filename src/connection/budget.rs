@@ -37,7 +37,8 @@ struct Pauses {
     until: Option<Instant>,
     /// The end of the longer pause after a refused login.
     login_until: Option<Instant>,
-    rejected_since: Option<Instant>,
+    /// The kind of the latest rejections, and when they began.
+    rejected: Option<(FaultKind, Instant)>,
     failures: u32,
     refused_logins: u32,
     /// How many attempts the server has accepted since it was last known to have time for them.
@@ -87,6 +88,9 @@ impl Budget {
     /// An attempt has failed, or a connection has ended right after it was made.
     pub(crate) fn on_failure(&mut self, why: &Fault, was_accepted: bool, now: Instant) {
         let mut pause = doubling(RETRY, &mut self.pauses.failures);
+        self.pauses
+            .rejected
+            .take_if(|(kind, _)| *kind != why.kind());
         if was_accepted {
             let longest = match why.kind() {
                 // This is how a proxy refuses a port, so the server itself may be down.
@@ -95,7 +99,7 @@ impl Budget {
                 FaultKind::Loading | FaultKind::ReadOnly => self.timeout.saturating_mul(2),
                 _ => self.timeout.saturating_mul(4),
             };
-            let lasted = now.since(*self.pauses.rejected_since.get_or_insert(now));
+            let lasted = now.since(self.pauses.rejected.get_or_insert((why.kind(), now)).1);
             pause = pause.max(longest.min(lasted / 4));
             self.pauses.accepted = 0;
         }

@@ -45,16 +45,28 @@ impl Connection {
                     .due(self.activity != Activity::Idle || session.is_duplicate)?
             }
         };
-        let awaits_verdict = self
-            .dialler
-            .candidates
+        let (candidates, is_holding) =
+            (&self.dialler.candidates, self.activity == Activity::Holding);
+        let mut due = self.dialler.budget.next_attempt(wanted, is_holding);
+        // A hung primary still accepts connections, and a holder must find its successor before the lease ends. So its
+        // pauses do not grow while such a server answers nothing at all.
+        if let (true, Some(session), Some(newest)) = (is_holding, &self.session, candidates.last())
+            && (session.identity.replicated || matches!(self.channel, Channel::Batched(_)))
+            && !self.has_outlived(newest)
+            && newest.socket == self.dialler.last_socket
+        {
+            due = due
+                .min(
+                    newest
+                        .started
+                        .after(self.connect_timeout().saturating_mul(3) / 2),
+                )
+                .max(wanted);
+        }
+        candidates
             .iter()
-            .any(|other| other.identity.is_some());
-        (!awaits_verdict).then(|| {
-            self.dialler
-                .budget
-                .next_attempt(wanted, self.activity == Activity::Holding)
-        })
+            .all(|other| other.identity.is_none())
+            .then_some(due)
     }
 
     /// Starts a candidate if one is due.
@@ -69,9 +81,7 @@ impl Connection {
         {
             probes.schedule(now, self.dialler.budget.draw());
             probes.count += 1;
-            let is_routine =
-                self.failed_probe != Some(Purpose::Probe) && self.address.strangers.is_empty();
-            purpose = if is_routine {
+            purpose = if self.address.strangers.is_empty() {
                 Purpose::RoutineProbe
             } else {
                 Purpose::Probe
@@ -173,7 +183,7 @@ impl Connection {
         if self.address.is_ambiguous && !was_ambiguous {
             self.notices.push_back(Notice::SeveralServers);
         }
-        if self.failed_probe.take().is_some() {
+        if mem::take(&mut self.probes_fail) {
             self.notices.push_back(Notice::ProbesRecovered);
         }
         match finding {
@@ -209,14 +219,13 @@ impl Connection {
         self.release_replies(candidate.started);
         if !self.is_ready() {
             self.report_down(why, now);
-        } else if candidate.purpose != Purpose::Connect {
-            if self.failed_probe.is_none() {
-                self.notices.push_back(Notice::ProbesFail(why));
-                if !candidate.step.is_accepted() {
-                    self.with_probes(|probes, draw| probes.alert(draw, now));
-                }
+        } else if candidate.purpose != Purpose::Connect
+            && !mem::replace(&mut self.probes_fail, true)
+        {
+            self.notices.push_back(Notice::ProbesFail(why));
+            if !candidate.step.is_accepted() {
+                self.with_probes(|probes, draw| probes.alert(draw, now));
             }
-            self.failed_probe = Some(candidate.purpose);
         }
     }
 }
@@ -258,6 +267,9 @@ impl Connection {
         if let Some(session) = &mut self.session {
             session.identity.replicated = true;
         }
+        // Earlier candidates tell where the address led before the sign, and their pause must not delay this probe.
+        self.dialler.candidates.clear();
+        self.dialler.budget.reset();
         self.with_probes(|probes, draw| probes.alert(draw, now));
         self.probe_now(now);
         self.hold_replies(now);

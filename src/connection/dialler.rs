@@ -46,7 +46,7 @@ pub(super) struct Dialler {
     pub(super) handshake: Option<Duration>,
     /// After how many timeouts a candidate that has not reached the server is given up.
     patience: u32,
-    last_socket: SocketId,
+    pub(super) last_socket: SocketId,
 }
 
 /// The bounds of the patience. The lower one outlasts the 5 s that a resolver waits for a lost packet.

@@ -33,8 +33,8 @@ use self::address::Address;
 use self::awaited::Awaited;
 pub(crate) use self::budget::Budget;
 use self::channel::Channel;
+use self::dialler::Dialler;
 pub(crate) use self::dialler::SocketId;
-use self::dialler::{Dialler, Purpose};
 use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
 pub(crate) use self::probes::ProbeRule;
@@ -109,8 +109,8 @@ pub(crate) struct Connection {
     takes_locks: bool,
     /// Whether this client has seen a marker on any server of the node. A missing marker is then a loss of data.
     has_seen_marker: bool,
-    /// While probes fail, the kind of the last. After a full one, a change of address is still unconfirmed.
-    failed_probe: Option<Purpose>,
+    /// Whether the log has been told that probes fail.
+    probes_fail: bool,
     /// Whether the latest connection does without `HELLO`.
     is_fallback: bool,
     notices: VecDeque<Notice>,
@@ -195,7 +195,7 @@ impl Connection {
             activity: Activity::Idle,
             takes_locks: false,
             has_seen_marker: false,
-            failed_probe: None,
+            probes_fail: false,
             is_fallback: false,
             notices: VecDeque::new(),
             liveness: Liveness::new(settings.node_timeout),

@@ -22,6 +22,9 @@ pub(super) struct Link {
     slow_at: Option<Instant>,
     /// The IP address and port that were reached, if they are known.
     pub(super) peer: Option<SocketAddr>,
+    /// How often the node's names had moved when this attempt began, and whether it has logged in to a store.
+    pub(super) moves: usize,
+    pub(super) has_logged_in: bool,
     /// Whether written bytes may still be buffered.
     unflushed: bool,
     /// The error of a failed write. It is reported only after the remaining input has been read, since the server may
@@ -44,12 +47,20 @@ const MAX_READS: usize = 16;
 
 impl Link {
     /// `limit` is the time within which the attempt should succeed.
-    pub(super) fn new(id: SocketId, state: State, limit: Duration, now: Instant) -> Self {
+    pub(super) fn new(
+        id: SocketId,
+        state: State,
+        moves: usize,
+        limit: Duration,
+        now: Instant,
+    ) -> Self {
         Link {
             id,
             state,
             slow_at: Some(now.after(limit / 4)),
             peer: None,
+            moves,
+            has_logged_in: false,
             unflushed: false,
             write_fault: None,
         }
@@ -71,7 +82,9 @@ impl Link {
         let (socket, credentials) = match &mut self.state {
             State::Dialling(_) | State::Lookup(..) => return Ok(false),
             State::Socket(socket, credentials) => (socket, credentials),
-            State::Store(worker) => return receive_from_store(worker, node, id, now, context),
+            State::Store(worker) => {
+                return receive_from_store(worker, &mut self.has_logged_in, node, id, now, context);
+            }
         };
         if credentials.is_some() && socket.poll_open(context)?.is_pending() {
             return Ok(false);
@@ -180,6 +193,7 @@ impl Link {
 /// The connection has ended, or could not be made.
 fn receive_from_store(
     worker: &mut Worker,
+    has_logged_in: &mut bool,
     node: &mut Connection,
     id: SocketId,
     now: Instant,
@@ -189,7 +203,10 @@ fn receive_from_store(
     const MAX_EVENTS: usize = 256;
     for _ in 0..MAX_EVENTS {
         match worker.poll_event(context) {
-            Poll::Ready(StoreEvent::Ready(identity)) => node.on_store_ready(id, identity, now),
+            Poll::Ready(StoreEvent::Ready(identity)) => {
+                *has_logged_in = true;
+                node.on_store_ready(id, identity, now);
+            }
             Poll::Ready(StoreEvent::Reached) => node.on_step(id, DialStep::Login, now),
             Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
             // The node has closed this connection in the present turn.

@@ -37,6 +37,8 @@ pub(super) struct NodeTransport {
     /// The IP address of the connection. Probes and the first reconnect prefer it, so that a client does not hop
     /// between the addresses of a name as their order changes.
     address: Option<SocketAddr>,
+    /// How many moves of a store's names have been followed by a login.
+    known_moves: usize,
     /// Whether a connection has ended since [`NodeTransport::take_lost_primary`] was last called.
     ended: bool,
 }
@@ -48,6 +50,7 @@ impl NodeTransport {
             links: Default::default(),
             attempts,
             address: None,
+            known_moves: 0,
             ended: false,
         }
     }
@@ -64,6 +67,9 @@ impl NodeTransport {
             match link.receive(node, now, context) {
                 Ok(has_more) => more |= has_more,
                 Err(fault) => node.disconnected(link.id, fault, now),
+            }
+            if link.has_logged_in {
+                self.known_moves = self.known_moves.max(link.moves);
             }
         }
         more
@@ -92,8 +98,9 @@ impl NodeTransport {
         let mut more = false;
         while let Some(id) = self.undialled(node) {
             let (within, is_routine) = (node.connect_timeout(), node.is_routine_probe(id));
+            let moves = self.attempts.lookups().moves();
             match self.connect(node.primary(), within, is_routine) {
-                Ok(state) => self.links.push(Link::new(id, state, within, now)),
+                Ok(state) => self.links.push(Link::new(id, state, moves, within, now)),
                 Err(fault) => node.disconnected(id, fault, now),
             }
             (self.address, more) = (None, true);
@@ -125,7 +132,7 @@ impl NodeTransport {
             Peer::Store(target, address, ttl) => {
                 let attempt = self.attempts.begin()?;
                 if is_routine_probe {
-                    return self.lookups().refresh().map(State::Lookup);
+                    return self.lookups().refresh(self.known_moves).map(State::Lookup);
                 }
                 return Ok(State::Store(address.open(target, *ttl, attempt)));
             }

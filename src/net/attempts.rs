@@ -41,6 +41,8 @@ pub(crate) struct Lookups {
     /// The latest addresses of each name, and whether they have changed since they were taken.
     answers: Mutex<BTreeMap<(String, u16), BTreeSet<SocketAddr>>>,
     has_changed: AtomicBool,
+    /// How often a name has moved to other addresses.
+    moves: AtomicUsize,
 }
 
 struct LateAnswer {
@@ -101,26 +103,30 @@ impl Lookups {
         Some(answers.values().flatten().copied().collect())
     }
 
-    /// Looks up the server's names again, on a thread of its own. The result says whether their addresses have changed.
+    pub(crate) fn moves(&self) -> usize {
+        self.moves.load(Relaxed)
+    }
+
+    /// Looks up the server's names again, on a thread of its own. The result says whether there have been more than the
+    /// `known` moves, whichever lookup has seen them.
     pub(crate) fn refresh(
         self: Arc<Self>,
+        known: usize,
     ) -> Result<oneshot::Receiver<Result<bool, Fault>>, Fault> {
         if self.running.load(Relaxed) >= MAX_ATTEMPTS {
             return Err(Fault::slow_lookup());
         }
         let (reply, has_changed) = oneshot::channel();
         spawn("quorumlock-dns", move || {
-            let answers = || {
-                self.answers
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .clone()
-            };
-            let before = answers();
+            let before = self
+                .answers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone();
             // The name of a member that is down may have no address, so one answer is enough.
             let results = before.keys().map(|(host, port)| self.resolve(host, *port));
             let found = results.reduce(Result::or).transpose();
-            let _ = reply.send(found.map(|_| answers() != before));
+            let _ = reply.send(found.map(|_| self.moves() > known));
         })?;
         Ok(has_changed)
     }
@@ -133,7 +139,8 @@ impl Lookups {
             answers.clear();
         }
         if answers.get(&name) != Some(&addresses) {
-            answers.insert(name, addresses);
+            let has_moved = answers.insert(name, addresses).is_some();
+            self.moves.fetch_add(usize::from(has_moved), Relaxed);
             self.has_changed.store(true, Relaxed);
         }
     }

@@ -80,10 +80,12 @@ fn many_waiters_send_nothing_while_lock_is_held() {
     for waiters in [3, 5, 16] {
         let world = world(5);
         (0..5).for_each(|node| world.server(node).latency(ms(2), ms(8)));
-        // A long TTL keeps the holder's extensions out of the count of requests.
+        // A long TTL keeps the holder's extensions out of the count of requests, and a long `max_ttl` the probes.
         let holder = process(&world, TTL * 9);
         let guard = acquire(&world, &holder);
-        let others: Vec<_> = (0..waiters).map(|_| process(&world, TTL)).collect();
+        let others: Vec<_> = (0..waiters)
+            .map(|_| connected(&world, settings(&world, TTL * 9).ttl(TTL)))
+            .collect();
         let waiting: Vec<_> = others.iter().map(|me| waiter(&world, me)).collect();
         run(&world, ms(400));
         assert_eq!(listeners(&world), [waiters; 5]);

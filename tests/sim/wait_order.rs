@@ -8,7 +8,8 @@ use quorumlock::AcquireError;
 use quorumlock::testing::world::World;
 
 use crate::common::{
-    JOB, acquire, acquiring, finish, ms, process, restart_delay, run, served, time_left, world,
+    JOB, acquire, acquiring, connected, finish, ms, process, restart_delay, run, served, time_left,
+    world,
 };
 
 const TTL: Duration = ms(2_000);
@@ -46,7 +47,8 @@ fn contention_error_does_not_blame_own_client_for_another_clients_lock() {
 #[test]
 fn waiter_in_the_holders_client_acquires_immediately_on_release() {
     let world = world(5);
-    let me = process(&world, TTL);
+    // With the default `max_ttl`, no probe falls into the count of requests.
+    let me = connected(&world, world.cluster().config().ttl(TTL));
     let outer = acquire(&world, &me);
     let lock = me.1.lock(JOB);
     let inner = world.spawn(me.0, async move { lock.acquire().await });

@@ -140,3 +140,15 @@ fn late_replies_do_not_renew_the_budget() {
     }
     assert!((5..=12).contains(&attempts), "{attempts}");
 }
+
+/// A long outage behind a proxy says nothing about how long the restarted server will load.
+#[test]
+fn new_kind_of_rejection_starts_with_short_pauses() {
+    let mut bench = Bench::new(0);
+    pauses(&mut bench, reject(FaultKind::ConnectionLost));
+    assert_within(
+        &pauses(&mut bench, reject(FaultKind::Loading))[..4],
+        0.0,
+        0.5,
+    );
+}

@@ -166,3 +166,39 @@ fn lasting_fallback_rarely_costs_a_second_connection() {
     assert_eq!((0..100).map(|_| refuse_hello(&mut bench)).sum::<u32>(), 108);
     assert_eq!(notices(&mut bench), [Notice::FellBack]);
 }
+
+/// A holder whose primary has a replica, and has accepted a candidate but not answered an extension.
+fn holder_on_hung_primary() -> Bench {
+    let mut bench = holder("connected_slaves:1");
+    bench.wait(SECOND);
+    bench.ask(1, extend());
+    bench.commands();
+    accept(&mut bench);
+    bench
+}
+
+#[test]
+fn holder_keeps_looking_for_a_hung_primarys_successor() {
+    let mut bench = holder_on_hung_primary();
+    for _ in 0..10 {
+        let before = bench.now;
+        accept(&mut bench);
+        assert!((2 * SECOND..=3 * SECOND).contains(&bench.now.since(before)));
+    }
+}
+
+/// The primary thaws after its replica was promoted. The stall's candidate has reached the old server.
+#[test]
+fn lost_replica_is_probed_at_once_after_a_stall() {
+    let mut bench = holder_on_hung_primary();
+    bench.wait(SECOND);
+    bench.transport();
+    bench.says(&format!(
+        "{TIME}{}:1\r\n{}",
+        bulk("connected_slaves:0"),
+        bulk(MARKER)
+    ));
+    bench.wait(Duration::ZERO);
+    assert_eq!(bench.transport(), [Transport::Close, Transport::Connect]);
+    assert_eq!(bench.answers(), []);
+}

@@ -90,6 +90,48 @@ fn name_with_two_servers_is_reported() {
     });
 }
 
+/// The probe of a store other than Redis is a lookup. Once the name has moved, probes connect until one has logged in.
+#[cfg(feature = "etcd")]
+#[support::tier(full, "waits for several probes")]
+#[test]
+fn store_is_probed_only_after_its_name_has_moved() {
+    let name = "redis::nodes::moved_name::store_is_probed_only_after_its_name_has_moved";
+    in_a_network_of_its_own(name, || {
+        let etcd = crate::contract::fixture::etcd(1, &[]);
+        let port = etcd.endpoints()[0]
+            .rsplit_once(':')
+            .unwrap()
+            .1
+            .parse()
+            .unwrap();
+        let proxy = support::Proxy::in_front_of(port);
+        let [old, new] = [2, 3].map(|last| Ipv4Addr::new(127, 0, 0, last));
+        let listen = |ip| balance(TcpListener::bind((ip, 2379)).unwrap(), vec![proxy.port()]);
+        listen(old);
+        let addresses = Arc::new(Mutex::new(vec![old]));
+        serve_names(Arc::clone(&addresses), Duration::ZERO);
+        // These settings give a probe about every 2 s.
+        let config = quorumlock::Config::new(["etcd://node.example:2379"])
+            .max_ttl(2000 * MS)
+            .ttl(60_000 * MS)
+            .node_timeout(5000 * MS);
+        let guard = block_on(client(config).lock("job").acquire()).unwrap();
+        let stays_quiet = || {
+            let before = proxy.accepted();
+            std::thread::sleep(6000 * MS);
+            proxy.accepted() == before
+        };
+        assert!(stays_quiet());
+        // The probes that first see the move are refused.
+        *addresses.lock().unwrap() = vec![new];
+        assert!(stays_quiet());
+        let before = proxy.accepted();
+        listen(new);
+        assert!(support::eventually(20_000 * MS, || proxy.accepted() > before));
+        assert!(stays_quiet() && guard.is_held());
+    });
+}
+
 async fn moved() {
     // No server listens at this address.
     let address = Arc::new(Mutex::new(vec![Ipv4Addr::new(127, 0, 0, 9)]));
