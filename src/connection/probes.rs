@@ -40,12 +40,15 @@ impl ProbeRule {
     /// How long after a probe's start the next one is due, and how long after it the probe is stale. `draw` is a random
     /// number from 0 to 1.
     ///
-    /// `since_alert` is the time since a sign that the address is about to move. Taking it as the interval makes that
-    /// double with each probe, until it is the usual one again. All clients see the same sign, and a restart of a
-    /// replica gives it too, so the rate is at most four times the usual one.
+    /// `since_alert` is the time since a sign that the address is about to move. The keys on a promoted replica
+    /// soon expire, so the first probes follow closely: two fit into what is left of a lease with the default TTL. All
+    /// clients see the sign, and a restart of a replica gives it too, so the interval then doubles up to the usual one.
     pub(super) fn next(self, since_alert: Option<Duration>, draw: f64) -> (Duration, Duration) {
-        let alerted = since_alert.map(|since| since.max(self.interval() / 4));
-        let (interval, stale) = match alerted {
+        let quick = self.interval() / 5;
+        let (interval, stale) = match since_alert {
+            Some(since) if since < quick * 3 / 2 => {
+                return (quick.mul_f64(0.9 + draw / 8.0), quick * 2);
+            }
             Some(interval) if interval < self.interval() => (interval, interval * 2),
             _ => (self.interval(), self.window / 2),
         };

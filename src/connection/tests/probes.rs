@@ -31,7 +31,7 @@ fn alert_fades_into_the_usual_interval() {
         since += ProbeRule::USUAL.next(Some(since), 0.3).0;
         starts.push(since.as_secs());
     }
-    assert_eq!(starts, [3, 7, 15, 30, 45]);
+    assert_eq!(starts, [2, 5, 11, 22, 37]);
 }
 
 /// A client that holds a lock, on a server that adds `info` to its identity.
