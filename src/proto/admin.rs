@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::record::{Record, RecordWrite};
 use super::shared_settings::{Announcement, Entry};
-use super::{Fault, KeyState, OwnerToken, StoreFinding, WitnessState};
+use super::{KeyState, NodeReport, OwnerToken};
 
 /// What an operator asks of a node.
 #[derive(Clone, Debug)]
@@ -101,7 +101,7 @@ pub(crate) enum AdminReply {
     Done(bool),
     /// The record, or `None` if the key is absent or holds something other than a record.
     Record(Option<Record>),
-    Server(Box<ServerInfo>),
+    Server(Box<NodeReport>),
     Settings(Vec<Entry>),
     /// The server's time since the Unix epoch, or `None` if the store does not report its time.
     Time(Option<Duration>),
@@ -114,42 +114,6 @@ impl AdminReply {
             AdminOp::ListMarks { .. } => AdminReply::MarkKeys { keys, next },
             _ => AdminReply::Names { names: keys, next },
         }
-    }
-}
-
-/// A server's description of itself. A field is `None` if the server does not report it.
-/// [`NodeReport`](crate::NodeReport) explains each field.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct ServerInfo {
-    pub(crate) product: Option<String>,
-    pub(crate) version: Option<String>,
-    pub(crate) follows: Option<String>,
-    pub(crate) run_id: Option<String>,
-    pub(crate) uptime: Option<Duration>,
-    pub(crate) aof: Option<bool>,
-    pub(crate) fsync: Option<String>,
-    pub(crate) rdb: Option<bool>,
-    pub(crate) max_memory: Option<u64>,
-    pub(crate) eviction_policy: Option<String>,
-    pub(crate) cluster: Option<bool>,
-    pub(crate) replicas: Option<usize>,
-    pub(crate) has_origin: bool,
-    pub(crate) delayed_fsyncs: u64,
-    pub(crate) min_replicas: Option<usize>,
-    pub(crate) primary: Option<String>,
-    pub(crate) witnesses: Vec<WitnessState>,
-    pub(crate) missing_permissions: Vec<String>,
-    /// The fault that keeps the server from granting locks, if there is one.
-    pub(crate) fault: Option<Fault>,
-    /// Whether a trial grant was attempted.
-    pub(crate) tried: bool,
-    pub(crate) findings: Vec<StoreFinding>,
-}
-
-impl ServerInfo {
-    /// Whether the trial grant showed that the server would grant a lock.
-    pub(crate) fn grants(&self) -> bool {
-        self.tried && self.fault.is_none() && self.missing_permissions.is_empty()
     }
 }
 

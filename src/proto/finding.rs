@@ -1,29 +1,49 @@
-//! Store-specific findings for the `check` command.
+//! The findings of `check`.
 
 use std::fmt;
 
-/// A problem or remark that only the store's own code can detect. `check` reports it as a finding about that node.
+/// One thing that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StoreFinding {
-    pub(crate) severity: Severity,
-    /// The observation, and its consequence for locks.
-    pub(crate) measured: String,
-    /// The action that an operator should take, in the store's own terms.
-    pub(crate) remedy: String,
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct Finding {
+    /// How serious the finding is.
+    pub severity: Severity,
+    /// The node that the finding is about, or `None` if it is about the whole set.
+    pub node: Option<String>,
+    /// The observation that led to the finding.
+    pub measured: String,
+    /// The recommended action.
+    pub remedy: String,
 }
 
-impl StoreFinding {
-    #[allow(dead_code, reason = "only optional stores have findings")]
+impl Finding {
+    /// A finding about the whole set.
     pub(crate) fn new(
         severity: Severity,
         measured: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        StoreFinding {
+        Finding {
             severity,
+            node: None,
             measured: measured.into(),
             remedy: remedy.into(),
         }
+    }
+
+    pub(crate) fn note(measured: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Finding::new(Severity::Note, measured, remedy)
+    }
+
+    pub(crate) fn warning(measured: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Finding::new(Severity::Warning, measured, remedy)
+    }
+
+    /// Limits the finding to one node.
+    pub(crate) fn about(mut self, node: &str) -> Self {
+        self.node = Some(node.to_owned());
+        self
     }
 }
 

@@ -5,10 +5,19 @@ use std::time::Duration;
 use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 
-use super::{Fault, OwnerId};
+use super::{Fault, NodeState, OwnerId};
 
 pub(crate) fn millis<S: Serializer>(span: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
     span.map(|span| span.as_millis() as u64).serialize(to)
+}
+
+pub(crate) fn micros<S: Serializer>(span: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    span.map(|span| span.as_micros() as u64).serialize(to)
+}
+
+/// Writes a node's state as a single word.
+pub(crate) fn state<S: Serializer>(state: &NodeState, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(state.word())
 }
 
 /// Serializes a fault as `{"fault": …}`.

@@ -2,13 +2,13 @@
 
 use tracing::warn;
 
-use super::verdict::{self, NodeKey};
+use super::verdict::{self, NodeKey, faults};
 use super::{KeyState, OwnerId};
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
 use crate::error::{ConfigError, Printable};
 use crate::proto::record::{Record, RecordWrite, leader_key};
-use crate::proto::{AdminOp, Fault, OwnerToken};
+use crate::proto::{AdminOp, OwnerToken};
 
 /// What [`Client::force_release`](crate::Client::force_release) found and deleted.
 ///
@@ -159,18 +159,11 @@ impl Client {
 }
 
 impl ForcedRelease {
-    fn faults(&self) -> impl Iterator<Item = (&str, &Fault)> {
-        self.nodes.iter().filter_map(|node| match &node.state {
-            KeyState::Failed(fault) => Some((&*node.node, fault)),
-            _ => None,
-        })
-    }
-
     /// Whether the release is certain to have ended the lock. That is the case if the holder lost so many keys that it
     /// gives up at its next extension, or if no owner can have had a quorum. Otherwise a holder may have its remaining
     /// keys on the nodes that did not answer, and its next extension would restore the deleted keys (P7).
     fn is_certain(&self) -> bool {
-        let silent = self.faults().count();
+        let silent = faults(&self.nodes).len();
         let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
         let lost = match owner {
             // Assume the worst case for a shared holder: it has a key on every node that did not answer, and on only as
@@ -182,13 +175,7 @@ impl ForcedRelease {
     }
 
     fn doubt(&self) -> String {
-        let faults = self
-            .faults()
-            .map(|(node, fault)| format!("{node}: {fault}"));
-        let (name, faults) = (
-            Printable(&self.resource),
-            faults.collect::<Vec<_>>().join("; "),
-        );
+        let (name, faults) = (Printable(&self.resource), faults(&self.nodes).join("; "));
         match self.nodes.len() {
             1 => format!("lock {name} may still be held: {faults}"),
             all => format!(

@@ -1,11 +1,8 @@
 //! Serializers for fields whose JSON form differs from the derived one.
 
-use std::time::Duration;
-
+use serde::Serializer;
 use serde::ser::SerializeMap;
-use serde::{Serialize, Serializer};
 
-use crate::proto::NodeState;
 pub(super) use crate::proto::json::millis;
 
 /// Writes `{"resource": "é", "resource_hex": "c3a9"}`. The first field is null if the bytes are not UTF-8.
@@ -24,13 +21,4 @@ fn name<S: Serializer>(keys: [&str; 2], bytes: &[u8], to: S) -> Result<S::Ok, S:
     map.serialize_entry(keys[0], &std::str::from_utf8(bytes).ok())?;
     map.serialize_entry(keys[1], &hex)?;
     map.end()
-}
-
-pub(super) fn micros<S: Serializer>(span: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
-    span.map(|span| span.as_micros() as u64).serialize(to)
-}
-
-/// Writes a node's state as a single word.
-pub(super) fn state<S: Serializer>(state: &NodeState, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(state.word())
 }

@@ -105,13 +105,9 @@ impl Client {
 
     pub(super) async fn list_within(&self, prefix: &[u8], limits: Limits) -> Listing {
         let (names, ends) = self.scan(Scan::Locks, prefix, limits).await;
-        let mut faults = BTreeMap::new();
-        for (node, end) in self.names().iter().zip(&ends) {
-            faults.extend(end.clone().err().map(|fault| (node.to_string(), fault)));
-        }
         let few = names.len() <= limits.names;
         let names: Vec<_> = names.into_iter().take(limits.names).collect();
-        let keys = self.all(|node| self.read_all(node, &names, limits)).await;
+        let mut keys = self.all(|node| self.read_all(node, &names, limits)).await;
         let restart_faults = self.restart_faults().await;
         let whole = ends.iter().zip(&restart_faults);
         let whole = whole
@@ -120,22 +116,17 @@ impl Client {
         // A held lock has keys on a quorum. If more nodes were scanned completely than a quorum can leave out, at least
         // one of them has the lock's key.
         let all_named = few && whole > self.quorum().spare();
-        for (node, why) in self.names().iter().zip(&restart_faults) {
-            if let Some(why) = why.as_ref().filter(|_| !all_named) {
-                faults.entry(node.to_string()).or_insert(why.clone());
-            }
-        }
-        let discount_restarted = |(keys, why): (Vec<KeyState>, Option<Fault>)| {
-            let keys = keys.into_iter();
-            keys.map(|key| verdict::discount_restarted(key, why.clone()))
-                .collect()
-        };
-        let keys = keys.into_iter().zip(restart_faults);
-        let keys: Vec<Vec<_>> = keys.map(discount_restarted).collect();
-        for (node, keys) in self.names().iter().zip(&keys) {
-            let failed = keys.iter().find(|key| matches!(key, KeyState::Failed(_)));
-            if let Some(KeyState::Failed(fault)) = failed {
-                faults.entry(node.to_string()).or_insert(fault.clone());
+        let mut faults = BTreeMap::new();
+        for (node, restart) in restart_faults.into_iter().enumerate() {
+            let discount = |key| verdict::discount_restarted(key, restart.clone());
+            keys[node] = keys[node].drain(..).map(discount).collect();
+            let unread = keys[node].iter().find_map(|key| match key {
+                KeyState::Failed(fault) => Some(fault.clone()),
+                _ => None,
+            });
+            let restart = restart.filter(|_| !all_named);
+            if let Some(fault) = ends[node].clone().err().or(restart).or(unread) {
+                faults.insert(self.names()[node].to_string(), fault);
             }
         }
         let locks = judge(names, keys);

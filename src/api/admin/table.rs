@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::check::report::{NodeReport, Report};
+use super::verdict::faults;
 use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
 use crate::api::admin::text::{cut, short, tail};
 use crate::error::Printable;
@@ -18,7 +19,11 @@ impl fmt::Display for Status {
             _ if self.is_reserved() => {
                 write!(f, "lock {name}: reserved for the next waiting client")
             }
-            LockState::Unknown => write!(f, "lock {name}: unknown: {}", faults(&self.nodes)),
+            LockState::Unknown => write!(
+                f,
+                "lock {name}: unknown: {}",
+                faults(&self.nodes).join("; ")
+            ),
             _ if self.exceeded_max_ttl.is_some() => {
                 write!(f, "lock {name}: {}, which exceeds max_ttl", self.state)
             }
@@ -130,20 +135,11 @@ impl fmt::Display for ForcedRelease {
             let nodes = on_nodes(foreign);
             write!(f, "; data that is not a lock is left under its key{nodes}")?;
         }
-        match faults(&self.nodes) {
+        match faults(&self.nodes).join("; ") {
             faults if faults.is_empty() => Ok(()),
             faults => write!(f, "; unknown on {faults}"),
         }
     }
-}
-
-/// Each failed node with its fault.
-fn faults(nodes: &[NodeKey]) -> String {
-    let faults = nodes.iter().filter_map(|node| match &node.state {
-        KeyState::Failed(fault) => Some(format!("{}: {fault}", node.node)),
-        _ => None,
-    });
-    faults.collect::<Vec<_>>().join("; ")
 }
 
 /// On how many nodes the key holds something that is not a lock.
@@ -156,6 +152,7 @@ fn foreign(nodes: &[NodeKey]) -> usize {
 
 /// The widest line of a report.
 const WIDTH: usize = 100;
+const INDENT: &str = "         ";
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -179,16 +176,11 @@ impl fmt::Display for Report {
         if self.findings.is_empty() {
             return writeln!(f, "nothing to report");
         }
-        let indent = " ".repeat(9);
         for finding in &self.findings {
             let place = finding.node.as_ref().map(|node| format!("{node}: "));
             let (severity, place) = (finding.severity, place.unwrap_or_default());
-            wrapped(
-                f,
-                &indent,
-                &format!("{severity:<9}{place}{}", finding.measured),
-            )?;
-            wrapped(f, &indent, &format!("{indent}→ {}", finding.remedy))?;
+            wrapped(f, &format!("{severity:<9}{place}{}", finding.measured))?;
+            wrapped(f, &format!("{INDENT}→ {}", finding.remedy))?;
         }
         Ok(())
     }
@@ -249,13 +241,13 @@ fn table(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport], is_store: bool) -> fm
 }
 
 /// Prints text in lines of at most [`WIDTH`], all but the first with an indent.
-fn wrapped(f: &mut fmt::Formatter<'_>, indent: &str, text: &str) -> fmt::Result {
+fn wrapped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     let mut line = String::new();
     for word in text.split(' ') {
         let long = line.chars().count() + word.chars().count() > WIDTH;
         if long && !line.trim().is_empty() {
             writeln!(f, "{}", line.trim_end())?;
-            line = indent.to_owned();
+            line = INDENT.to_owned();
         }
         line.push_str(word);
         line.push(' ');

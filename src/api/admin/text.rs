@@ -4,26 +4,19 @@ use std::time::Duration;
 
 /// Shortens a text to at most `most` characters, keeping its beginning.
 pub(crate) fn cut(text: &str, most: usize) -> String {
-    match text.chars().count() > most {
-        true => text
-            .chars()
-            .take(most.saturating_sub(1))
-            .chain(['…'])
-            .collect(),
-        false => text.to_owned(),
+    if text.chars().count() <= most {
+        return text.to_owned();
     }
+    String::from_iter(text.chars().take(most.saturating_sub(1))) + "…"
 }
 
 /// Shortens a name to at most `most` characters, keeping its end, which is where host names differ.
 pub(crate) fn tail(name: &str, most: usize) -> String {
     let long = name.chars().count();
-    match long > most {
-        true => ['…']
-            .into_iter()
-            .chain(name.chars().skip(long + 1 - most))
-            .collect(),
-        false => name.to_owned(),
+    if long <= most {
+        return name.to_owned();
     }
+    format!("…{}", String::from_iter(name.chars().skip(long + 1 - most)))
 }
 
 /// Formats a duration in a unit that suits its size.

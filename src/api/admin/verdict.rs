@@ -154,6 +154,15 @@ pub struct NodeKey {
     pub state: KeyState,
 }
 
+/// Each failed node with its fault.
+pub(super) fn faults(nodes: &[NodeKey]) -> Vec<String> {
+    let faults = nodes.iter().filter_map(|node| match &node.state {
+        KeyState::Failed(fault) => Some(format!("{}: {fault}", node.node)),
+        _ => None,
+    });
+    faults.collect()
+}
+
 /// Replaces a missing key with a fault if its node restarted recently. That node may have lost the key, so the lock is
 /// not known to be free there.
 pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<Fault>) -> KeyState {
@@ -166,10 +175,7 @@ pub(in crate::api) fn discount_restarted(key: KeyState, restart_faults: Option<F
 /// Returns each owner with the number of nodes that have its key, the largest number first.
 pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
     let mut owners: Vec<(OwnerId, usize)> = Vec::new();
-    for key in keys {
-        let Some((owner, _)) = key.owner() else {
-            continue;
-        };
+    for (owner, _) in keys.iter().filter_map(KeyState::owner) {
         match owners.iter_mut().find(|(other, _)| *other == owner) {
             Some((_, count)) => *count += 1,
             None => owners.push((owner, 1)),

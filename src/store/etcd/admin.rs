@@ -11,7 +11,7 @@ use super::grpc::Status;
 use super::locks::MAX_ATTEMPTS;
 use super::txn::{NO_LEASE, Txn};
 use crate::proto::side_keys::{label_key, label_of};
-use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, OwnerToken, ServerInfo, printable};
+use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, NodeReport, OwnerToken, printable};
 
 /// The most keys in one page of a listing. A page of the longest keys must fit into one response.
 const PAGE_SIZE: i64 = 256;
@@ -58,7 +58,7 @@ impl EtcdStore {
         })
     }
 
-    async fn inspect(&self, key: &[u8]) -> Result<ServerInfo, Status> {
+    async fn inspect(&self, key: &[u8]) -> Result<NodeReport, Status> {
         // No key is ever created at revision 1, so the condition fails and nothing is written. But etcd still rejects
         // this transaction for any reason for which it would reject a grant, such as a missing permission.
         let dry_run = Txn::new().if_created_at(key, 1).put(key, b"", NO_LEASE);
@@ -71,12 +71,11 @@ impl EtcdStore {
             // Some releases of 3.5 and 3.6 report their version only to root.
             version => version.ok(),
         };
-        Ok(ServerInfo {
+        Ok(NodeReport {
             product: Some("etcd".into()),
             version: version.as_deref().map(printable),
             fault,
-            tried: true,
-            ..ServerInfo::default()
+            ..NodeReport::default()
         })
     }
 

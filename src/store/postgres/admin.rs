@@ -130,8 +130,10 @@ impl Session {
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
         let mut answer = results.and_then(|results| self.read(admin_op, &results, committed.time));
-        if let (AdminOp::Inspect(key), Ok(AdminReply::Server(server))) = (admin_op, &mut answer) {
-            self.dry_run(key, server).await?;
+        if let (AdminOp::Inspect(key), Ok(AdminReply::Server(server))) = (admin_op, &mut answer)
+            && server.fault.is_none()
+        {
+            server.fault = self.dry_run(key).await?;
         }
         if let (AdminOp::ForceRelease(key), Ok(_)) = (admin_op, &answer) {
             self.notify(&[&key[..]]).await?;
@@ -152,16 +154,11 @@ impl Session {
         time: Duration,
     ) -> Result<AdminReply, Fault> {
         let rows = results.last().map_or(&[][..], Vec::as_slice);
-        let leases = || {
-            rows.iter()
-                .map(lease)
-                .collect::<Result<_, _>>()
-                .map_err(fault)
-        };
         Ok(match admin_op {
             AdminOp::ForceRelease(_) if rows.is_empty() => AdminReply::Keys(vec![KeyState::Absent]),
             AdminOp::Read(_) | AdminOp::ReadAndNotify(_) | AdminOp::ForceRelease(_) => {
-                AdminReply::Keys(leases()?)
+                let leases: Result<_, _> = rows.iter().map(lease).collect();
+                AdminReply::Keys(leases.map_err(fault)?)
             }
             AdminOp::List { .. } | AdminOp::ListMarks { .. } => {
                 let names = rows.iter().map(|row| row.try_get(0));

@@ -7,7 +7,7 @@ use tokio_postgres::{Error, Row};
 use super::errors::{self, fault};
 use super::session::Session;
 use super::statements::{EXTEND, GRANT, RELEASE, Sql};
-use crate::proto::{Fault, FaultKind, OwnerToken, ServerInfo, printable};
+use crate::proto::{Fault, FaultKind, OwnerToken, printable};
 
 static OBSTACLES: Sql = Sql::new(include_str!("sql/obstacles.sql"), &[]);
 
@@ -16,19 +16,11 @@ static OBSTACLES: Sql = Sql::new(include_str!("sql/obstacles.sql"), &[]);
 const STUCK_COMMIT: Duration = Duration::from_millis(900);
 
 impl Session {
-    /// Records in `server` why a grant would fail, unless it has a fault already. `key` is a name that no lock uses.
+    /// Returns why a grant would fail, if it would. `key` is a name that no lock uses.
     ///
     /// # Errors
     /// The connection is unusable.
-    pub(super) async fn dry_run(&self, key: &[u8], server: &mut ServerInfo) -> Result<(), Fault> {
-        if server.fault.is_none() {
-            server.fault = self.obstacle(key).await?;
-        }
-        server.tried = true;
-        Ok(())
-    }
-
-    async fn obstacle(&self, key: &[u8]) -> Result<Option<Fault>, Fault> {
+    pub(super) async fn dry_run(&self, key: &[u8]) -> Result<Option<Fault>, Fault> {
         // A role that may not read these views still gets the dry run.
         let seen = self.run_one(OBSTACLES.with(&[])).await?.unwrap_or_default();
         let seen = seen.first().map(Obstacles::read).transpose();

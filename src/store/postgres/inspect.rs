@@ -7,13 +7,13 @@ use tokio_postgres::{Error, Row};
 use super::errors;
 use super::session::Session;
 use super::statements::Sql;
-use crate::proto::{ServerInfo, Severity, StoreFinding, printable};
+use crate::proto::{Finding, NodeReport, Severity, printable};
 
 pub(super) static INSPECT: Sql = Sql::new(include_str!("sql/inspect.sql"), &[]);
 
 impl Session {
     /// Reads the row of [`INSPECT`].
-    pub(super) fn server_info(&self, row: &Row) -> Result<ServerInfo, Error> {
+    pub(super) fn server_info(&self, row: &Row) -> Result<NodeReport, Error> {
         let uptime: i64 = row.try_get("uptime")?;
         let fault = match (row.try_get("is_allowed")?, row.try_get("is_read_only")?) {
             (false, _) => Some(errors::denied()),
@@ -26,13 +26,12 @@ impl Session {
         let mut findings = table_findings(row, &printable(&self.table().schema))?;
         findings.extend(failover_finding(row)?);
         if self.is_pooled() {
-            findings.push(StoreFinding::new(
-                Severity::Note,
+            findings.push(Finding::note(
                 "a pooler or proxy is in between, so waiters poll and statements are not prepared",
                 "if it keeps one server connection for each client, add pool_mode=session to the URL",
             ));
         }
-        Ok(ServerInfo {
+        Ok(NodeReport {
             product: Some("PostgreSQL".into()),
             version: Some(printable(row.try_get("version")?)),
             fsync: row.try_get("fsync")?,
@@ -40,23 +39,22 @@ impl Session {
             uptime: Some(Duration::from_secs(uptime.max(0).unsigned_abs())),
             fault,
             findings,
-            ..ServerInfo::default()
+            ..NodeReport::default()
         })
     }
 }
 
-fn table_findings(row: &Row, schema: &str) -> Result<Vec<StoreFinding>, Error> {
+fn table_findings(row: &Row, schema: &str) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     if row.try_get("is_unlogged")? {
-        findings.push(StoreFinding::new(
+        findings.push(Finding::new(
             Severity::Critical,
             "quorumlock_lease is unlogged: a crash or a failover frees all locks",
             "ALTER TABLE quorumlock_lease SET LOGGED",
         ));
     }
     if let Some(others) = row.try_get::<_, Option<&str>>("other_schemas")? {
-        findings.push(StoreFinding::new(
-            Severity::Warning,
+        findings.push(Finding::warning(
             format!(
                 "this client uses quorumlock_lease in the schema {schema}, and there is another in {}: \
                  clients of different tables do not exclude each other",
@@ -66,16 +64,14 @@ fn table_findings(row: &Row, schema: &str) -> Result<Vec<StoreFinding>, Error> {
         ));
     }
     if row.try_get("is_filtered")? {
-        findings.push(StoreFinding::new(
-            Severity::Warning,
+        findings.push(Finding::warning(
             "a row-level security policy may hide rows of quorumlock_lease from this role: status and \
              list would miss those locks",
             "give the role a policy with USING (true)",
         ));
     }
     if let Some(roles) = row.try_get::<_, Option<&str>>("api_roles")? {
-        findings.push(StoreFinding::new(
-            Severity::Warning,
+        findings.push(Finding::warning(
             format!(
                 "the API roles {roles} have access to quorumlock_lease: their users can read owner \
                  tokens or free locks"
@@ -92,26 +88,23 @@ fn lacks_standby(row: &Row) -> Result<bool, Error> {
 }
 
 /// What weakens a failover although every grant is committed synchronously.
-fn failover_finding(row: &Row) -> Result<Option<StoreFinding>, Error> {
+fn failover_finding(row: &Row) -> Result<Option<Finding>, Error> {
     let count = |column| row.try_get::<_, i64>(column);
-    let (severity, measured, remedy) = match row.try_get("waits_for_standbys")? {
-        false if count("standbys")? > 0 => (
-            Severity::Warning,
+    Ok(Some(match row.try_get("waits_for_standbys")? {
+        false if count("standbys")? > 0 => Finding::warning(
             "replication is asynchronous: a standby that is promoted may lack the last grants, and \
              grant those locks again",
             "name the standbys that may be promoted in synchronous_standby_names",
         ),
-        true if lacks_standby(row)? => (
+        true if lacks_standby(row)? => Finding::new(
             Severity::Critical,
             "synchronous_standby_names is set and no standby is connected: grants wait for one",
             "start a standby, or clear synchronous_standby_names",
         ),
-        true if count("lagging")? > 0 => (
-            Severity::Note,
+        true if count("lagging")? > 0 => Finding::note(
             "some standbys are not synchronous, and may lack the last grants",
             "promote only a synchronous standby",
         ),
         _ => return Ok(None),
-    };
-    Ok(Some(StoreFinding::new(severity, measured, remedy)))
+    }))
 }

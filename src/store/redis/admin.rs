@@ -14,7 +14,7 @@ use crate::proto::record::{DONE, Record};
 use crate::proto::register::{origin_key, settings_key};
 use crate::proto::shared_settings::Entry;
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, ServerInfo, printable};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, NodeReport, printable};
 
 /// The commands that a lock uses, with an invalid argument in each command that would write. So they change nothing,
 /// but a node rejects them for any reason for which it would reject a lock, such as a missing permission.
@@ -208,8 +208,7 @@ pub(super) fn answer(
                 origin,
             ],
         ) => {
-            let mut server = ServerInfo::read(info, save, fsync, min_replicas);
-            server.tried = true;
+            let mut server = NodeReport::read(info, save, fsync, min_replicas);
             server.has_origin = *origin == Value::Int(-1);
             (server.findings).extend(optional_commands(save, publish, subscribe));
             for ((name, _), reply) in DRY_RUN.iter().zip(dry_run) {
@@ -298,9 +297,9 @@ fn pattern(start: &[u8], rest: &[u8]) -> Vec<u8> {
     pattern
 }
 
-impl ServerInfo {
+impl NodeReport {
     /// Reads the replies to INFO, and to CONFIG GET of `save`, `appendfsync` and `min-replicas-to-write`.
-    fn read(info: &Value, save: &Value, fsync: &Value, min_replicas: &Value) -> ServerInfo {
+    fn read(info: &Value, save: &Value, fsync: &Value, min_replicas: &Value) -> NodeReport {
         let setting = |value| Some(parse::<(String, String)>(value).ok()?.1);
         let info = parse::<String>(info).unwrap_or_default();
         let info = InfoDict::new(&info);
@@ -319,7 +318,7 @@ impl ServerInfo {
         let (product, version) = known.unzip();
         let is_replica = text("role").is_some_and(|role| role == "slave");
         let master = |name| text(name).unwrap_or_else(|| "?".into());
-        ServerInfo {
+        NodeReport {
             product,
             version,
             follows: is_replica
@@ -343,7 +342,7 @@ impl ServerInfo {
                 let configured = setting(min_replicas).and_then(|count| count.parse().ok());
                 configured.unwrap_or(1)
             }),
-            ..ServerInfo::default()
+            ..NodeReport::default()
         }
     }
 

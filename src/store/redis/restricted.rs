@@ -7,7 +7,7 @@ use redis::Value;
 use super::errors::{code, fault};
 use super::pipeline::Pipeline;
 use super::requests::read_time;
-use crate::proto::{Cause, FaultKind, ServerInfo, Severity, StoreFinding};
+use crate::proto::{Cause, FaultKind, Finding, NodeReport};
 
 /// The expiry of the clock key, in milliseconds since 1970. It lies in the year 2255.
 const FAR: u64 = 9_000_000_000_000;
@@ -37,9 +37,9 @@ impl Restrictions {
     }
 
     /// Adds a finding for each known restriction to the server's description.
-    pub(super) fn report(self, resp3: bool, server: &mut ServerInfo) {
+    pub(super) fn report(self, resp3: bool, server: &mut NodeReport) {
         let mut note = |measured: &str, remedy: &str| {
-            (server.findings).push(StoreFinding::new(Severity::Note, measured, remedy));
+            server.findings.push(Finding::note(measured, remedy));
         };
         if self.no_time {
             let measured = "TIME is not allowed, so the clock is read from a key's expiry. No guarantee is weaker";
@@ -95,23 +95,19 @@ pub(super) fn optional_commands(
     config: &Value,
     publish: &Value,
     subscribe: &Value,
-) -> Vec<StoreFinding> {
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     if is_refused(config) {
         let measured = "CONFIG is not allowed, so the persistence settings are not checked. No guarantee is weaker";
         let remedy = "see in the server's settings that snapshots are off";
-        findings.push(StoreFinding::new(Severity::Note, measured, remedy));
+        findings.push(Finding::note(measured, remedy));
     }
     // `SUBSCRIBE` without a channel fails on every server, but the error says "unknown command" only if the command is
     // disabled.
     let cannot_subscribe = fault(subscribe).known_cause() == Some(&Cause::UnknownCommand);
     if is_refused(publish) || cannot_subscribe {
         let remedy = "allow SUBSCRIBE, UNSUBSCRIBE and PUBLISH on the channels of the prefix";
-        findings.push(StoreFinding::new(
-            Severity::Note,
-            polling("pub/sub"),
-            remedy,
-        ));
+        findings.push(Finding::note(polling("pub/sub"), remedy));
     }
     findings
 }

@@ -12,10 +12,10 @@ use super::messages::{ANY_VERSION, Acl, CreateMode, Multi};
 use super::pool::Pool;
 use super::renewal::ASSUMED_MIN_TIMEOUT;
 use super::root::Root;
-use crate::proto::{ServerInfo, Severity, StoreFinding, printable};
+use crate::proto::{Finding, NodeReport, printable};
 
 /// Inspects the server for `check`. `key` is a lock key with the configured prefix, and `ttl` is the default TTL.
-pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<ServerInfo, Error> {
+pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<NodeReport, Error> {
     let (pool, root) = (&locks.pool, &locks.root);
     let acl = root.read_acl(&pool.first);
     let (srvr, conf, min_timeout, dry_run) = tokio::join!(
@@ -35,14 +35,12 @@ pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<
     }
     let needed = pool.timeout_for(ttl);
     if pool.check_ttl(ttl).is_err() {
-        findings.push(StoreFinding::new(
-            Severity::Note,
+        findings.push(Finding::note(
             format!("a ttl of {ttl:?} exceeds maxSessionTimeout, so guards extend shorter leases"),
             "raise that limit for tickets, long_leases or auto_extend = false, which are refused",
         ));
     } else if fault.is_none() && !pool.first.is_standalone() && pool.check_ttl(needed).is_err() {
-        findings.push(StoreFinding::new(
-            Severity::Warning,
+        findings.push(Finding::warning(
             format!(
                 "a ttl of {ttl:?} is so close to maxSessionTimeout that extensions need new \
                  connections, and fail at maxClientCnxns"
@@ -53,13 +51,12 @@ pub(super) async fn inspect(locks: &Locks, key: &[u8], ttl: Duration) -> Result<
             ),
         ));
     }
-    Ok(ServerInfo {
+    Ok(NodeReport {
         product: Some("ZooKeeper".into()),
         version: srvr.as_deref().and_then(version),
         fault,
-        tried: true,
         findings,
-        ..ServerInfo::default()
+        ..NodeReport::default()
     })
 }
 
@@ -97,7 +94,7 @@ async fn dry_run(locks: &Locks, key: &[u8]) -> Result<(), Error> {
 
 /// Reports a root node that anyone may write to. ZooKeeper checks the permission to delete a node on its parent, so a
 /// lock's own ACL does not protect it.
-fn open_root(root: &Root, acl: &[Acl]) -> Option<StoreFinding> {
+fn open_root(root: &Root, acl: &[Acl]) -> Option<Finding> {
     let writes = Acl::CREATE | Acl::DELETE | Acl::ADMIN;
     let open = |entry: &&Acl| entry.scheme == "world" && entry.permissions & writes != 0;
     acl.iter().find(open)?;
@@ -106,13 +103,11 @@ fn open_root(root: &Root, acl: &[Acl]) -> Option<StoreFinding> {
         "the ACL of {path} lets anyone who can connect write there, and so delete or block locks"
     );
     Some(match root.has_account {
-        true => StoreFinding::new(
-            Severity::Warning,
+        true => Finding::warning(
             measured,
             format!("in zkCli.sh: addauth digest USER:PASSWORD, then setAcl -R {path} auth::cdrwa"),
         ),
-        false => StoreFinding::new(
-            Severity::Note,
+        false => Finding::note(
             measured,
             format!(
                 "if that matters, put an account in the URLs and limit the ACL of {path} to it"
@@ -123,10 +118,9 @@ fn open_root(root: &Root, acl: &[Acl]) -> Option<StoreFinding> {
 
 /// Reports a `tickTime` that may be longer than clients assume. On an ensemble, they assume that a tick is at most half
 /// the `minSessionTimeout` (P25). `tick` is the actual value, if the server reports it.
-fn judge_tick(min_timeout: Duration, tick: Option<Duration>) -> Option<StoreFinding> {
+fn judge_tick(min_timeout: Duration, tick: Option<Duration>) -> Option<Finding> {
     if let Some(tick) = tick.filter(|tick| 2 * *tick > min_timeout) {
-        return Some(StoreFinding::new(
-            Severity::Warning,
+        return Some(Finding::warning(
             format!(
                 "minSessionTimeout is {min_timeout:?}, less than two ticks of {tick:?}: if a follower \
                  is cut off, a lock can end before its holder knows"
@@ -136,8 +130,7 @@ fn judge_tick(min_timeout: Duration, tick: Option<Duration>) -> Option<StoreFind
     }
     let may_be_long = tick.map_or(min_timeout, |tick| 2 * tick) > ASSUMED_MIN_TIMEOUT;
     may_be_long.then(|| {
-        StoreFinding::new(
-            Severity::Note,
+        Finding::note(
             format!(
                 "minSessionTimeout is {min_timeout:?}, so tickTime may be above 6 s. Clients allow \
                  for that only once they have had a second connection"
@@ -148,11 +141,8 @@ fn judge_tick(min_timeout: Duration, tick: Option<Duration>) -> Option<StoreFind
 }
 
 fn tick_time(conf: &str) -> Option<Duration> {
-    let millis: u32 = (conf
-        .lines()
-        .find_map(|it| it.strip_prefix("tickTime="))?
-        .parse())
-    .ok()?;
+    let text = conf.lines().find_map(|it| it.strip_prefix("tickTime="))?;
+    let millis: u32 = text.parse().ok()?;
     Some(Duration::from_millis(millis.into()))
 }
 
@@ -181,6 +171,7 @@ async fn four_letter_word(pool: &Pool, word: &[u8; 4]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::proto::Severity;
 
     #[test]
     fn check_reports_risky_tick_times() {

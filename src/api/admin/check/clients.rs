@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use humantime::format_duration;
 
-use super::report::{Finding, Report, Severity};
+use super::report::{Finding, Report};
 use crate::api::admin::scan::SAMPLE;
 use crate::api::client::Client;
 use crate::error::Printable;
@@ -24,10 +24,14 @@ impl Client {
             member.set_run_id(node.run_id.as_deref());
         }
         let views = self.all(|node| self.view_of(node, report)).await;
-        let found = ours.disagreements(&views).into_iter();
-        let mut findings: Vec<_> = found
-            .map(|found| finding(found.is_dangerous, found.to_string()))
-            .collect();
+        let mut findings = Vec::new();
+        for found in ours.disagreements(&views) {
+            findings.push(if found.is_dangerous {
+                Finding::warning(found.to_string(), REMEDY)
+            } else {
+                Finding::note(found.to_string(), REMEDY)
+            });
+        }
         if report.votes >= report.quorum {
             findings.extend(self.longest_lease(&ours).await);
         }
@@ -68,24 +72,8 @@ impl Client {
         let measured = format!(
             "lock {name} has a lease of {left}, but max_ttl is {max_ttl} here: it can get a second holder after nodes restart"
         );
-        Some(Finding {
-            remedy:
-                "none if its holder sets long_leases; otherwise give all clients the same max_ttl"
-                    .into(),
-            ..finding(false, measured)
-        })
-    }
-}
-
-fn finding(is_dangerous: bool, measured: String) -> Finding {
-    Finding {
-        severity: if is_dangerous {
-            Severity::Warning
-        } else {
-            Severity::Note
-        },
-        node: None,
-        measured,
-        remedy: REMEDY.into(),
+        let remedy =
+            "none if its holder sets long_leases; otherwise give all clients the same max_ttl";
+        Some(Finding::note(measured, remedy))
     }
 }

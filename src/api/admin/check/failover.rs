@@ -37,8 +37,7 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
             if matches!(locator, Locator::Slot(_)) && !is_needed(node) {
                 measured += ", and all locks stop while it is down unless cluster-require-full-coverage is no";
             }
-            let finding = Finding::new(Severity::Note, Some(&node.name), measured, "add a replica");
-            findings.push(finding);
+            findings.push(Finding::note(measured, "add a replica").about(&node.name));
         }
     }
 
@@ -65,13 +64,13 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
         };
         let measured = format!("a failover stops new locks for {pause}, and {held}. {crash}");
         let remedy = "a lower max_ttl shortens the stop, and a higher ttl protects held locks";
-        findings.push(Finding::new(Severity::Note, None, measured, remedy));
+        findings.push(Finding::note(measured, remedy));
     } else {
         let measured = format!(
             "a failover of one primary costs no held lock and stops no new ones; its node then has no vote for {pause}"
         );
         let remedy = "leave that much time between planned failovers";
-        findings.push(Finding::new(Severity::Note, None, measured, remedy));
+        findings.push(Finding::note(measured, remedy));
     }
     findings
 }
@@ -119,7 +118,7 @@ fn min_replicas(node: &NodeReport, is_needed: bool) -> Option<Finding> {
         let measured =
             format!("{setting}: a new primary is unavailable until enough replicas have joined it");
         let remedy = "allow for that time in ttl";
-        return is_needed.then(|| Finding::new(Severity::Note, Some(&node.name), measured, remedy));
+        return is_needed.then(|| Finding::note(measured, remedy).about(&node.name));
     }
     let (severity, cost) = match is_needed {
         true => (Severity::Warning, "stops new locks and can end held ones"),
@@ -130,7 +129,7 @@ fn min_replicas(node: &NodeReport, is_needed: bool) -> Option<Finding> {
          primary refuses writes until a replica is back, which {cost}"
     );
     let remedy = "add a replica, or set min-replicas-to-write to 0";
-    Some(Finding::new(severity, Some(&node.name), measured, remedy))
+    Some(Finding::new(severity, measured, remedy).about(&node.name))
 }
 
 #[cfg(test)]

@@ -25,11 +25,11 @@ pub(super) fn judge(
     grace: Duration,
 ) -> Report {
     let quorum = Quorum::of(measurements.len());
-    let of_stores: Vec<_> = measurements
-        .iter()
-        .flat_map(|it| it.findings.clone())
-        .collect();
-    let (nodes, clock_spread) = measured(measurements);
+    let (mut nodes, clock_spread) = measured(measurements);
+    let mut of_stores = Vec::new();
+    for node in &mut nodes {
+        of_stores.extend(node.findings.drain(..).map(|found| found.about(&node.name)));
+    }
     let mut case = Case {
         settings,
         quorum,
@@ -127,17 +127,16 @@ fn seconds(seconds: f64) -> Duration {
 }
 
 impl Case<'_> {
-    /// Adds a finding about one node, or about the set.
+    /// Adds a finding about one node.
     fn find(
         &mut self,
         severity: Severity,
-        node: Option<&NodeReport>,
+        node: &NodeReport,
         measured: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        let node = node.map(|node| &*node.name);
-        self.findings
-            .push(Finding::new(severity, node, measured, remedy));
+        let finding = Finding::new(severity, measured, remedy).about(&node.name);
+        self.findings.push(finding);
     }
 
     /// A problem is critical if fewer than a quorum of the nodes are `good`, and otherwise a warning.
@@ -158,7 +157,8 @@ impl Case<'_> {
                 store.kind()
             );
             let remedy = "fix what is named below";
-            self.find(Severity::Critical, None, measured, remedy);
+            self.findings
+                .push(Finding::new(Severity::Critical, measured, remedy));
         } else if votes < needed {
             let measured = format!(
                 "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
@@ -169,12 +169,13 @@ impl Case<'_> {
                 Some(&wait) => format!("wait for {}, or fix the nodes named below", short(wait)),
                 None => "fix the nodes named below".to_owned(),
             };
-            self.find(Severity::Critical, None, measured, remedy);
+            self.findings
+                .push(Finding::new(Severity::Critical, measured, remedy));
         } else if votes == needed && votes < all {
             let measured =
                 format!("{votes} of {all} nodes {have} a vote, and all of them are needed");
             let remedy = "fix the nodes named below before another one fails";
-            self.find(Severity::Warning, None, measured, remedy);
+            self.findings.push(Finding::warning(measured, remedy));
         }
     }
 
@@ -188,13 +189,14 @@ impl Case<'_> {
             let measured = "one node: while it is down no lock can be had, and if it comes back \
                             without its data, all locks are free";
             let remedy = "use 3 or 5 independent nodes if that is not enough";
-            self.find(Severity::Note, None, measured, remedy);
+            self.findings.push(Finding::note(measured, remedy));
         } else if nodes.is_multiple_of(2) {
             let measured = format!(
                 "{nodes} nodes tolerate no more failures than {} nodes do",
                 nodes - 1
             );
-            self.find(Severity::Note, None, measured, "remove one, or add one");
+            self.findings
+                .push(Finding::note(measured, "remove one, or add one"));
         }
     }
 
@@ -209,13 +211,13 @@ impl Case<'_> {
                     "start any missing nodes, and ask for any lock to begin the wait, or run quorumlock check --restart"
                 }
             };
-            self.find(Severity::Note, Some(node), measured, remedy);
+            self.find(Severity::Note, node, measured, remedy);
         }
         if !node.missing_permissions.is_empty() {
             let rules = node.missing_permissions.join(" ");
             let measured = format!("the user lacks permissions that a lock needs: {rules}");
             let remedy = format!("ACL SETUSER its-user {rules}");
-            self.find(Severity::Critical, Some(node), measured, remedy);
+            self.find(Severity::Critical, node, measured, remedy);
         } else if let Some(fault) = &node.fault {
             let severity = match fault.kind().is_permanent() {
                 true => Severity::Critical,
@@ -223,12 +225,12 @@ impl Case<'_> {
             };
             let special = topology::locator(self.settings, node).and(topology::remedy(fault));
             let remedy = special.map_or_else(|| self.remedy(fault), str::to_owned);
-            self.find(severity, Some(node), fault.to_string(), remedy);
+            self.find(severity, node, fault.to_string(), remedy);
         }
         if let (Some(master), None) = (&node.follows, &node.fault) {
             let measured = format!("a replica of {master}: its keys are overwritten by its master");
             let remedy = self.independence();
-            self.find(Severity::Critical, Some(node), measured, remedy);
+            self.find(Severity::Critical, node, measured, remedy);
         }
     }
 
@@ -252,27 +254,27 @@ impl Case<'_> {
     fn server(&mut self, node: &NodeReport) {
         let version = node.version.as_deref().unwrap_or_default();
         let product = node.product.as_deref();
-        if let Some((severity, measured, remedy)) = versions::too_old(product, version) {
-            self.find(severity, Some(node), measured, remedy);
-        }
+        let too_old = versions::too_old(product, version);
+        self.findings
+            .extend(too_old.map(|found| found.about(&node.name)));
         match product {
             Some("Garnet") => {
                 let measured = "Garnet runs scripts in one piece only in transaction mode: else a \
                                 release can delete the next owner's lock";
                 let remedy = "see that it was started with --lua-transaction-mode";
-                self.find(Severity::Warning, Some(node), measured, remedy);
+                self.find(Severity::Warning, node, measured, remedy);
             }
             Some("PostgreSQL") if node.fsync.as_deref() == Some("off") => {
                 let measured = "fsync is off: after a crash of its machine a lock that is held can be \
                                 granted again";
-                self.find(Severity::Critical, Some(node), measured, "set fsync to on");
+                self.find(Severity::Critical, node, measured, "set fsync to on");
             }
             _ => {}
         }
         if node.cluster == Some(true) && node.primary.is_none() {
             let measured = "part of a Redis Cluster: it serves only the locks whose slot it owns";
             let remedy = "write redis+cluster:// for a cluster of several shards";
-            self.find(Severity::Warning, Some(node), measured, remedy);
+            self.find(Severity::Warning, node, measured, remedy);
         }
     }
 
@@ -291,7 +293,7 @@ impl Case<'_> {
             };
             let measured = format!("maxmemory-policy {policy}: {effect}");
             let remedy = "set maxmemory-policy to noeviction on the server";
-            self.find(severity, Some(node), measured, remedy);
+            self.find(severity, node, measured, remedy);
         }
     }
 
@@ -314,7 +316,7 @@ impl Case<'_> {
         if off {
             let remedy = "set restart_guard to auto; or, on the server, appendonly to yes and \
                           appendfsync to always";
-            self.find(severity, Some(node), measured, remedy);
+            self.find(severity, node, measured, remedy);
         }
     }
 
@@ -329,7 +331,8 @@ impl Case<'_> {
                  server, and one server under two addresses are not noticed",
                 names.join(", ")
             );
-            self.find(Severity::Note, None, measured, "ACL SETUSER its-user +info");
+            self.findings
+                .push(Finding::note(measured, "ACL SETUSER its-user +info"));
         }
     }
 
@@ -355,7 +358,7 @@ impl Case<'_> {
             );
             let remedy =
                 "synchronise the clocks of the nodes (NTP), or raise max_ttl on every client";
-            self.find(severity, Some(node), measured, remedy);
+            self.find(severity, node, measured, remedy);
         }
     }
 
@@ -388,7 +391,7 @@ impl Case<'_> {
                 "raise node_timeout to {}, or use a nearer node",
                 show(wanted)
             );
-            self.find(severity, Some(node), measured, remedy);
+            self.find(severity, node, measured, remedy);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use humantime::format_rfc3339_seconds;
 
-use super::report::{Finding, Report, Severity};
+use super::report::{Finding, Report};
 use crate::api::admin::marks::Mark;
 use crate::api::admin::scan::SAMPLE;
 use crate::api::client::Client;
@@ -33,26 +33,19 @@ fn in_future(marks: &[Mark]) -> Option<Finding> {
         more => format!(", and so are {more} more"),
     };
     let tick = format_rfc3339_seconds(tick);
-    Some(Finding {
-        severity: Severity::Warning,
-        node: None,
-        measured: format!(
-            "the mark of job {name} is in the future, at {tick}{others}: a job is skipped until its mark has passed"
-        ),
-        remedy: "correct the clock or the time that it was run for, then `quorumlock forget NAME`"
-            .into(),
-    })
+    let measured = format!(
+        "the mark of job {name} is in the future, at {tick}{others}: a job is skipped until its mark has passed"
+    );
+    let remedy = "correct the clock or the time that it was run for, then `quorumlock forget NAME`";
+    Some(Finding::warning(measured, remedy))
 }
 
 fn piling_up(marks: &[Mark]) -> Option<Finding> {
     let stays = |mark: &&Mark| mark.expires.is_none() || mark.expired;
     let count = marks.iter().filter(stays).count();
-    (count >= MANY).then(|| Finding {
-        severity: Severity::Note,
-        node: None,
-        measured: format!("at least {count} marks of jobs stay in the store until they are deleted"),
-        remedy: "list them with `quorumlock marks`; let jobs with many names expire theirs, with \
-                 `Job::expire_after` or `run --expire-mark`, and on ZooKeeper also run `quorumlock forget --expired`"
-            .into(),
-    })
+    let measured =
+        format!("at least {count} marks of jobs stay in the store until they are deleted");
+    let remedy = "list them with `quorumlock marks`; let jobs with many names expire theirs, with \
+                 `Job::expire_after` or `run --expire-mark`, and on ZooKeeper also run `quorumlock forget --expired`";
+    (count >= MANY).then(|| Finding::note(measured, remedy))
 }

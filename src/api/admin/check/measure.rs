@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::report::{Finding, NodeReport};
+use super::report::NodeReport;
 use crate::api::client::Client;
 use crate::clock::Instant;
-use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, ServerInfo, key};
+use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, key};
 
 mod addresses;
 mod tls;
@@ -16,8 +16,6 @@ mod tls;
 pub(super) struct Measurement {
     pub(super) report: NodeReport,
     pub(super) samples: Vec<Sample>,
-    /// Findings that concern only this node, such as those that the store's own inspection reports.
-    pub(super) findings: Vec<Finding>,
 }
 
 /// One round trip, with a reading of the node's clock that was taken during it.
@@ -38,14 +36,12 @@ impl Client {
         if let Err(fault) = self.examine(node, &mut measurement).await {
             measurement.report.fault = Some(fault);
         } else if let Some(survey) = self.core().survey(node) {
-            let finding = addresses::finding(&measurement.report.name, &survey.run().await);
-            measurement.findings.extend(finding);
+            let finding = addresses::finding(&survey.run().await);
+            measurement.report.findings.extend(finding);
         }
         let address = self.core().settings().nodes.get(node);
         if let Some(level) = address.and_then(|it| it.tls_verify()) {
-            measurement
-                .findings
-                .extend(tls::finding(&measurement.report.name, level));
+            measurement.report.findings.extend(tls::finding(level));
         }
         measurement
     }
@@ -74,12 +70,8 @@ impl Client {
             return Err(FaultKind::Protocol.into());
         };
         let report = &mut measurement.report;
-        for found in &server.findings {
-            let node = Some(&*report.name);
-            let finding = Finding::new(found.severity, node, &found.measured, &found.remedy);
-            measurement.findings.push(finding);
-        }
-        report.record_server_info(*server);
+        let name = std::mem::take(&mut report.name);
+        *report = NodeReport { name, ..*server };
         // The node was connected as soon as a majority of its witnesses (sentinels or cluster members) named the
         // primary. Give the remaining witnesses some time to answer.
         let asked = self.now();
@@ -115,7 +107,6 @@ impl Measurement {
                 ..NodeReport::default()
             },
             samples: Vec::new(),
-            findings: Vec::new(),
         }
     }
 }
@@ -130,37 +121,9 @@ impl Sample {
 }
 
 impl NodeReport {
-    /// Copies the server's own information into the report.
-    pub(super) fn record_server_info(&mut self, server: ServerInfo) {
-        ServerInfo {
-            product: self.product,
-            version: self.version,
-            follows: self.follows,
-            run_id: self.run_id,
-            uptime: self.uptime,
-            aof: self.aof,
-            fsync: self.fsync,
-            rdb: self.rdb,
-            max_memory: self.max_memory,
-            eviction_policy: self.eviction_policy,
-            cluster: self.cluster,
-            replicas: self.replicas,
-            has_origin: self.has_origin,
-            delayed_fsyncs: self.delayed_fsyncs,
-            min_replicas: self.min_replicas,
-            primary: self.primary,
-            witnesses: self.witnesses,
-            missing_permissions: self.missing_permissions,
-            fault: self.fault,
-            tried: _,
-            findings: _,
-        } = server;
-    }
-
     /// Records the node's state in this client, and derives whether its grants count towards a quorum.
     pub(super) fn record_state(&mut self, state: NodeState) {
-        let serves = self.fault.is_none() && self.missing_permissions.is_empty();
-        self.votes = state == NodeState::Ready && serves && self.follows.is_none();
+        self.votes = state == NodeState::Ready && self.grants() && self.follows.is_none();
         self.votes_in = match state {
             NodeState::Restarting { left } => Some(left),
             _ => None,

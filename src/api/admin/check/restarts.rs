@@ -48,8 +48,7 @@ fn misplaced_trust(settings: &Settings, node: &NodeReport) -> Option<Finding> {
         }
         _ => return None,
     };
-    let name = Some(&*node.name);
-    Some(Finding::new(Severity::Warning, name, measured, remedy))
+    Some(Finding::warning(measured, remedy).about(&node.name))
 }
 
 /// Reports a `restart_delay` so short that clients probe their nodes more than five times a minute (P31).
@@ -57,16 +56,13 @@ pub(super) fn probe_rate(settings: &Settings) -> Option<Finding> {
     let is_probed =
         !settings.is_store() && settings.nodes.iter().any(|node| node.topology.is_none());
     let rate = (60.0 / probe_rule(settings).interval().as_secs_f64()).round();
-    (is_probed && rate > 5.0).then(|| Finding {
-        severity: Severity::Note,
-        node: None,
-        measured: format!(
-            "with a restart_delay of {}, each client that uses locks opens about {rate} connections \
+    let measured = format!(
+        "with a restart_delay of {}, each client that uses locks opens about {rate} connections \
              a minute to each node",
-            show(settings.restart_delay)
-        ),
-        remedy: "with many clients, above all on TLS, raise max_ttl or restart_delay towards 1m".to_owned(),
-    })
+        show(settings.restart_delay)
+    );
+    let remedy = "with many clients, above all on TLS, raise max_ttl or restart_delay towards 1m";
+    (is_probed && rate > 5.0).then(|| Finding::note(measured, remedy))
 }
 
 fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
@@ -99,7 +95,7 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
             "leave that much time between restarts, or lower max_ttl",
         ),
     };
-    Finding::new(Severity::Note, None, measured, remedy)
+    Finding::note(measured, remedy)
 }
 
 /// Reports all nodes without an append-only file in one finding. Locks work on such nodes, so the check fails only if
@@ -120,15 +116,12 @@ fn without_aof(settings: &Settings, nodes: &[&NodeReport]) -> Option<Finding> {
         ),
         _ => (Severity::Note, ""),
     };
-    (!names.is_empty()).then(|| Finding {
-        severity,
-        node: None,
-        measured: format!(
-            "no append-only file on {}: restarts lose tickets and job marks{effect}",
-            names.join(", ")
-        ),
-        remedy: "set appendonly to yes on the servers".to_owned(),
-    })
+    let measured = format!(
+        "no append-only file on {}: restarts lose tickets and job marks{effect}",
+        names.join(", ")
+    );
+    let remedy = "set appendonly to yes on the servers";
+    (!names.is_empty()).then(|| Finding::new(severity, measured, remedy))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Findings about nodes whose primary can change: their replicas, their cluster slots, and their witnesses (the
 //! sentinels or cluster members that report the primary's address).
 
-use super::report::{Finding, NodeReport, Severity};
+use super::report::{Finding, NodeReport};
 use crate::api::admin::text::short;
 use crate::config::Settings;
 use crate::proto::{Cause, Fault, FaultKind, Locator};
@@ -48,8 +48,7 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
             );
             let remedy = "move one of the slots to another shard; a cluster of one or two shards \
                           cannot do better";
-            let name = Some(&*node.name);
-            findings.push(Finding::new(Severity::Warning, name, measured, remedy));
+            findings.push(Finding::warning(measured, remedy).about(&node.name));
         }
     }
     findings
@@ -71,8 +70,7 @@ fn behind_one_address(settings: &Settings, node: &NodeReport) -> Option<Finding>
         "it has {replicas} replica{plural}: after a failover {cost}, and holders follow the address \
          within one extension"
     );
-    let name = Some(&*node.name);
-    Some(Finding::new(Severity::Note, name, measured, remedy))
+    Some(Finding::note(measured, remedy).about(&node.name))
 }
 
 /// Returns the findings about a node's witnesses, the sentinels or cluster members that report its primary. There may
@@ -86,7 +84,7 @@ fn witnesses(node: &NodeReport) -> Vec<Finding> {
         );
         let remedy =
             "list three sentinels or members, unless this is the endpoint of a managed service";
-        found.push(Finding::new(Severity::Note, None, measured, remedy));
+        found.push(Finding::note(measured, remedy));
     } else if node.witnesses.len() == 2 {
         let measured = "the URL lists two witnesses, and locks need both of them";
         found.push(Finding::warning(measured, "list three"));

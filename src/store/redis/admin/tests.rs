@@ -106,16 +106,16 @@ fn scan_pattern_escapes_glob_characters() {
     assert_eq!(pattern(b"*[?]\\^-", b"*}"), b"\\*\\[\\?\\]\\\\^-*}");
 }
 
-fn read(info: &str, save: &str) -> ServerInfo {
+fn read(info: &str, save: &str) -> NodeReport {
     let config = |name, value| Value::Array(vec![text(name), text(value)]);
     let fsync = config("appendfsync", "always");
-    ServerInfo::read(&text(info), &config("save", save), &fsync, &Value::Nil)
+    NodeReport::read(&text(info), &config("save", save), &fsync, &Value::Nil)
 }
 
 #[test]
 fn min_replicas_is_read_from_config_and_else_from_info() {
     let required = |info, config: Value| {
-        ServerInfo::read(&text(info), &Value::Nil, &Value::Nil, &config).min_replicas
+        NodeReport::read(&text(info), &Value::Nil, &Value::Nil, &config).min_replicas
     };
     let two = || Value::Array(vec![text("min-replicas-to-write"), text("2")]);
     let in_force = "min_slaves_good_slaves:3\r\n";
@@ -133,7 +133,7 @@ fn info_tells_redis_valkey_and_garnet_apart() {
          role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\ncluster_enabled:0\r\n",
         "3600 1",
     );
-    let version = |report: &ServerInfo| {
+    let version = |report: &NodeReport| {
         let (product, version) = (report.product.clone()?, report.version.clone()?);
         Some(product + " " + &version)
     };
@@ -163,7 +163,7 @@ fn info_tells_redis_valkey_and_garnet_apart() {
 
 #[test]
 fn dry_run_reports_missing_permissions_and_faults() {
-    let mut server = ServerInfo::default();
+    let mut server = NodeReport::default();
     for reply in [
         Value::Nil,
         error("ERR value is not an integer or out of range"),
@@ -186,7 +186,7 @@ fn dry_run_reports_missing_permissions_and_faults() {
 
 #[test]
 fn dry_run_reports_an_unknown_error() {
-    let mut server = ServerInfo::default();
+    let mut server = NodeReport::default();
     server.on_dry_run("set", &error("ERR monthly quota exceeded"), b"");
     let fault = server.fault.expect("a fault").to_string();
     assert_eq!(fault, "server error (ERR monthly quota exceeded)");

@@ -1,11 +1,11 @@
 //! What `check` says about a node whose certificate is not fully verified.
 
-use crate::api::admin::check::report::{Finding, Severity};
+use crate::api::admin::check::report::Finding;
 use crate::net::tls::TlsVerify;
 
 /// Returns a finding if `level` skips a part of the certificate verification. Its severity is only a note, because the
 /// user has chosen that level explicitly.
-pub(super) fn finding(node: &str, level: TlsVerify) -> Option<Finding> {
+pub(super) fn finding(level: TlsVerify) -> Option<Finding> {
     let (measured, remedy) = match level {
         TlsVerify::Full => return None,
         TlsVerify::Chain => (
@@ -18,5 +18,5 @@ pub(super) fn finding(node: &str, level: TlsVerify) -> Option<Finding> {
             "give its authority or its own certificate as ca_file, and set tls_verify=chain or full",
         ),
     };
-    Some(Finding::new(Severity::Note, Some(node), measured, remedy))
+    Some(Finding::note(measured, remedy))
 }
