@@ -12,6 +12,7 @@
 //! are shared with Redis, so a store only has to connect and to carry out requests. `docs/design.md` shows how to add
 //! one.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -137,4 +138,8 @@ impl Notifier {
     fn send(&self, event: StoreEvent) {
         let _ = self.events.send(event);
     }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,14 +7,11 @@ use futures::future::try_join_all;
 use super::EtcdStore;
 use super::connect::PROBE_KEY;
 use super::format::{queue_prefix, seconds};
-use super::grpc::Status;
+use super::grpc::{Status, unless_fatal};
 use super::locks::MAX_ATTEMPTS;
 use super::txn::{NO_LEASE, Txn};
 use crate::proto::side_keys::{label_key, label_of};
 use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, NodeReport, OwnerToken, printable};
-
-/// The most keys in one page of a listing. A page of the longest keys must fit into one response.
-const PAGE_SIZE: i64 = 256;
 
 impl EtcdStore {
     pub(super) async fn admin(&self, admin_op: &AdminOp) -> Result<AdminReply, Status> {
@@ -28,7 +25,8 @@ impl EtcdStore {
             AdminOp::WriteRecord(write) => AdminReply::Done(self.write_record(write).await?),
             AdminOp::DeleteRecord(key) => AdminReply::Done(self.delete_record(key).await?),
             AdminOp::List { start, from } | AdminOp::ListMarks { start, from } => {
-                self.list(admin_op, start, from.as_deref()).await?
+                let (names, next) = self.api.page(start, from.as_ref().unwrap_or(start)).await?;
+                AdminReply::page(admin_op, names, next)
             }
             AdminOp::ForceRelease(key) => AdminReply::Keys(vec![self.force_release(key).await?]),
             AdminOp::Label {
@@ -62,15 +60,9 @@ impl EtcdStore {
         // No key is ever created at revision 1, so the condition fails and nothing is written. But etcd still rejects
         // this transaction for any reason for which it would reject a grant, such as a missing permission.
         let dry_run = Txn::new().if_created_at(key, 1).put(key, b"", NO_LEASE);
-        let fault = match self.api.commit(dry_run).await {
-            Err(status) if status.ends_connection() => return Err(status),
-            result => result.err().map(Status::fault),
-        };
-        let version = match self.api.version().await {
-            Err(status) if status.ends_connection() => return Err(status),
-            // Some releases of 3.5 and 3.6 report their version only to root.
-            version => version.ok(),
-        };
+        let fault = unless_fatal(self.api.commit(dry_run).await)?.err();
+        // Some releases of 3.5 and 3.6 report their version only to root.
+        let version = unless_fatal(self.api.version().await)?.ok();
         Ok(NodeReport {
             product: Some("etcd".into()),
             version: version.as_deref().map(printable),
@@ -85,24 +77,10 @@ impl EtcdStore {
         let Some(lock) = lock else {
             return Ok(KeyState::Absent);
         };
-        let left = self.api.time_to_live(lock.lease).await?;
+        let left = self.api.time_to_live(lock.lease).await?.ttl;
         let left = Duration::from_secs(left.max(0) as u64);
         let label = label.and_then(|label| label_of(&lock.value, &label.value));
         Ok(KeyState::read(&lock.value, Some(left), label))
-    }
-
-    async fn list(
-        &self,
-        op: &AdminOp,
-        prefix: &[u8],
-        from: Option<&[u8]>,
-    ) -> Result<AdminReply, Status> {
-        let page = self.api.keys(prefix, from.unwrap_or(prefix), PAGE_SIZE);
-        let (names, more) = page.await?;
-        // The next page starts at the smallest key after the last one.
-        let last = names.last().filter(|_| more);
-        let next = last.map(|last| [&last[..], b"\0"].concat());
-        Ok(AdminReply::page(op, names, next))
     }
 
     /// Deletes the lock and returns its previous state. If the lock changes between the read and the deletion, it is

@@ -9,6 +9,9 @@ use super::messages::{
 };
 use super::txn::{NO_LEASE, Txn, TxnResult, pairs_of, prefix_range, range};
 
+/// The most keys in one page of a listing. A page of the longest keys must fit into one response.
+const PAGE_SIZE: i64 = 256;
+
 /// Typed calls over one connection.
 pub(super) struct Api {
     pub(super) channel: Channel,
@@ -67,23 +70,24 @@ impl Api {
         usize::try_from(count).map_err(|_| Status::unreadable())
     }
 
-    /// Up to `limit` keys with this prefix, starting at `from`, and whether there are more.
-    pub(super) async fn keys(
+    /// One page of the keys with this prefix, starting at `from`, and the start of the next page.
+    pub(super) async fn page(
         &self,
         prefix: &[u8],
         from: &[u8],
-        limit: i64,
-    ) -> Result<(Vec<Vec<u8>>, bool), Status> {
+    ) -> Result<(Vec<Vec<u8>>, Option<Vec<u8>>), Status> {
         let request = RangeRequest {
             key: from.to_vec(),
-            limit,
+            limit: PAGE_SIZE,
             keys_only: true,
             ..prefix_range(prefix)
         };
         let reply = self.read(request).await?;
         let more = reply.more;
-        let keys = pairs_of(reply)?.into_iter().map(|pair| pair.key);
-        Ok((keys.collect(), more))
+        let keys = Vec::from_iter(pairs_of(reply)?.into_iter().map(|pair| pair.key));
+        // The next page starts at the smallest key after the last one.
+        let next = keys.last().map(|last| [&last[..], b"\0"].concat());
+        Ok((keys, next.filter(|_| more)))
     }
 
     pub(super) async fn txn(&self, txn: Txn) -> Result<TxnResult, Status> {
@@ -117,16 +121,9 @@ impl Api {
         Ok(reply.ttl)
     }
 
-    /// The seconds that a lease has left, or -1 if it has expired.
-    pub(super) async fn time_to_live(&self, lease: i64) -> Result<i64, Status> {
-        let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
-        Ok(reply.ttl)
-    }
-
-    /// The TTL in seconds that a lease was created with, or zero if it has expired.
-    pub(super) async fn granted_ttl(&self, lease: i64) -> Result<i64, Status> {
-        let reply = call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await?;
-        Ok(reply.granted_ttl)
+    /// The seconds that a lease has left, and those that it was created with. After its expiry they are -1 and zero.
+    pub(super) async fn time_to_live(&self, lease: i64) -> Result<LeaseResponse, Status> {
+        call_lease(&self.channel, "Lease/LeaseTimeToLive", lease).await
     }
 
     /// Ends a lease and deletes its keys. A lease that does not exist is no error.

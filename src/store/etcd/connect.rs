@@ -6,7 +6,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, decode, framed};
+use super::grpc::{Channel, ResponseStream, Status, UNAVAILABLE, decode, framed, unless_fatal};
 use super::messages::{
     LeaseRequest, LeaseResponse, MemberListResponse, RangeResponse, WatchChange,
     WatchCreateRequest, WatchRequest, WatchResponse,
@@ -80,10 +80,7 @@ async fn cluster_id_without_login(channel: &Channel) -> Result<u64, Status> {
     }));
     let (response, mut watches) = channel.open("Watch/Watch", None).await?;
     watches.send_data(framed(&WatchRequest { request }), false)?;
-    match channel.call::<()>("KV/Range", range(PROBE_KEY)).await {
-        Err(status) if status.ends_connection() => return Err(status),
-        _ => {}
-    }
+    let _ = unless_fatal(channel.call::<()>("KV/Range", range(PROBE_KEY)).await)?;
     let refusal = ResponseStream::new(response).await?.next().await?;
     let refusal: WatchResponse = decode(refusal.unwrap_or_default())?;
     Ok(refusal.header.map_or(0, |header| header.cluster_id))

@@ -177,11 +177,7 @@ impl Channel {
 pub(super) fn framed(message: &impl Message) -> Bytes {
     let message = message.encode_to_vec();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    let mut frame = Vec::with_capacity(5 + message.len());
-    frame.push(0);
-    frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(&message);
-    frame.into()
+    [&[0][..], &length.to_be_bytes(), &message].concat().into()
 }
 
 pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -297,5 +293,13 @@ impl Status {
 impl From<h2::Error> for Status {
     fn from(error: h2::Error) -> Self {
         Status::new(UNAVAILABLE, error.to_string())
+    }
+}
+
+/// Separates the errors that end the connection from those that concern only one request.
+pub(super) fn unless_fatal<T>(result: Result<T, Status>) -> Result<Result<T, Fault>, Status> {
+    match result {
+        Err(status) if status.ends_connection() => Err(status),
+        result => Ok(result.map_err(Status::fault)),
     }
 }

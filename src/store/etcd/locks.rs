@@ -8,30 +8,20 @@ use futures::future::try_join_all;
 
 use super::EtcdStore;
 use super::format::{decode_token, encode_token, lease_of, queue_prefix, seconds, waiter_key};
-use super::grpc::{NOT_FOUND, Status};
+use super::grpc::{NOT_FOUND, Status, unless_fatal};
 use super::messages::KeyValue;
 use super::txn::{NO_LEASE, Txn};
 use super::watch::Purpose;
 use crate::proto::record::{leader_key, ticket_key};
 use crate::proto::side_keys::label_key;
 use crate::proto::{FaultKind, Op, OwnerToken, Reply};
-use crate::store::queue::watched::Grant;
-use crate::store::queue::{RESERVED, is_inbox};
+use crate::store::queue::watched::Queueing;
+use crate::store::queue::{Grant, RESERVED, is_inbox};
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
 /// The maximum number of attempts at a transaction that fails because other clients change the keys that it compares.
 pub(super) const MAX_ATTEMPTS: usize = 8;
-
-/// How a grant interacts with the lock's queue.
-#[derive(Clone, Copy)]
-pub(super) enum Queueing<'a> {
-    Ignore,
-    /// The grant is refused if the queue has an entry.
-    Yield,
-    /// The client is first in the queue. The grant deletes the client's entry, which has this key.
-    Served(&'a [u8]),
-}
 
 /// The result of one attempt to create a lock's key.
 enum Creation {
@@ -66,11 +56,7 @@ impl EtcdStore {
                 if *contended && let Some(refusal) = self.mark_waiter(key).await? {
                     return Ok(refusal);
                 }
-                let queueing = if *yields {
-                    Queueing::Yield
-                } else {
-                    Queueing::Ignore
-                };
+                let queueing = Queueing::outside(*yields, *contended);
                 self.grant(Grant::new(key, owner, *ttl_millis, *proposal), queueing)
                     .await
             }
@@ -93,10 +79,7 @@ impl EtcdStore {
                 released
             }
             Op::Admin(admin_op) => {
-                let reply = match self.admin(admin_op).await {
-                    Err(status) if status.ends_connection() => return Err(status),
-                    reply => reply.map_err(Status::fault),
-                };
+                let reply = unless_fatal(self.admin(admin_op).await)?;
                 Ok(Reply::Admin(Box::new(reply)))
             }
             // Queue messages come from the queue's own watches, so the client's inbox needs no subscription.
@@ -122,29 +105,23 @@ impl EtcdStore {
         grant: Grant<'_>,
         queueing: Queueing<'_>,
     ) -> Result<Reply, Status> {
-        let Grant {
-            key,
-            owner,
-            ttl_millis,
-            proposal,
-        } = grant;
-        let lease = lease_of(owner);
-        let mut token = proposed(proposal);
-        let leased = self.api.grant_lease(Some(lease), seconds(ttl_millis));
+        let lease = lease_of(grant.owner);
+        let mut token = proposed(grant.proposal);
+        let leased = self.api.grant_lease(Some(lease), seconds(grant.ttl_millis));
         // The transaction is sent without waiting for the lease, which usually saves a round trip. The task yields
         // first so that the lease request leaves in an earlier packet: of two calls in one packet, etcd often starts
         // the last one first.
         let creation = async {
             tokio::task::yield_now().await;
             let guard = RegisterGuard::BelowToken;
-            self.create(key, owner, token, guard, queueing).await
+            self.create(grant, token, guard, queueing).await
         };
         let (leased, mut creation) = tokio::join!(leased, creation);
         leased?;
         for _ in 0..MAX_ATTEMPTS {
             let guard = match &creation {
                 Ok(Creation::Created) => {
-                    let stored = proposal.map(|_| token);
+                    let stored = grant.proposal.map(|_| token);
                     return Ok(Reply::Granted { stored });
                 }
                 Ok(Creation::Refused(refusal)) => {
@@ -161,7 +138,7 @@ impl EtcdStore {
                 Err(status) if status.code == NOT_FOUND => RegisterGuard::BelowToken,
                 Err(status) => return Err(status.clone()),
             };
-            creation = self.create(key, owner, token, guard, queueing).await;
+            creation = self.create(grant, token, guard, queueing).await;
         }
         Ok(Reply::Failed(FaultKind::Busy.into()))
     }
@@ -169,8 +146,7 @@ impl EtcdStore {
     /// Creates the lock's key and stores the token, if the key is absent and `guard` holds.
     async fn create(
         &self,
-        key: &[u8],
-        owner: &OwnerToken,
+        Grant { key, owner, .. }: Grant<'_>,
         token: u64,
         guard: RegisterGuard<'_>,
         queueing: Queueing<'_>,
@@ -187,7 +163,7 @@ impl EtcdStore {
             .else_get(key)
             .else_get(&register);
         let txn = match queueing {
-            Queueing::Ignore => txn,
+            Queueing::Ignore | Queueing::Contended => txn,
             Queueing::Yield => {
                 let queue = queue_prefix(key);
                 txn.if_none_below(&queue).else_get_any(&queue)
@@ -237,7 +213,7 @@ impl EtcdStore {
             let extended = if self.is_proxy {
                 // A proxy delays a keep-alive for up to half a second, and then repeats it on its own for another TTL.
                 // Moving the lock to a new lease avoids both problems.
-                let seconds = seconds.max(self.api.granted_ttl(lock.lease).await?);
+                let seconds = seconds.max(self.api.time_to_live(lock.lease).await?.granted_ttl);
                 self.replace_lease(key, owner, &lock, seconds).await?
             } else if self.api.keep_alive(lock.lease).await? >= seconds {
                 self.fence_old_connections(key, &lock).await?
@@ -339,11 +315,8 @@ impl EtcdStore {
         let lease = lock.map_or(lease_of(owner), |lock| lock.lease);
         self.api.revoke(lease).await?;
         if lock.is_none() {
-            match self.fence_late_grant(key).await {
-                Err(status) if status.ends_connection() => return Err(status),
-                // Other errors are ignored, because a release must succeed even if the store is out of space.
-                _ => {}
-            }
+            // Other errors are ignored, because a release must succeed even if the store is out of space.
+            let _ = unless_fatal(self.fence_late_grant(key).await)?;
         }
         Ok(Reply::Released {
             deleted: lock.is_some(),

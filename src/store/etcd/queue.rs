@@ -13,14 +13,13 @@ use super::EtcdStore;
 use super::api::Api;
 use super::format::{entry_key, queue_prefix, waiter_key};
 use super::grpc::{NOT_FOUND, Status};
-use super::locks::Queueing;
 use super::messages::KeyValue;
 use super::txn::Txn;
 use super::watch::Purpose;
 use crate::proto::queue::Place;
 use crate::proto::{OwnerToken, Reply};
-use crate::store::queue::watched::{Backend, Grant, LockValue, View};
-use crate::store::queue::{parse_turn, turn_of};
+use crate::store::queue::watched::{Backend, LockValue, Queueing, View};
+use crate::store::queue::{Grant, parse_turn, turn_of};
 
 /// The TTL of the entries' lease in seconds, and how often it is renewed.
 const LEASE_SECONDS: i64 = 10;

@@ -2,7 +2,7 @@
 //! of a key.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use h2::SendStream;
@@ -16,8 +16,8 @@ use super::messages::{
 use super::txn::range;
 use crate::proto::record::is_leader_key;
 use crate::proto::{Fault, FaultKind};
-use crate::store::Notifier;
 use crate::store::queue::watched::Queues;
+use crate::store::{Notifier, locked};
 
 /// Why a key is watched. One key may have a watch for each purpose.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -72,7 +72,7 @@ impl WatchStream {
                 Ok(()) => FaultKind::ConnectionLost.into(),
                 Err(status) => Fault::new(FaultKind::ConnectionLost, status.fault().to_string()),
             };
-            listener.state().unconfirmed.clear();
+            locked(&listener.state).unconfirmed.clear();
             notifier.disconnected(why);
         });
         Ok(stream)
@@ -81,7 +81,7 @@ impl WatchStream {
     /// Watches `key` from now on.
     pub(super) async fn add(&self, purpose: Purpose, key: &[u8]) -> Result<(), Status> {
         self.remove(purpose, key);
-        let created = self.state().create(purpose, key)?;
+        let created = locked(&self.state).create(purpose, key)?;
         if created.await.unwrap_or(false) {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl WatchStream {
     }
 
     pub(super) fn remove(&self, purpose: Purpose, key: &[u8]) {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         if let Some(id) = state.ids.remove(&(purpose, key.to_vec())) {
             let request = WatchCancelRequest { watch_id: id };
             // If the stream is broken, `listen` reports that.
@@ -112,7 +112,7 @@ impl WatchStream {
             let response: WatchResponse = decode(response)?;
             let canceled = response.canceled;
             if response.created {
-                self.state().on_answer(!canceled);
+                locked(&self.state).on_answer(!canceled);
             } else if canceled && response.compact_revision != 0 {
                 // The watch fell behind the history that etcd keeps, and may have missed a release.
                 return Err(Status::new(UNAVAILABLE, "a watch was compacted away"));
@@ -126,17 +126,13 @@ impl WatchStream {
                 }
                 let subscription = (Purpose::Subscription, key.to_vec());
                 if (is_deleted || is_leader_key(key))
-                    && self.state().ids.contains_key(&subscription)
+                    && locked(&self.state).ids.contains_key(&subscription)
                 {
                     notifier.released(subscription.1);
                 }
             }
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

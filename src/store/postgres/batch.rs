@@ -6,33 +6,32 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
-use super::errors;
-use super::queue::{NEWCOMER, QueuedGrant};
-use super::replies::read;
+use super::queue::NEWCOMER;
+use super::replies::{read, row};
 use super::session::{LOCK_TIMEOUT, Rows, Session};
 use super::statements::{EXTEND, GRANT, MARK_WANTED, PEEK, Query, RELEASE, Sql};
 use crate::proto::queue::QueueOp;
 use crate::proto::{BatchReply, Fault, FaultKind, Op, OwnerToken, Reply};
-use crate::store::queue::{RESERVED, is_inbox};
+use crate::store::queue::{Grant, RESERVED, is_inbox};
 use crate::store::replies::HELD;
 
 /// The lock timeout when requests are repeated one by one, so that many locked rows add up to little.
 const RETRY_LOCK_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// The requests of a batch that one statement serves, as the arrays that it takes.
-struct Group<'a> {
+pub(super) struct Group<'a> {
     sql: &'static Sql,
     /// Where each request stands in the batch.
     places: Vec<usize>,
-    keys: Vec<&'a [u8]>,
-    owners: Vec<OwnerToken>,
+    pub(super) keys: Vec<&'a [u8]>,
+    pub(super) owners: Vec<OwnerToken>,
     /// The TTLs in milliseconds, the least tokens, and by how much each token must grow or, for a grant,
     /// which client may be first in the queue.
     numbers: [Vec<i64>; 3],
 }
 
 impl<'a> Group<'a> {
-    fn new(sql: &'static Sql) -> Self {
+    pub(super) fn new(sql: &'static Sql) -> Self {
         Group {
             sql,
             places: Vec::new(),
@@ -51,6 +50,11 @@ impl<'a> Group<'a> {
         }
     }
 
+    pub(super) fn push_grant(&mut self, place: usize, grant: Grant<'a>, client: u64) {
+        let numbers = [grant.ttl_millis, grant.proposal.unwrap_or(0), client];
+        self.push(place, grant.key, grant.owner, numbers);
+    }
+
     /// One group for each request.
     fn split(&self) -> impl Iterator<Item = Group<'a>> {
         (0..self.places.len()).map(|index| Group {
@@ -65,7 +69,7 @@ impl<'a> Group<'a> {
         })
     }
 
-    fn query(&self) -> Query<'_> {
+    pub(super) fn query(&self) -> Query<'_> {
         let [ttls, tokens, steps] = &self.numbers;
         let all: [&(dyn ToSql + Sync); 5] = [&self.keys, &self.owners, ttls, tokens, steps];
         self.sql.with(&all[..self.sql.types.len()])
@@ -74,9 +78,7 @@ impl<'a> Group<'a> {
     /// Writes the reply to each request into its place.
     fn reply(&self, rows: Rows, batch: &[Op], replies: &mut [Reply]) {
         for (index, &place) in self.places.iter().enumerate() {
-            let rows = rows.as_ref().map_err(Fault::clone);
-            let row = rows.and_then(|rows| rows.get(index).ok_or_else(errors::unreadable));
-            let reply = row.and_then(|row| read(&batch[place], row));
+            let reply = row(&rows, index).and_then(|row| read(&batch[place], row));
             replies[place] = reply.unwrap_or_else(Reply::Failed);
         }
     }
@@ -132,40 +134,31 @@ impl Session {
                     } else {
                         0
                     };
-                    let numbers = [*ttl_millis, proposal.unwrap_or(0), client];
-                    grants.push(place, key, owner, numbers);
+                    grants.push_grant(
+                        place,
+                        Grant::new(key, owner, *ttl_millis, *proposal),
+                        client,
+                    );
                     if *by_others {
                         wanted.push(place, key, owner, [0; 3]);
                     }
                 }
-                Op::Queue { key, op } => match *op {
+                Op::Queue { key, op } => match op {
                     QueueOp::Grant {
                         owner,
                         ttl_millis,
                         proposal,
                         place: in_queue,
                         ..
-                    } if self.can_queue(key) => {
-                        queued.push((
-                            place,
-                            QueuedGrant {
-                                key,
-                                owner,
-                                ttl_millis,
-                                proposal,
-                                place: in_queue,
-                            },
-                        ));
-                    }
-                    // The plain refusal makes the client wait without the queue.
-                    QueueOp::Grant {
-                        owner,
-                        ttl_millis,
-                        proposal,
-                        ..
                     } => {
-                        grants.push(place, key, &owner, [ttl_millis, proposal.unwrap_or(0), 0]);
-                        wanted.push(place, key, &owner, [0; 3]);
+                        let grant = Grant::new(key, owner, *ttl_millis, *proposal);
+                        if self.can_queue(key) {
+                            queued.push((place, (grant, *in_queue)));
+                        } else {
+                            // The plain refusal makes the client wait without the queue.
+                            grants.push_grant(place, grant, 0);
+                            wanted.push(place, key, owner, [0; 3]);
+                        }
                     }
                     QueueOp::Leave { client } => {
                         leaving.extend(client.map(|client| (&key[..], client)));
@@ -223,7 +216,7 @@ impl Session {
         self.notify_after(batch, awaited, &mut replies).await?;
         if !queued.is_empty() {
             // All clients lock rows in the same order.
-            queued.sort_unstable_by_key(|(_, grant)| grant.key);
+            queued.sort_unstable_by_key(|(_, (grant, _))| grant.key);
             let (places, grants): (Vec<_>, Vec<_>) = queued.into_iter().unzip();
             let (answers, at) = self.serve_queued(&grants).await?;
             time.get_or_insert(at);
@@ -284,27 +277,21 @@ impl Session {
     ) -> Result<(), Fault> {
         let mut releases = Vec::new();
         for (op, reply) in batch.iter().zip(replies) {
-            if let (
-                Op::Release { key, owner, .. },
-                Reply::Released {
-                    listeners: listeners @ 1..,
-                    ..
-                },
-            ) = (op, reply)
+            if let Op::Release { key, owner, .. } = op
+                && let Reply::Released { listeners, .. } = reply
+                && *listeners > 0
             {
-                releases.push((
-                    awaited.len(),
-                    owner.wakes_queue() && self.can_queue(key),
-                    listeners,
-                ));
+                // A client that goes to the back of the queue need not yield to it.
+                if owner.wakes_queue() && self.can_queue(key) {
+                    releases.push((awaited.len(), listeners));
+                }
                 awaited.push(key);
             }
         }
         // `lock_timeout` limits how long the replies wait for this.
         let is_passed_on = self.notify(&awaited).await?;
-        for (index, uses_queue, listeners) in releases {
-            // A client that goes to the back of the queue need not yield to it.
-            if uses_queue && is_passed_on.get(index) == Some(&true) {
+        for (index, listeners) in releases {
+            if is_passed_on.get(index) == Some(&true) {
                 *listeners = 0;
             }
         }

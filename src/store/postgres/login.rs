@@ -197,11 +197,9 @@ impl<'a> Login<'a> {
         let is_rule = error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
         let message = error.as_db_error().map_or("", |it| it.message());
         let depends_on_tls = is_rule && message.contains("pg_hba.conf") || mentions_tls(message);
-        let failure = Failure::from(errors::login_fault(error, self.ignored_file.as_deref()));
-        Failure {
-            depends_on_tls: depends_on_tls || failure.depends_on_tls,
-            ..failure
-        }
+        let mut failure = Failure::from(errors::login_fault(error, self.ignored_file.as_deref()));
+        failure.depends_on_tls |= depends_on_tls;
+        failure
     }
 }
 

@@ -1,7 +1,6 @@
 //! What a connection knows of its places in the queues, and how it waits there (P32). It sends no statement.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,7 +17,7 @@ use crate::store::replies::{HELD, refused};
 pub(super) struct Places {
     /// The client's number in entries, its advisory lock and its channel. It is zero until it first queues.
     pub(super) client: i64,
-    waits: HashMap<Arc<[u8]>, Wait>,
+    waits: HashMap<Vec<u8>, Wait>,
 }
 
 #[derive(Default)]
@@ -44,8 +43,8 @@ pub(super) struct Position {
 
 impl Places {
     /// Records the start of a round. Returns whether it must begin with `queue_enter.sql`.
-    pub(super) fn start_round(&mut self, key: &Arc<[u8]>) -> bool {
-        !self.waits.entry(Arc::clone(key)).or_default().is_entered
+    pub(super) fn start_round(&mut self, key: &[u8]) -> bool {
+        !self.waits.entry(key.to_vec()).or_default().is_entered
     }
 
     pub(super) fn forget(&mut self, key: &[u8]) {

@@ -5,21 +5,21 @@
 //! each on its own channel. A round takes one round trip, in which up to three transactions enter the queue, ask
 //! for the lock, and read the client's position.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_postgres::Row;
 
+use super::batch::Group;
 use super::errors::{self, fault};
 use super::places::Position;
-use super::replies::grant_reply;
-use super::session::{LOCK_TIMEOUT, Rows, Session};
+use super::replies::{grant_reply, row};
+use super::session::{LOCK_TIMEOUT, Session};
 use super::statements::{GRANT, NOTIFY, QUEUE_ENTER, QUEUE_EVICT, QUEUE_LEAVE, QUEUE_SETTLE};
 use crate::proto::queue::{ClientId, Place};
-use crate::proto::{Fault, FaultKind, OwnerToken, Reply};
+use crate::proto::{Fault, FaultKind, Reply};
 use crate::store::queue::eviction::Eviction;
-use crate::store::queue::turn_of;
+use crate::store::queue::{Grant, turn_of};
 use crate::store::replies::HELD;
 
 /// A notification holds this much of a key. Locks with longer keys have no queue.
@@ -28,15 +28,8 @@ const MAX_KEY_BYTES: usize = 2000;
 /// For `grant.sql`: a number that no client has, so that any entry refuses the grant.
 pub(super) const NEWCOMER: u64 = 1;
 
-/// A request for a lock by a client that waits in its queue.
-#[derive(Clone, Copy)]
-pub(super) struct QueuedGrant<'a> {
-    pub(super) key: &'a Arc<[u8]>,
-    pub(super) owner: OwnerToken,
-    pub(super) ttl_millis: u64,
-    pub(super) proposal: Option<u64>,
-    pub(super) place: Place,
-}
+/// A request for a lock by a client that waits at this place in its queue.
+type QueuedGrant<'a> = (Grant<'a>, Place);
 
 /// A lock whose first entry has missed its turn, as the arguments of `queue_evict.sql`.
 struct MissedTurn<'a> {
@@ -50,10 +43,6 @@ struct MissedTurn<'a> {
 fn number_of(client: ClientId) -> i64 {
     const LEAST: u64 = 10_u64.pow(17);
     (LEAST + client % (9 * LEAST)).cast_signed()
-}
-
-fn signed(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 impl Session {
@@ -85,27 +74,26 @@ impl Session {
         &mut self,
         grants: &[QueuedGrant<'_>],
     ) -> Result<(Vec<Reply>, Duration), Fault> {
-        if let (0, Some(grant)) = (self.places.client, grants.first()) {
-            self.places.client = number_of(grant.place.client);
+        if let (0, Some((_, place))) = (self.places.client, grants.first()) {
+            self.places.client = number_of(place.client);
             self.listen_on(&format!("quorumlock_{}", self.places.client));
         }
         let (client, asked) = (self.places.client, Instant::now());
         let (mut entering, mut turns) = (Vec::new(), Vec::new());
-        for grant in grants {
+        for (grant, place) in grants {
             if self.places.start_round(grant.key) {
-                entering.push(&grant.key[..]);
-                turns.push(signed(turn_of(&grant.place).as_millis() as u64));
+                entering.push(grant.key);
+                turns.push(turn_of(place).as_millis() as i64);
             }
         }
-        let keys = Vec::from_iter(grants.iter().map(|it| &it.key[..]));
-        let owners = Vec::from_iter(grants.iter().map(|it| it.owner));
-        let ttls = Vec::from_iter(grants.iter().map(|it| signed(it.ttl_millis)));
-        let proposals = Vec::from_iter(grants.iter().map(|it| signed(it.proposal.unwrap_or(0))));
-        let clients = vec![client; grants.len()];
+        let mut group = Group::new(&GRANT);
+        for (index, (grant, _)) in grants.iter().enumerate() {
+            group.push_grant(index, *grant, client.cast_unsigned());
+        }
         let queries = [
             QUEUE_ENTER.with(&[&entering, &client, &turns]),
-            GRANT.with(&[&keys, &owners, &ttls, &proposals, &clients]),
-            QUEUE_SETTLE.with(&[&keys, &client, &owners]),
+            group.query(),
+            QUEUE_SETTLE.with(&[&group.keys, &client, &group.owners]),
         ];
         let queries = &queries[usize::from(entering.is_empty())..];
         let mut committed = self.run(queries, LOCK_TIMEOUT).await?;
@@ -113,15 +101,12 @@ impl Session {
         let (Some(settled), Some(granted), entered) = (result(), result(), result()) else {
             return Err(errors::unreadable());
         };
-        let entered = entered.transpose();
+        // A position means nothing if the client has failed to enter the queue.
+        let settled = entered.transpose().and(settled);
         let (mut replies, mut missed) = (Vec::with_capacity(grants.len()), Vec::new());
-        for (index, grant) in grants.iter().enumerate() {
+        for (index, (grant, _)) in grants.iter().enumerate() {
             let reply = row(&granted, index).and_then(|row| grant_reply(grant.proposal, row));
-            let position = entered
-                .as_ref()
-                .map_err(Fault::clone)
-                .and_then(|_| row(&settled, index));
-            let position = position.and_then(|row| Position::read(row).map_err(fault));
+            let position = row(&settled, index).and_then(|row| Position::read(row).map_err(fault));
             let reply = reply.unwrap_or_else(Reply::Failed);
             if let (Reply::Held { .. }, Ok(position)) = (&reply, &position)
                 && let Some(eviction) = self.places.take_eviction(grant.key, position, asked)
@@ -192,9 +177,4 @@ impl Session {
         let is_passed_on = |row: &Row| matches!(row.try_get(0), Ok(true));
         Ok(rows.unwrap_or_default().iter().map(is_passed_on).collect())
     }
-}
-
-fn row(rows: &Rows, index: usize) -> Result<&Row, Fault> {
-    let rows = rows.as_ref().map_err(Fault::clone)?;
-    rows.get(index).ok_or_else(errors::unreadable)
 }

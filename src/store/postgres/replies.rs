@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio_postgres::Row;
 
-use super::errors::fault;
+use super::errors::{self, fault};
+use super::session::Rows;
 use crate::proto::queue::QueueOp;
 use crate::proto::{Fault, Op, OwnerToken, Reply};
 use crate::store::queue::RESERVED;
@@ -12,35 +13,23 @@ use crate::store::replies::{HELD, refused};
 
 /// The reply that a row of the result stands for.
 pub(super) fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
-    if let Op::Release { .. } = op {
-        let (deleted, wanted): (bool, bool) = (
-            row.try_get(0).map_err(fault)?,
-            row.try_get(1).map_err(fault)?,
-        );
-        // The number of waiters is unknown, so report one besides this client.
-        let listeners = if wanted { 2 } else { 0 };
-        return Ok(Reply::Released { deleted, listeners });
-    }
-    if let Op::Queue {
-        op: QueueOp::Peek, ..
-    } = op
-    {
-        let is_free = row.try_get(0).map_err(fault)?;
-        return Ok(if is_free { Reply::Absent } else { Reply::Done });
-    }
-    if let Op::Grant { proposal, .. }
-    | Op::Queue {
-        op: QueueOp::Grant { proposal, .. },
-        ..
-    } = op
-    {
-        return grant_reply(*proposal, row);
-    }
-    let token: Option<i64> = row.try_get(0).map_err(fault)?;
+    let flag = |column: usize| row.try_get::<_, bool>(column).map_err(fault);
+    let token = || row.try_get::<_, Option<i64>>(0).map_err(fault);
     Ok(match op {
-        Op::Raise { .. } => Reply::Raised(token.map(i64::unsigned_abs)),
-        _ if token.is_some() => Reply::Renewed,
-        _ if row.try_get(1).map_err(fault)? => HELD,
+        Op::Release { .. } => Reply::Released {
+            deleted: flag(0)?,
+            // The number of waiters is unknown, so report one besides this client.
+            listeners: if flag(1)? { 2 } else { 0 },
+        },
+        Op::Grant { proposal, .. } => grant_reply(*proposal, row)?,
+        Op::Queue { op, .. } => match op {
+            QueueOp::Grant { proposal, .. } => grant_reply(*proposal, row)?,
+            QueueOp::Peek if flag(0)? => Reply::Absent,
+            _ => Reply::Done,
+        },
+        Op::Raise { .. } => Reply::Raised(token()?.map(i64::unsigned_abs)),
+        _ if token()?.is_some() => Reply::Renewed,
+        _ if flag(1)? => HELD,
         _ => Reply::Absent,
     })
 }
@@ -62,4 +51,9 @@ pub(super) fn grant_reply(proposal: Option<u64>, row: &Row) -> Result<Reply, Fau
         _ if row.try_get(3).map_err(fault)? => RESERVED,
         _ => HELD,
     })
+}
+
+pub(super) fn row(rows: &Rows, index: usize) -> Result<&Row, Fault> {
+    let rows = rows.as_ref().map_err(Fault::clone)?;
+    rows.get(index).ok_or_else(errors::unreadable)
 }

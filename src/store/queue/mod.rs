@@ -15,7 +15,7 @@
 use std::time::Duration;
 
 use crate::proto::queue::Place;
-use crate::proto::{Owner, Reply};
+use crate::proto::{Owner, OwnerToken, Reply};
 
 pub(super) mod eviction;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
@@ -32,6 +32,31 @@ pub(super) const RESERVED: Reply = Reply::Held {
     contender: Some(Owner::Reservation),
     left: None,
 };
+
+/// The arguments of a grant.
+#[derive(Clone, Copy)]
+pub(super) struct Grant<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) owner: &'a OwnerToken,
+    pub(super) ttl_millis: u64,
+    pub(super) proposal: Option<u64>,
+}
+
+impl<'a> Grant<'a> {
+    pub(super) fn new(
+        key: &'a [u8],
+        owner: &'a OwnerToken,
+        ttl_millis: u64,
+        proposal: Option<u64>,
+    ) -> Self {
+        Grant {
+            key,
+            owner,
+            ttl_millis,
+            proposal,
+        }
+    }
+}
 
 /// Whether `key` names a client's channel for queue messages (P32). Every lock key contains braces, and such a channel
 /// does not.

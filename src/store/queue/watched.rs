@@ -16,18 +16,18 @@
 //! a distant client.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, try_join_all};
 use tokio::time::Instant;
 
 use super::eviction::{Eviction, EvictionTimer};
-use super::queued;
+use super::{Grant, queued};
 use crate::proto::queue::{Place, QueueMessage, QueueOp, TURN};
 use crate::proto::{Owner, OwnerToken, Reply};
-use crate::store::Notifier;
 use crate::store::replies::refused;
+use crate::store::{Notifier, locked};
 
 /// The key or path of an entry.
 pub(in crate::store) type EntryId = Vec<u8>;
@@ -51,27 +51,26 @@ pub(in crate::store) struct View {
     pub(in crate::store) listeners: u32,
 }
 
-/// The arguments of a grant.
+/// How a grant interacts with other clients that want the lock.
 #[derive(Clone, Copy)]
-pub(in crate::store) struct Grant<'a> {
-    pub(in crate::store) key: &'a [u8],
-    pub(in crate::store) owner: &'a OwnerToken,
-    pub(in crate::store) ttl_millis: u64,
-    pub(in crate::store) proposal: Option<u64>,
+pub(in crate::store) enum Queueing<'a> {
+    /// No other client is known to want the lock, and the queue is ignored.
+    Ignore,
+    /// Other clients are known to want the lock, but the queue is ignored.
+    Contended,
+    /// The grant is refused if the queue has an entry.
+    Yield,
+    /// The client is first in the queue. The grant deletes the client's entry, which has this key or path.
+    Served(&'a [u8]),
 }
 
-impl<'a> Grant<'a> {
-    pub(in crate::store) fn new(
-        key: &'a [u8],
-        owner: &'a OwnerToken,
-        ttl_millis: u64,
-        proposal: Option<u64>,
-    ) -> Self {
-        Grant {
-            key,
-            owner,
-            ttl_millis,
-            proposal,
+impl Queueing<'_> {
+    /// For a grant that does not go through the queue.
+    pub(in crate::store) fn outside(yields: bool, contended: bool) -> Self {
+        match (yields, contended) {
+            (true, _) => Queueing::Yield,
+            (false, true) => Queueing::Contended,
+            (false, false) => Queueing::Ignore,
         }
     }
 }
@@ -283,7 +282,7 @@ impl Queues {
             store.unwatch_lock(key);
         }
         entries.retain(|entry| {
-            let watched = &mut self.state().watched;
+            let watched = &mut locked(&self.state).watched;
             watched.insert(entry.clone(), key.to_vec()).is_none()
         });
         let exist = try_join_all(entries.iter().map(|entry| store.watch_entry(entry)));
@@ -293,7 +292,7 @@ impl Queues {
             (Ok(exist), Some(Ok(lock))) => (exist, lock),
             (Err(error), _) | (_, Some(Err(error))) => {
                 // Forget these watches, so that the next round sets them again.
-                (self.state().watched).retain(|entry, _| !entries.contains(entry));
+                (locked(&self.state).watched).retain(|entry, _| !entries.contains(entry));
                 self.with(key, |wait| {
                     (wait.watches_lock, wait.has_news) = (false, true)
                 });
@@ -316,7 +315,7 @@ impl Queues {
         let now = Instant::now();
         // A client that has just released the lock is bound to find it free. That is no sign that the first waiter has
         // stopped, so such a client does not time the first waiter's turn unless it is second in the queue.
-        let is_own_release = (self.state().released.as_ref())
+        let is_own_release = (locked(&self.state).released.as_ref())
             .is_some_and(|(released, at)| **released == *key && at.elapsed() < TURN);
         self.with(key, |wait| match (view.lock, view.ahead.first()) {
             (LockValue::Foreign, _) => refused(None, None),
@@ -339,7 +338,10 @@ impl Queues {
 
     /// Removes the client's entry. The clients behind it watch that entry, so they need no other notification.
     async fn leave<B: Backend>(&self, store: &B, key: &[u8]) -> Result<Reply, B::Error> {
-        let own = self.state().waits.get(key).and_then(|it| it.own.clone());
+        let own = locked(&self.state)
+            .waits
+            .get(key)
+            .and_then(|it| it.own.clone());
         self.forget(store, key);
         if let Some(own) = own {
             store.remove(&own).await?;
@@ -348,7 +350,7 @@ impl Queues {
     }
 
     fn forget(&self, store: &impl Backend, key: &[u8]) {
-        let wait = self.state().waits.remove(key);
+        let wait = locked(&self.state).waits.remove(key);
         if wait.is_some_and(|wait| wait.watches_lock) {
             store.unwatch_lock(key);
         }
@@ -356,12 +358,12 @@ impl Queues {
 
     /// Records that this client has released the lock.
     pub(in crate::store) fn on_released(&self, key: &Arc<[u8]>) {
-        self.state().released = Some((Arc::clone(key), Instant::now()));
+        locked(&self.state).released = Some((Arc::clone(key), Instant::now()));
     }
 
     /// Handles the deletion of a watched lock or entry, and notifies the engine if the client should act.
     pub(in crate::store) fn on_deleted(&self, id: &[u8]) {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         let lock_of_entry = state.watched.remove(id);
         let key = lock_of_entry.as_deref().unwrap_or(id);
         let message = state
@@ -379,7 +381,7 @@ impl Queues {
     /// Whether the client waits for no lock.
     #[cfg(feature = "etcd")]
     pub(in crate::store) fn is_empty(&self) -> bool {
-        self.state().waits.is_empty()
+        locked(&self.state).waits.is_empty()
     }
 
     /// Makes the engine start the next round as soon as this one has ended.
@@ -389,11 +391,7 @@ impl Queues {
     }
 
     fn with<T>(&self, key: &[u8], change: impl FnOnce(&mut Wait) -> T) -> T {
-        change(self.state().waits.entry(key.to_vec()).or_default())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        change(locked(&self.state).waits.entry(key.to_vec()).or_default())
     }
 }
 

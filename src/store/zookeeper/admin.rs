@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
-use super::error::{Error, NO_NODE};
+use super::error::Error;
 use super::format::{Holder, key_of};
 use super::locks::{Change, Locks, retry};
-use super::messages::Multi;
 use super::now;
 use crate::proto::record::{Record, RecordWrite, lock_of_done, lock_of_ticket};
 use crate::proto::{AdminOp, AdminReply, KeyState, OwnerToken};
@@ -34,13 +33,7 @@ pub(super) async fn execute(
         AdminOp::WriteRecord(write) => {
             AdminReply::Done(retry(|| write_record(locks, write)).await?)
         }
-        AdminOp::DeleteRecord(key) => {
-            let delete = Multi::new().delete(&root.path_of(key));
-            match session.commit(delete).await {
-                Err(Error::Code(NO_NODE)) => AdminReply::Done(false),
-                deleted => deleted.map(|_| AdminReply::Done(true))?,
-            }
-        }
+        AdminOp::DeleteRecord(key) => AdminReply::Done(session.delete(&root.path_of(key)).await?),
         AdminOp::List { start, .. } | AdminOp::ListMarks { start, .. } => {
             let (_, names) = tokio::try_join!(session.sync(), session.children(&root.path))?;
             let keys = names.iter().map(|name| key_of(name));
@@ -122,9 +115,7 @@ async fn label(
     text.clone_into(&mut holder.label);
     let Some(ttl) = new_ttl else {
         let change = Change::Update(holder);
-        locks
-            .write(&locks.pool.first, key, &seen, seen.token(), change)
-            .await?;
+        locks.write(&locks.pool.first, key, &seen, change).await?;
         return Ok(true);
     };
     // Move the lock to a separate session that nobody renews, so that it expires with that session.
@@ -132,12 +123,12 @@ async fn label(
         // No new session could be opened. The lock stays in one of the pool's sessions, and this client deletes it when
         // the TTL ends. If the client exits first, the lock lasts for that session's timeout, which is longer.
         seen.holder = Some(holder);
-        let kept = locks.create(key, &seen, seen.token(), owner, ttl, started.after(ttl));
+        let kept = locks.create(key, &seen, owner, ttl, started.after(ttl));
         return kept.await.map(|()| true);
     };
     (holder.session, holder.ttl) = (session.id, session.timeout);
     locks
-        .write(&session, key, &seen, seen.token(), Change::Create(holder))
+        .write(&session, key, &seen, Change::Create(holder))
         .await?;
     locks.forget(key, owner);
     Ok(true)
@@ -154,7 +145,7 @@ async fn write_record(locks: &Locks, write: &RecordWrite) -> Result<bool, Error>
             ticket: Some(write.record.version.0),
             ..holder.clone()
         });
-        let written = locks.write(&locks.pool.first, &write.lock, &seen, seen.token(), change);
+        let written = locks.write(&locks.pool.first, &write.lock, &seen, change);
         return written.await.map(|_| true);
     }
     // The record is read after the lock's register. Every write of the record also changes the register's version, so a
@@ -174,8 +165,6 @@ async fn write_record(locks: &Locks, write: &RecordWrite) -> Result<bool, Error>
     };
     let session = locks.pool.get(holder.session);
     let session = session.as_ref().unwrap_or(&locks.pool.first);
-    locks
-        .write(session, &write.lock, &seen, seen.token(), change)
-        .await?;
+    locks.write(session, &write.lock, &seen, change).await?;
     Ok(true)
 }

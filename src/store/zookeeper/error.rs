@@ -77,3 +77,11 @@ impl Error {
         Fault::new(kind, text)
     }
 }
+
+/// Turns the error for a missing node into `None`.
+pub(super) fn if_exists<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Code(NO_NODE)) => Ok(None),
+        result => result.map(Some),
+    }
+}

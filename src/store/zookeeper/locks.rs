@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::budget::{SESSION_BYTES, cost};
-use super::error::{Error, NO_NODE};
+use super::budget::cost;
+use super::error::{Error, NO_NODE, if_exists};
 use super::format::{Holder, Register};
 use super::messages::{ANY_VERSION, CreateMode, Multi, Node};
 use super::pool::Pool;
@@ -22,8 +22,8 @@ use super::{locked, now};
 use crate::clock::Instant;
 use crate::proto::record::leader_key;
 use crate::proto::{OwnerToken, Reply};
-use crate::store::queue::RESERVED;
-use crate::store::queue::watched::Grant;
+use crate::store::queue::watched::Queueing;
+use crate::store::queue::{Grant, RESERVED};
 use crate::store::replies::{HELD, refused};
 use crate::store::token::{proposed, register};
 
@@ -64,7 +64,9 @@ struct Lease {
 /// A lock and its register at one moment.
 #[derive(Clone)]
 pub(super) struct Snapshot {
-    pub(super) register: Option<Register>,
+    register: Option<Register>,
+    /// The fencing token that the next write stores. It is that of the register, unless the writer has raised it.
+    token: u64,
     pub(super) holder: Option<Holder>,
     /// The record in which the holder announces itself as an election's leader (P36). It moves between sessions with
     /// the lock, and is deleted with it.
@@ -75,10 +77,6 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn token(&self) -> u64 {
-        self.register.map_or(0, |register| register.token)
-    }
-
     fn waiters(&self) -> u32 {
         self.register.map_or(0, |register| register.waiters)
     }
@@ -86,19 +84,6 @@ impl Snapshot {
     pub(super) fn held_by(&self, owner: &OwnerToken) -> Option<&Holder> {
         self.holder.as_ref().filter(|it| it.owner == Some(*owner))
     }
-}
-
-/// How a grant interacts with other clients that want the lock.
-#[derive(Clone, Copy)]
-pub(super) enum Queueing<'a> {
-    /// No other client is known to want the lock, and the queue is ignored.
-    Ignore,
-    /// Other clients are known to want the lock, but the queue is ignored.
-    Contended,
-    /// The grant is refused if the queue has an entry.
-    Yield,
-    /// The client is first in the queue. The grant deletes the client's entry, which has this path.
-    Served(&'a str),
 }
 
 /// The change that a write makes to a lock's node.
@@ -149,12 +134,7 @@ impl Locks {
         grant: Grant<'_>,
         queueing: Queueing<'_>,
     ) -> Result<Reply, Error> {
-        let Grant {
-            key,
-            owner,
-            proposal,
-            ..
-        } = grant;
+        let Grant { key, owner, .. } = grant;
         let ttl = Duration::from_millis(grant.ttl_millis);
         let deadline = now().after(ttl);
         // A cached snapshot saves the read, but only for an uncontended lock. For a contended lock the write would
@@ -173,12 +153,12 @@ impl Locks {
             {
                 return Ok(RESERVED);
             }
-            Queueing::Served(entry) => seen.entry = Some(entry.to_owned()),
+            Queueing::Served(entry) => seen.entry = Some(String::from_utf8_lossy(entry).into()),
             _ => {}
         }
-        let token = proposed(proposal).max(seen.token() + 128);
-        self.create(key, &seen, token, owner, ttl, deadline).await?;
-        let stored = proposal.map(|_| token);
+        seen.token = proposed(grant.proposal).max(seen.token + 128);
+        self.create(key, &seen, owner, ttl, deadline).await?;
+        let stored = grant.proposal.map(|_| seen.token);
         Ok(Reply::Granted { stored })
     }
 
@@ -187,7 +167,6 @@ impl Locks {
         &self,
         key: &[u8],
         seen: &Snapshot,
-        token: u64,
         owner: &OwnerToken,
         ttl: Duration,
         deadline: Instant,
@@ -204,7 +183,7 @@ impl Locks {
             label: label.unwrap_or_default(),
             ticket: seen.holder.as_ref().and_then(|holder| holder.ticket),
         };
-        self.write(&session, key, seen, token, Change::Create(holder))
+        self.write(&session, key, seen, Change::Create(holder))
             .await?;
         let lease = Lease {
             owner: *owner,
@@ -244,7 +223,7 @@ impl Locks {
         let ttl = ttl.max(Duration::from_millis(
             promised.as_nanos().div_ceil(1_000_000) as u64,
         ));
-        self.create(key, &seen, seen.token(), owner, ttl, started.after(ttl))
+        self.create(key, &seen, owner, ttl, started.after(ttl))
             .await?;
         Ok(Reply::Renewed)
     }
@@ -267,10 +246,9 @@ impl Locks {
         let path = self.root.path_of(key);
         let committed = session.commit(Multi::new().check(&path, ANY_VERSION));
         let node = session.get(&path);
-        match committed.await {
-            Err(Error::Code(NO_NODE)) => return Ok(false),
-            committed => committed?,
-        };
+        if if_exists(committed.await)?.is_none() {
+            return Ok(false);
+        }
         let holder = node.await?.as_ref().map(Holder::read);
         if !holder.is_some_and(|it| it.owner == Some(lease.owner) && it.session == session.id) {
             return Ok(false);
@@ -290,18 +268,18 @@ impl Locks {
         to: u64,
         past: bool,
     ) -> Result<Reply, Error> {
-        let seen = self.read(key).await?;
+        let mut seen = self.read(key).await?;
         if seen.held_by(owner).is_none() {
             return Ok(Reply::Raised(None));
         }
         if to == 0 && !past {
             // This only reads the register, for a ticket, and so needs no commit.
-            return Ok(Reply::Raised(Some(seen.token())));
+            return Ok(Reply::Raised(Some(seen.token)));
         }
-        let token = to.max(seen.token() + if past { 128 } else { 0 });
-        self.write(&self.pool.first, key, &seen, token, Change::Keep)
+        seen.token = to.max(seen.token + if past { 128 } else { 0 });
+        self.write(&self.pool.first, key, &seen, Change::Keep)
             .await?;
-        Ok(Reply::Raised(Some(token)))
+        Ok(Reply::Raised(Some(seen.token)))
     }
 
     /// Deletes the lock if `owner` holds it.
@@ -328,7 +306,7 @@ impl Locks {
     }
 
     pub(super) async fn delete(&self, key: &[u8], seen: &Snapshot) -> Result<Snapshot, Error> {
-        self.write(&self.pool.first, key, seen, seen.token(), Change::Delete)
+        self.write(&self.pool.first, key, seen, Change::Delete)
             .await
     }
 
@@ -399,26 +377,27 @@ impl Locks {
         let announcement = session.get(&self.root.path_of(&leader_key(key)));
         synced.await?;
         let text = |node: Node| String::from_utf8_lossy(&node.data).into_owned();
+        let register = register.await?.as_ref().map(Register::read).transpose()?;
         Ok(Snapshot {
             announcement: announcement.await?.map(text),
-            register: register.await?.as_ref().map(Register::read).transpose()?,
+            token: register.map_or(0, |register| register.token),
+            register,
             holder: lock.await?.as_ref().map(Holder::read),
             entry: None,
             taken,
         })
     }
 
-    /// Stores `token` and applies `change`, provided that the register is unchanged since `seen`. Returns the new
+    /// Stores `seen.token` and applies `change`, provided that the register is unchanged since `seen`. Returns the new
     /// state.
     pub(super) async fn write(
         &self,
         session: &Session,
         key: &[u8],
         seen: &Snapshot,
-        token: u64,
         change: Change,
     ) -> Result<Snapshot, Error> {
-        let (register, text) = (self.root.path_of(&register(key)), token.to_string());
+        let (register, text) = (self.root.path_of(&register(key)), seen.token.to_string());
         let multi = match seen.register {
             Some(seen) => Multi::new().set(&register, &text, seen.version),
             None => Multi::new().create(&register, &text, CreateMode::Persistent, &self.root.acl),
@@ -426,9 +405,7 @@ impl Locks {
         let mut written = seen.clone();
         let multi = self.apply(change, key, multi, &mut written);
         written.taken = now();
-        session
-            .reclaim(multi.ephemeral_bytes, SESSION_BYTES)
-            .await?;
+        session.make_room(&multi).await?;
         let stat = session.commit(multi).await;
         if matches!(stat, Err(Error::Code(NO_NODE))) && seen.register.is_none() {
             // The root has been deleted since the client connected.
@@ -436,7 +413,7 @@ impl Locks {
         }
         let (version, waiters) = stat?.map_or((0, 0), |stat| (stat.version, stat.children));
         written.register = Some(Register {
-            token,
+            token: seen.token,
             version,
             waiters,
         });

@@ -18,16 +18,16 @@
 //! No ZooKeeper client library is used, because `renewal` needs to know when each heartbeat was sent, and because
 //! libraries resume a session after a reconnect, which could shorten its timeout.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 
 use super::members::{self, Account, Endpoint, Logins, Members, UrlSyntax};
-use super::queue::is_inbox;
-use super::queue::watched::{Grant, Queues};
-use super::{Notifier, Store};
+use super::queue::watched::{Queueing, Queues};
+use super::queue::{Grant, is_inbox};
+use super::{Notifier, Store, locked};
 use crate::clock::{Clock, Instant};
 use crate::proto::queue::QueueOp;
 use crate::proto::{BatchReply, Credentials, Fault, FaultKind, NodeIdentity, Op, Reply};
@@ -48,7 +48,7 @@ mod session;
 mod subscriptions;
 
 use error::{Error, UNIMPLEMENTED};
-use locks::{Locks, Queueing, retry};
+use locks::{Locks, retry};
 use pool::Pool;
 use root::Root;
 use session::Session;
@@ -183,12 +183,7 @@ impl ZookeeperStore {
                 ..
             } => {
                 let grant = Grant::new(key, owner, *ttl_millis, *proposal);
-                let queueing = match (yields, contended) {
-                    (true, _) => Queueing::Yield,
-                    (false, true) => Queueing::Contended,
-                    (false, false) => Queueing::Ignore,
-                };
-                retry(|| locks.grant(grant, queueing)).await
+                retry(|| locks.grant(grant, Queueing::outside(*yields, *contended))).await
             }
             Op::Queue { key, op } => self.queues.execute(self, key, op).await,
             Op::Extend {
@@ -304,10 +299,6 @@ fn jittered(pause: Duration) -> Duration {
 /// The current time, on a clock that keeps running while the machine is suspended, as the servers' timers do (P5).
 fn now() -> Instant {
     Clock::Boot.now()
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -6,16 +6,15 @@
 //! register, so an entry's name identifies its lock.
 
 use super::ZookeeperStore;
-use super::budget::SESSION_BYTES;
-use super::error::{Error, NO_NODE};
+use super::error::Error;
 use super::format::{Entry, Holder};
-use super::locks::{Locks, Queueing, retry};
+use super::locks::{Locks, retry};
 use super::messages::{CreateMode, Multi, Node};
 use super::subscriptions::Purpose;
 use crate::proto::Reply;
 use crate::proto::queue::{ClientId, Place};
-use crate::store::queue::turn_of;
-use crate::store::queue::watched::{Backend, Grant, LockValue, View};
+use crate::store::queue::watched::{Backend, LockValue, Queueing, View};
+use crate::store::queue::{Grant, turn_of};
 use crate::store::token::register;
 
 /// The children of a lock's register.
@@ -61,10 +60,7 @@ impl ZookeeperStore {
         client: ClientId,
     ) -> Result<Option<(Entry, View)>, Error> {
         let (children, lock) = tokio::try_join!(self.locks.children(key), self.read_lock(key))?;
-        let Children {
-            mut entries,
-            listeners,
-        } = children;
+        let mut entries = children.entries;
         let Some(position) = entries
             .iter()
             .rposition(|(entry, _)| entry.client == client)
@@ -84,7 +80,7 @@ impl ZookeeperStore {
             lock,
             own: own_path.into_bytes(),
             ahead,
-            listeners,
+            listeners: children.listeners,
         };
         Ok(Some((own, view)))
     }
@@ -117,9 +113,7 @@ impl Backend for ZookeeperStore {
         let name = Entry::name_before_sequence(key, place.client, turn_of(place));
         let path = format!("{}/{name}", root.path_of(&register(key)));
         let create = Multi::new().create(&path, "", CreateMode::EphemeralSequential, &root.acl);
-        session
-            .reclaim(create.ephemeral_bytes, SESSION_BYTES)
-            .await?;
+        session.make_room(&create).await?;
         // The result is not awaited. The creation fails if the register was deleted or the session is full, and the
         // read below then finds no entry.
         drop(session.commit(create));
@@ -151,17 +145,13 @@ impl Backend for ZookeeperStore {
     }
 
     async fn remove(&self, entry: &[u8]) -> Result<(), Error> {
-        let delete = Multi::new().delete(&String::from_utf8_lossy(entry));
-        match self.locks.pool.first.commit(delete).await {
-            Err(Error::Code(NO_NODE)) => Ok(()),
-            removed => removed.map(drop),
-        }
+        let path = String::from_utf8_lossy(entry);
+        self.locks.pool.first.delete(&path).await.map(drop)
     }
 
     async fn take(&self, grant: Grant<'_>, entry: Option<&[u8]>) -> Result<Reply, Error> {
         if let Some(entry) = entry {
-            let path = String::from_utf8_lossy(entry);
-            match self.locks.grant(grant, Queueing::Served(&path)).await {
+            match self.locks.grant(grant, Queueing::Served(entry)).await {
                 // The conflict may mean that another client has removed the entry, so retry below without deleting it
                 // in the same write.
                 Err(error) if error.is_conflict() => {}

@@ -14,8 +14,8 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
-use super::budget::{Budget, cost};
-use super::error::{Error, NO_NODE};
+use super::budget::{Budget, SESSION_BYTES, cost};
+use super::error::{Error, if_exists};
 use super::jute::{Reader, Writer};
 use super::messages::{Multi, Node, Stat, opcode};
 use super::renewal::{Proof, Renewals};
@@ -208,10 +208,8 @@ impl Session {
         let watch = false;
         let reply = self.call(opcode::GET_DATA, Writer::new().buffer(path).flag(watch));
         async {
-            match reply.await {
-                Err(Error::Code(NO_NODE)) => Ok(None),
-                reply => Ok(Some(Node::read(Reader(&reply?))?)),
-            }
+            let node = if_exists(reply.await)?.map(|reply| Node::read(Reader(&reply)));
+            Ok(node.transpose()?)
         }
     }
 
@@ -219,10 +217,7 @@ impl Session {
     pub(super) async fn watch_once(&self, path: &str) -> Result<bool, Error> {
         let watch = true;
         let reply = self.call(opcode::GET_DATA, Writer::new().buffer(path).flag(watch));
-        match reply.await {
-            Err(Error::Code(NO_NODE)) => Ok(false),
-            reply => reply.map(|_| true),
-        }
+        Ok(if_exists(reply.await)?.is_some())
     }
 
     /// The names of a node's children. A node that does not exist has none.
@@ -233,9 +228,8 @@ impl Session {
         let watch = false;
         let reply = self.call(opcode::GET_CHILDREN, Writer::new().buffer(path).flag(watch));
         async {
-            let reply = match reply.await {
-                Err(Error::Code(NO_NODE)) => return Ok(Vec::new()),
-                reply => reply?,
+            let Some(reply) = if_exists(reply.await)? else {
+                return Ok(Vec::new());
             };
             let mut reply = Reader(&reply);
             let names = (0..reply.int()?).map(|_| Ok(reply.buffer()?.to_vec()));
@@ -253,6 +247,16 @@ impl Session {
         let charged = locked(&self.budget).charge(multi.ephemeral_bytes);
         let reply = charged.map(|()| self.call(opcode::MULTI, multi.finish()));
         async { Multi::read_result(Reader(&reply?.await?)) }
+    }
+
+    /// Deletes a node, and returns whether it existed.
+    pub(super) async fn delete(&self, path: &str) -> Result<bool, Error> {
+        Ok(if_exists(self.commit(Multi::new().delete(path)).await)?.is_some())
+    }
+
+    /// [Reclaims](Session::reclaim) the room for the nodes that `multi` creates.
+    pub(super) async fn make_room(&self, multi: &Multi) -> Result<(), Error> {
+        self.reclaim(multi.ephemeral_bytes, SESSION_BYTES).await
     }
 
     /// Whether the session is known to stay within `limit` after `bytes` more of ephemeral nodes are created.

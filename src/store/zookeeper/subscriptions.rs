@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use super::budget::SESSION_BYTES;
 use super::error::Error;
 use super::format::key_of;
 use super::jute::Writer;
@@ -98,7 +97,7 @@ impl Waiters {
         let watched = self.watch(Purpose::Subscription, key);
         if !is_leader_key(key) {
             let mark = Multi::new().create(&self.mark(key), "", CreateMode::Ephemeral, &root.acl);
-            session.reclaim(mark.ephemeral_bytes, SESSION_BYTES).await?;
+            session.make_room(&mark).await?;
             // The result is ignored, because the count of waiters is only a hint.
             drop(session.commit(mark));
         }
@@ -108,8 +107,7 @@ impl Waiters {
     pub(super) async fn unsubscribe(&self, key: &[u8]) -> Result<Reply, Error> {
         self.unwatch(Purpose::Subscription, key);
         if !is_leader_key(key) {
-            let delete = Multi::new().delete(&self.mark(key));
-            let _ = self.locks.pool.first.commit(delete).await;
+            let _ = self.locks.pool.first.delete(&self.mark(key)).await;
         }
         Ok(Reply::Done)
     }

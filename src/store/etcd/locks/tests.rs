@@ -164,8 +164,7 @@ async fn grant_arriving_after_its_release_has_no_effect() {
     assert!(made.is_ok());
     let taken = store
         .create(
-            &key,
-            &owner,
+            Grant::new(&key, &owner, 60_000, None),
             late,
             RegisterGuard::BelowToken,
             Queueing::Ignore,
@@ -204,7 +203,7 @@ async fn holder_label_and_has_waiters_key_move_to_a_replacement_lease() {
     }
     let lease = store.api.get(&key).await.unwrap().unwrap().lease;
     assert_ne!(lease, lease_of(&owner));
-    assert!(store.api.time_to_live(lease).await.unwrap() > 170);
+    assert!(store.api.time_to_live(lease).await.unwrap().ttl > 170);
     assert!(store.api.get(&label_key(&key)).await.unwrap().is_some());
     let until = crate::clock::Instant::FAR;
     let release = || Op::Release {

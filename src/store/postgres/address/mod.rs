@@ -6,14 +6,14 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio_postgres::config::ChannelBinding;
 
 use crate::error::ConfigError;
 use crate::net::tls::TlsOptions;
-use crate::store::ParsedUrl;
+use crate::store::{ParsedUrl, locked};
 
 mod parameters;
 mod search_path;
@@ -103,14 +103,11 @@ impl Namespace {
     }
 
     pub(crate) fn get(&self) -> Option<String> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        locked(&self.0).clone()
     }
 
     pub(super) fn set(&self, namespace: Option<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = namespace;
+        *locked(&self.0) = namespace;
     }
 }
 
@@ -264,20 +261,16 @@ fn servers(parameters: &Parameters) -> Result<Vec<Server>, ConfigError> {
         parameters.invalid(key, problem, remedy)
     };
     let server = |index: usize| {
-        let item = |list: &[&str]| list.get(index).copied().unwrap_or_default().to_owned();
-        let ip = Some(item(&ips))
-            .filter(|it| !it.is_empty())
-            .map(|it| it.parse::<IpAddr>());
-        let ip = ip
-            .transpose()
-            .map_err(|_| invalid("hostaddr", "is not an IP address"))?;
+        let ip = ips.get(index).filter(|ip| !ip.is_empty());
+        let ip = ip.map(|ip| ip.parse::<IpAddr>()).transpose();
+        let ip = ip.map_err(|_| invalid("hostaddr", "is not an IP address"))?;
         let port = match ports.get(index).or(ports.first()).map(|it| it.trim()) {
             None | Some("") => Some(DEFAULT_PORT),
             Some(port) => port.parse().ok().filter(|port| *port > 0),
         };
         let port = port.ok_or_else(|| invalid("port", "is not a number from 1 to 65535"))?;
-        let host = match item(&hosts) {
-            host if !host.is_empty() => host,
+        let host = match hosts.get(index) {
+            Some(&host) if !host.is_empty() => host.to_owned(),
             _ => ip.map_or_else(|| default_host().to_owned(), |ip| ip.to_string()),
         };
         let server = Server { host, ip, port };
