@@ -292,12 +292,10 @@ impl AllSeries {
                 self.add(&table::NODE_FAILURES, Some(node), Value::Kind(kind), 1.0);
             }
             Meter::NodeState { node, state } => {
-                let before = self.states[node].replace(state);
-                for (state, change) in [(before, -1.0), (Some(state), 1.0)] {
-                    if let Some(state) = state {
-                        self.add(&table::NODE_STATE, Some(node), Value::Word(state), change);
-                    }
+                if let Some(before) = self.states[node].replace(state) {
+                    self.add(&table::NODE_STATE, Some(node), Value::Word(before), -1.0);
                 }
+                self.add(&table::NODE_STATE, Some(node), Value::Word(state), 1.0);
             }
             Meter::Held => self.one(&table::HELD_LOCKS, Value::None),
             Meter::Released { held, lost } => {

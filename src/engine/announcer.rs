@@ -55,11 +55,10 @@ impl Announcer {
         if !std::mem::take(&mut self.is_due) {
             return;
         }
-        let op = AdminOp::Settings(Some(Arc::new(self.settings.announcement())));
+        let announcement = Arc::new(self.settings.announcement());
+        let op = Op::Admin(AdminOp::Settings(Some(announcement)));
         let nodes = (0..self.connected.len()).filter(|&node| self.connected[node].is_some());
-        let id = parts.outbox.new_id(LockId::NONE);
-        parts.outbox.send_all(nodes.collect(), id, &Op::Admin(op));
-        self.request = Some(id);
+        self.request = Some(parts.outbox.request(nodes.collect(), LockId::NONE, &op));
         self.views.fill(NodeView::default());
     }
 

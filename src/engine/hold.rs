@@ -158,10 +158,8 @@ impl Hold {
         if self.valid_until().is_some() {
             return None;
         }
-        let reason = usize::try_from(self.deadline.load(SeqCst));
-        reason
-            .ok()
-            .and_then(|reason| Loss::ALL.get(reason).copied())
+        let reason = usize::try_from(self.deadline.load(SeqCst)).ok()?;
+        Loss::ALL.get(reason).copied()
     }
 
     /// Returns the reason once the hold has ended, and otherwise registers the task's waker. `slot` belongs to the

@@ -43,8 +43,7 @@ impl Inbox {
         {
             let own: Arc<[u8]> = client_channel(&self.prefix, client).into();
             for key in [Arc::clone(&own), all_clients_channel(&self.prefix).into()] {
-                let id = outbox.new_id(LockId::NONE);
-                outbox.send_all(self.quorum.all(), id, &Op::Subscribe { key });
+                outbox.request(self.quorum.all(), LockId::NONE, &Op::Subscribe { key });
             }
             self.address = Some((client, own));
         }
@@ -64,11 +63,7 @@ impl Inbox {
     /// node removes a client from its queues while the client is not subscribed, so once a quorum has confirmed a new
     /// subscription, the client may have lost its places.
     pub(super) fn on_subscribed(&mut self, node: usize, channel: &[u8]) -> bool {
-        if self
-            .address
-            .as_ref()
-            .is_none_or(|(_, own)| **own != *channel)
-        {
+        if !matches!(&self.address, Some((_, own)) if **own == *channel) {
             return false;
         }
         self.live.insert(node);

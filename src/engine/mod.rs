@@ -75,7 +75,8 @@ pub(crate) use log_event::LogEvent;
 #[cfg(feature = "metrics")]
 pub(crate) use meters::Meters;
 pub(crate) use meters::{Ended, Meter};
-use nodes::{Availability, ClockCheck, ConnectionState};
+use nodes::ConnectionState::{Connecting, Down, Ready, Silent};
+use nodes::{Availability, ConnectionState};
 pub(crate) use parts::Random;
 use parts::{Due, Parts};
 pub(crate) use pools::Demand;
@@ -182,39 +183,13 @@ impl Engine {
             }
             Event::Time { sent, time } => self.on_node_time(node, time, sent, now),
             Event::Wiped => self.on_data_loss(node, now),
-            Event::Ready(identity) => {
-                self.change_link(node, ConnectionState::Ready, now, |engine| {
-                    engine.on_connected(node, *identity, now);
-                })
-            }
-            Event::Identifying => {
-                self.change_link(node, ConnectionState::Connecting(None), now, |_| {})
-            }
             Event::Stalled => self.parts.nodes.on_stalled(node),
-            Event::Responsive => self.change_link(node, ConnectionState::Ready, now, |_| {}),
-            Event::Silent => self.change_link(node, ConnectionState::Silent, now, |engine| {
-                for id in engine.table.ids_where(LockRecord::is_extending) {
-                    engine.with_lock(id, now, |lock| lock.on_node_silent(node, now));
-                }
-            }),
-            Event::Disconnected(why) => {
-                self.change_link(
-                    node,
-                    ConnectionState::Connecting(Some(why)),
-                    now,
-                    |engine| {
-                        (engine.table.records_mut()).for_each(|record| record.on_disconnect(node));
-                    },
-                );
-            }
-            Event::Down(why) => {
-                self.change_link(node, ConnectionState::Down(why.clone()), now, |engine| {
-                    let Parts { nodes, outbox, .. } = &mut engine.parts;
-                    if nodes.on_connect_failed(node, why, outbox, now) {
-                        (engine.table.records_mut()).for_each(|record| record.on_node_down(node));
-                    }
-                })
-            }
+            Event::Ready(identity) => self.change_link(node, Ready, Some(*identity), now),
+            Event::Responsive => self.change_link(node, Ready, None, now),
+            Event::Silent => self.change_link(node, Silent, None, now),
+            Event::Identifying => self.change_link(node, Connecting(None), None, now),
+            Event::Disconnected(why) => self.change_link(node, Connecting(Some(why)), None, now),
+            Event::Down(why) => self.change_link(node, Down(why), None, now),
         }
     }
 
@@ -292,15 +267,14 @@ impl Engine {
 
     /// When [`Engine::handle_timeout`] must be called next.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
-        let timers = self
-            .parts
-            .timers
-            .next()
-            .into_iter()
-            .chain(self.passed_deadlines.front().map(|(at, _)| *at))
-            .chain(self.alarms.next())
-            .chain(self.parts.scheduler.resume_at());
-        timers.chain(self.parts.nodes.next_change()).min()
+        let times = [
+            self.parts.timers.next(),
+            self.passed_deadlines.front().map(|(at, _)| *at),
+            self.alarms.next(),
+            self.parts.scheduler.resume_at(),
+            self.parts.nodes.next_change(),
+        ];
+        times.into_iter().flatten().min()
     }
 
     /// The next request to send, and the node that it goes to.
@@ -315,7 +289,7 @@ impl Engine {
 
     #[cfg(feature = "metrics")]
     pub(crate) fn meters(&mut self) -> &mut Meters {
-        self.parts.outbox.meters()
+        &mut self.parts.outbox.meters
     }
 
     /// Whether every release has been passed to the connections.
@@ -424,9 +398,9 @@ impl Engine {
                 self.start_round(reader, now);
             }
             FollowUp::ResumeQueue => self.with_key(&key, now, |lock| lock.resume_queue(now)),
-            FollowUp::Requeue(refused) => {
+            FollowUp::Requeue(reader, refusal) => {
                 let main = self.table.find_or_insert(&key);
-                self.with_lock(main, now, |lock| lock.requeue_reader(refused, now));
+                self.with_lock(main, now, |lock| lock.requeue_reader(reader, refusal, now));
             }
         }
     }
@@ -487,10 +461,8 @@ impl Engine {
         // The request may make these locks expire sooner. The first client in each lock's queue sleeps until the expiry
         // that it last saw, so it must be woken (P32).
         for key in shortened.into_iter().filter(|_| self.parts.inbox.is_some()) {
-            let (id, op) = (
-                self.parts.outbox.new_id(LockId::NONE),
-                QueueOp::Leave { client: None },
-            );
+            let id = self.parts.outbox.new_id(LockId::NONE);
+            let op = QueueOp::Leave { client: None };
             self.parts.outbox.send(node, id, Op::Queue { key, op });
         }
     }
@@ -526,12 +498,8 @@ impl Engine {
         } else if let (QueueMessage::Turn { .. }, Some(inbox)) = (message, &self.parts.inbox) {
             // This client no longer waits for the lock, but the node still had it in the queue. Leaving the queue
             // passes the turn to the next client.
-            let (key, op) = (
-                key.into(),
-                QueueOp::Leave {
-                    client: inbox.client(),
-                },
-            );
+            let (key, client) = (key.into(), inbox.client());
+            let op = QueueOp::Leave { client };
             let id = self.parts.outbox.new_id(LockId::NONE);
             self.parts.outbox.send(node, id, Op::Queue { key, op });
         }
@@ -547,7 +515,6 @@ impl Engine {
         }
         if LockId::of(id) != LockId::NONE {
             self.with_lock(LockId::of(id), now, |lock| {
-                lock.on_overdue_reply(node, id, &reply, now);
                 lock.on_reply(node, id, reply, now);
             });
         } else if let Some(query) = self.queries.remove(&id) {
@@ -558,21 +525,35 @@ impl Engine {
 
 /// Changes in a node's state, which affect all locks.
 impl Engine {
-    /// Runs `effects`, the handling that is specific to the event, and then records the new state of the node's
-    /// connection.
+    /// Records the new state of a node's connection. A new connection comes with the `identity` of its server.
     fn change_link(
         &mut self,
         node: usize,
         link: ConnectionState,
+        identity: Option<NodeIdentity>,
         now: Instant,
-        effects: impl FnOnce(&mut Self),
     ) {
         let before = self.parts.nodes.availability(now);
         let had_quorum = self.parts.nodes.quorum_answers();
-        effects(self);
-        if let (ConnectionState::Connecting(_) | ConnectionState::Down(_), Some(inbox)) =
-            (&link, &mut self.parts.inbox)
-        {
+        match (&link, identity) {
+            (Ready, Some(identity)) => self.on_connected(node, identity, now),
+            (Ready | Connecting(None), _) => {}
+            (Silent, _) => {
+                for id in self.table.ids_where(LockRecord::is_extending) {
+                    self.with_lock(id, now, |lock| lock.on_node_silent(node, now));
+                }
+            }
+            (Connecting(Some(_)), _) => {
+                (self.table.records_mut()).for_each(|record| record.on_disconnect(node));
+            }
+            (Down(why), _) => {
+                let Parts { nodes, outbox, .. } = &mut self.parts;
+                if nodes.on_connect_failed(node, why.clone(), outbox, now) {
+                    (self.table.records_mut()).for_each(|record| record.on_node_down(node));
+                }
+            }
+        }
+        if let (Connecting(_) | Down(_), Some(inbox)) = (&link, &mut self.parts.inbox) {
             inbox.on_disconnect(node);
         }
         self.parts.nodes.set_link(node, link, now);
@@ -621,12 +602,7 @@ impl Engine {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
         let holds_locks = self.parts.leases > 0;
-        if self
-            .parts
-            .nodes
-            .on_clock_ahead(node, holds_locks, sent, now)
-            == ClockCheck::Paused
-        {
+        if self.parts.nodes.was_paused(node, holds_locks, sent, now) {
             for id in self.table.ids_where(|record| record.lease().is_some()) {
                 self.with_lock(id, now, |lock| lock.lose(Loss::Frozen, now));
             }
@@ -636,7 +612,7 @@ impl Engine {
     /// Evaluates every open round again, because the set of nodes whose grants count has changed.
     fn evaluate_rounds(&mut self, now: Instant) {
         for id in self.table.ids_where(LockRecord::is_acquiring) {
-            self.with_lock(id, now, |lock| lock.on_voters_changed(now));
+            self.with_lock(id, now, |lock| lock.evaluate_open_round(now));
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::proto::{
     AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, PendingVote, Reply,
 };
 use crate::quorum::eligibility::Reason;
-use crate::quorum::{ClockMonitor, NewSet, NoVote, NodeSet, Quorum, Roster, Standing};
+use crate::quorum::{ClockMonitor, NoVote, NodeSet, Quorum, Roster, Standing};
 
 /// If a node goes down again within this time of reconnecting, it is the same outage.
 const FLAP: Duration = Duration::from_secs(2);
@@ -99,14 +99,6 @@ pub(super) struct Capability {
     pub(super) extend: bool,
     /// Too few nodes have a vote for a grant, but a ticket can be attached, since all nodes answer with their own data.
     pub(super) attach: bool,
-}
-
-/// The conclusion from a node's clock that has advanced further than this client's clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ClockCheck {
-    Inconclusive,
-    /// The clocks of a quorum have advanced further than this client's, so this process was paused.
-    Paused,
 }
 
 impl Node {
@@ -226,16 +218,13 @@ impl Nodes {
         }
         let connecting = self.select(|node| matches!(node.link, ConnectionState::Connecting(_)));
         let candidates = ready.or(connecting);
-        let standing = |node| self.roster.standing(node, now);
         // A node that has never answered may turn out to have a vote. Its answer may also confirm that the whole set of
         // nodes is new, which gives the other nodes their votes.
-        let is_unknown = connecting
-            .iter()
-            .any(|node| standing(node) == Standing::Unread);
-        let voters = candidates
-            .iter()
-            .filter(|&node| standing(node) == Standing::Counts);
-        let will_suffice = voters.count() >= self.quorum.needed() && !connecting.is_empty();
+        let is_unread = |node| self.roster.standing(node, now) == Standing::Unread;
+        let is_unknown = connecting.iter().any(is_unread);
+        let has_vote = |&node: &usize| self.roster.standing(node, now) == Standing::Counts;
+        let voters = candidates.iter().filter(has_vote).collect();
+        let will_suffice = self.quorum.reached_by(voters) && !connecting.is_empty();
         match self.quorum.reached_by(candidates) && (is_unknown || will_suffice) {
             true => Availability::Connecting,
             false => Availability::Unavailable,
@@ -375,10 +364,8 @@ impl Nodes {
         let nodes = self.quorum.nodes();
         let why = match self.roster.why_young(node, now)? {
             NoVote::MayHaveMissed(reason) => reason.text().to_owned(),
-            NoVote::NewSet(NewSet::Strict) => {
-                "the set looks new, and restart_guard is \"strict\"".to_owned()
-            }
-            NoVote::NewSet(NewSet::Unconfirmed { answered, needed }) => format!(
+            NoVote::Strict => "the set looks new, and restart_guard is \"strict\"".to_owned(),
+            NoVote::Unconfirmed { answered, needed } => format!(
                 "the set looks new, and {needed} of its {nodes} nodes must answer once to confirm \
                  that, {answered} did"
             ),
@@ -402,8 +389,7 @@ impl Nodes {
             // After the restart delay every listed node is old enough to vote without the record.
             ttl_millis: self.restart_delay.as_millis() as u64,
         };
-        let id = outbox.new_id(LockId::NONE);
-        outbox.send_all(record.nodes, id, &op);
+        outbox.request(record.nodes, LockId::NONE, &op);
     }
 }
 
@@ -552,21 +538,20 @@ impl Nodes {
 
     /// Decides whether this process was paused, given that a node's clock is ahead of this client's (P5). `sent` is the
     /// time of the request that read the node's clock.
-    pub(super) fn on_clock_ahead(
+    pub(super) fn was_paused(
         &mut self,
         node: usize,
         holds_locks: bool,
         sent: Instant,
         now: Instant,
-    ) -> ClockCheck {
+    ) -> bool {
         if !holds_locks && self.pace.due() == Instant::FAR {
             // The client holds no lease that a pause could have ended, so it need not wait for the other nodes to
             // confirm the jump.
             self.pace.forget_before(sent);
-        } else if self.pace.is_local_pause(node, now) {
-            return ClockCheck::Paused;
+            return false;
         }
-        ClockCheck::Inconclusive
+        self.pace.is_local_pause(node, now)
     }
 
     /// Takes the vote from each node whose clock was set forward. Keys expired early on such a node, so it may grant a
@@ -635,39 +620,31 @@ impl Nodes {
             true => NodeState::Excluded { why: why.clone() },
             false => NodeState::Down { why: why.clone() },
         };
-        match &node.link {
-            ConnectionState::Connecting(why) => {
-                let why = why.clone();
-                return (NodeState::Connecting { why }, node.since);
-            }
-            ConnectionState::Silent => {
-                let why = self.silence(index, now);
-                return (NodeState::Suspect { why }, node.since);
-            }
-            ConnectionState::Down(why) => return (failed(why), node.since),
-            ConnectionState::Ready => {}
-        }
-        if let Some((why, since)) = &node.error {
-            return (failed(why), *since);
-        }
-        match self.roster.standing(index, now) {
-            Standing::Counts => {
-                let votes_from = self.roster.counts_from(index).filter(|from| *from <= now);
-                (
-                    NodeState::Ready,
-                    node.since.max(votes_from.unwrap_or(node.since)),
-                )
-            }
-            Standing::Young { until } => {
-                let left = until.since(now);
-                let since = until.before(self.restart_delay);
-                (NodeState::Restarting { left }, since)
-            }
-            Standing::Twin { .. } => {
-                let why = self.no_vote_reason(index, now);
-                (NodeState::Excluded { why }, node.since)
-            }
-            Standing::Unread => (NodeState::Connecting { why: None }, node.since),
-        }
+        let mut since = node.since;
+        let state = match (&node.link, &node.error) {
+            (ConnectionState::Connecting(why), _) => NodeState::Connecting { why: why.clone() },
+            (ConnectionState::Silent, _) => NodeState::Suspect {
+                why: self.silence(index, now),
+            },
+            (ConnectionState::Down(why), _) => failed(why),
+            (ConnectionState::Ready, Some((why, began))) => return (failed(why), *began),
+            (ConnectionState::Ready, None) => match self.roster.standing(index, now) {
+                Standing::Counts => {
+                    let votes_from = self.roster.counts_from(index).filter(|from| *from <= now);
+                    since = since.max(votes_from.unwrap_or(since));
+                    NodeState::Ready
+                }
+                Standing::Young { until } => {
+                    since = until.before(self.restart_delay);
+                    let left = until.since(now);
+                    NodeState::Restarting { left }
+                }
+                Standing::Twin { .. } => NodeState::Excluded {
+                    why: self.no_vote_reason(index, now),
+                },
+                Standing::Unread => NodeState::Connecting { why: None },
+            },
+        };
+        (state, since)
     }
 }

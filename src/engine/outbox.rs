@@ -17,7 +17,7 @@ pub(crate) struct Outbox {
     /// The errors that wait until the requests before them have been sent.
     errors: Vec<(AcquireReply, AcquireError)>,
     log_events: VecDeque<LogEvent>,
-    meters: Meters,
+    pub(super) meters: Meters,
     sequence: u32,
 }
 
@@ -36,6 +36,13 @@ impl Outbox {
         for node in nodes.iter() {
             self.send(node, id, op.clone());
         }
+    }
+
+    /// Sends a request about `lock` under a new id, and returns that id.
+    pub(super) fn request(&mut self, nodes: NodeSet, lock: LockId, op: &Op) -> RequestId {
+        let id = self.new_id(lock);
+        self.send_all(nodes, id, op);
+        id
     }
 
     /// Gives a caller its error, but only after the rollback of its round has been sent (P3). The process may exit or
@@ -69,10 +76,5 @@ impl Outbox {
 
     pub(super) fn poll_log_event(&mut self) -> Option<LogEvent> {
         self.log_events.pop_front()
-    }
-
-    #[cfg(feature = "metrics")]
-    pub(super) fn meters(&mut self) -> &mut Meters {
-        &mut self.meters
     }
 }

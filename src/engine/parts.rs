@@ -4,7 +4,7 @@ use super::id::{LockId, WaiterId};
 use super::inbox::Inbox;
 use super::nodes::Nodes;
 use super::outbox::Outbox;
-use super::scheduler::Scheduler;
+use super::scheduler::{JobClass, Sample, Scheduler};
 use super::shutdown::Shutdown;
 use super::spec::EngineConfig;
 use super::timers::Timers;
@@ -87,8 +87,24 @@ impl Parts {
 
     /// Sends all nodes a request whose replies do not matter.
     pub(super) fn broadcast(&mut self, lock: LockId, op: &Op) {
-        let id = self.outbox.new_id(lock);
-        self.outbox.send_all(self.quorum.all(), id, op);
+        self.outbox.request(self.quorum.all(), lock, op);
+    }
+
+    /// Frees the scheduler's slot of an extension or a release that began at `started`.
+    pub(super) fn finish_job(
+        &mut self,
+        class: JobClass,
+        started: Instant,
+        answered: bool,
+        now: Instant,
+    ) {
+        let sample = Sample {
+            started,
+            ended: now,
+            timeout: self.config.node_timeout,
+            answered,
+        };
+        self.scheduler.finished(class, sample);
     }
 
     /// Updates the metrics of the nodes' states.

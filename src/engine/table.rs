@@ -21,12 +21,8 @@ pub(super) struct LockTable {
     hasher: RandomState,
 }
 
-/// A record that is borrowed for one state transition.
-pub(super) struct Lent<'a> {
-    pub(super) record: &'a mut LockRecord,
-    /// For a reader's record, the main record of the same lock, if there is one.
-    pub(super) main: Option<&'a mut LockRecord>,
-}
+/// A record that is borrowed for one state transition. A reader's record comes with its lock's main record, if there is one.
+pub(super) type Lent<'a> = (&'a mut LockRecord, Option<&'a mut LockRecord>);
 
 impl LockTable {
     pub(super) fn len(&self) -> usize {
@@ -40,17 +36,11 @@ impl LockTable {
     pub(super) fn lend(&mut self, id: LockId) -> Option<Lent<'_>> {
         let record = self.get(id)?;
         let main = record.is_reader.then(|| self.find(&record.key)).flatten();
-        match main {
-            Some(main) => {
-                let (record, main) = self.records.get2_mut(id.0 as usize, main.0 as usize)?;
-                let main = Some(main);
-                Some(Lent { record, main })
-            }
-            None => {
-                let record = self.records.get_mut(id.0 as usize)?;
-                Some(Lent { record, main: None })
-            }
-        }
+        let Some(main) = main else {
+            return Some((self.records.get_mut(id.0 as usize)?, None));
+        };
+        let (record, main) = self.records.get2_mut(id.0 as usize, main.0 as usize)?;
+        Some((record, Some(main)))
     }
 
     /// The main record of the lock with this key.

@@ -58,7 +58,7 @@ pub(crate) enum Next {
 }
 
 /// The state of one acquisition between its rounds.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Acquisition {
     rounds: u32,
     /// How many backoff delays from the `retry.*` settings have been used. Each one doubles the next. Under
@@ -68,17 +68,6 @@ pub(crate) struct Acquisition {
     splits: u32,
     /// Under `retry.attempts`, when the next attempt is due.
     next_attempt: Instant,
-}
-
-impl Default for Acquisition {
-    fn default() -> Self {
-        Acquisition {
-            rounds: 0,
-            delays: 0,
-            splits: 0,
-            next_attempt: Instant::from_nanos(0),
-        }
-    }
 }
 
 /// Notifications can be lost, so a waiter checks again after this long, or after a third of the TTL if that is

@@ -66,31 +66,23 @@ impl Contest {
         }
     }
 
+    /// The refusals of the nodes that have not granted the lock since.
+    fn refusals_outside(&self, granted: NodeSet) -> SmallVec<[Refusal; 5]> {
+        let others = self.quorum.all().minus(granted).iter();
+        others.filter_map(|node| self.refusals[node]).collect()
+    }
+
     /// Classifies the round from its refusals, given that the nodes in `granted` have this client's key.
     pub(crate) fn standing(&self, granted: NodeSet) -> Contested {
-        let seen = || self.refusals.iter().enumerate();
-        let refusals = seen().filter_map(|(node, refusal)| Some((node, (*refusal)?)));
-        let refusals: SmallVec<[(usize, Refusal); 5]> = refusals
-            .filter(|(node, _)| !granted.contains(*node))
-            .collect();
-        let mut rivals: SmallVec<[(usize, ContenderId); 5]> = SmallVec::new();
-        for (_, refusal) in &refusals {
-            match rivals
-                .iter_mut()
-                .find(|(_, contender)| *contender == refusal.contender)
-            {
-                Some((count, _)) => *count += 1,
-                None => rivals.push((1, refusal.contender)),
-            }
-        }
+        let refusals = self.refusals_outside(granted);
+        let mut ids: SmallVec<[_; 5]> = refusals.iter().map(|refusal| refusal.contender).collect();
+        ids.sort_unstable();
+        let by_rival = ids.chunk_by(ContenderId::eq);
+        let rivals: SmallVec<[_; 5]> = by_rival.map(|same| (same.len(), same[0])).collect();
         let best = rivals.iter().copied().max().unwrap_or((0, 0));
         if best.0 >= self.quorum.needed() {
-            return Contested::Held {
-                free: self.free(
-                    granted.len(),
-                    refusals.iter().map(|(_, refusal)| refusal.left),
-                ),
-            };
+            let free = self.free(granted.len(), refusals.iter().map(|refusal| refusal.left));
+            return Contested::Held { free };
         }
         Contested::Split {
             rivals: u32::try_from(rivals.len()).unwrap_or(u32::MAX),
@@ -118,10 +110,8 @@ impl Contest {
         let Contested::Split { first, .. } = self.standing(granted) else {
             return false;
         };
-        let mut others = self.refusals.iter().enumerate();
-        let outranks_all = others.all(|(node, refusal)| {
-            granted.contains(node) || refusal.is_none_or(|it| it.contender < self.me)
-        });
+        let refusals = self.refusals_outside(granted);
+        let outranks_all = refusals.iter().all(|refusal| refusal.contender < self.me);
         first && retries < MAX_RETRIES || is_try && outranks_all && retries < MAX_TRY_RETRIES
     }
 

@@ -50,21 +50,17 @@ impl Presence {
         counted: NodeSet,
         deadline: Instant,
     ) -> Self {
-        let stands = acknowledged.and(counted);
-        let until = |node| {
-            if stands.contains(node) {
-                deadline
-            } else {
-                NEVER
-            }
-        };
+        let mut ours_until = SmallVec::from_elem(NEVER, quorum.nodes());
+        for node in acknowledged.and(counted).iter() {
+            ours_until[node] = deadline;
+        }
         Presence {
             acknowledged,
             missing: NodeSet::EMPTY,
             silent: NodeSet::EMPTY,
             touched: acknowledged,
             inherited: NodeSet::EMPTY,
-            ours_until: (0..quorum.nodes()).map(until).collect(),
+            ours_until,
         }
     }
 

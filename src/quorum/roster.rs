@@ -99,21 +99,15 @@ pub(crate) struct FoundingRecord {
     pub(crate) complete: bool,
 }
 
-/// Why a node of a set that looks new has no vote yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NewSet {
-    /// `restart_guard = "strict"` makes no exception for a new set.
-    Strict,
-    /// Too few nodes have answered. The silent nodes might still store a lease, which would show that the set is not
-    /// new.
-    Unconfirmed { answered: usize, needed: usize },
-}
-
 /// Why a node waits for its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoVote {
-    /// Nothing suggests that the node has lost data, but its set has not been accepted as new.
-    NewSet(NewSet),
+    /// The node and its set look new, but `restart_guard = "strict"` makes no exception for that.
+    Strict,
+    /// The node and its set look new, but too few nodes have answered. The silent nodes might still store a lease, which
+    /// would show that the set is not new.
+    Unconfirmed { answered: usize, needed: usize },
+    /// The node may have lost data.
     MayHaveMissed(Reason),
 }
 
@@ -410,31 +404,22 @@ impl Roster {
 
     /// Why `node` is [`Standing::Young`].
     pub(crate) fn why_young(&self, node: usize, now: Instant) -> Option<NoVote> {
-        let reason = self.entries.get(node)?.as_ref()?.reason;
-        Some(
-            self.new_set(node, now)
-                .map_or(NoVote::MayHaveMissed(reason), NoVote::NewSet),
-        )
+        let entry = self.entries.get(node)?.as_ref()?;
+        if !self.looks_new(now) || !self.may_be_founder(entry, now) {
+            return Some(NoVote::MayHaveMissed(entry.reason));
+        }
+        Some(match self.mode {
+            RestartGuard::Auto | RestartGuard::TrustAof => NoVote::Unconfirmed {
+                answered: self.known().count(),
+                needed: self.needed_to_found(),
+            },
+            RestartGuard::Strict | RestartGuard::Off => NoVote::Strict,
+        })
     }
 
     /// Whether the `restart_delay` of `node` starts only when a client writes its marker.
     pub(crate) fn awaits_marker(&self, node: usize) -> bool {
         matches!(self.entries.get(node), Some(Some(entry)) if entry.is_provisional && !entry.is_reloaded)
-    }
-
-    /// Why `node` has no vote although it and its whole set look new. `None` if the node may have lost data.
-    fn new_set(&self, node: usize, now: Instant) -> Option<NewSet> {
-        let entry = self.entries.get(node)?.as_ref()?;
-        if !self.looks_new(now) || !self.may_be_founder(entry, now) {
-            return None;
-        }
-        Some(match self.mode {
-            RestartGuard::Auto | RestartGuard::TrustAof => NewSet::Unconfirmed {
-                answered: self.known().count(),
-                needed: self.needed_to_found(),
-            },
-            _ => NewSet::Strict,
-        })
     }
 
     /// Whether this client has accepted the set as new, and has not acted on that yet.

@@ -20,7 +20,7 @@ use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::waiters::{Position, Unqueued, Waiter};
 use crate::engine::wake::answer;
 use crate::error::Vote;
-use crate::proto::{FaultKind, Reply};
+use crate::proto::FaultKind;
 use crate::quorum::{Shortfall, Wait};
 
 impl LockContext<'_> {
@@ -66,11 +66,7 @@ impl LockContext<'_> {
     fn catch_up(&mut self, now: Instant) {
         self.poll_lease(now);
         self.detach_if_abandoned(now);
-        if self
-            .record
-            .round()
-            .is_some_and(|round| round.expires() <= now)
-        {
+        if matches!(self.record.round(), Some(round) if round.expires() <= now) {
             self.evaluate_round(now);
             self.record.refusal = None;
         }
@@ -110,9 +106,7 @@ impl LockContext<'_> {
     /// Dismisses the callers at the head of the queue that wanted any one of several locks and have been granted a
     /// different one.
     pub(super) fn dismiss_served(&mut self, now: Instant) {
-        while self
-            .first_waiter()
-            .is_some_and(|first| first.kind.is_served())
+        while self.first_is(|first| first.kind.is_served())
             && let Some(first) = self.record.queue.first()
         {
             self.give_up(first, now);
@@ -149,46 +143,28 @@ impl LockContext<'_> {
             self.parts.scheduler.skipped(JobClass::Calls);
             let vote = |_| Vote::Failed(FaultKind::Randomness.into());
             let refusal = Refusal::new(Shortfall::Rejected, &self.parts.nodes, now, vote);
-            return self.on_refused(refusal, None, now);
+            return self.on_refused(refusal, now);
         };
         let contended = (self.waiting()).is_some_and(|it| it.on_round_start(round.contender_id()));
         let place = self.place_for_round(now);
-        match is_duplicate {
-            true => round.refuse(self.parts.quorum),
-            false => round.send(
-                (contended, self.yields_to_queue(now)),
-                place,
-                self.parts,
-                now,
-            ),
+        if is_duplicate {
+            round.refuse(self.parts.quorum);
+        } else {
+            let yields = self.yields_to_queue(now);
+            round.send((contended, yields), place, self.parts, now);
         }
-        self.on_round_sent(&round);
+        if let (Some(_), Some(waiting)) = (round.place(), self.waiting()) {
+            waiting.on_round_sent(round.id(), round.tally().rollback_nodes());
+        }
         self.record.state = State::Acquiring(round);
         self.evaluate_round(now);
-    }
-
-    pub(super) fn on_vote(&mut self, node: usize, reply: Reply, now: Instant) {
-        let Some(round) = self.record.round_mut() else {
-            return broken("a vote is routed to its round");
-        };
-        if round.on_vote(node, reply, self.parts, now) {
-            self.evaluate_open_round(now);
-        }
-    }
-
-    pub(in crate::engine) fn on_voters_changed(&mut self, now: Instant) {
-        self.evaluate_open_round(now);
     }
 
     /// Evaluates the round unless it has expired. An expired round is left to its timer, which fires in this
     /// turn after all replies have been counted. Otherwise the first reply that a paused process reads would
     /// fail the round, although the replies behind it arrived in time.
-    pub(super) fn evaluate_open_round(&mut self, now: Instant) {
-        if self
-            .record
-            .round()
-            .is_some_and(|round| now < round.expires())
-        {
+    pub(in crate::engine) fn evaluate_open_round(&mut self, now: Instant) {
+        if matches!(self.record.round(), Some(round) if now < round.expires()) {
             self.evaluate_round(now);
         }
     }

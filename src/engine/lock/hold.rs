@@ -20,7 +20,6 @@ use crate::engine::record::JoinStep;
 use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::Loss;
-use crate::proto::{Reply, RequestId};
 use crate::quorum::Timing;
 
 impl LockContext<'_> {
@@ -65,19 +64,6 @@ impl LockContext<'_> {
         if let Some(lease) = self.record.lease_mut() {
             lease.on_node_silent(node);
             self.evaluate_extension(now);
-        }
-    }
-
-    /// Handles a reply if it belongs to an extension that was decided without it.
-    pub(in crate::engine) fn on_overdue_reply(
-        &mut self,
-        node: usize,
-        id: RequestId,
-        reply: &Reply,
-        now: Instant,
-    ) {
-        if let Some(lease) = self.record.lease_mut() {
-            lease.on_overdue_reply(node, id, reply, self.parts, now);
         }
     }
 

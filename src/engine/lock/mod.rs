@@ -26,7 +26,7 @@ use super::command::HoldId;
 use super::id::LockId;
 use super::meters::Meter;
 use super::parts::{Due, Parts};
-use super::record::{LeaseRequest, LockRecord, State};
+use super::record::{LeaseRequest, LockRecord, Refusal, State};
 use super::table::Lent;
 use super::waiters::{Unqueued, Waiter};
 use super::waiting::Waiting;
@@ -41,8 +41,6 @@ mod release;
 mod shared;
 mod ticket;
 mod wait;
-
-use shared::RefusedReader;
 
 /// One lock's record and the engine's parts, borrowed for the handling of one event.
 pub(super) struct LockContext<'a> {
@@ -63,11 +61,11 @@ pub(super) enum FollowUp {
     /// A reader's round has ended, so the main record can serve its next caller.
     ResumeQueue,
     /// Put a refused reader back into the main record's queue.
-    Requeue(RefusedReader),
+    Requeue(Unqueued, Refusal),
 }
 
 impl<'a> LockContext<'a> {
-    pub(super) fn new(id: LockId, Lent { record, main }: Lent<'a>, parts: &'a mut Parts) -> Self {
+    pub(super) fn new(id: LockId, (record, main): Lent<'a>, parts: &'a mut Parts) -> Self {
         LockContext {
             id,
             record,
@@ -91,9 +89,17 @@ impl<'a> LockContext<'a> {
 
     /// Routes a node's reply to the request that waits for it.
     pub(super) fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
+        if let Some(lease) = self.record.lease_mut() {
+            lease.on_overdue_reply(node, id, &reply, self.parts, now);
+        }
         self.track_reply(node, id, &reply, now);
         match &mut self.record.state {
-            State::Acquiring(round) if round.id() == id => return self.on_vote(node, reply, now),
+            State::Acquiring(round) if round.id() == id => {
+                if round.on_vote(node, reply, self.parts, now) {
+                    self.evaluate_open_round(now);
+                }
+                return;
+            }
             State::Acquiring(round) if round.is_raise(id) => {
                 round.on_raise(node, &reply, self.parts);
                 return self.evaluate_open_round(now);
@@ -141,6 +147,11 @@ impl<'a> LockContext<'a> {
 
     fn first_waiter(&self) -> Option<&Waiter> {
         self.parts.waiters.get(self.record.queue.first()?)
+    }
+
+    /// Whether a caller waits, and the first one meets `condition`.
+    fn first_is(&self, condition: impl FnOnce(&Waiter) -> bool) -> bool {
+        self.first_waiter().is_some_and(condition)
     }
 
     /// The lock's main record. Returns `None` for a reader's record whose main record has been removed.

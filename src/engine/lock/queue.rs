@@ -63,9 +63,8 @@ impl LockContext<'_> {
     }
 
     fn send_queue_op(&mut self, nodes: NodeSet, op: QueueOp) {
-        let id = self.parts.outbox.new_id(self.id);
         let key = Arc::clone(&self.record.key);
-        (self.parts.outbox).send_all(nodes, id, &Op::Queue { key, op });
+        (self.parts.outbox).request(nodes, self.id, &Op::Queue { key, op });
     }
 }
 
@@ -94,7 +93,7 @@ impl LockContext<'_> {
                 || first.can_queue_later && first.spec.terms.retry.attempts.is_none()
         };
         self.parts.inbox.is_some()
-            && self.first_waiter().is_some_and(can_queue)
+            && self.first_is(can_queue)
             && self.waiting().is_none_or(|it| !it.is_queue_denied())
     }
 
@@ -116,12 +115,6 @@ impl LockContext<'_> {
             rank: waiting.rank_for_round(first.entered, kind, rtt, |at| rank_time(parts, at))?,
             keep_millis: keep.as_millis() as u64,
         })
-    }
-
-    pub(super) fn on_round_sent(&mut self, round: &PendingRound) {
-        if let (Some(_), Some(waiting)) = (round.place(), self.waiting()) {
-            waiting.on_round_sent(round.id(), round.tally().rollback_nodes());
-        }
     }
 
     /// Passes every reply about the lock to the lock's waiting state, including replies to rounds that have ended.

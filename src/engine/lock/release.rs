@@ -91,11 +91,7 @@ impl LockContext<'_> {
         let Some(release) = self.record.releases.iter_mut().find(|it| it.id().is_none()) else {
             return broken("each release is sent once");
         };
-        let (id, key) = (
-            self.parts.outbox.new_id(self.id),
-            Arc::clone(&self.record.key),
-        );
-        release.send(id, key, self.parts, now);
+        release.send(self.id, Arc::clone(&self.record.key), self.parts, now);
     }
 
     /// Handles a reply if it belongs to one of the lock's releases.

@@ -26,19 +26,12 @@ use crate::engine::record::{Refusal, State};
 use crate::engine::waiters::{Position, Unqueued};
 use crate::engine::waiting::Sleep;
 use crate::proto::{Op, OwnerToken};
-use crate::quorum::{Contested, Failed, Next};
-
-/// A reader whose round was refused, while it moves back to the queue of the main record.
-pub(in crate::engine) struct RefusedReader {
-    reader: Unqueued,
-    refusal: Refusal,
-    contest: Option<Contested>,
-}
+use crate::quorum::{Failed, Next};
 
 /// Readers.
 impl LockContext<'_> {
     pub(super) fn is_first_a_reader(&self) -> bool {
-        self.first_waiter().is_some_and(|first| first.spec.shared)
+        self.first_is(|first| first.spec.shared)
     }
 
     /// Whether a new reader may start a round at once, which requires that it is first in the queue and that the record
@@ -108,33 +101,29 @@ impl LockContext<'_> {
     }
 
     /// Sends a refused reader back to the main record, unless it has left.
-    pub(super) fn on_reader_refused(&mut self, refusal: Refusal, contest: Option<Contested>) {
+    pub(super) fn on_reader_refused(&mut self, refusal: Refusal) {
         self.record.overdue.clear();
         if let Some(reader) = self.pop_first() {
-            self.follow_with(FollowUp::Requeue(RefusedReader {
-                reader,
-                refusal,
-                contest,
-            }));
+            self.follow_with(FollowUp::Requeue(reader, refusal));
         }
     }
 
     /// Receives a refused reader in the main record, as near to the front as possible.
-    pub(in crate::engine) fn requeue_reader(&mut self, refused: RefusedReader, now: Instant) {
-        let RefusedReader {
-            reader,
-            refusal,
-            contest,
-        } = refused;
+    pub(in crate::engine) fn requeue_reader(
+        &mut self,
+        reader: Unqueued,
+        refusal: Refusal,
+        now: Instant,
+    ) {
         if let State::Free | State::Waiting(Sleep { listens: false, .. }) = self.record.state {
             self.enqueue(reader, Position::Front);
-            return self.on_refused(refusal, contest, now);
+            return self.on_refused(refusal, now);
         }
         // Another caller is being served, so the reader cannot retry yet. It only remains to decide whether the reader
         // gives up.
         let failed = Failed {
             why: refusal.why(),
-            contest,
+            contest: refusal.contest,
             subscribed: false,
             listening: false,
             freed: false,

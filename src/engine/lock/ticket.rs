@@ -62,10 +62,7 @@ impl LockContext<'_> {
     /// Queues a caller with a ticket ahead of all other callers. If the caller that was first is past its deadline, as
     /// a single try is, it is marked overdue so that it is still answered after the next round.
     pub(super) fn enqueue_ticket(&mut self, waiter: Unqueued, now: Instant) {
-        if self
-            .first_waiter()
-            .is_some_and(|first| first.deadline <= now)
-        {
+        if self.first_is(|first| first.deadline <= now) {
             self.record.overdue.extend(self.record.queue.first());
         }
         self.enqueue(waiter, Position::Front);
@@ -76,8 +73,7 @@ impl LockContext<'_> {
 
     /// Whether the first caller has a ticket whose round may succeed although too few nodes have a vote.
     pub(super) fn may_attach(&mut self, now: Instant) -> bool {
-        self.first_waiter().is_some_and(|first| first.has_ticket())
-            && self.parts.nodes.may_attach(now)
+        self.first_is(|first| first.has_ticket()) && self.parts.nodes.may_attach(now)
     }
 
     /// Lets the scheduled round start without a quorum of votes, if it is for a ticket.

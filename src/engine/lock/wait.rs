@@ -16,7 +16,7 @@ use crate::engine::record::{Refusal, State};
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, Refused, Sleep, Step, Waiting};
 use crate::error::Vote;
-use crate::quorum::{Contested, Failed, Shortfall};
+use crate::quorum::{Failed, Shortfall};
 
 /// From a failed round to the next one.
 impl LockContext<'_> {
@@ -41,10 +41,10 @@ impl LockContext<'_> {
         // lock since the round began.
         let is_stale = contended && self.reader_admitted_after(round.started());
         let retries = |first: &Waiter| first.has_ticket() || is_stale && first.is_patient(now);
-        if self.first_waiter().is_some_and(retries) {
+        if self.first_is(retries) {
             return self.schedule_round(now);
         }
-        self.on_refused(refusal, contended.then(|| round.contest()), now);
+        self.on_refused(refusal, now);
     }
 
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to
@@ -60,21 +60,16 @@ impl LockContext<'_> {
             return self.answer_overdue(now);
         }
         let refusal = Refusal::no_quorum(&mut self.parts.nodes, now);
-        self.on_refused(refusal, None, now);
+        self.on_refused(refusal, now);
     }
 
     /// Answers the callers who give up after this refusal, and lets the first remaining one wait.
-    pub(super) fn on_refused(
-        &mut self,
-        refusal: Refusal,
-        contest: Option<Contested>,
-        now: Instant,
-    ) {
+    pub(super) fn on_refused(&mut self, refusal: Refusal, now: Instant) {
         self.record.state = State::Free;
         if self.record.is_reader {
-            return self.on_reader_refused(refusal, contest);
+            return self.on_reader_refused(refusal);
         }
-        let refused = refusal.summary(contest);
+        let refused = refusal.summary();
         self.record.refusal = Some(Box::new(refusal));
         // Overdue callers, whose deadline passed during the round, are normally refused here. But if readers hold the
         // lock, an overdue reader may still get it. In that case they are refused only once it is clear that a writer
@@ -156,11 +151,7 @@ impl LockContext<'_> {
         }
         let config = &self.parts.config;
         let limit = waiter.answer_by;
-        let may_be_free = self
-            .record
-            .waiting
-            .as_ref()
-            .is_some_and(|it| it.may_be_free());
+        let may_be_free = matches!(&self.record.waiting, Some(waiting) if waiting.may_be_free());
         let is_stale =
             self.record.refusal.is_none() || may_be_free && self.record.queue.first() == Some(id);
         match self.record.state {
@@ -198,12 +189,7 @@ impl LockContext<'_> {
     pub(super) fn answer_overdue(&mut self, now: Instant) {
         for id in std::mem::take(&mut self.record.overdue) {
             // A reader may have moved to a record of its own, and gets the result of its round there.
-            if self
-                .parts
-                .waiters
-                .get(id)
-                .is_some_and(|it| it.lock() == self.id)
-            {
+            if self.parts.waiters.get(id).map(Waiter::lock) == Some(self.id) {
                 self.give_up(id, now);
             }
         }

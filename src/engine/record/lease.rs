@@ -19,7 +19,7 @@ use crate::engine::id::LockId;
 use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
 use crate::engine::parts::Parts;
-use crate::engine::scheduler::{JobClass, Sample};
+use crate::engine::scheduler::JobClass;
 use crate::engine::spec::Spec;
 use crate::engine::wake::answer;
 use crate::error::{ExtendError, Loss};
@@ -554,7 +554,7 @@ impl Lease {
             Outcome::Unknown | Outcome::Open => (Meter::Unconfirmed, None),
         };
         let took = now.since(started);
-        finish_extension(started, renewed, parts, now);
+        parts.finish_job(JobClass::Extensions, started, renewed, now);
         parts.outbox.count(meter);
         parts.outbox.log(LogEvent::Extended {
             resource: self.hold.spec().resource().into(),
@@ -716,7 +716,7 @@ impl Lease {
         let why = self.hold.loss().unwrap_or(why);
         self.answer_holder(why);
         if let Some(extension) = self.extension.take().filter(|it| !it.is_decided()) {
-            finish_extension(extension.started(), false, parts, now);
+            parts.finish_job(JobClass::Extensions, extension.started(), false, now);
         }
         parts.leases -= 1;
         parts
@@ -739,17 +739,6 @@ impl Lease {
         }
         self.fail_requested(ExtendError::Lost(why));
     }
-}
-
-/// Frees the scheduler's slot of an extension that began at `started`.
-fn finish_extension(started: Instant, answered: bool, parts: &mut Parts, now: Instant) {
-    let sample = Sample {
-        started,
-        ended: now,
-        timeout: parts.config.node_timeout,
-        answered,
-    };
-    parts.scheduler.finished(JobClass::Extensions, sample);
 }
 
 /// The delay before a failed extension is retried. It is a fraction of the node timeout, so that several

@@ -15,7 +15,9 @@ pub(crate) struct Refusal {
     /// Each node's reply, in the order of the node list.
     votes: Box<[Vote]>,
     at: Instant,
-    queued: Queued,
+    pub(super) queued: Queued,
+    /// How the votes were spread, if a round has failed from contention.
+    pub(crate) contest: Option<Contested>,
 }
 
 impl Refusal {
@@ -32,6 +34,7 @@ impl Refusal {
             votes,
             at: now,
             queued: Queued::No,
+            contest: None,
         }
     }
 
@@ -49,15 +52,11 @@ impl Refusal {
         })
     }
 
-    pub(crate) fn with_queued(self, queued: Queued) -> Self {
-        Refusal { queued, ..self }
-    }
-
     /// The facts about this refusal that determine how the caller waits.
-    pub(crate) fn summary(&self, contest: Option<Contested>) -> Refused {
+    pub(crate) fn summary(&self) -> Refused {
         Refused {
             why: self.why,
-            contest,
+            contest: self.contest,
             queued: self.queued,
             by_readers: self.is_by_readers(),
             by_queue: self.is_by_queue(),

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::PendingRound;
 use crate::clock::Instant;
 use crate::engine::command::ReleaseReply;
+use crate::engine::id::LockId;
 use crate::engine::parts::Parts;
-use crate::engine::scheduler::{JobClass, Sample};
+use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::{Loss, ReleaseError};
 use crate::proto::{Op, OwnerToken, Reply, RequestId};
@@ -108,13 +109,12 @@ impl PendingRelease {
         self.id
     }
 
-    pub(crate) fn send(&mut self, id: RequestId, key: Arc<[u8]>, parts: &mut Parts, now: Instant) {
-        self.id = Some(id);
+    pub(crate) fn send(&mut self, lock: LockId, key: Arc<[u8]>, parts: &mut Parts, now: Instant) {
         // The time spent in the scheduler must not count as latency of the nodes.
         self.job = self.job.map(|_| now);
         let (owner, until) = (self.owner, self.expired_at);
         let release = Op::Release { key, owner, until };
-        parts.outbox.send_all(self.targets, id, &release);
+        self.id = Some(parts.outbox.request(self.targets, lock, &release));
     }
 
     /// Counts a node's reply, and answers the caller as soon as the outcome is certain. `has_vote` says whether the
@@ -160,13 +160,8 @@ impl PendingRelease {
                 answer(reply, self.outcome(quorum));
             }
             if let Some(started) = self.job.take() {
-                let sample = Sample {
-                    started,
-                    ended: now,
-                    timeout: parts.config.node_timeout,
-                    answered: self.ends_lease && quorum.reached_by(self.confirmed()),
-                };
-                parts.scheduler.finished(JobClass::Calls, sample);
+                let answered = self.ends_lease && quorum.reached_by(self.confirmed());
+                parts.finish_job(JobClass::Calls, started, answered, now);
             }
         }
         if is_complete {

@@ -227,21 +227,9 @@ impl PendingRound {
         parts: &mut Parts,
         now: Instant,
     ) -> bool {
-        let is_anonymous = matches!(
-            reply,
-            Reply::Held {
-                contender: None,
-                ..
-            }
-        );
+        let is_anonymous = matches!(reply, Reply::Held { contender, .. } if contender.is_none());
         if is_anonymous && !self.attaches && self.request_again(node, parts, now) {
             return false;
-        }
-        if let Reply::Granted {
-            stored: Some(stored),
-        } = reply
-        {
-            parts.proposals.saw(self.spec.register, stored);
         }
         match reply {
             Reply::Queued { watch, ahead, .. } => {
@@ -258,7 +246,7 @@ impl PendingRound {
     }
 
     /// Counts a reply as a vote, and keeps it for the caller's error.
-    fn count(&mut self, node: usize, reply: Reply, parts: &Parts) {
+    fn count(&mut self, node: usize, reply: Reply, parts: &mut Parts) {
         let failure = |fault: &Fault| match fault.kind() {
             _ if parts.nodes.rejects_permanently(node, fault) => Vote::Rejected,
             FaultKind::OutOfMemory | FaultKind::Misconfigured | FaultKind::ReadOnly => {
@@ -268,6 +256,9 @@ impl PendingRound {
         };
         let (vote, reported) = match reply {
             Reply::Granted { stored } => {
+                if let Some(stored) = stored {
+                    parts.proposals.saw(self.spec.register, stored);
+                }
                 if let Some(fence) = &mut self.fence {
                     fence.granted(node, stored);
                 }
@@ -461,7 +452,7 @@ impl PendingRound {
         let halfway = now.before(now.since(self.started()) / 2);
         let is_overloaded = parts.scheduler.overload(self.started(), 0).is_some();
         let is_busy = |node| is_overloaded && parts.nodes.has_served_since(node, halfway);
-        Refusal::new(why, &parts.nodes, now, |node| match &self.reported[node] {
+        let vote = |node: usize| match &self.reported[node] {
             Some(ReportedVote::Granted) if !voters.contains(node) => {
                 ReportedVote::Failed(parts.nodes.no_vote_reason(node, now))
             }
@@ -475,8 +466,11 @@ impl PendingRound {
                 timeout(&format!("no answer within {limit} ms"))
             }
             None => ReportedVote::NotWaitedFor,
-        })
-        .with_queued(queued)
+        };
+        let mut refusal = Refusal::new(why, &parts.nodes, now, vote);
+        refusal.queued = queued;
+        refusal.contest = (why == Shortfall::Contended).then(|| self.contest());
+        refusal
     }
 
     /// Whether this round's grant can go to `waiter`, which must want the same ticket, sharing mode and terms. The
@@ -497,7 +491,7 @@ impl PendingRound {
     }
 
     /// Classifies a contended round: either another client has a quorum, or the vote is split.
-    pub(crate) fn contest(&self) -> Contested {
+    fn contest(&self) -> Contested {
         let granted = self.tally.granted();
         match self.contest.standing(granted) {
             // A round that overlaps a handover can see the last holder, the reservation and the next holder on

@@ -168,7 +168,7 @@ impl Waiting {
             queue: QueuePlace::new(now),
             is_subscribed: false,
             notifications: Notifications::new(quorum),
-            rivals: Rivals::new(),
+            rivals: Rivals::default(),
             own_id: 0,
             has_intent: false,
             reader_admitted: long_ago,
@@ -274,7 +274,8 @@ impl Waiting {
     ) {
         self.queue.on_reply(node, id);
         if is_stray && !self.has_place() {
-            env.requests.push(Request::Leave(only(node)));
+            env.requests
+                .push(Request::Leave(NodeSet::from_iter([node])));
         }
     }
 
@@ -446,7 +447,8 @@ impl Waiting {
         if !self.has_place() {
             // A slow node may announce a turn that the client has already taken.
             if message.is_turn() && !is_held {
-                env.requests.push(Request::Leave(only(node)));
+                env.requests
+                    .push(Request::Leave(NodeSet::from_iter([node])));
             }
             return None;
         }
@@ -675,8 +677,4 @@ impl Sleep {
         let listens = false;
         Sleep { until, listens }
     }
-}
-
-fn only(node: usize) -> NodeSet {
-    [node].into_iter().collect()
 }

@@ -275,7 +275,7 @@ impl Client {
         let rank =
             (self.waiting).rank_for_round(now, (true, false), RTT, |_| Some(self.arrival << 8));
         if rank.is_some() {
-            self.waiting.on_round_sent(1, only(0));
+            self.waiting.on_round_sent(1, NodeSet::first(1));
         }
         let is_ranked = rank.is_some();
         self.phase = Phase::Asking { is_ranked };

@@ -6,6 +6,7 @@ use crate::clock::Instant;
 use crate::proto::RequestId;
 use crate::quorum::backoff::fraction;
 
+#[derive(Default)]
 #[cfg_attr(test, derive(Clone, Hash))]
 pub(super) struct Rivals {
     /// The number of rivals, as the nodes last reported it.
@@ -21,16 +22,6 @@ pub(super) struct Rivals {
 }
 
 impl Rivals {
-    pub(super) fn new() -> Self {
-        Rivals {
-            count: 0,
-            reported_by: 0,
-            gap: Duration::ZERO,
-            gap_end: Instant::from_nanos(0),
-            losses: 0,
-        }
-    }
-
     pub(super) fn exist(&self) -> bool {
         self.count > 0
     }
