@@ -111,8 +111,12 @@ impl Client {
                 bare.insert((lock.resource, lock.state.owner()));
             }
         }
-        bare.retain(|lease| exposed.as_ref().is_none_or(|known| known.contains(lease)));
-        if let Some(name) = exposed.insert(bare).iter().map(|(name, _)| name).min() {
+        // A lease may be missing only because a node has failed since the check, and would never be looked for again.
+        let is_partial =
+            !listing.complete && listing.faults.values().any(|why| !why.is_permanent());
+        let exposed = exposed.get_or_insert_with(|| bare.clone());
+        exposed.retain(|lease| is_partial || bare.contains(lease));
+        if let Some(name) = exposed.iter().map(|(name, _)| name).min() {
             let measured = format!("lock {} needs every node that has its key", Printable(name));
             let remedy = "wait until it is extended or ends. If it stays so, its holder does not reach all \
                           nodes, or still uses a replaced server: stop that server";
@@ -137,5 +141,28 @@ impl Client {
         };
         let measured = format!("{cause}, so each node must be up for over {}", show(delay));
         is_young.then(|| Finding::warning(measured, "wait"))
+    }
+}
+
+#[cfg(all(test, feature = "test-util"))]
+mod tests {
+    use super::*;
+    use crate::testing::Cluster;
+
+    /// The nodes pass the check, and one of them fails before the listing that follows it.
+    #[tokio::test]
+    async fn failed_listing_clears_no_lease() {
+        let cluster = Cluster::new(3);
+        let client = cluster.client();
+        client.ready().await.unwrap();
+        let report = client.check().await;
+        cluster.node(0).kill();
+        let guard = client.lock("job").acquire().await.unwrap();
+        let (steady, mut exposed) = (Duration::from_secs(600), None);
+        let first = client.obstacle(&report, steady, &mut exposed).await;
+        assert!(first.is_some());
+        cluster.node(1).kill();
+        assert_eq!(client.obstacle(&report, steady, &mut exposed).await, first);
+        drop(guard);
     }
 }
