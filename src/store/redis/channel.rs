@@ -15,12 +15,11 @@ use std::time::Duration;
 
 use redis::{PushKind, Value};
 
+use super::batch::Batch;
 use super::errors::{Redirect, fault, redirect};
-use super::extensions::Extensions;
 use super::identity::{Identification, Observer};
 use super::login::{Login, Step};
 use super::pipeline::{Incoming, Pipeline, Purpose};
-use super::releases::Releases;
 use super::replicas::Replicas;
 use super::restricted::{self, Restrictions};
 use super::{Keyspace, identity, plain, requests, wrong_url};
@@ -76,6 +75,8 @@ pub(crate) struct RedisChannel {
     owes_a_write: bool,
     /// The time of the last request, if a read of the marker must still be appended after that request.
     marker_due: Option<Instant>,
+    /// The requests outside batches since the last read of the marker.
+    unchecked: usize,
     /// The replies that are held back until the marker has been checked, and all events that arrived after them.
     held_back: Vec<Event>,
     /// When the server was last asked for its time.
@@ -86,12 +87,15 @@ pub(crate) struct RedisChannel {
     expected: Option<Arc<str>>,
     /// For how long the server has sent bytes without completing a reply.
     unproductive: Duration,
-    releases: Releases,
-    extensions: Extensions,
+    batch: Batch,
     restrictions: Restrictions,
     /// Whether the server is a sentinel, which serves no locks.
     is_sentinel: bool,
 }
+
+/// A long write reads the marker after each this many requests, which fill half of TCP's initial window. Otherwise its
+/// first reply would be held back until TCP had delivered its last request.
+const MAX_UNCHECKED: usize = 24;
 
 /// The server's time is read with the first request after this interval.
 const TIME_EVERY: Duration = Duration::from_millis(100);
@@ -110,13 +114,13 @@ impl RedisChannel {
             is_provisional: false,
             owes_a_write: false,
             marker_due: None,
+            unchecked: 0,
             held_back: Vec::new(),
             time_asked: None,
             replicas: None,
             expected: None,
             unproductive: Duration::ZERO,
-            releases: Releases::default(),
-            extensions: Extensions::default(),
+            batch: Batch::default(),
             restrictions: Restrictions::default(),
             is_sentinel: false,
         }
@@ -201,7 +205,7 @@ impl RedisChannel {
     /// Identifies the server again, unless an identification is already in progress.
     fn identify_again(&mut self, now: Instant) {
         if self.marker.take().is_some() {
-            self.flush_batches();
+            self.flush_batch();
             self.identify(now);
         }
     }
@@ -236,7 +240,7 @@ impl RedisChannel {
             .for_each(|reply| self.identification.on_mark_reply(reply));
         // Flush the collected releases first, because the next step may write a call of `mark.lua`, which must not
         // overtake them.
-        self.flush_batches();
+        self.flush_batch();
         let identified = (self.identification).on_observation(
             observation,
             &self.observer,
@@ -274,21 +278,21 @@ impl RedisChannel {
 
     /// Writes a request. Returns its reply at once if it needs no command.
     pub(crate) fn send_request(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
-        // A server without RESP3 may be a proxy, which routes a script by its first key only.
-        let Some(ttl_millis) = self
-            .extensions
-            .batch_ttl(&op)
-            .filter(|_| self.login.is_resp3())
-        else {
+        if !matches!(op, Op::Extend { .. }) {
             return self.send_alone(id, op, now);
-        };
-        self.releases.flush(&self.keyspace, &mut self.pipeline);
-        if !self.extensions.has_room(ttl_millis) {
-            self.flush_batches();
         }
         self.write_checks(&op, now);
-        self.extensions.collect(id, op, ttl_millis, now);
+        self.collect(Work::Request(id, op), now);
         None
+    }
+
+    fn collect(&mut self, work: Work, now: Instant) {
+        self.batch
+            .add(work, &self.keyspace, &mut self.pipeline, now);
+        // A server without RESP3 may be a proxy, which routes a script by its first key only.
+        if !self.login.is_resp3() {
+            self.flush_batch();
+        }
     }
 
     /// Writes the checks of the server that are due ahead of `op`, and schedules the marker check behind it.
@@ -319,7 +323,7 @@ impl RedisChannel {
     }
 
     fn send_alone(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
-        self.flush_batches();
+        self.flush_batch();
         self.write_checks(&op, now);
         if let Op::Admin(AdminOp::Time) = op {
             let replies = self.write_time();
@@ -340,24 +344,24 @@ impl RedisChannel {
         }
         let purpose = Purpose::Work(Work::Request(id, op));
         self.pipeline.expect(replies, purpose, now);
+        self.unchecked += 1;
+        if self.unchecked == MAX_UNCHECKED {
+            self.ask_marker();
+        }
         None
     }
 
     pub(crate) fn send_release(&mut self, release: PendingRelease, now: Instant) {
-        self.extensions.flush(&self.keyspace, &mut self.pipeline);
         self.pipeline.resend_scripts_if_late(now);
-        let (is_direct, to) = (self.login.is_resp3(), &mut self.pipeline);
-        (self.releases).send(release, is_direct, &self.keyspace, to, now);
+        self.collect(Work::Release(release), now);
     }
 
-    /// Writes the collected releases or extensions. There are never both.
-    fn flush_batches(&mut self) {
-        self.extensions.flush(&self.keyspace, &mut self.pipeline);
-        self.releases.flush(&self.keyspace, &mut self.pipeline);
+    fn flush_batch(&mut self) {
+        self.batch.flush(&self.keyspace, &mut self.pipeline);
     }
 
     pub(crate) fn send_subscription(&mut self, key: Arc<[u8]>, wanted: bool, now: Instant) {
-        self.flush_batches();
+        self.flush_batch();
         let stored = self.keyspace.stored(&key);
         self.pipeline
             .subscribe(stored.as_deref().unwrap_or(&key), wanted);
@@ -368,13 +372,18 @@ impl RedisChannel {
     /// Returns the bytes to send. This appends the marker check, so call it after all requests of the current turn have
     /// been written.
     pub(crate) fn outgoing(&mut self) -> &[u8] {
-        self.flush_batches();
+        self.flush_batch();
+        self.ask_marker();
+        self.pipeline.outgoing()
+    }
+
+    fn ask_marker(&mut self) {
+        self.unchecked = 0;
         if let Some(now) = self.marker_due.take() {
             let key = identity::marker_key(self.keyspace.prefix());
             self.pipeline.write(&[b"GETRANGE", &key, b"0", b"200"]);
             self.pipeline.expect(1, Purpose::Marker, now);
         }
-        self.pipeline.outgoing()
     }
 
     /// Records that the socket has accepted `count` bytes of [`RedisChannel::outgoing`].
@@ -449,20 +458,12 @@ impl RedisChannel {
                 self.pipeline.write(&[b"SENTINEL", b"MASTERS"]);
                 self.pipeline.expect(1, Purpose::Login(Step::Services), now);
             }
-            Purpose::ExtensionInBatch(id, op) => {
-                return Ok(match self.extensions.on_batch_reply(id, first) {
-                    Some(reply) => Some(Output::Reply {
-                        id,
-                        op,
-                        reply,
-                        sent,
-                    }),
-                    None => self.resend(id, op, sent, now),
-                });
+            Purpose::InBatch(ref work) if !self.batch.on_reply(work, first) => {
+                return Ok(self.repeat(purpose, sent, now));
             }
-            Purpose::Work(Work::Request(id, op)) => {
+            Purpose::Work(Work::Request(id, op)) | Purpose::InBatch(Work::Request(id, op)) => {
                 let reply = self.read_reply(&op, replies);
-                self.extensions.on_single_reply(id, &reply);
+                self.batch.check_routing(id, &reply);
                 return Ok(Some(Output::Reply {
                     id,
                     op,
@@ -470,19 +471,13 @@ impl RedisChannel {
                     sent,
                 }));
             }
-            Purpose::Work(Work::Release(release)) => {
+            Purpose::Work(Work::Release(release)) | Purpose::InBatch(Work::Release(release)) => {
                 let reply = requests::read_release(first);
                 return Ok(Some(Output::Released(release, reply)));
             }
-            Purpose::ReleaseInBatch(release) => {
-                return Ok(Some(match self.releases.on_batch_reply(first) {
-                    Some(reply) => Output::Released(release, reply),
-                    None => Output::Retry(release),
-                }));
-            }
-            Purpose::BatchProbe => self.releases.on_probe_reply(first),
+            Purpose::BatchTrial => self.batch.on_trial_reply(first),
             // A subscription is confirmed by a push, so this reply is a refusal. Waiters then poll.
-            Purpose::Work(Work::Subscription { .. }) => {}
+            Purpose::Work(Work::Subscription { .. }) | Purpose::InBatch(_) => {}
             Purpose::Login(Step::RunId) => {
                 let info = redis::from_redis_value_ref::<String>(first).unwrap_or_default();
                 let is_expected =
@@ -527,13 +522,13 @@ impl RedisChannel {
         Ok(None)
     }
 
-    /// Repeats a call whose digest the server has rejected.
+    /// Repeats a call whose digest the server has rejected, or a request that its batch has not confirmed.
     fn repeat(&mut self, purpose: Purpose, sent: Instant, now: Instant) -> Option<Output> {
         match purpose {
-            Purpose::Work(Work::Release(release)) | Purpose::ReleaseInBatch(release) => {
+            Purpose::Work(Work::Release(release)) | Purpose::InBatch(Work::Release(release)) => {
                 Some(Output::Retry(release))
             }
-            Purpose::Work(Work::Request(id, op)) | Purpose::ExtensionInBatch(id, op) => {
+            Purpose::Work(Work::Request(id, op)) | Purpose::InBatch(Work::Request(id, op)) => {
                 self.resend(id, op, sent, now)
             }
             // The only other call by digest is that of `observe.lua`.
@@ -544,7 +539,7 @@ impl RedisChannel {
         }
     }
 
-    /// Sends a request again, after the server has rejected the digest of its script, or its batch has not confirmed it.
+    /// Sends a request again.
     ///
     /// A grant or an extension must not arrive after its own release (P2). So if that release is already in flight, the
     /// request is not repeated, and is reported as not sent.
@@ -636,20 +631,23 @@ impl RedisChannel {
                     sent,
                 })
             }
-            Purpose::Work(Work::Release(release)) | Purpose::ReleaseInBatch(release) => {
+            Purpose::Work(Work::Release(release)) | Purpose::InBatch(Work::Release(release)) => {
                 Some(Output::Released(release, Reply::Failed(why)))
             }
             // The redirect may concern another key of the batch.
-            Purpose::ExtensionInBatch(id, op) => self.resend(id, op, sent, now),
+            Purpose::InBatch(Work::Request(id, op)) => self.resend(id, op, sent, now),
             Purpose::Marker => {
                 self.release_held_back(Some(&why), events);
                 None
             }
-            Purpose::BatchProbe => {
-                self.releases.on_probe_reply(&Value::Nil);
+            Purpose::BatchTrial => {
+                self.batch.on_trial_reply(&Value::Nil);
                 None
             }
-            Purpose::Work(Work::Subscription { .. }) | Purpose::Time | Purpose::Replication => None,
+            Purpose::Work(Work::Subscription { .. })
+            | Purpose::InBatch(_)
+            | Purpose::Time
+            | Purpose::Replication => None,
             Purpose::Login(_) | Purpose::Identity => return Err(why),
         })
     }
@@ -755,7 +753,7 @@ impl RedisChannel {
     /// Ends the channel: passes on the held-back events, and returns the work that is still unanswered.
     pub(crate) fn close(&mut self, why: &Fault, events: &mut VecDeque<Event>) -> Vec<Work> {
         self.release_held_back(Some(why), events);
-        self.flush_batches();
+        self.flush_batch();
         self.pipeline.take_unanswered()
     }
 
@@ -766,25 +764,25 @@ impl RedisChannel {
 
     /// Whether the server will carry out everything that was sent, even if this process exits now.
     pub(crate) fn is_delivered(&self) -> bool {
-        self.releases.collected().is_empty() && self.pipeline.is_delivered()
+        self.batch.collected().is_empty() && self.pipeline.is_delivered()
     }
 
     /// How many requests wait for replies.
     pub(crate) fn in_flight(&self) -> usize {
-        self.pipeline.in_flight() + self.releases.collected().len() + self.extensions.collected()
+        self.pipeline.in_flight() + self.batch.collected().len()
     }
 
     /// The releases that wait for replies.
     pub(crate) fn releases(&self) -> impl Iterator<Item = &PendingRelease> {
-        self.pipeline.releases().chain(self.releases.collected())
+        let work = self.pipeline.work().chain(self.batch.collected());
+        work.filter_map(|work| match work {
+            Work::Release(release) => Some(release),
+            _ => None,
+        })
     }
 
     /// When the oldest unanswered request was written.
     pub(crate) fn oldest_sent(&self) -> Option<Instant> {
-        let collected_at = self
-            .releases
-            .collected_at()
-            .or(self.extensions.collected_at());
-        self.pipeline.oldest_sent().or(collected_at)
+        self.pipeline.oldest_sent().or(self.batch.collected_at())
     }
 }

@@ -6,7 +6,7 @@
 //! | `login`, `identity` | the handshake: protocol version, credentials, and the facts that decide a vote (P10) |
 //! | `requests`, `admin`, `script` | the stored format (P13). Each atomic step is a script |
 //! | `script_cache` | whether a call carries its script's text or its digest |
-//! | `releases`, `extensions` | several releases or extensions in one script call |
+//! | `batch` | several releases or extensions in one script call |
 //! | `keyspace`, `witness` | the names of keys on a cluster, and the queries that find a primary |
 //! | `replicas` | the sign of a failover behind one address (P31) |
 //! | `plain` | lock keys that other Redlock libraries share (P39) |
@@ -15,10 +15,10 @@
 //! | `pipeline`, `words`, `replies` | RESP bytes, and which reply belongs to which command |
 
 mod admin;
+mod batch;
 mod channel;
 mod encoding;
 mod errors;
-mod extensions;
 mod identity;
 mod keyspace;
 mod login;
@@ -26,7 +26,6 @@ mod pipeline;
 mod plain;
 mod queue;
 mod redaction;
-mod releases;
 mod replicas;
 mod replies;
 mod requests;

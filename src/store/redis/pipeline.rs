@@ -15,7 +15,7 @@ use super::replies::Replies;
 use super::script_cache::{Generation, ScriptCache};
 use super::{Script, plain};
 use crate::clock::Instant;
-use crate::proto::{Fault, FaultKind, Op, PendingRelease, RequestId, Work};
+use crate::proto::{Fault, FaultKind, Op, Work};
 
 /// The reason for which a group of commands was sent. It determines how their replies are handled.
 #[derive(Debug)]
@@ -31,12 +31,10 @@ pub(super) enum Purpose {
     /// A request, release or subscription that the connection has submitted. A subscription is confirmed by a push, and
     /// has a reply only if it fails.
     Work(Work),
-    /// A release that shares its script call with others.
-    ReleaseInBatch(PendingRelease),
-    /// An extension that shares its script call with others.
-    ExtensionInBatch(RequestId, Op),
+    /// A release or an extension that shares its script call with others.
+    InBatch(Work),
     /// Tests whether the server accepts several releases in one script call.
-    BatchProbe,
+    BatchTrial,
 }
 
 /// Commands that wait for their replies.
@@ -359,21 +357,14 @@ impl Pipeline {
 
     /// Marks a group of commands as unanswered again, because its reply ends the connection.
     pub(super) fn put_back(&mut self, purpose: Purpose, sent: Instant) {
-        self.in_flight.push_front(InFlight {
-            purpose,
-            sent,
-            replies: 1,
-            batch: 0,
-            digest: None,
-        });
+        self.expect(1, purpose, sent);
+        self.in_flight.rotate_right(1);
     }
 
-    /// The releases in flight.
-    pub(super) fn releases(&self) -> impl Iterator<Item = &PendingRelease> {
+    /// The work in flight.
+    pub(super) fn work(&self) -> impl Iterator<Item = &Work> {
         self.in_flight.iter().filter_map(|it| match &it.purpose {
-            Purpose::Work(Work::Release(release)) | Purpose::ReleaseInBatch(release) => {
-                Some(release)
-            }
+            Purpose::Work(work) | Purpose::InBatch(work) => Some(work),
             _ => None,
         })
     }
@@ -386,9 +377,7 @@ impl Pipeline {
     /// Removes and returns the unanswered work, after the connection has ended.
     pub(super) fn take_unanswered(&mut self) -> Vec<Work> {
         let work = |it: InFlight| match it.purpose {
-            Purpose::Work(work) => Some(work),
-            Purpose::ExtensionInBatch(id, op) => Some(Work::Request(id, op)),
-            Purpose::ReleaseInBatch(release) => Some(Work::Release(release)),
+            Purpose::Work(work) | Purpose::InBatch(work) => Some(work),
             _ => None,
         };
         self.in_flight.drain(..).filter_map(work).collect()

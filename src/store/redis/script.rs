@@ -2,75 +2,46 @@
 
 use once_cell::race::OnceBox;
 
-/// A script, which a server runs atomically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Script {
-    Observe,
-    Mark,
-    Grant,
-    Raise,
-    Extend,
-    ExtendBatch,
-    Release,
-    Share,
-    Force,
-    Label,
-    Record,
-    Settings,
-    QueueGrant,
-    QueueShare,
-    QueueRelease,
-    ReleaseBatch,
-    Requeue,
-    Leave,
+macro_rules! scripts {
+    ($($name:ident = $file:literal,)*) => {
+        /// A script, which a server runs atomically.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Script { $($name),* }
+
+        const FILES: &[&str] = &[$(include_str!($file)),*];
+
+        impl Script {
+            pub(crate) const ALL: [Script; FILES.len()] = [$(Script::$name),*];
+        }
+    };
+}
+
+scripts! {
+    Observe = "observe.lua",
+    Mark = "mark.lua",
+    Grant = "grant.lua",
+    Raise = "raise.lua",
+    Extend = "extend.lua",
+    ExtendBatch = "extend_batch.lua",
+    Release = "release.lua",
+    Share = "share.lua",
+    Force = "force.lua",
+    Label = "label.lua",
+    Record = "record.lua",
+    Settings = "settings.lua",
+    QueueGrant = "queue/grant_exclusive.lua",
+    QueueShare = "queue/grant_shared.lua",
+    QueueRelease = "queue/release.lua",
+    ReleaseBatch = "queue/release_batch.lua",
+    Requeue = "queue/requeue.lua",
+    Leave = "queue/leave.lua",
 }
 
 impl Script {
-    pub(crate) const ALL: [Script; 18] = [
-        Script::Observe,
-        Script::Mark,
-        Script::Grant,
-        Script::Raise,
-        Script::Extend,
-        Script::ExtendBatch,
-        Script::Release,
-        Script::Share,
-        Script::Force,
-        Script::Label,
-        Script::Record,
-        Script::Settings,
-        Script::QueueGrant,
-        Script::QueueShare,
-        Script::QueueRelease,
-        Script::ReleaseBatch,
-        Script::Requeue,
-        Script::Leave,
-    ];
-
     /// The text to send: without comments and indentation.
+    #[cfg(any(test, feature = "test-util"))]
     pub(crate) fn text(self) -> &'static str {
-        static TEXTS: OnceBox<[String; Script::ALL.len()]> = OnceBox::new();
-        let files = [
-            include_str!("observe.lua"),
-            include_str!("mark.lua"),
-            include_str!("grant.lua"),
-            include_str!("raise.lua"),
-            include_str!("extend.lua"),
-            include_str!("extend_batch.lua"),
-            include_str!("release.lua"),
-            include_str!("share.lua"),
-            include_str!("force.lua"),
-            include_str!("label.lua"),
-            include_str!("record.lua"),
-            include_str!("settings.lua"),
-            include_str!("queue/grant_exclusive.lua"),
-            include_str!("queue/grant_shared.lua"),
-            include_str!("queue/release.lua"),
-            include_str!("queue/release_batch.lua"),
-            include_str!("queue/requeue.lua"),
-            include_str!("queue/leave.lua"),
-        ];
-        &TEXTS.get_or_init(|| Box::new(files.map(bare)))[self as usize]
+        self.adapted(false, false).0
     }
 
     /// The SHA-1 digest under which a server caches the script.
@@ -86,7 +57,7 @@ impl Script {
     pub(super) fn adapted(self, sharded: bool, restricted: bool) -> (&'static str, &'static str) {
         static FORMS: [OnceBox<Vec<(String, redis::Script)>>; 4] = [const { OnceBox::new() }; 4];
         let convert = |script: Script| {
-            let mut text = script.text().to_owned();
+            let mut text = bare(FILES[script as usize]);
             if sharded {
                 text = text.replace("'PUBLISH'", "'SPUBLISH'");
                 text = text.replace("'NUMSUB'", "'SHARDNUMSUB'");
