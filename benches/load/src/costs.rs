@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use support::bench::{Servers, setting};
+use support::bench::{Servers, bare_pair, setting};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -48,6 +48,14 @@ pub async fn compare() {
             lines.push((format!("{load:?} | {library:?}"), servers));
         }
     }
+    let servers = Servers::start(3);
+    for number in 0..CLIENTS {
+        let bare = bare_pair("bare", &servers.urls(), true);
+        clients.spawn(async move {
+            each_second(SECOND * number / CLIENTS, || bare.once(new_name())).await
+        });
+    }
+    lines.push(("OneLockASecond | bare client".to_owned(), servers));
     lines.push(("no clients |".to_owned(), Servers::start(3)));
     // Waiters need a minute to reach their longest interval.
     sleep(span + TTL).await;
@@ -78,22 +86,26 @@ pub async fn compare() {
 }
 
 async fn work(client: Client, load: Load, phase: Duration) {
-    sleep(phase).await;
+    if load != Load::OneLockASecond {
+        sleep(phase).await;
+    }
     let _lock = match load {
         Load::Idle => None,
         Load::Holding => client.clone().hold(new_name(), 1).await,
         Load::Waiting { permits } => client.clone().hold("leader".into(), permits).await,
-        Load::OneLockASecond => {
-            // The period is a little longer for each client, so that no two stay in step.
-            let mut next = Instant::now();
-            loop {
-                client.pair(TTL).await;
-                next += SECOND + phase / 100;
-                sleep_until(next).await;
-            }
-        }
+        Load::OneLockASecond => return each_second(phase, || client.pair(TTL)).await,
     };
     std::future::pending().await
+}
+
+/// The period is a little longer for each client, so that no two stay in step.
+async fn each_second<F: Future>(phase: Duration, call: impl Fn() -> F) {
+    let mut next = Instant::now() + phase;
+    loop {
+        sleep_until(next).await;
+        call().await;
+        next += SECOND + phase / 100;
+    }
 }
 
 /// The nodes' mean of commands (with those inside scripts), bytes received, connections and milliseconds of CPU time.

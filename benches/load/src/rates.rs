@@ -33,8 +33,8 @@ pub async fn on_loopback() {
 /// The node timeouts are the defaults for TTLs of 10 s, 1 s and 3 s, and the manual's setting for five regions.
 pub async fn at_a_distance(network: &Network) {
     crate::table(
-        "500 tasks.",
-        "round trip ms | node_timeout ms | library | pairs/s | p99 ms | failed | ratio",
+        "500 tasks. The last ratio leaves out the first quarter of the time, which has the slow start.",
+        "round trip ms | node_timeout ms | library | pairs/s | p99 ms | failed | ratio | steady ratio",
     );
     for (round_trip, timeout) in [(20, 500), (20, 50), (60, 150), (150, 500), (180, 750)] {
         let (nodes, mut first) = (network.nodes(5), None);
@@ -43,10 +43,11 @@ pub async fn at_a_distance(network: &Network) {
             let client = library
                 .connect(&nodes.urls, Duration::from_millis(timeout))
                 .await;
-            let (rate, cells) = measure(&client, 500).await;
-            let ratio = rate / *first.get_or_insert(rate);
+            let ([rate, steady], cells) = measure(&client, 500).await;
+            let first = first.get_or_insert((rate, steady));
+            let (ratio, steady) = (rate / first.0, steady / first.1);
             println!(
-                "| {round_trip} | {timeout} | {library:?} | {rate:.0} | {cells} | {ratio:.2} |"
+                "| {round_trip} | {timeout} | {library:?} | {rate:.0} | {cells} | {ratio:.2} | {steady:.2} |"
             );
         }
     }
@@ -71,7 +72,7 @@ pub async fn beside_held_locks(network: &Network) {
             let locks = client.hold_many(count).await;
             for &round_trip in round_trips {
                 nodes.route(round_trip, FAST);
-                let (rate, cells) = measure(&client, 50).await;
+                let ([rate, _], cells) = measure(&client, 50).await;
                 let (held, lost) = (locks.len(), lost(&locks));
                 println!("| {held} | {library:?} | {round_trip} | {rate:.0} | {cells} | {lost} |");
             }
@@ -79,19 +80,29 @@ pub async fn beside_held_locks(network: &Network) {
     }
 }
 
-/// Returns the pairs a second, and the cells of [`p99_and_failures`].
-async fn measure(client: &Client, tasks: usize) -> (f64, String) {
+/// Returns the pairs a second, over all of the time and after its first quarter, and the cells of [`p99_and_failures`].
+async fn measure(client: &Client, tasks: usize) -> ([f64; 2], String) {
     let (start, mut workers) = (Instant::now(), JoinSet::new());
     for client in vec![client.clone(); tasks] {
         workers.spawn(async move {
-            let mut results = Vec::new();
-            while start.elapsed() < SPAN {
-                results.push(client.pair(TTL).await);
+            let (mut results, mut marks) = (Vec::new(), Vec::new());
+            for until in [SPAN / 4, SPAN] {
+                while start.elapsed() < until {
+                    results.push(client.pair(TTL).await);
+                }
+                marks.push((
+                    results.iter().flatten().count() as f64,
+                    start.elapsed().as_secs_f64(),
+                ));
             }
-            results
+            let ((early_pairs, early), (pairs, end)) = (marks[0], marks[1]);
+            (
+                results,
+                [pairs / end, (pairs - early_pairs) / (end - early)],
+            )
         });
     }
-    let results = workers.join_all().await.concat();
-    let rate = results.iter().flatten().count() as f64 / start.elapsed().as_secs_f64();
-    (rate, p99_and_failures(&results))
+    let (results, rates): (Vec<_>, Vec<_>) = workers.join_all().await.into_iter().unzip();
+    let sum = |which: usize| rates.iter().map(|rate| rate[which]).sum();
+    ([sum(0), sum(1)], p99_and_failures(&results.concat()))
 }
