@@ -111,6 +111,8 @@ pub(super) type Latency = (Duration, Duration);
 pub(super) struct Sender {
     /// The bytes by which the congestion window has grown.
     growth: usize,
+    /// The most bytes that have been in flight or waiting for the window.
+    peak: usize,
     /// When each segment in flight is acknowledged, and its size.
     unacknowledged: VecDeque<(Instant, usize)>,
     /// When the link has transmitted the last segment.
@@ -141,13 +143,13 @@ impl Sender {
                 .iter()
                 .map(|(_, size)| size)
                 .sum::<usize>();
-        let peak = in_flight;
+        self.peak = self.peak.max(in_flight);
         while let Some(&(at, acknowledged)) = self.unacknowledged.front()
             && (at <= start || in_flight > Self::INITIAL_WINDOW + self.growth)
         {
             self.unacknowledged.pop_front();
-            // As on Linux, the window grows to at most twice its use.
-            if Self::INITIAL_WINDOW + self.growth < 2 * peak {
+            // As on Linux, the window grows to at most twice its largest use.
+            if Self::INITIAL_WINDOW + self.growth < 2 * self.peak {
                 self.growth += acknowledged;
             }
             (start, in_flight) = (start.max(at), in_flight - acknowledged);

@@ -22,8 +22,8 @@ const MIN: usize = 32;
 /// The largest window on any route. It bounds the memory of the requests in flight.
 const MAX: usize = 8192;
 
-/// The grants that fit into TCP's initial window.
-const INITIAL: usize = 48;
+/// The grants that fit into TCP's initial window, with room for the checks around them.
+const INITIAL: usize = 40;
 
 /// TCP's shortest retransmission timeout on Linux. It forgets a window that is unused for this time and a round trip.
 const IDLE: Duration = Duration::from_millis(200);
@@ -70,8 +70,8 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Window {
     size: f32,
-    /// The limit of the slow start, which doubles in each round trip.
-    ramp: usize,
+    /// The limit of the slow start, which about doubles in each round trip.
+    ramp: f32,
     /// When half of the limit was last in use.
     used_at: Instant,
     phase: Phase,
@@ -90,7 +90,7 @@ impl Window {
     pub(super) fn new(client_timeout: Duration, pipelined: bool) -> Self {
         Window {
             size: 2.0 * MIN as f32,
-            ramp: INITIAL,
+            ramp: INITIAL as f32,
             used_at: Instant::from_nanos(0),
             timeout: client_timeout.as_secs_f32(),
             phase: Phase::Measuring(Instant::from_nanos(0)),
@@ -103,7 +103,7 @@ impl Window {
 
     /// The most jobs that may be in flight now.
     pub(super) fn limit(&self) -> usize {
-        self.ramp.min(self.size as usize)
+        self.ramp.min(self.size) as usize
     }
 
     /// Notes the number of jobs in flight, and restarts a window that has been unused for a while.
@@ -117,13 +117,17 @@ impl Window {
 
     /// Begins a slow start. If this client has no queue at the nodes, the base is measured again too.
     pub(super) fn restart(&mut self, in_flight: usize, now: Instant) {
-        // On a short route, a job has the time to wait for TCP's second round trip.
-        let is_near = self.base > 0.0 && 3.0 * self.base < self.timeout;
-        self.ramp = in_flight.max(if is_near { 2 * INITIAL } else { INITIAL });
+        let windows = if self.is_near() { 2.5 } else { 1.0 };
+        self.ramp = (windows * INITIAL as f32).max(in_flight as f32);
         self.used_at = now;
         if in_flight == 0 {
             self.phase = Phase::Measuring(now);
         }
+    }
+
+    /// Whether a job has the time to wait for TCP's next round trip.
+    fn is_near(&self) -> bool {
+        self.base > 0.0 && 3.0 * self.base < self.timeout
     }
 
     /// The largest window on this route.
@@ -172,12 +176,13 @@ impl Window {
         if latency > tolerated {
             // A queue ends the slow start.
             if is_limiting {
-                self.size = self.size.min(self.ramp as f32);
+                self.size = self.size.min(self.ramp);
             }
             self.size += (tolerated / latency - 1.0).max(-0.5);
         } else if sample.answered && is_limiting {
-            self.ramp = MAX.min(self.ramp + 1);
-            if self.ramp as f32 >= self.size {
+            // TCP's window at most doubles, and jobs differ in size.
+            self.ramp += if self.is_near() { 1.0 } else { 0.75 };
+            if self.ramp >= self.size {
                 self.size += (target / latency - 1.0).clamp(0.0, 1.0);
             }
         }
@@ -188,7 +193,7 @@ impl Window {
             self.above_target = (latency > tolerated * 1.03).then_some(since);
             if self.above_target.is_some() && sample.ended.since(since) / TRIPS_ABOVE_TARGET > took
             {
-                (self.phase, self.ramp) = (Phase::Draining, MIN);
+                (self.phase, self.ramp) = (Phase::Draining, MIN as f32);
             }
         }
     }
@@ -235,7 +240,7 @@ mod tests {
         record(&mut near, 1, 1, true, true);
         record(&mut near, 100, 300, true, true);
         record(&mut far, 100, 300, true, true);
-        assert_eq!((near.limit(), far.limit()), (MIN, 92));
+        assert_eq!((near.limit(), far.limit()), (MIN, 87));
     }
 
     #[test]
