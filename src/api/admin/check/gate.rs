@@ -74,6 +74,7 @@ impl Client {
                 (processes, steady_since, exposed) = (serving, self.now(), None);
             }
             let steady = self.now().since(steady_since);
+            is_final |= steady >= 2 * SETTLE;
             let obstacle = if report.all_serve && steady >= SETTLE {
                 self.obstacle(&report, steady, &mut exposed).await
             } else {
@@ -103,6 +104,10 @@ impl Client {
         exposed: &mut Option<Leases>,
     ) -> Option<Finding> {
         let listing = self.list("").await;
+        // A lease may be missing only because a node has failed since the check, and would never be looked for again.
+        if !listing.complete && listing.faults.values().any(|why| !why.is_permanent()) {
+            return Some(Finding::warning("the locks could not be listed", "wait"));
+        }
         let mut bare = Leases::new();
         for lock in listing.locks {
             if let LockState::Held { nodes, .. } | LockState::Shared { nodes, .. } = lock.state
@@ -111,11 +116,8 @@ impl Client {
                 bare.insert((lock.resource, lock.state.owner()));
             }
         }
-        // A lease may be missing only because a node has failed since the check, and would never be looked for again.
-        let is_partial =
-            !listing.complete && listing.faults.values().any(|why| !why.is_permanent());
         let exposed = exposed.get_or_insert_with(|| bare.clone());
-        exposed.retain(|lease| is_partial || bare.contains(lease));
+        exposed.retain(|lease| bare.contains(lease));
         if let Some(name) = exposed.iter().map(|(name, _)| name).min() {
             let measured = format!("lock {} needs every node that has its key", Printable(name));
             let remedy = "wait until it is extended or ends. If it stays so, its holder does not reach all \
@@ -162,7 +164,11 @@ mod tests {
         let first = client.obstacle(&report, steady, &mut exposed).await;
         assert!(first.is_some());
         cluster.node(1).kill();
-        assert_eq!(client.obstacle(&report, steady, &mut exposed).await, first);
+        for (mut exposed, kept) in [(exposed, Some(1)), (None, None)] {
+            let obstacle = client.obstacle(&report, steady, &mut exposed).await;
+            assert!(obstacle.is_some());
+            assert_eq!(exposed.map(|leases| leases.len()), kept);
+        }
         drop(guard);
     }
 }
