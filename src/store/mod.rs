@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The engine treats each of these stores like any other node. Rounds, extensions, losses, waiting, tokens and metrics
-//! are shared with Redis, so a store only has to connect and to carry out requests. `docs/design.md` shows how to add
-//! one.
+//! are shared with Redis, so a store only has to connect and to carry out requests. `.github/ADDING_A_STORE.md` shows
+//! how to add one.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
