@@ -21,9 +21,9 @@ const TTL: Duration = ms(60_000);
 
 const NODE_TIMEOUT: Duration = ms(100);
 
-/// The time within which the client must recover. It is enough to abandon a silent connection attempt after two
-/// seconds, reconnect, and send the pending releases.
-const SOON: Duration = ms(2_700);
+/// The time within which the client must recover. An attempt that a server has accepted is replaced only after up to four
+/// seconds, so that a fleet cannot flood a slow server. The rest is to reconnect and send the pending releases.
+const SOON: Duration = ms(4_700);
 
 #[test]
 fn only_client_never_sees_contention_and_leaves_no_key_under_faults() {
