@@ -2,7 +2,7 @@
 # The checks that run no test.
 
 # The crates outside the workspace, which keeps their dependencies out of its builds.
-SEPARATE=(benches/peers examples/services tests/fuzz)
+SEPARATE=(benches/load benches/peers examples/services tests/fuzz)
 
 # lint_python COMMAND...: runs it on each Python file but the peers' worker, which has no annotations.
 lint_python() {
