@@ -198,12 +198,30 @@ impl Year {
             }
             fates.push(fate);
             let next_call = pair[1] - 2 * MINUTE;
-            world
-                .run_for(next_call.duration_since(self.now()).unwrap())
-                .unwrap();
+            self.run_until(timer + 21 * MINUTE);
+            self.skip_until(next_call.min(stuck_until - HOUR - MINUTE));
+            self.run_until(next_call);
         }
+        self.skip_until(stuck_until - HOUR - MINUTE);
         world.run_for(6 * DAY).unwrap();
         fates
+    }
+
+    fn run_until(&self, end: SystemTime) {
+        let span = end.duration_since(self.now()).unwrap();
+        self.world.run_for(span).unwrap();
+    }
+
+    /// Passes the time before `end` with the hosts paused, except for a moment each hour to extend their leases.
+    /// Holders and waiters probe every few seconds, which is too slow to simulate for the days of a stuck run.
+    fn skip_until(&self, end: SystemTime) {
+        while self.now() + MINUTE < end {
+            let span = end.duration_since(self.now()).unwrap().min(HOUR);
+            for (process, _) in &self.hosts {
+                self.world.freeze(*process, span - Duration::from_secs(5));
+            }
+            self.world.run_for(span).unwrap();
+        }
     }
 }
 
@@ -278,7 +296,7 @@ fn simulate_all(seeds: std::ops::Range<u64>, cases: &[Case], days: usize) {
 }
 
 /// The simulation begins in November, so 135 days include the start of summer time. The other schedules are left
-/// to the full tier, because clients probe and check all through the days of a stuck run, which is slow to simulate.
+/// to the full tier, because each takes up to a minute.
 #[support::tier(standard, "takes a large sample")]
 #[test]
 fn scheduled_jobs_run_once_per_tick_over_135_simulated_days() {
