@@ -42,6 +42,8 @@ pub(crate) struct Failed {
     pub(crate) freed: bool,
     /// How long a round takes.
     pub(crate) rtt: Duration,
+    /// How long this one took.
+    pub(crate) took: Duration,
 }
 
 /// What to do after a failed round.
@@ -66,6 +68,8 @@ pub(crate) struct Acquisition {
     delays: u32,
     /// The number of split votes (rounds in which no contender had a quorum) since the lock was last seen held.
     splits: u32,
+    /// The window from which the delay is drawn if the next round finds no quorum either.
+    window: Duration,
     /// Under `retry.attempts`, when the next attempt is due.
     next_attempt: Instant,
 }
@@ -76,6 +80,9 @@ const POLL: Duration = Duration::from_secs(2);
 
 /// The longest delay after a split vote, in round trips.
 const MAX_DELAY_RTTS: u32 = 64;
+
+/// The longest delay after a round that found no quorum, as a multiple of that round's time.
+const MAX_WINDOW: u32 = 8;
 
 impl Acquisition {
     /// How many rounds have ended.
@@ -130,6 +137,10 @@ impl Acquisition {
         let contest = failed
             .contest
             .filter(|_| failed.why == Shortfall::Contended);
+        // Nodes that answer too late still do the work of the round and its rollback, so hundreds of callers could keep
+        // them overloaded. The window therefore grows with each slow failure after the first.
+        let window = self.window.min(failed.took.saturating_mul(MAX_WINDOW));
+        self.window = contest.map_or((window + failed.took) * 2, |_| Duration::ZERO);
         match contest {
             Some(Contested::Split { rivals, .. }) => {
                 let delay = self.after_split(rivals, failed.rtt, random);
@@ -147,7 +158,7 @@ impl Acquisition {
             _ => {
                 let delay = retry.backoff(self.delays, random);
                 self.delays = self.delays.saturating_add(1);
-                Next::RetryAt(now.after(delay))
+                Next::RetryAt(now.after(delay.max(fraction(window, random))))
             }
         }
     }
@@ -208,6 +219,7 @@ mod tests {
             listening: false,
             freed: false,
             rtt: ms(1),
+            took: ms(1),
         }
     }
 
@@ -242,6 +254,17 @@ mod tests {
     fn acquisition(retry: Retry) -> impl FnMut(Instant, &Failed) -> Next {
         let mut acquisition = Acquisition::default();
         move |now, failed| acquisition.failed(now, failed, &retry, TTL, RANDOM)
+    }
+
+    #[test]
+    fn only_slow_failures_back_off_beyond_max_delay() {
+        let mut after = acquisition(retry(0));
+        let quick = failed(Shortfall::Unavailable);
+        let took = ms(500);
+        let slow = Failed { took, ..quick };
+        let rounds = [slow, slow, slow, slow, slow, quick, slow];
+        let delays = rounds.map(|round| next_at(after(at(0), &round)));
+        assert_eq!(delays, [20, 1_000, 3_000, 4_000, 4_000, 500, 500]);
     }
 
     #[test]

@@ -195,8 +195,8 @@ fn load_returns_after_long_stall() {
     servers(&fleet.world).for_each(|server| server.hang());
     run(&fleet.world, ms(30_000));
     servers(&fleet.world).for_each(|server| server.resume());
-    // That backlog grows with the stall, so recovery may take as long as the stall did.
-    run(&fleet.world, ms(30_000) - RECOVERY);
+    // That backlog alone takes the servers several seconds.
+    run(&fleet.world, RECOVERY);
     fleet.outcomes.borrow_mut().lost -= fleet.clients;
     fleet.assert_recovers(load);
 }

@@ -128,6 +128,7 @@ impl LockContext<'_> {
             listening: false,
             freed: false,
             rtt: Duration::ZERO,
+            took: refusal.took,
         };
         let id = reader.id;
         self.enqueue(reader, Position::Second);

@@ -152,8 +152,13 @@ impl LockContext<'_> {
         let config = &self.parts.config;
         let limit = waiter.answer_by;
         let may_be_free = matches!(&self.record.waiting, Some(waiting) if waiting.may_be_free());
-        let is_stale =
-            self.record.refusal.is_none() || may_be_free && self.record.queue.first() == Some(id);
+        // After timeouts the client may sleep for longer than a caller accepts.
+        let is_old = |refusal: &Refusal| {
+            refusal.why() != Shortfall::Contended
+                && now.since(refusal.at()) > waiter.spec.terms.retry.max_delay
+        };
+        let is_stale = self.record.refusal.as_deref().is_none_or(is_old)
+            || may_be_free && self.record.queue.first() == Some(id);
         match self.record.state {
             State::Acquiring(ref round) if round.expires() <= limit.max(now) => {
                 self.record.overdue.push(id);

@@ -1,5 +1,7 @@
 //! Why a lock could not be acquired, and the error that a caller gets for it.
 
+use std::time::Duration;
+
 use crate::clock::Instant;
 use crate::engine::nodes::Nodes;
 use crate::engine::parts::Parts;
@@ -18,6 +20,8 @@ pub(crate) struct Refusal {
     pub(super) queued: Queued,
     /// How the votes were spread, if a round has failed from contention.
     pub(crate) contest: Option<Contested>,
+    /// How long the round took, if there was one.
+    pub(crate) took: Duration,
 }
 
 impl Refusal {
@@ -35,6 +39,7 @@ impl Refusal {
             at: now,
             queued: Queued::No,
             contest: None,
+            took: Duration::ZERO,
         }
     }
 
@@ -60,6 +65,7 @@ impl Refusal {
             queued: self.queued,
             by_readers: self.is_by_readers(),
             by_queue: self.is_by_queue(),
+            took: self.took,
         }
     }
 

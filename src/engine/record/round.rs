@@ -469,6 +469,7 @@ impl PendingRound {
         };
         let mut refusal = Refusal::new(why, &parts.nodes, now, vote);
         refusal.queued = queued;
+        refusal.took = now.min(self.expires()).since(self.started());
         refusal.contest = (why == Shortfall::Contended).then(|| self.contest());
         refusal
     }
