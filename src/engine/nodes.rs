@@ -241,6 +241,8 @@ impl Nodes {
         if self.roster.is_founding() {
             // The missing node may only be distant, and have a lease that the others have lost (P10).
             patience = patience.max(self.node_timeout);
+            self.starting_until
+                .take_if(|until| until.since(since) < self.node_timeout);
         }
         let until = *self.starting_until.get_or_insert(now.after(patience));
         let is_on_first_try = |node: &Node| matches!(node.link, ConnectionState::Connecting(None));

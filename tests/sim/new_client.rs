@@ -141,15 +141,25 @@ fn assert_late_node_prevents_second_holder(world: &World) {
 /// others could grant the lock before it has answered.
 #[test]
 fn distant_node_with_data_prevents_a_second_holder() {
-    let world = world(5);
-    let me = process(&world, TTL);
-    let mine = acquire(&world, &me);
-    run(&world, ms(200));
-    world.freeze(me.0, ms(5_000));
-    (0..4).for_each(|node| world.server(node).restart_empty());
-    let newcomer = world.client(settings(&world, TTL)).unwrap();
-    world.link(newcomer.0, 4).latency(ms(60), ms(60));
-    let second = acquiring(&world, &newcomer, ms(2_000));
-    assert!(mine.is_held(), "{:?}", mine.loss());
-    assert!(second.is_err(), "two hold {JOB}");
+    for (latency, inspects_first) in [(60, false), (100, false), (60, true), (100, true)] {
+        let world = world(5);
+        let me = process(&world, TTL);
+        let mine = acquire(&world, &me);
+        run(&world, ms(200));
+        world.freeze(me.0, ms(5_000));
+        (0..4).for_each(|node| world.server(node).restart_empty());
+        let newcomer = world.client(settings(&world, TTL)).unwrap();
+        world.link(newcomer.0, 4).latency(ms(latency), ms(latency));
+        if inspects_first {
+            let client = newcomer.1.clone();
+            world.spawn(newcomer.0, async move { client.status(JOB).await });
+            run(&world, ms(40));
+        }
+        let second = acquiring(&world, &newcomer, ms(2_000));
+        assert!(mine.is_held(), "{:?}", mine.loss());
+        assert!(
+            second.is_err(),
+            "two hold {JOB}: {latency} ms, {inspects_first}"
+        );
+    }
 }
