@@ -23,9 +23,10 @@ impl Connection {
     /// fail, and the releases are reported as failed but stay pending.
     pub(crate) fn request(&mut self, request: Request, now: Instant) {
         let Request { id, op } = request;
-        // Only requests that a caller waits for need early detection of a connection that was dropped while idle. An
-        // extension is retried until its deadline anyway.
-        let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_));
+        // A caller needs early detection of a connection that was dropped while idle, also behind an extension. But a
+        // store that takes batches may only be slow to commit, and a new connection would lose that extension.
+        let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_))
+            || matches!((&op, &self.channel), (Op::Extend { .. }, Channel::Redis(_)));
         if !matches!(op, Op::Extend { .. }) {
             self.awaited.insert(id, matches!(op, Op::Release { .. }));
         }

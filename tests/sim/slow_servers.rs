@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumlock::Config;
 use quorumlock::testing::world::{Dial, Task, World};
+use quorumlock::{AcquireError, Config};
 
 use crate::common::{
     JOB, acquire, acquiring, assert_clean, connected, finish, ms, process, run, world,
@@ -202,5 +202,47 @@ fn order_holds_while_connections_overlap() {
         run(&world, ms(3_000));
         assert_eq!(world.offence(), None);
         assert_clean(&world, &format!("{delay:?}"));
+    }
+}
+
+/// A proxy has dropped the idle connections, and an extension is the first request to vanish in them.
+#[test]
+fn try_behind_a_lost_extension_is_repeated() {
+    for nodes in [1, 3] {
+        for after in (2_900..4_600).step_by(50) {
+            let world = world(nodes);
+            let me = connected(&world, defaults(&world));
+            let held = acquire(&world, &me);
+            run(&world, ms(100));
+            (0..nodes).for_each(|node| world.link(me.0, node).silence());
+            run(&world, ms(after));
+            let lock = me.1.lock("other");
+            let call = world.spawn(me.0, async move { lock.try_acquire().await });
+            let other = finish(&world, &call, ms(3_000));
+            assert!(other.is_ok(), "{nodes} nodes, after {after} ms: {other:?}");
+            assert!(held.is_held());
+        }
+    }
+}
+
+/// A waiter has backed off from a slow server. Once that has recovered, no caller is refused for the old timeouts.
+#[test]
+fn backoff_from_a_slow_server_refuses_nobody() {
+    for slow_for in (20_000..28_000).step_by(500) {
+        let world = world(1);
+        let me = connected(&world, defaults(&world));
+        let lock = me.1.lock(JOB).wait_forever();
+        world.server(0).latency(ms(300), ms(300));
+        let waiter = world.spawn(me.0, async move { lock.acquire().await.map(drop) });
+        run(&world, ms(slow_for));
+        world.server(0).latency(ms(2), ms(2));
+        run(&world, ms(1_200));
+        // The waiter is first in line, so the try may find the lock held.
+        let tried = acquiring(&world, &me, ms(0)).map(drop);
+        assert!(
+            matches!(tried, Ok(()) | Err(AcquireError::Contended(_))),
+            "{slow_for}: {tried:?}"
+        );
+        finish(&world, &waiter, ms(100)).unwrap();
     }
 }
