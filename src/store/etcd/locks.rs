@@ -4,7 +4,11 @@
 //! knows the token can revoke the lease, even while the grant is still in flight. As on Redis, a lock's last fencing
 //! token is stored in a separate key, its *register* (P9).
 
+use std::pin::pin;
+use std::time::Duration;
+
 use futures::future::try_join_all;
+use tokio::time::timeout;
 
 use super::EtcdStore;
 use super::format::{decode_token, encode_token, lease_of, queue_prefix, seconds, waiter_key};
@@ -22,6 +26,10 @@ use crate::store::token::{proposed, register};
 
 /// The maximum number of attempts at a transaction that fails because other clients change the keys that it compares.
 pub(super) const MAX_ATTEMPTS: usize = 8;
+
+/// How long a grant waits for its lease. etcd runs calls that arrive together in any order, and logs a transaction that
+/// comes first. Waiting for the reply would cost a distant client a whole round trip.
+const LEASE_HEAD_START: Duration = Duration::from_millis(10);
 
 /// The result of one attempt to create a lock's key.
 enum Creation {
@@ -108,15 +116,12 @@ impl EtcdStore {
         let lease = lease_of(grant.owner);
         let mut token = proposed(grant.proposal);
         let leased = self.api.grant_lease(Some(lease), seconds(grant.ttl_millis));
-        // The transaction is sent without waiting for the lease, which usually saves a round trip. The task yields
-        // first so that the lease request leaves in an earlier packet: of two calls in one packet, etcd often starts
-        // the last one first.
-        let creation = async {
-            tokio::task::yield_now().await;
-            let guard = RegisterGuard::BelowToken;
-            self.create(grant, token, guard, queueing).await
+        let mut leased = pin!(leased);
+        let creation = self.create(grant, token, RegisterGuard::BelowToken, queueing);
+        let (leased, mut creation) = match timeout(LEASE_HEAD_START, &mut leased).await {
+            Ok(leased) => (Ok(leased?), creation.await),
+            Err(_) => tokio::join!(leased, creation),
         };
-        let (leased, mut creation) = tokio::join!(leased, creation);
         leased?;
         for _ in 0..MAX_ATTEMPTS {
             let guard = match &creation {

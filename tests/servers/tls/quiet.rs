@@ -37,8 +37,8 @@ fn assert_quiet(url: &str, port: u16, max_connections: usize, log: impl Fn() -> 
         guard.release().await.expect("held to the end");
         client.close().await.expect("nothing is held");
         sleep(1000 * MS).await;
-        // etcd warns of slow requests on a busy machine, and of a grant that has overtaken its lease (docs/etcd.md).
-        let known = ["took too long", "request stats", "lease not found"];
+        // etcd warns of slow requests on a busy machine.
+        let known = ["took too long", "request stats"];
         let log = log();
         let lines: Vec<_> = log[logged..]
             .lines()
