@@ -567,10 +567,14 @@ impl Nodes {
 
     /// Whether the set of nodes with a vote has changed since the last call.
     pub(super) fn voters_changed(&mut self, now: Instant) -> bool {
-        if self.starting_until.is_some_and(|until| until <= now) {
-            (self.starting_since, self.starting_until) = (None, None);
-        }
         let voters = self.voters(now);
+        // Without a quorum the start-up goes on, because the client may yet found the set.
+        if self.starting_until.is_some_and(|until| until <= now) {
+            if self.quorum.reached_by(self.ready().and(voters)) {
+                self.is_started(now);
+            }
+            self.starting_until.take_if(|until| *until <= now);
+        }
         std::mem::replace(&mut self.last_voters, voters) != voters
     }
 

@@ -141,7 +141,9 @@ fn assert_late_node_prevents_second_holder(world: &World) {
 /// others could grant the lock before it has answered.
 #[test]
 fn distant_node_with_data_prevents_a_second_holder() {
-    for (latency, inspects_first) in [(60, false), (100, false), (60, true), (100, true)] {
+    for case @ (fourth, fifth, inspects_for) in
+        [(3, 60, 0), (3, 100, 0), (3, 100, 40), (130, 200, 200)]
+    {
         let world = world(5);
         let me = process(&world, TTL);
         let mine = acquire(&world, &me);
@@ -149,17 +151,15 @@ fn distant_node_with_data_prevents_a_second_holder() {
         world.freeze(me.0, ms(5_000));
         (0..4).for_each(|node| world.server(node).restart_empty());
         let newcomer = world.client(settings(&world, TTL)).unwrap();
-        world.link(newcomer.0, 4).latency(ms(latency), ms(latency));
-        if inspects_first {
+        world.link(newcomer.0, 3).latency(ms(fourth), ms(fourth));
+        world.link(newcomer.0, 4).latency(ms(fifth), ms(fifth));
+        if inspects_for > 0 {
             let client = newcomer.1.clone();
             world.spawn(newcomer.0, async move { client.status(JOB).await });
-            run(&world, ms(40));
+            run(&world, ms(inspects_for));
         }
         let second = acquiring(&world, &newcomer, ms(2_000));
         assert!(mine.is_held(), "{:?}", mine.loss());
-        assert!(
-            second.is_err(),
-            "two hold {JOB}: {latency} ms, {inspects_first}"
-        );
+        assert!(second.is_err(), "two hold {JOB}: {case:?}");
     }
 }
