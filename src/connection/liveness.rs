@@ -63,9 +63,9 @@ impl Liveness {
         (self.silent, self.after_idle) = (false, false);
     }
 
-    /// Records that a request is being sent while no other request is in flight.
-    pub(super) fn on_request_while_idle(&mut self, now: Instant) {
-        self.after_idle = now.since(self.heard) >= IDLE_AFTER;
+    /// Records that a caller begins to wait for the server.
+    pub(super) fn on_awaited_request(&mut self, oldest_sent: Instant) {
+        self.after_idle = oldest_sent.since(self.heard) >= IDLE_AFTER;
     }
 
     /// Marks `why` as "after idle" if the connection went silent on the first request after an idle period. A proxy may

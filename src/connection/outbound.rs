@@ -23,18 +23,16 @@ impl Connection {
     /// fail, and the releases are reported as failed but stay pending.
     pub(crate) fn request(&mut self, request: Request, now: Instant) {
         let Request { id, op } = request;
-        // A caller needs early detection of a connection that was dropped while idle, also behind an extension. But a
-        // store that takes batches may only be slow to commit, and a new connection would lose that extension.
-        let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_))
-            || matches!((&op, &self.channel), (Op::Extend { .. }, Channel::Redis(_)));
+        // Only requests that a caller waits for need early detection of a connection that was dropped while idle. An
+        // extension is retried until its deadline anyway.
+        let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_));
         if !matches!(op, Op::Extend { .. }) {
             self.awaited.insert(id, matches!(op, Op::Release { .. }));
         }
-        if is_awaited
-            && self.is_ready()
-            && self.channel.oldest_sent().is_none_or(|sent| sent == now)
-        {
-            self.liveness.on_request_while_idle(now);
+        // A store that takes batches may only be slow to commit an earlier request, which a new connection would lose.
+        let oldest = self.channel.oldest_sent().unwrap_or(now);
+        if is_awaited && self.is_ready() && (oldest == now || self.channel.redis().is_some()) {
+            self.liveness.on_awaited_request(oldest);
         }
         match op {
             Op::Release { key, owner, until } => {

@@ -176,7 +176,7 @@ impl Judge<'_> {
     }
 
     fn outages(&self, call: &Call, node: usize) -> Vec<Obstacle> {
-        let mut outages = self.link(call.process, node, ms(0));
+        let mut outages = self.link_for_calls(call.process, node);
         outages.extend(self.without_vote(call.process, node));
         // A waiter finds a dead connection only with its next request.
         // protocol.md: "In case notifications are lost"

@@ -70,7 +70,7 @@ impl Judge<'_> {
         if is_ok {
             return Ok(None);
         }
-        let links = self.each_node(|node| self.link(process, node, ms(0)));
+        let links = self.each_node(|node| self.link_for_calls(process, node));
         Ok(Some(links.during(period).ok_or("needlessly unconfirmed")?))
     }
 

@@ -147,6 +147,34 @@ impl Judge<'_> {
             .collect()
     }
 
+    /// When a call or a release of `process` could fail on `node`. Beside the outages of the link, that is until a
+    /// holder has replaced a dropped connection.
+    /// protocol.md: "nor is a call once an extension has been unanswered for `node_timeout`"
+    pub(super) fn link_for_calls(&self, process: ProcessId, node: usize) -> Vec<Obstacle> {
+        let mut outages = self.link(process, node, ms(0));
+        for cut in self
+            .faults(node)
+            .filter(|fault| fault.effect == Effect::Cut(process))
+        {
+            let holds =
+                self.history.holds.iter().filter(|hold| {
+                    hold.process == process && hold.period.contains(&cut.period.end)
+                });
+            // A first extension can be slightly early.
+            let extensions =
+                holds.map(|hold| hold.period.start + self.settings.extend_every() * 9 / 10);
+            let first = extensions.min().unwrap_or(NEVER).max(cut.period.end);
+            let replaced = self
+                .reaches(process, node, cut.period.end)
+                .min(first + self.settings.extend_every() + self.recovery());
+            let silent = first + self.settings.node_timeout();
+            if silent < replaced {
+                outages.push((silent..replaced, Cause::Unreachable));
+            }
+        }
+        outages
+    }
+
     /// The faults that may have ended a connection from `process` to `node`.
     pub(super) fn breaks(&self, process: ProcessId, node: usize) -> impl Iterator<Item = &Period> {
         let breaks = move |fault: &&Fault| {
