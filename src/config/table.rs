@@ -157,7 +157,7 @@ settings! {
         "retry_interval", "retry_min_delay", "backoff"
     ];
 
-    /// The longest delay between two attempts of a caller that polls.
+    /// The longest delay between two attempts of a caller that polls, unless they keep timing out.
     /// Default: 500 ms, or `retry.delay` if that is longer.
     "retry.max_delay" retry_max_delay(Duration): Duration = ms(500), Positive, [];
 

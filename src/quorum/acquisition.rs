@@ -42,8 +42,8 @@ pub(crate) struct Failed {
     pub(crate) freed: bool,
     /// How long a round takes.
     pub(crate) rtt: Duration,
-    /// How long this one took.
-    pub(crate) took: Duration,
+    /// The timeout that the round has run into, or zero.
+    pub(crate) timeout: Duration,
 }
 
 /// What to do after a failed round.
@@ -68,7 +68,7 @@ pub(crate) struct Acquisition {
     delays: u32,
     /// The number of split votes (rounds in which no contender had a quorum) since the lock was last seen held.
     splits: u32,
-    /// The window from which the delay is drawn if the next round finds no quorum either.
+    /// The window from which the delay is drawn if the next round times out too.
     window: Duration,
     /// Under `retry.attempts`, when the next attempt is due.
     next_attempt: Instant,
@@ -81,7 +81,7 @@ const POLL: Duration = Duration::from_secs(2);
 /// The longest delay after a split vote, in round trips.
 const MAX_DELAY_RTTS: u32 = 64;
 
-/// The longest delay after a round that found no quorum, as a multiple of that round's time.
+/// The longest delay after repeated timeouts, in node timeouts.
 const MAX_WINDOW: u32 = 8;
 
 impl Acquisition {
@@ -138,9 +138,9 @@ impl Acquisition {
             .contest
             .filter(|_| failed.why == Shortfall::Contended);
         // Nodes that answer too late still do the work of the round and its rollback, so hundreds of callers could keep
-        // them overloaded. The window therefore grows with each slow failure after the first.
-        let window = self.window.min(failed.took.saturating_mul(MAX_WINDOW));
-        self.window = contest.map_or((window + failed.took) * 2, |_| Duration::ZERO);
+        // them overloaded. The window therefore grows with each timeout after the first.
+        let window = self.window.min(failed.timeout.saturating_mul(MAX_WINDOW));
+        self.window = (window + failed.timeout) * 2;
         match contest {
             Some(Contested::Split { rivals, .. }) => {
                 let delay = self.after_split(rivals, failed.rtt, random);
@@ -219,7 +219,7 @@ mod tests {
             listening: false,
             freed: false,
             rtt: ms(1),
-            took: ms(1),
+            timeout: Duration::ZERO,
         }
     }
 
@@ -257,11 +257,11 @@ mod tests {
     }
 
     #[test]
-    fn only_slow_failures_back_off_beyond_max_delay() {
+    fn only_timeouts_back_off_beyond_max_delay() {
         let mut after = acquisition(retry(0));
         let quick = failed(Shortfall::Unavailable);
-        let took = ms(500);
-        let slow = Failed { took, ..quick };
+        let timeout = ms(500);
+        let slow = Failed { timeout, ..quick };
         let rounds = [slow, slow, slow, slow, slow, quick, slow];
         let delays = rounds.map(|round| next_at(after(at(0), &round)));
         assert_eq!(delays, [20, 1_000, 3_000, 4_000, 4_000, 500, 500]);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorumlock::Config;
 use quorumlock::testing::world::{Dial, Task, World};
-use quorumlock::{AcquireError, Config};
 
 use crate::common::{
     JOB, acquire, acquiring, assert_clean, connected, finish, ms, process, run, world,
@@ -209,40 +209,58 @@ fn order_holds_while_connections_overlap() {
 #[test]
 fn try_behind_a_lost_extension_is_repeated() {
     for nodes in [1, 3] {
-        for after in (2_900..4_600).step_by(50) {
+        for after in (1..500).step_by(35) {
             let world = world(nodes);
             let me = connected(&world, defaults(&world));
             let held = acquire(&world, &me);
-            run(&world, ms(100));
+            run(&world, ms(2_000));
             (0..nodes).for_each(|node| world.link(me.0, node).silence());
+            let extension = world.spawn(me.0, async move {
+                let _ = held.extend().await;
+                held
+            });
             run(&world, ms(after));
             let lock = me.1.lock("other");
             let call = world.spawn(me.0, async move { lock.try_acquire().await });
             let other = finish(&world, &call, ms(3_000));
             assert!(other.is_ok(), "{nodes} nodes, after {after} ms: {other:?}");
-            assert!(held.is_held());
+            run(&world, ms(10_000));
+            assert!(finish(&world, &extension, ms(1)).is_held());
         }
     }
 }
 
-/// A waiter has backed off from a slow server. Once that has recovered, no caller is refused for the old timeouts.
+/// A waiter has backed off from a slow server. Once that has recovered, neither its deadline nor a new caller finds
+/// the lock refused for the old timeouts.
 #[test]
 fn backoff_from_a_slow_server_refuses_nobody() {
-    for slow_for in (20_000..28_000).step_by(500) {
+    for (slow_for, has_newcomer) in (20_000..28_000)
+        .step_by(500)
+        .flat_map(|it| [(it, false), (it, true)])
+    {
         let world = world(1);
         let me = connected(&world, defaults(&world));
-        let lock = me.1.lock(JOB).wait_forever();
+        let lock = me.1.lock(JOB).wait(ms(slow_for + 1_600));
         world.server(0).latency(ms(300), ms(300));
         let waiter = world.spawn(me.0, async move { lock.acquire().await.map(drop) });
         run(&world, ms(slow_for));
         world.server(0).latency(ms(2), ms(2));
         run(&world, ms(1_200));
-        // The waiter is first in line, so the try may find the lock held.
-        let tried = acquiring(&world, &me, ms(0)).map(drop);
-        assert!(
-            matches!(tried, Ok(()) | Err(AcquireError::Contended(_))),
-            "{slow_for}: {tried:?}"
-        );
-        finish(&world, &waiter, ms(100)).unwrap();
+        if has_newcomer {
+            drop(acquiring(&world, &me, ms(200)).unwrap());
+        }
+        finish(&world, &waiter, ms(500)).unwrap();
     }
+}
+
+/// Nobody waits for an extension, so a late one is no reason to burden the server with a handshake.
+#[test]
+fn late_extensions_open_no_connection() {
+    let world = world(1);
+    let guard = acquire(&world, &connected(&world, defaults(&world)));
+    let before = world.server(0).dials();
+    world.server(0).latency(ms(300), ms(300));
+    run(&world, ms(12_000));
+    assert!(guard.is_held());
+    assert_eq!(world.server(0).dials(), before);
 }

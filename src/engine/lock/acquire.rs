@@ -55,7 +55,7 @@ impl LockContext<'_> {
                 self.refuse(id, refusal, now);
             }
             State::Free => self.serve_next(now),
-            State::Waiting(_) if skips_wait => self.schedule_round(now),
+            State::Waiting(_) if skips_wait || self.is_backed_off(now) => self.schedule_round(now),
             _ if now >= deadline => self.on_deadline(id, now),
             _ => self.attempt_if_due(id, now),
         }

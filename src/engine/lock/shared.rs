@@ -128,7 +128,7 @@ impl LockContext<'_> {
             listening: false,
             freed: false,
             rtt: Duration::ZERO,
-            took: refusal.took,
+            timeout: refusal.timeout,
         };
         let id = reader.id;
         self.enqueue(reader, Position::Second);

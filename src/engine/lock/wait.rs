@@ -126,6 +126,18 @@ impl LockContext<'_> {
         self.record.state = State::Waiting(Sleep::delay(until));
     }
 
+    /// Whether the last round timed out more than `retry.max_delay` ago. A caller that comes or goes then gets a new one.
+    pub(super) fn is_backed_off(&self, now: Instant) -> bool {
+        let refusal = self
+            .record
+            .refusal
+            .as_ref()
+            .filter(|it| !it.timeout.is_zero());
+        refusal.is_some_and(|it| {
+            self.first_is(|first| now.since(it.at()) > first.spec.terms.retry.max_delay)
+        })
+    }
+
     pub(super) fn end_wait(&mut self, now: Instant) {
         if self.record.queue.first().is_some() {
             return self.schedule_round(now);
@@ -152,12 +164,8 @@ impl LockContext<'_> {
         let config = &self.parts.config;
         let limit = waiter.answer_by;
         let may_be_free = matches!(&self.record.waiting, Some(waiting) if waiting.may_be_free());
-        // After timeouts the client may sleep for longer than a caller accepts.
-        let is_old = |refusal: &Refusal| {
-            refusal.why() != Shortfall::Contended
-                && now.since(refusal.at()) > waiter.spec.terms.retry.max_delay
-        };
-        let is_stale = self.record.refusal.as_deref().is_none_or(is_old)
+        let is_stale = self.record.refusal.is_none()
+            || self.is_backed_off(now)
             || may_be_free && self.record.queue.first() == Some(id);
         match self.record.state {
             State::Acquiring(ref round) if round.expires() <= limit.max(now) => {

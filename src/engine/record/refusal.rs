@@ -20,8 +20,8 @@ pub(crate) struct Refusal {
     pub(super) queued: Queued,
     /// How the votes were spread, if a round has failed from contention.
     pub(crate) contest: Option<Contested>,
-    /// How long the round took, if there was one.
-    pub(crate) took: Duration,
+    /// The timeout that the round has run into, or zero.
+    pub(crate) timeout: Duration,
 }
 
 impl Refusal {
@@ -39,7 +39,7 @@ impl Refusal {
             at: now,
             queued: Queued::No,
             contest: None,
-            took: Duration::ZERO,
+            timeout: Duration::ZERO,
         }
     }
 
@@ -65,7 +65,7 @@ impl Refusal {
             queued: self.queued,
             by_readers: self.is_by_readers(),
             by_queue: self.is_by_queue(),
-            took: self.took,
+            timeout: self.timeout,
         }
     }
 

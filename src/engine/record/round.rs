@@ -469,7 +469,11 @@ impl PendingRound {
         };
         let mut refusal = Refusal::new(why, &parts.nodes, now, vote);
         refusal.queued = queued;
-        refusal.took = now.min(self.expires()).since(self.started());
+        // A connection can time out a little before the round does.
+        let limit = self.spec.terms.timing.node_timeout();
+        if why != Shortfall::Contended && now.since(self.started()) > limit / 2 {
+            refusal.timeout = limit;
+        }
         refusal.contest = (why == Shortfall::Contended).then(|| self.contest());
         refusal
     }

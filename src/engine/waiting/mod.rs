@@ -123,7 +123,7 @@ pub(crate) struct Refused {
     pub(crate) by_readers: bool,
     /// Whether the lock had no holder, and was refused because it is another client's turn.
     pub(crate) by_queue: bool,
-    pub(crate) took: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// Whether a refused round has left the client in the nodes' queue.
@@ -356,7 +356,7 @@ impl Waiting {
             listening,
             freed: self.notifications.is_due(),
             rtt: env.rtt,
-            took: refused.took,
+            timeout: refused.timeout,
         };
         let mut is_postponed = false;
         let mut next_round = |until: Instant| match way {

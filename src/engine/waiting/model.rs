@@ -346,7 +346,7 @@ impl Client {
             queued,
             by_readers: false,
             by_queue: false,
-            took: Duration::ZERO,
+            timeout: Duration::ZERO,
         };
         let decide = |failed: &Failed, jitter| {
             Acquisition::default().failed(now, failed, &RETRY, TTL, jitter)
