@@ -81,8 +81,8 @@ const POLL: Duration = Duration::from_secs(2);
 /// The longest delay after a split vote, in round trips.
 const MAX_DELAY_RTTS: u32 = 64;
 
-/// The longest delay after repeated timeouts, in node timeouts.
-const MAX_WINDOW: u32 = 8;
+/// The longest delay after repeated timeouts, in node timeouts. By default that is the 2 s of a reconnect.
+const MAX_WINDOW: u32 = 4;
 
 impl Acquisition {
     /// How many rounds have ended.
@@ -264,7 +264,7 @@ mod tests {
         let slow = Failed { timeout, ..quick };
         let rounds = [slow, slow, slow, slow, slow, quick, slow];
         let delays = rounds.map(|round| next_at(after(at(0), &round)));
-        assert_eq!(delays, [20, 1_000, 3_000, 4_000, 4_000, 500, 500]);
+        assert_eq!(delays, [20, 1_000, 2_000, 2_000, 2_000, 500, 500]);
     }
 
     #[test]
