@@ -21,14 +21,16 @@ async fn calls_to_extend(config: Config, server: &Server) -> u64 {
             .unwrap()
     };
     extend_all().await;
-    let before = server.probe().commandstats("eval");
+    let calls = || server.probe().commandstats("eval") + server.probe().commandstats("evalsha");
+    let before = calls();
     // The extensions queue up meanwhile, however the threads are scheduled.
     assert_eq!(
         server.probe().command(&["CLIENT", "PAUSE", "100"]).error(),
         None
     );
     extend_all().await;
-    server.probe().commandstats("eval") - before
+    assert!(calls() > before, "the extensions were not counted");
+    calls() - before
 }
 
 #[tokio::test]
