@@ -8,7 +8,7 @@ use quorumlock::testing::world::ProcessId;
 
 use super::obstacles::{Obstacle, Obstacles};
 use super::{Cause, Judge};
-use crate::availability::history::{Comeback, Effect, Fault, NEVER, Period};
+use crate::availability::history::{Call, Comeback, Effect, Fault, Hold, NEVER, Period};
 use crate::availability::secs;
 use crate::common::ms;
 
@@ -220,9 +220,20 @@ impl Judge<'_> {
             .holds
             .iter()
             .filter(|hold| hold.process == process);
-        let holds =
-            holds.map(|hold| hold.period.start.max(begins + next_extension)..hold.period.end);
-        let calls = self.calls(process).map(|call| {
+        // protocol.md: "only the first one asks the nodes"
+        let asks = |call: &&Call| {
+            let is_ahead = |hold: &Hold| {
+                hold.lock == call.lock
+                    && hold.period.start < call.period.start
+                    && call.period.end < hold.period.end
+            };
+            call.process == process && !holds.clone().any(is_ahead)
+        };
+        let calls = self.history.calls.iter().filter(asks);
+        let holds = holds
+            .clone()
+            .map(|hold| hold.period.start.max(begins + next_extension)..hold.period.end);
+        let calls = calls.map(|Call { period: call, .. }| {
             call.start.max(if call.start < begins {
                 begins + next_extension
             } else {
@@ -282,6 +293,14 @@ impl Judge<'_> {
             if restart.comeback == Comeback::Replaced && self.life(process).start <= wait.start {
                 let found = self.reaches(process, node, wait.start);
                 wait.end = wait.end.max(found + self.settings.restart_delay());
+            }
+            // protocol.md: "a pause of the client during the handshake adds to its wait"
+            let dialled = restart.down.end.max(self.life(process).start);
+            let handshake = dialled..dialled + RECONNECT_AFTER_RESTART + self.settings.handshake();
+            for (pause, _) in self.pauses(process) {
+                if handshake.contains(&pause.start) && wait.contains(&pause.start) {
+                    wait.end += pause.end - pause.start;
+                }
             }
             (wait, Cause::NoVote)
         };
