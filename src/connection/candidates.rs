@@ -168,7 +168,7 @@ impl Connection {
         };
         let is_prompt = self.dialler.on_success(candidate, now);
         if finding == Finding::Unsure {
-            self.dialler.budget.skip_pause();
+            self.dialler.budget.on_prompt_answer();
         } else if candidate.purpose == Purpose::Connect && self.has_outlived(candidate) {
             // The server was only slow, and the next stall may be the same. After a slow handshake it is still working
             // through those of other clients.

@@ -95,7 +95,11 @@ impl Connection {
                 Channel::Batched(_) => Err(why),
             };
             match fallback {
-                Ok(redis) => self.dialler.start(candidate.purpose, redis, now),
+                Ok(redis) => {
+                    // A server that hangs up has no handshake left in its queue, so the pause must not grow.
+                    self.dialler.budget.on_prompt_answer();
+                    self.dialler.start(candidate.purpose, redis, now);
+                }
                 Err(why) => self.on_candidate_failed(&candidate, why, now),
             }
         }

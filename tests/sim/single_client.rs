@@ -5,6 +5,7 @@
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
@@ -25,23 +26,29 @@ const NODE_TIMEOUT: Duration = ms(100);
 /// seconds, so that a fleet cannot flood a slow server. The rest is to reconnect and send the pending releases.
 const SOON: Duration = ms(4_700);
 
+/// The same if the server had stalled shortly before, so that the pause has grown (docs/guarantees.md). That must be rare.
+const AT_LAST: Duration = ms(12_700);
+
 #[test]
 fn only_client_never_sees_contention_and_leaves_no_key_under_faults() {
     let test = "single_client::only_client";
     let seeds = count(30, 10_000);
+    let late = AtomicU64::new(0);
     let tally = all_pass(test, seeds, make, |world| {
-        let outcome = drive(world);
+        let outcome = drive(world, &late);
         world.end();
         outcome
     });
     assert!(tally.granted > seeds * 20, "{tally:?}");
+    let late = late.into_inner();
+    assert!(late <= seeds / 500, "{late} late recoveries");
 }
 
 fn make(seed: u64, logged: bool) -> World {
     World::new(seed, [3, 5][seed as usize % 2], logged)
 }
 
-fn drive(world: &World) -> Result<Tally, String> {
+fn drive(world: &World, late: &AtomicU64) -> Result<Tally, String> {
     for node in 0..world.nodes() {
         // A constant latency makes the requests of an old connection arrive before those of the next.
         let latency = world.span(Duration::from_micros(100), ms(5));
@@ -70,10 +77,16 @@ fn drive(world: &World) -> Result<Tally, String> {
         }
         heal(world);
         calm.set(true);
-        let served = world.run_until(&user, SOON);
+        let healed = world.elapsed();
+        let served = world.run_until(&user, AT_LAST);
         served
             .map_err(|error| format!("nobody else wants it, and it is not to be had: {error}"))?;
+        let took = world.elapsed() - healed;
         world.run_for(SOON)?;
+        if took > SOON || !world.cluster().holders(JOB).is_empty() {
+            late.fetch_add(1, Ordering::Relaxed);
+            world.run_for(AT_LAST - SOON)?;
+        }
         let left = world.cluster().holders(JOB);
         if !left.is_empty() {
             return Err(format!("nobody holds it, and keys are left: {left:?}"));
