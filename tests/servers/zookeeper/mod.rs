@@ -161,7 +161,11 @@ fn grant_with_a_lost_reply_is_cleaned_up() {
     let there = client(&ensemble, urls(&ensemble.hosts()), 10 * TTL);
     block_on(async {
         drop(take(&here, "job").await);
-        for _ in 0..pick(3, 100) {
+        for round in 1..=pick(3, 100) {
+            if round % 4 == 0 {
+                // A client backs off further and further unless a connection lasts for a second.
+                tokio::time::sleep(1200 * MS).await;
+            }
             // Reset the connection after the create request. Only that request contains an ACL, and with it the word
             // "anyone".
             let trap = |link: &Proxy| link.reset_after_request("anyone");
