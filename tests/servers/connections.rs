@@ -68,7 +68,8 @@ fn replaces_a_dropped_connection(fixture: &Fixture) {
     });
 }
 
-/// The old server keeps running. The holder must notice the rival on the new one.
+/// The old server keeps running. The holder must notice the rival on the new one. A client of another store opens no
+/// connection while it is healthy, and so follows only a name that resolves differently: see `contract::addresses`.
 fn follows_its_name(old: &Fixture, new: &Fixture) {
     let (client, proxies) = behind_proxies(old);
     let (other, _proxies) = behind_proxies(new);
@@ -114,7 +115,7 @@ fn make_before_break_on_postgres() {
         server.psql(quorumlock::POSTGRES_TABLE);
         Fixture::Postgres(server)
     };
-    run_cases(&start(), Some(start()));
+    run_cases(&start(), None);
 }
 
 #[cfg(feature = "etcd")]
@@ -122,7 +123,7 @@ fn make_before_break_on_postgres() {
 #[test]
 fn make_before_break_on_etcd() {
     let start = || Fixture::Etcd(crate::contract::fixture::etcd(1, &[]));
-    run_cases(&start(), Some(start()));
+    run_cases(&start(), None);
 }
 
 #[cfg(feature = "zookeeper")]

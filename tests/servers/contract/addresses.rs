@@ -1,5 +1,5 @@
 //! Tests of a host name that resolves to two addresses. One address leads to a real server that accepts connections but
-//! cannot serve requests, so the client must move on to the second address.
+//! cannot serve requests, so the client must move on to the second address. Or the name moves from one to the other.
 //!
 //! The client needs its own hosts file, so it runs in a mount namespace.
 
@@ -15,12 +15,15 @@ use support::spawn_tied;
 
 const ADDRESSES: [&str; 2] = ["127.0.0.2", "127.0.0.3"];
 
+/// The name of a lock that the client process keeps until it is lost.
+const KEPT: &str = "kept";
+
 /// A client process that resolves `store.test` to two addresses, and the forwarders that listen on them.
 struct NamedStore {
     client: Child,
     lines: io::Lines<BufReader<ChildStderr>>,
     _forwarders: tokio::runtime::Runtime,
-    _hosts: tempfile::NamedTempFile,
+    hosts: tempfile::NamedTempFile,
 }
 
 fn in_namespace(command: &str) -> Command {
@@ -92,11 +95,15 @@ impl NamedStore {
             lines: BufReader::new(client.stderr.take().expect("a pipe")).lines(),
             client,
             _forwarders: forwarders,
-            _hosts: hosts,
+            hosts,
         }
     }
 
-    /// Makes the client process take and release a lock.
+    fn resolve_to(&self, address: &str) {
+        std::fs::write(self.hosts.path(), format!("{address} store.test\n")).expect("written");
+    }
+
+    /// Makes the client process take a lock.
     fn assert_serves(&mut self, name: &str) {
         writeln!(self.client.stdin.as_mut().expect("a pipe"), "{name}").expect("it runs");
         let line = self.lines.next().expect("a line").expect("text");
@@ -116,7 +123,14 @@ impl Drop for NamedStore {
 fn child_process_takes_each_lock_named_on_stdin() {
     let client = open(patient(told_urls(), 4 * TTL));
     for name in io::stdin().lines().map_while(Result::ok) {
-        let lock = client.lock(name).wait(60 * TTL);
+        let lock = client.lock(&name).wait(60 * TTL);
+        if name == KEPT {
+            return block_on(async {
+                let guard = lock.acquire().await.expect("a free lock");
+                eprintln!("served");
+                eprintln!("{:?}", tokio::time::timeout(60 * TTL, guard.lost()).await);
+            });
+        }
         match block_on(lock.run(|_| async {})) {
             Ok(()) => eprintln!("served"),
             Err(error) => eprintln!("{error}"),
@@ -174,4 +188,41 @@ fn client_skips_a_postgres_standby_among_the_addresses_of_a_host() {
     standby.pause();
     let mut store = start();
     store.assert_serves("beside a standby that hangs");
+}
+
+/// The old server keeps running. The holder must notice the rival on the new one.
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+fn holder_follows_its_name(url: &str, servers: [String; 2]) {
+    let [mut holder, _rival] = ADDRESSES.map(|address| {
+        let mut store = NamedStore::start(url, servers.clone());
+        store.resolve_to(address);
+        store.assert_serves(KEPT);
+        store
+    });
+    holder.resolve_to(ADDRESSES[1]);
+    let loss = holder.lines.next().expect("a line").expect("text");
+    assert!(loss.starts_with("Ok(Taken"), "{loss}");
+}
+
+#[cfg(feature = "etcd")]
+#[support::tier(full, "waits for a probe")]
+#[test]
+fn etcd_holder_follows_its_name() {
+    let servers = [(); 2].map(|()| super::fixture::etcd(1, &[]));
+    holder_follows_its_name(
+        "etcd://HOST",
+        servers.each_ref().map(|it| it.hosts().remove(0)),
+    );
+}
+
+#[cfg(feature = "postgres")]
+#[support::tier(full, "waits for a probe")]
+#[test]
+fn postgres_holder_follows_its_name() {
+    let servers = [(); 2].map(|()| support::Postgres::start());
+    let sockets = servers.each_ref().map(|server| {
+        server.psql(quorumlock::POSTGRES_TABLE);
+        format!("{}/.s.PGSQL.5432", server.dir().display())
+    });
+    holder_follows_its_name("postgres://postgres@HOST/postgres", sockets);
 }
