@@ -165,6 +165,8 @@ fn grant_with_a_lost_reply_is_cleaned_up() {
             if round % 4 == 0 {
                 // A client backs off further and further unless a connection lasts for a second.
                 tokio::time::sleep(1200 * MS).await;
+                // The first try on an idle connection would be repeated.
+                take(&here, "job").await.release().await.expect("in time");
             }
             // Reset the connection after the create request. Only that request contains an ACL, and with it the word
             // "anyone".
