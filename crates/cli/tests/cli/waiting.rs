@@ -125,7 +125,8 @@ fn signal_arriving_with_the_grant_starts_no_child() {
             granted
         });
         run.signal(libc::SIGSTOP);
-        if not_yet_granted.elapsed() >= 60 * MS {
+        // If this thread was held up, the whole run may have passed between two looks at the keys.
+        if !granted || not_yet_granted.elapsed() >= 60 * MS {
             // The grant may have reached the command before SIGSTOP, in which case the child may run. Skip this round.
             proxies.iter().for_each(Proxy::heal);
             run.signal(libc::SIGTERM);
@@ -135,7 +136,7 @@ fn signal_arriving_with_the_grant_starts_no_child() {
         }
         proxies.iter().for_each(Proxy::heal);
         std::thread::sleep(80 * MS);
-        met += usize::from(granted);
+        met += 1;
         run.signal(libc::SIGTERM);
         run.signal(libc::SIGCONT);
         let done = run.finish();
