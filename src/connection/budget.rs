@@ -104,7 +104,11 @@ impl Budget {
             self.pauses.accepted = 0;
         }
         self.pauses.until = self.after(now, pause);
-        if why.kind() == FaultKind::Auth && why.is_permanent() {
+        // A holder's attempts within the pause do not lengthen it, or its release would wait for the longest one.
+        if why.kind() == FaultKind::Auth
+            && why.is_permanent()
+            && self.pauses.login_until <= Some(now)
+        {
             let pause = doubling(
                 (self.login_pause, MAX_LOGIN_PAUSE),
                 &mut self.pauses.refused_logins,
