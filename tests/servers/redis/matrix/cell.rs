@@ -8,7 +8,7 @@ use quorumlock::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::expected::{Bound, Expected, Left, Outcome, expected};
+use super::expected::{Bound, Expected, Outcome, expected};
 use super::fault::{Fault, Phase};
 use super::site::{LONG, NODE_TIMEOUT, NODES, SHORT, SLACK, Site, stored};
 use support::eventually_async;
@@ -77,7 +77,7 @@ impl Cell {
         };
         site.heal(self.fault, self.bad);
         let expected = expected(self.fault, self.bad, self.phase);
-        let left = self.sweep(site, expected.left).await;
+        let left = self.sweep(site).await;
         drop(client);
         self.compare(&seen, &expected)?;
         left.map_err(|text| Failure::Wrong(format!("{}: {text}", self.name())))
@@ -214,23 +214,17 @@ impl Cell {
         Seen::new(begin, outcome)
     }
 
-    /// Runs after the fault is healed. Checks that the lock's keys are gone, except on the faulty nodes if `left`
-    /// expects them to remain there.
-    async fn sweep(&self, site: &Site, left: Left) -> Result<(), String> {
+    /// Runs after the fault is healed. Checks that the lock's keys are gone.
+    async fn sweep(&self, site: &Site) -> Result<(), String> {
         let probe = site.probe();
         let keys = || stored(&probe, &self.name());
-        let bad: Vec<usize> = (0..self.bad).collect();
-        let stay = match left {
-            Left::UntilTtl if self.ttl() == LONG => bad,
-            _ => Vec::new(),
-        };
         let within = match self.ttl() == LONG {
             true => SWEPT,
             false => SHORT + SLACK,
         };
-        match eventually_async(within, || keys() == stay).await {
+        match eventually_async(within, || keys().is_empty()).await {
             true => Ok(()),
-            false => Err(format!("keys on {:?} instead of {stay:?}", keys())),
+            false => Err(format!("keys on {:?}", keys())),
         }
     }
 

@@ -58,19 +58,10 @@ pub enum Bound {
     Validity,
 }
 
-/// Which of the lock's keys remain on the nodes after the fault is healed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Left {
-    Nothing,
-    /// One key on each bad node, until its TTL ends.
-    UntilTtl,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
     pub outcome: Outcome,
     pub bound: Bound,
-    pub left: Left,
 }
 
 pub fn expected(fault: Fault, bad: usize, phase: Phase) -> Expected {
@@ -78,22 +69,12 @@ pub fn expected(fault: Fault, bad: usize, phase: Phase) -> Expected {
         1 | 2 => (with_quorum(phase), Bound::Prompt),
         _ => without_quorum(fault, phase),
     };
-    // A replica refuses the delete with `READONLY`. The client treats that reply as final and does not retry the
-    // release, so the key stays until it expires.
-    let left = match (fault, phase) {
-        (Fault::Replica, Phase::Hold | Phase::Extend | Phase::Release) => Left::UntilTtl,
-        _ => Left::Nothing,
-    };
     let bound = match phase {
         // The cell has to wait for the next automatic extension.
         Phase::Hold => Bound::Validity,
         _ => bound,
     };
-    Expected {
-        outcome,
-        bound,
-        left,
-    }
+    Expected { outcome, bound }
 }
 
 /// The outcome while a quorum of nodes is healthy, which is success in every phase.
