@@ -5,7 +5,7 @@
 //!           ◄── replies ──        ◄── Event ───              ◄── bytes ──
 //! ```
 //!
-//! The driver or the simulation passes in received bytes and commands, calls [`Hub::turn`], and then collects the bytes
+//! The driver or the simulation passes in received bytes and commands, calls [`Hub::step`], and then collects the bytes
 //! to send.
 
 use std::collections::HashMap;
@@ -25,14 +25,14 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Hub {
     engine: Engine,
     nodes: Vec<Connection>,
-    /// The commands that callers have sent since the last turn.
+    /// The commands that callers have sent since the last step.
     commands: Vec<Command>,
     /// Whether a caller has asked for a lock yet.
     takes_locks: bool,
     node_timeout: Duration,
     /// When a closed client stops waiting for the releases that had failed before it was closed.
     linger_until: Option<Instant>,
-    /// The next timer of a node that does not take requests, as of the last turn.
+    /// The next timer of a node that does not take requests, as of the last step.
     reconnect_due: Option<Instant>,
     /// The number of requests for each node that the metrics have not counted yet.
     #[cfg(feature = "metrics")]
@@ -62,7 +62,7 @@ impl Hub {
         }
     }
 
-    /// Queues a caller's command. The command is executed by the next call of [`Hub::turn`].
+    /// Queues a caller's command. The command is executed by the next call of [`Hub::step`].
     pub(crate) fn command(&mut self, command: Command) {
         self.commands.push(command);
     }
@@ -73,7 +73,7 @@ impl Hub {
         self.command(Command::Close(nobody));
     }
 
-    /// Whether any command is waiting for the next turn.
+    /// Whether any command is waiting for the next step.
     pub(crate) fn is_called(&self) -> bool {
         !self.commands.is_empty()
     }
@@ -102,7 +102,7 @@ impl Hub {
 
     /// Processes the queued replies and commands, and the timers that have expired by `now`. The caller must first pass
     /// in all input that arrived before `now`. Returns `false` when the client has ended.
-    pub(crate) fn turn(&mut self, now: Instant) -> bool {
+    pub(crate) fn step(&mut self, now: Instant) -> bool {
         if self
             .reconnect_due
             .take()
@@ -183,14 +183,14 @@ impl Hub {
         nodes_by_key.into_values().filter(blocks).count()
     }
 
-    /// Must be called after each turn, when its bytes have been written to the sockets.
+    /// Must be called after each step, when its bytes have been written to the sockets.
     pub(crate) fn on_sent(&mut self) {
         self.engine.on_sent();
         let reconnecting = self.nodes.iter().filter(|node| !node.is_ready());
         self.reconnect_due = reconnecting.filter_map(Connection::next_timeout).min();
     }
 
-    /// Passes one node's events to the engine, and returns their number. [`Hub::turn`] begins by doing the same for
+    /// Passes one node's events to the engine, and returns their number. [`Hub::step`] begins by doing the same for
     /// every node.
     pub(crate) fn hear(&mut self, node: usize, now: Instant) -> usize {
         let mut events = 0;
@@ -240,7 +240,7 @@ impl Hub {
         self.nodes.iter().any(Connection::awaits_probe) && 2 * answering.count() <= self.nodes.len()
     }
 
-    /// When [`Hub::turn`] must be called at the latest.
+    /// When [`Hub::step`] must be called at the latest.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let nodes = self.nodes.iter().filter_map(Connection::next_timeout);
         nodes

@@ -1,6 +1,6 @@
 //! The interface between a node and the transport that keeps its sockets: the driver, or the simulation.
 //!
-//! After each turn the transport closes the sockets that [`Connection::sockets`] no longer lists, and dials the new
+//! After each step the transport closes the sockets that [`Connection::sockets`] no longer lists, and dials the new
 //! ones. Reports about a socket that is not listed are ignored.
 
 use std::collections::VecDeque;
@@ -143,7 +143,7 @@ impl Connection {
         }
     }
 
-    /// The bytes that wait to be sent to Redis. Call this after all requests of the current event-loop turn have been
+    /// The bytes that wait to be sent to Redis. Call this after all requests of the current event-loop step have been
     /// added, because it appends a read of the marker key, which detects data loss for all the requests before it.
     pub(crate) fn outgoing(&mut self, socket: SocketId) -> &[u8] {
         self.redis(socket).map_or(&[], RedisChannel::outgoing)

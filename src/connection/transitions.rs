@@ -56,7 +56,7 @@ impl Connection {
         });
         (self.state, self.channel) = (State::Ready, candidate.channel);
         self.liveness.on_input(was_delayed, now);
-        let must_mark = identity.is_provisional && self.takes_locks;
+        let needs_marker = identity.is_provisional && self.takes_locks;
         self.on_identity(identity, now);
         if self.channel.can_notify() {
             self.subscriptions.start();
@@ -64,7 +64,8 @@ impl Connection {
         self.pending_releases.start();
         self.send_backlog(now);
         self.send_admin_queue(now);
-        self.events.extend(must_mark.then_some(Event::Identifying));
+        self.events
+            .extend(needs_marker.then_some(Event::Identifying));
         self.read_replies(0, now);
     }
 
@@ -157,13 +158,13 @@ impl Connection {
         self.dialler.candidates.retain(is_kept);
         if let Some(session) = &self.session {
             let mut identity = session.identity.clone();
-            let must_mark = identity.is_provisional && self.takes_locks;
+            let needs_marker = identity.is_provisional && self.takes_locks;
             if !identity.is_provisional {
                 identity.data_age += now.since(session.identified_at);
                 identity.founded += now.since(session.identified_at);
                 identity.first_sight = FirstSight::Marked;
             }
-            self.events.push_back(if must_mark {
+            self.events.push_back(if needs_marker {
                 Event::Identifying
             } else {
                 Event::Ready(identity.into())

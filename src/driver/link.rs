@@ -154,7 +154,7 @@ impl Link {
         Ok(())
     }
 
-    /// Writes what the node has to send. Returns `true` if another turn is needed.
+    /// Writes what the node has to send. Returns `true` if another step is needed.
     pub(super) fn send(
         &mut self,
         node: &mut Connection,
@@ -209,7 +209,7 @@ fn receive_from_store(
             }
             Poll::Ready(StoreEvent::Reached) => node.on_step(id, DialStep::Login, now),
             Poll::Ready(StoreEvent::Disconnected(why)) => return Err(why),
-            // The node has closed this connection in the present turn.
+            // The node has closed this connection in the present step.
             Poll::Ready(_) if node.socket() != Some(id) => {}
             Poll::Ready(StoreEvent::Replies(replies)) => node.on_batch_reply(replies, now),
             Poll::Ready(StoreEvent::Released(prefix)) => node.on_locks_released(&prefix),

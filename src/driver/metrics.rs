@@ -22,7 +22,7 @@ const MAX_QUEUED: usize = 100_000;
 /// The capacity that a drained buffer keeps.
 const BUFFER_CAPACITY: usize = 4096;
 
-/// The thread sleeps after each batch, so that a busy engine need not wake it at every turn.
+/// The thread sleeps after each batch, so that a busy engine need not wake it at every step.
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl Reporter {

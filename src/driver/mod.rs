@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   callers ── commands ──►┐                          ┌──► logs, metrics: threads that
-//!                          ├─ Driver::poll ─ Hub::turn┤    nobody waits for
+//!                          ├─ Driver::poll ─ Hub::step┤    nobody waits for
 //!   sockets, timer ───────►┘   one future, no tasks   └──► sockets
 //!      ▲
 //!      └── made by short-lived threads that may block
@@ -81,7 +81,7 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
         crate::proto::prepare_registers();
         runtime.block_on(async {
             let mut driver = Driver::new(setup, commands, waiters);
-            // tokio's cooperative budget is not needed, since each turn is bounded.
+            // tokio's cooperative budget is not needed, since each step is bounded.
             unconstrained(poll_fn(|context| driver.poll(context))).await;
             driver.end();
         });
@@ -117,7 +117,7 @@ struct Driver {
     timer: Timer,
     /// The time of the next timeout.
     due: Option<Instant>,
-    /// The clock reading of a turn that was postponed so that the runtime could poll the sockets first.
+    /// The clock reading of a step that was postponed so that the runtime could poll the sockets first.
     deferred_now: Option<Instant>,
     logs: Logs,
     #[cfg(feature = "metrics")]
@@ -192,14 +192,14 @@ impl Driver {
         }
     }
 
-    /// Runs one turn: reads the sockets, runs the hub, and writes the hub's output. Returns `Ready` when the client has
+    /// Runs one step: reads the sockets, runs the hub, and writes the hub's output. Returns `Ready` when the client has
     /// ended.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.ended {
             return self.drain_commands(context);
         }
-        let Some(now) = self.begin_turn() else {
-            return yield_turn(context);
+        let Some(now) = self.begin_step() else {
+            return yield_step(context);
         };
         if let Some(witnesses) = &mut self.witnesses {
             witnesses.deliver_replies(&mut self.hub, now, context);
@@ -243,19 +243,19 @@ impl Driver {
         let links = self.links.iter().filter_map(NodeTransport::next_timeout);
         self.due = links.chain(self.hub.next_timeout()).min();
         if self.timer.poll(self.due, context).is_ready() || more {
-            return yield_turn(context);
+            return yield_step(context);
         }
         // This registers the waker, so a later command wakes the thread.
         self.take_commands(context);
         match self.hub.is_called() {
-            true => yield_turn(context),
+            true => yield_step(context),
             false => Poll::Pending,
         }
     }
 
     /// Runs the hub, and runs it again for commands that arrive meanwhile, so that one write carries all requests.
     /// While no reply is outstanding, this may spin briefly for the next command. Returns the time of the hub's last
-    /// turn.
+    /// step.
     fn work(&mut self, mut now: Instant) -> Instant {
         // Spinning needs real time, since a test's clock may stand still.
         let real = || Clock::Boot.now();
@@ -263,7 +263,7 @@ impl Driver {
         if self.hub.is_called() {
             self.spin.on_call(begin);
         }
-        self.ended = !self.hub.turn(now);
+        self.ended = !self.hub.step(now);
         self.spin.on_work_done(real());
         while !self.ended {
             self.take_commands(&mut noop_context());
@@ -274,7 +274,7 @@ impl Driver {
                     break;
                 }
                 self.spin.on_call(real());
-                (self.ended, now) = (!self.hub.turn(later), later);
+                (self.ended, now) = (!self.hub.step(later), later);
                 self.spin.on_work_done(real());
             }
             let time = real();
@@ -287,13 +287,13 @@ impl Driver {
         now
     }
 
-    /// Takes the queued commands and then reads the clock, so that the turn's time is never earlier than the time at
+    /// Takes the queued commands and then reads the clock, so that the step's time is never earlier than the time at
     /// which one of its commands was sent.
     ///
     /// Returns `None` if a timeout has expired. If the process was paused, replies may have arrived before that
     /// timeout, so the runtime must poll the sockets first. The next call then returns the time that this call has
     /// read.
-    fn begin_turn(&mut self) -> Option<Instant> {
+    fn begin_step(&mut self) -> Option<Instant> {
         if let Some(now) = self.deferred_now.take() {
             return Some(now);
         }
@@ -350,8 +350,8 @@ fn noop_context() -> Context<'static> {
     Context::from_waker(Waker::noop())
 }
 
-/// Schedules the next turn for right after the runtime has polled the operating system.
-fn yield_turn(context: &mut Context<'_>) -> Poll<()> {
+/// Schedules the next step for right after the runtime has polled the operating system.
+fn yield_step(context: &mut Context<'_>) -> Poll<()> {
     let _ = pin!(yield_now()).poll(context);
     Poll::Pending
 }

@@ -84,7 +84,7 @@ impl NodeTransport {
         std::mem::take(&mut self.ended) && matches!(self.peer, Peer::Discovered(_))
     }
 
-    /// Connects, closes and writes as the connection asks. Returns `true` if another turn is needed.
+    /// Connects, closes and writes as the connection asks. Returns `true` if another step is needed.
     pub(super) fn send(
         &mut self,
         node: &mut Connection,

@@ -94,7 +94,7 @@ impl Witnesses {
         })
     }
 
-    /// Lets the tasks know whether the client holds a lock, after a turn of the hub.
+    /// Lets the tasks know whether the client holds a lock, after a step of the hub.
     pub(super) fn update(&self, hub: &Hub) {
         (self.client.holds_a_lock).store(hub.holds_a_lock(), Relaxed);
     }

@@ -7,7 +7,7 @@ use crate::proto::RequestId;
 /// Identifies one call of `acquire`.
 pub(crate) type WaiterId = NonZeroU64;
 
-/// The index of a record in the lock table. Indexes are reused after a record has been removed.
+/// The index of an entry in the lock table. Indexes are reused after an entry has been removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LockId(pub(super) u32);
 
@@ -20,7 +20,7 @@ impl LockId {
         LockId((request & u64::from(u32::MAX)) as u32)
     }
 
-    /// A request id with this lock in its lower half, so that a reply finds its record without a map.
+    /// A request id with this lock in its lower half, so that a reply finds its entry without a map.
     pub(super) fn request(self, sequence: u32) -> RequestId {
         u64::from(sequence) << 32 | u64::from(self.0)
     }

@@ -1,16 +1,16 @@
 //! The locks of one client, as a state machine without I/O.
 //!
 //! The engine is given commands from callers, events from nodes and the time, and it says which requests to
-//! send. This file only dispatches: it finds the lock that an input concerns, and lends its record to a
+//! send. This file only dispatches: it finds the lock that an input concerns, and lends its entry to a
 //! [`LockContext`], whose methods are the state transitions. To follow one lock, start at [`lock`].
 //! Redlock's fan-out is `PendingRound::send`, and its rollback is `LockContext::roll_back`.
 //!
 //! | module | what it owns |
 //! |---|---|
 //! | [`lock`] | no state; the transitions of one lock: acquire, wait, hold, release |
-//! | [`record`] | the state of one lock: its round, its lease, its pending releases |
+//! | [`entry`] | the state of one lock: its round, its lease, its pending releases |
 //! | [`waiting`] | how the client waits for one lock: in the nodes' queue, subscribed, or polling |
-//! | [`table`] | all records, by id and by key |
+//! | [`table`] | all entries, by id and by key |
 //! | [`waiters`] | the pending `acquire` calls, and their order in each lock's wait queue |
 //! | [`inbox`] | the client's channel, on which the nodes announce its turns |
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
@@ -21,7 +21,7 @@
 //! | [`shutdown`] | whether the client is closing, and what that still waits for |
 //! | [`command`], [`hold`], [`spec`], [`pools`], [`alarms`] | what callers share with the engine |
 //!
-//! The `now` that methods receive is the start of the driver's turn. The thread may have been descheduled
+//! The `now` that methods receive is the start of the driver's step. The thread may have been descheduled
 //! since, so wherever a stale time would be unsafe, the engine reads its [`Clock`] again.
 
 use std::collections::VecDeque;
@@ -40,6 +40,7 @@ use crate::proto::{
 mod alarms;
 mod announcer;
 mod command;
+mod entry;
 mod hold;
 mod id;
 mod inbox;
@@ -50,7 +51,6 @@ mod nodes;
 mod outbox;
 mod parts;
 mod pools;
-mod record;
 mod scheduler;
 mod shutdown;
 mod spec;
@@ -67,6 +67,7 @@ pub(crate) use command::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, WeakClaim, WeakHandle,
 };
 use command::{ExtendReply, HoldId};
+use entry::{LockEntry, State};
 pub(crate) use hold::Hold;
 use id::LockId;
 pub(crate) use id::WaiterId;
@@ -80,7 +81,6 @@ use nodes::{Availability, ConnectionState};
 pub(crate) use parts::Random;
 use parts::{Due, Parts};
 pub(crate) use pools::Demand;
-use record::{LockRecord, State};
 use scheduler::Job;
 pub(crate) use spec::{EngineConfig, Spec, Terms};
 use table::LockTable;
@@ -88,16 +88,16 @@ use wake::{answer, drop_reply};
 pub(crate) use watchers::Signal;
 use watchers::Watchers;
 
-/// The most callers that are told in one turn that their wait is over. The calls of a burst time out together, and
+/// The most callers that are told in one step that their wait is over. The calls of a burst time out together, and
 /// answering them all at once would keep the thread from extending its leases for longer than a short TTL.
-const DEADLINES_PER_TURN: usize = 256;
+const DEADLINES_PER_STEP: usize = 256;
 
 /// The state machine of one client.
 pub(crate) struct Engine {
     table: LockTable,
     /// Operators' queries that wait for their reply.
     queries: FastMap<RequestId, oneshot::Sender<Reply>>,
-    /// The deadlines of callers that have passed and are left for the next turns, earliest first.
+    /// The deadlines of callers that have passed and are left for the next steps, earliest first.
     passed_deadlines: VecDeque<(Instant, WaiterId)>,
     alarms: Alarms,
     watchers: Watchers,
@@ -235,7 +235,7 @@ impl Engine {
 
     /// Handles expired timers. Every reply that has arrived must have been passed to [`Engine::event`] first.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        let mut budget = DEADLINES_PER_TURN;
+        let mut budget = DEADLINES_PER_STEP;
         loop {
             if budget > 0
                 && let Some((_, id)) = self.passed_deadlines.pop_front()
@@ -315,28 +315,28 @@ impl Engine {
         &mut self.parts.shutdown
     }
 
-    /// Called when the requests of a turn have been written to the sockets.
+    /// Called when the requests of a step have been written to the sockets.
     pub(crate) fn on_sent(&mut self) {
         self.parts.outbox.deliver_errors();
     }
 }
 
-/// Access to the records. Every state transition of a lock goes through [`Engine::with_lock`].
+/// Access to the entries. Every state transition of a lock goes through [`Engine::with_lock`].
 impl Engine {
-    /// Runs `transition` on a lock, then sets the lock's timer, or removes its record if that is idle.
-    /// Returns `false` if the record no longer exists.
+    /// Runs `transition` on a lock, then sets the lock's timer, or removes its entry if that is idle.
+    /// Returns `false` if the entry no longer exists.
     fn with_lock(
         &mut self,
         id: LockId,
         now: Instant,
         transition: impl FnOnce(&mut LockContext<'_>),
     ) -> bool {
-        let Some(records) = self.table.lend(id) else {
+        let Some(entries) = self.table.lend(id) else {
             // The closure may own a reply channel, and dropping that wakes a task.
             drop_reply(transition);
             return false;
         };
-        let mut lock = LockContext::new(id, records, &mut self.parts);
+        let mut lock = LockContext::new(id, entries, &mut self.parts);
         transition(&mut lock);
         let (follow_up, is_idle) = lock.finish();
         if let Some(follow_up) = follow_up {
@@ -374,7 +374,7 @@ impl Engine {
         }
     }
 
-    /// Runs `transition` on the lock with this key, if the client still has a record of it.
+    /// Runs `transition` on the lock with this key, if the client still has an entry of it.
     fn with_key(
         &mut self,
         key: &[u8],
@@ -386,10 +386,10 @@ impl Engine {
         }
     }
 
-    /// Continues a transition of the record `from` in another record of the same lock.
+    /// Continues a transition of the entry `from` in another entry of the same lock.
     fn follow_up(&mut self, from: LockId, follow_up: FollowUp, now: Instant) {
-        let Some(key) = self.table.get(from).map(|record| record.key.clone()) else {
-            return broken("a record outlives its follow-up");
+        let Some(key) = self.table.get(from).map(|entry| entry.key.clone()) else {
+            return broken("an entry outlives its follow-up");
         };
         match follow_up {
             FollowUp::StartReader(waiter) => {
@@ -418,7 +418,7 @@ impl Engine {
     }
 }
 
-/// The commands and replies whose handling needs the lock table, and not just one record.
+/// The commands and replies whose handling needs the lock table, and not just one entry.
 impl Engine {
     fn acquire(&mut self, acquire: Acquire, now: Instant) {
         if self.parts.shutdown.is_closing() {
@@ -429,15 +429,15 @@ impl Engine {
     }
 
     fn start_round(&mut self, id: LockId, now: Instant) -> bool {
-        // A ticket must not attach a lease that this client already holds in another record.
-        let first = self.table.get(id).and_then(|record| record.queue.first());
+        // A ticket must not attach a lease that this client already holds in another entry.
+        let first = self.table.get(id).and_then(|entry| entry.queue.first());
         let ticket = first.and_then(|first| self.parts.waiters.get(first)?.ticket_owner());
         let is_duplicate = ticket.is_some_and(|owner| self.table.has_owner(owner));
         self.with_lock(id, now, |lock| lock.start_round(is_duplicate, now))
     }
 
-    /// Turns an exclusive holder into a reader (P19). Its record becomes a reader's record, and the waiters
-    /// move to a new main record.
+    /// Turns an exclusive holder into a reader (P19). Its entry becomes a reader's entry, and the waiters
+    /// move to a new main entry.
     fn downgrade(&mut self, hold: HoldId, reply: ExtendReply, now: Instant) {
         let main = self.table.split_off_reader(hold, &mut self.parts.waiters);
         self.with_hold(hold, now, |lock| lock.downgrade(reply, now));
@@ -476,7 +476,7 @@ impl Engine {
             }
             answer(waiter.reply, Err(AcquireError::Closed));
         }
-        (self.table.records_mut()).for_each(|record| record.queue = Default::default());
+        (self.table.entries_mut()).for_each(|entry| entry.queue = Default::default());
         for id in self.table.ids_where(|_| true) {
             self.with_lock(id, now, |lock| lock.close(now));
         }
@@ -487,7 +487,7 @@ impl Engine {
         if !inbox.is_some_and(|inbox| inbox.on_subscribed(node, key)) {
             return self.with_key(key, now, |lock| lock.on_subscribed(node, now));
         }
-        for id in self.table.ids_where(|record| record.waiting.is_some()) {
+        for id in self.table.ids_where(|entry| entry.waiting.is_some()) {
             self.with_lock(id, now, |lock| lock.check_place(now));
         }
     }
@@ -539,17 +539,17 @@ impl Engine {
             (Ready, Some(identity)) => self.on_connected(node, identity, now),
             (Ready | Connecting(None), _) => {}
             (Silent, _) => {
-                for id in self.table.ids_where(LockRecord::is_extending) {
+                for id in self.table.ids_where(LockEntry::is_extending) {
                     self.with_lock(id, now, |lock| lock.on_node_silent(node, now));
                 }
             }
             (Connecting(Some(_)), _) => {
-                (self.table.records_mut()).for_each(|record| record.on_disconnect(node));
+                (self.table.entries_mut()).for_each(|entry| entry.on_disconnect(node));
             }
             (Down(why), _) => {
                 let Parts { nodes, outbox, .. } = &mut self.parts;
                 if nodes.on_connect_failed(node, why.clone(), outbox, now) {
-                    (self.table.records_mut()).for_each(|record| record.on_node_down(node));
+                    (self.table.entries_mut()).for_each(|entry| entry.on_node_down(node));
                 }
             }
         }
@@ -598,12 +598,12 @@ impl Engine {
         }
         // This process may have been paused. A round that spans the pause cannot know how long the keys that it set
         // earlier will last, so every open round starts again.
-        for id in self.table.ids_where(LockRecord::is_acquiring) {
+        for id in self.table.ids_where(LockEntry::is_acquiring) {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
         let holds_locks = self.parts.leases > 0;
         if self.parts.nodes.was_paused(node, holds_locks, sent, now) {
-            for id in self.table.ids_where(|record| record.lease().is_some()) {
+            for id in self.table.ids_where(|entry| entry.lease().is_some()) {
                 self.with_lock(id, now, |lock| lock.lose(Loss::Frozen, now));
             }
         }
@@ -611,7 +611,7 @@ impl Engine {
 
     /// Evaluates every open round again, because the set of nodes whose grants count has changed.
     fn evaluate_rounds(&mut self, now: Instant) {
-        for id in self.table.ids_where(LockRecord::is_acquiring) {
+        for id in self.table.ids_where(LockEntry::is_acquiring) {
             self.with_lock(id, now, |lock| lock.evaluate_open_round(now));
         }
     }

@@ -1,4 +1,4 @@
-//! The engine state that all locks share. Each state transition borrows it together with the record of one lock.
+//! The engine state that all locks share. Each state transition borrows it together with the entry of one lock.
 
 use super::id::{LockId, WaiterId};
 use super::inbox::Inbox;
@@ -76,7 +76,7 @@ impl Parts {
         }
     }
 
-    /// Reads the clock again. `now` is the start of the turn, and the thread may have been descheduled since.
+    /// Reads the clock again. `now` is the start of the step, and the thread may have been descheduled since.
     pub(super) fn latest(&self, now: Instant) -> Instant {
         now.max(self.clock.now())
     }
@@ -109,7 +109,7 @@ impl Parts {
 
     /// Updates the metrics of the nodes' states.
     pub(super) fn report_node_states(&mut self, now: Instant) {
-        // A node may have regained its vote after the turn began.
+        // A node may have regained its vote after the step began.
         self.nodes.report_states(self.latest(now), &mut self.outbox);
     }
 }

@@ -15,7 +15,7 @@ use crate::quorum::{Acquisition, Failed, Next, Wait};
 
 /// One pending call of `acquire`.
 pub(crate) struct Waiter {
-    /// The record in whose queue the caller waits.
+    /// The entry in whose queue the caller waits.
     lock: LockId,
     previous: Option<WaiterId>,
     next: Option<WaiterId>,
@@ -188,7 +188,7 @@ impl Waiters {
     }
 }
 
-/// A waiter that is in no queue, because it has just arrived or is moving between two records.
+/// A waiter that is in no queue, because it has just arrived or is moving between two entries.
 pub(crate) struct Unqueued {
     pub(super) id: WaiterId,
     pub(super) waiter: Box<Waiter>,
@@ -222,7 +222,7 @@ impl WaitQueue {
         std::iter::successors(self.first, |&id| waiters.get(id)?.next)
     }
 
-    /// Adds a waiter to this queue, which is that of the record `lock`.
+    /// Adds a waiter to this queue, which is that of the entry `lock`.
     pub(super) fn insert(
         &mut self,
         Unqueued { id, mut waiter }: Unqueued,
@@ -253,7 +253,7 @@ impl WaitQueue {
         Some(Unqueued { id, waiter })
     }
 
-    /// Points every waiter of this queue to the record `lock`, which has taken over the queue.
+    /// Points every waiter of this queue to the entry `lock`, which has taken over the queue.
     pub(super) fn move_to(&self, lock: LockId, waiters: &mut Waiters) {
         let mut next = self.first;
         while let Some(id) = next {

@@ -1,6 +1,6 @@
 //! Callers that follow a key without acquiring it (P36, P37).
 //!
-//! A watcher has no lock record and no place in a wait queue. The engine only notifies the watcher that it should read
+//! A watcher has no lock entry and no place in a wait queue. The engine only notifies the watcher that it should read
 //! the key again.
 
 use std::collections::BTreeMap;

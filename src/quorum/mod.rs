@@ -61,7 +61,7 @@ pub(crate) use presence::Presence;
 pub(crate) use proposal::Proposals;
 pub use roster::RestartGuard;
 pub(crate) use roster::{NoVote, NodeIdentity, Roster, Standing};
-pub(crate) use round::{Round, Shortfall, Verdict, Vote};
+pub(crate) use round::{Ballot, Round, Shortfall, Verdict};
 pub(crate) use rtt::RttEstimator;
 pub(crate) use schedule::{Cause, Cohort, Schedule, Step};
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::clock::Instant;
 
 /// One node's reply in one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Vote {
+pub(crate) enum Ballot {
     /// The key is set, with our owner token.
     Granted,
     /// The key holds another owner's token. This is the only vote that means "held". When a ticket is being attached,
@@ -107,24 +107,24 @@ impl Round {
     }
 
     /// Records the reply of `node`. Only its first reply counts.
-    pub(crate) fn vote(&mut self, node: usize, vote: Vote) {
+    pub(crate) fn vote(&mut self, node: usize, vote: Ballot) {
         if self.answered().contains(node) || node >= self.quorum.nodes() {
             return;
         }
         match vote {
-            Vote::Granted => self.granted.insert(node),
-            Vote::Refused => self.refused.insert(node),
-            Vote::Failed => self.failed.insert(node),
-            Vote::Unwritable => {
+            Ballot::Granted => self.granted.insert(node),
+            Ballot::Refused => self.refused.insert(node),
+            Ballot::Failed => self.failed.insert(node),
+            Ballot::Unwritable => {
                 self.failed.insert(node);
                 self.unwritable.insert(node);
             }
-            Vote::Rejected => self.rejected.insert(node),
+            Ballot::Rejected => self.rejected.insert(node),
         }
     }
 
     /// The request never reached `node` and never will, so there is nothing to roll back there.
-    pub(crate) fn not_sent(&mut self, node: usize, vote: Vote) {
+    pub(crate) fn not_sent(&mut self, node: usize, vote: Ballot) {
         self.sent.remove(node);
         self.vote(node, vote);
     }

@@ -4,6 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use crate::proto::register_key;
+use crate::quorum::{BLOCK, SECOND};
 
 /// The key of a lock's fencing register. The configured prefix is the part of `key` before the first brace.
 pub(super) fn register(key: &[u8]) -> Vec<u8> {
@@ -18,6 +19,6 @@ pub(super) fn proposed(proposal: Option<u64>) -> u64 {
         return token;
     }
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let blocks = time.unwrap_or(Duration::ZERO).as_secs_f64() * 8192.0;
-    blocks as u64 * 128
+    let blocks = time.unwrap_or(Duration::ZERO).as_secs_f64() * (SECOND / BLOCK) as f64;
+    blocks as u64 * BLOCK
 }

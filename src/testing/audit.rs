@@ -127,7 +127,7 @@ fn asked<'a>(words: &[&'a [u8]]) -> Option<(Script, &'a [u8], &'a [u8])> {
             let owner = rest.get(keys.checked_sub(1)?)?;
             let script = match Script::find(script)? {
                 Script::Observe
-                | Script::Mark
+                | Script::WriteMarker
                 | Script::Label
                 | Script::Settings
                 | Script::Requeue

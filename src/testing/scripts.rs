@@ -20,7 +20,7 @@ pub(super) const SHARED: &[u8] = &[b'0'; 40];
 pub(super) fn run(text: &[u8], call: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     match Script::find(text) {
         Some(Script::Observe) => observe(call, keys),
-        Some(Script::Mark) => mark(call, keys, argv),
+        Some(Script::WriteMarker) => write_marker(call, keys, argv),
         Some(Script::Grant) => grant(call, keys, argv),
         Some(Script::Raise) => raise(call, keys, argv),
         Some(Script::Extend) => extend(call, keys, argv),
@@ -337,7 +337,7 @@ fn observe(script: &mut Call<'_>, keys: &[&[u8]]) -> Answer {
     Ok(Reply::Array(parts))
 }
 
-fn mark(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
+fn write_marker(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     let (observed, new) = argv.split_at(3);
     for ((key, observed), last) in keys.iter().zip(observed).zip(["200", "511", "511"]) {
         let stored = script.call(&[b"GETRANGE", key, b"0", last.as_bytes()]);

@@ -14,7 +14,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("fence", &["quorum"]),
     ("engine", &["clock", "hash", "proto", "quorum", "error"]),
     ("store/redis", &["clock", "proto", "quorum"]),
-    ("store", &["clock", "proto", "error", "net"]),
+    ("store", &["clock", "proto", "quorum", "error", "net"]),
     (
         "connection",
         &["clock", "hash", "proto", "quorum", "store/redis"],

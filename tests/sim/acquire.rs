@@ -268,7 +268,7 @@ fn try_acquire_after_pause_ignores_stale_replies_about_the_holder() {
     assert!(waiting.has_ended());
 }
 
-/// All nodes are down, so the retry fails as soon as it starts, at a point where `Hub::turn` has already collected the
+/// All nodes are down, so the retry fails as soon as it starts, at a point where `Hub::step` has already collected the
 /// finished calls. The caller must still get the error at once, and not at a later wake-up.
 #[test]
 fn retry_on_dead_nodes_fails_without_delay() {

@@ -1,7 +1,7 @@
 //! Acquires any one lock of a pool, such as a permit of a semaphore (P22).
 //!
 //! ```text
-//!   probe one lock ─► sweep: two others, then four, … ─► all refused: join the queue
+//!     try one lock ─► sweep: two others, then four, … ─► all refused: join the queue
 //!         └───────────────────┴─────────────────────────────────┴──► the first grant wins
 //! ```
 //!

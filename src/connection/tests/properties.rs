@@ -174,7 +174,7 @@ impl Chaos {
         }
     }
 
-    /// Collects the replies and checks the size of the send buffer, as one turn of the transport.
+    /// Collects the replies and checks the size of the send buffer, as one step of the transport.
     fn look(&mut self) {
         while let Some(event) = self.bench.node.poll_event() {
             if let Event::Reply { id, .. } = event {

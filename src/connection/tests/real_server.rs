@@ -83,11 +83,11 @@ impl Live {
             }
             let now = Clock::Boot.now();
             assert!(now < limit, "{:?}", self.events);
-            self.turn(now);
+            self.step(now);
         }
     }
 
-    fn turn(&mut self, now: Instant) {
+    fn step(&mut self, now: Instant) {
         let wanted = self.node.sockets().next();
         self.socket.take_if(|(id, _)| Some(*id) != wanted);
         if let (Some(id), None) = (wanted, &self.socket) {

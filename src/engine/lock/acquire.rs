@@ -12,10 +12,10 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{Acquire, Acquired};
+use crate::engine::entry::{Decision, Lease, PendingRound, Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
-use crate::engine::record::{Decision, Lease, PendingRound, Refusal, State};
 use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::waiters::{Position, Unqueued, Waiter};
 use crate::engine::wake::answer;
@@ -28,8 +28,8 @@ impl LockContext<'_> {
     pub(in crate::engine) fn acquire(&mut self, mut acquire: Acquire, now: Instant) {
         self.catch_up(now);
         let (id, wait, shared) = (acquire.id, acquire.wait, acquire.spec.shared);
-        // All waiters share the record's copy of the key.
-        acquire.spec.key = Arc::clone(&self.record.key);
+        // All waiters share the entry's copy of the key.
+        acquire.spec.key = Arc::clone(&self.entry.key);
         let waiter = Box::new(Waiter::new(acquire, self.id, &self.parts.config, now));
         let (deadline, has_ticket) = (waiter.deadline, waiter.has_ticket());
         // The timer ensures that the caller is answered in time, in every state of the lock.
@@ -47,7 +47,7 @@ impl LockContext<'_> {
 
         let skips_wait = has_ticket || shared && self.may_join_readers(id);
         let yields = wait == Wait::InTurn && !shared && self.has_rivals();
-        match self.record.state {
+        match self.entry.state {
             State::Free | State::Waiting(_) if yields => {
                 let nodes = &self.parts.nodes;
                 let refusal =
@@ -66,9 +66,9 @@ impl LockContext<'_> {
     fn catch_up(&mut self, now: Instant) {
         self.poll_lease(now);
         self.detach_if_abandoned(now);
-        if matches!(self.record.round(), Some(round) if round.expires() <= now) {
+        if matches!(self.entry.round(), Some(round) if round.expires() <= now) {
             self.evaluate_round(now);
-            self.record.refusal = None;
+            self.entry.refusal = None;
         }
     }
 
@@ -76,7 +76,7 @@ impl LockContext<'_> {
         if matches!(position, Position::Front) {
             self.on_first_overtaken();
         }
-        (self.record.queue).insert(waiter, position, self.id, &mut self.parts.waiters);
+        (self.entry.queue).insert(waiter, position, self.id, &mut self.parts.waiters);
     }
 
     fn has_rivals(&mut self) -> bool {
@@ -94,7 +94,7 @@ impl LockContext<'_> {
         // Readers need not yield, since a waiting writer blocks them anyway (P20). The client does not yield either
         // while a caller is past its deadline, because that caller is waiting for the next round's result.
         let deadline = first.deadline;
-        let can_yield = now < deadline && !first.spec.shared && self.record.overdue.is_empty();
+        let can_yield = now < deadline && !first.spec.shared && self.entry.overdue.is_empty();
         let longest = self.parts.config.node_timeout;
         let waiting = self.waiting().filter(|_| can_yield);
         match waiting.and_then(|it| it.yield_for(rtt, longest, jitter, now)) {
@@ -107,7 +107,7 @@ impl LockContext<'_> {
     /// different one.
     pub(super) fn dismiss_served(&mut self, now: Instant) {
         while self.first_is(|first| first.kind.is_served())
-            && let Some(first) = self.record.queue.first()
+            && let Some(first) = self.entry.queue.first()
         {
             self.give_up(first, now);
         }
@@ -115,7 +115,7 @@ impl LockContext<'_> {
 
     /// Asks the scheduler for a round, which starts when the nodes have capacity for it.
     pub(super) fn schedule_round(&mut self, now: Instant) {
-        self.record.state = State::Ready;
+        self.entry.state = State::Ready;
         self.parts.scheduler.push_round(self.id);
         self.schedule_attachment(now);
         if self.parts.nodes.is_unavailable(now) {
@@ -126,12 +126,12 @@ impl LockContext<'_> {
     /// Asks all nodes for the lock on behalf of the first caller (P1). `is_duplicate` says that the caller has a
     /// ticket for a lease that this client already holds.
     pub(in crate::engine) fn start_round(&mut self, is_duplicate: bool, now: Instant) {
-        let is_ready = matches!(self.record.state, State::Ready);
+        let is_ready = matches!(self.entry.state, State::Ready);
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
             return self.parts.scheduler.skipped(JobClass::Calls);
         };
-        if first.spec.shared && !self.record.is_reader {
+        if first.spec.shared && !self.entry.is_reader {
             return self.start_reader(now);
         }
         let request = (
@@ -156,7 +156,7 @@ impl LockContext<'_> {
         if let (Some(_), Some(waiting)) = (round.place(), self.waiting()) {
             waiting.on_round_sent(round.id(), round.tally().rollback_nodes());
         }
-        self.record.state = State::Acquiring(round);
+        self.entry.state = State::Acquiring(round);
         self.evaluate_round(now);
     }
 
@@ -164,13 +164,13 @@ impl LockContext<'_> {
     /// turn after all replies have been counted. Otherwise the first reply that a paused process reads would
     /// fail the round, although the replies behind it arrived in time.
     pub(in crate::engine) fn evaluate_open_round(&mut self, now: Instant) {
-        if matches!(self.record.round(), Some(round) if now < round.expires()) {
+        if matches!(self.entry.round(), Some(round) if now < round.expires()) {
             self.evaluate_round(now);
         }
     }
 
     pub(super) fn evaluate_round(&mut self, now: Instant) {
-        let Some(round) = self.record.round_mut() else {
+        let Some(round) = self.entry.round_mut() else {
             return broken("only a round in flight is evaluated");
         };
         match round.decide(self.parts, now) {
@@ -180,9 +180,9 @@ impl LockContext<'_> {
         }
     }
 
-    /// Takes the round out of the record, if one is in flight, and frees its slot in the scheduler.
+    /// Takes the round out of the entry, if one is in flight, and frees its slot in the scheduler.
     pub(super) fn end_round(&mut self, now: Instant) -> Option<Box<PendingRound>> {
-        let round = self.record.take_round()?;
+        let round = self.entry.take_round()?;
         let mut votes = round.tally().granted();
         // A ticket may be refused without a request.
         if !round.attaches() {
@@ -223,9 +223,9 @@ impl LockContext<'_> {
         };
         let had_to_wait = first.rounds() > 0;
         let lease = Lease::new(&round, first.spec.clone(), deadline, token, self.parts, now);
-        self.record.state = State::Held(lease);
-        self.record.refusal = None;
-        let is_reader = self.record.is_reader;
+        self.entry.state = State::Held(lease);
+        self.entry.refusal = None;
+        let is_reader = self.entry.is_reader;
         let queued_on = round.place().map(|_| round.queued_on());
         self.with_waiting(now, |waiting, env| {
             waiting.on_granted(queued_on, (had_to_wait, is_reader), env);
@@ -240,11 +240,11 @@ impl LockContext<'_> {
     /// If the caller has stopped waiting, the claim is dropped on the way, which releases the lock.
     pub(super) fn deliver(&mut self, votes: usize, now: Instant) {
         let waiter = self
-            .record
+            .entry
             .queue
             .first()
             .and_then(|first| self.remove_waiter(first, now));
-        let (Some(waiter), Some(lease)) = (waiter, self.record.lease()) else {
+        let (Some(waiter), Some(lease)) = (waiter, self.entry.lease()) else {
             return broken("a lease is delivered to the first caller");
         };
         let Some(handle) = waiter.handle.upgrade() else {
@@ -291,7 +291,7 @@ impl LockContext<'_> {
 
     /// Rolls back the round in flight, if its last caller has left.
     pub(super) fn end_unwanted_round(&mut self, now: Instant) {
-        if self.record.queue.first().is_none()
+        if self.entry.queue.first().is_none()
             && let Some(round) = self.end_round(now)
         {
             self.roll_back(&round, now);

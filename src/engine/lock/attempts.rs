@@ -7,9 +7,9 @@
 
 use super::LockContext;
 use crate::clock::Instant;
+use crate::engine::entry::State;
 use crate::engine::id::WaiterId;
 use crate::engine::parts::Due;
-use crate::engine::record::State;
 use crate::engine::waiters::Waiter;
 use crate::quorum::Next;
 
@@ -20,11 +20,11 @@ impl LockContext<'_> {
         if !waiter.is_some_and(|waiter| waiter.is_attempt_due(now)) {
             return;
         }
-        if self.record.queue.first() != Some(id) || self.record.lease().is_some() {
+        if self.entry.queue.first() != Some(id) || self.entry.lease().is_some() {
             return self.attempt_behind_another(id, now);
         }
         // The result of the caller's round counts the attempt. The sleep may be that of a caller that has left.
-        match self.record.state {
+        match self.entry.state {
             State::Waiting(_) => self.end_wait(now),
             State::Ready if self.parts.nodes.is_unavailable(now) => self.fail_impatient(now),
             _ => {}
@@ -43,7 +43,7 @@ impl LockContext<'_> {
         // since its last round, so it asks again: a reader can get the lock together with the callers ahead of it.
         waiter.become_single_try(&self.parts.config, now);
         self.parts.timers.set(waiter.answer_by, Due::Waiter(id));
-        if let State::Waiting(sleep) = &mut self.record.state
+        if let State::Waiting(sleep) = &mut self.entry.state
             && !sleep.listens
         {
             sleep.until = now;
@@ -63,7 +63,7 @@ impl LockContext<'_> {
     /// now belong to another caller, so a timer has to count it.
     pub(super) fn on_first_overtaken(&mut self) {
         let at = self.first_waiter().and_then(Waiter::next_attempt);
-        if let (Some(first), Some(at)) = (self.record.queue.first(), at) {
+        if let (Some(first), Some(at)) = (self.entry.queue.first(), at) {
             self.parts.timers.set(at, Due::Waiter(first));
         }
     }

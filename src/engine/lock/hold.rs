@@ -15,8 +15,8 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{ExtendReply, Join};
+use crate::engine::entry::JoinStep;
 use crate::engine::log_event::LogEvent;
-use crate::engine::record::JoinStep;
 use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::Loss;
@@ -26,8 +26,7 @@ impl LockContext<'_> {
     /// If the lock is held, ends the lease when its deadline has passed, or schedules an extension when it is time for
     /// one.
     pub(super) fn poll_lease(&mut self, now: Instant) {
-        if let Some(loss) = (self.record.lease_mut()).and_then(|lease| lease.poll(self.parts, now))
-        {
+        if let Some(loss) = (self.entry.lease_mut()).and_then(|lease| lease.poll(self.parts, now)) {
             self.lose(loss, now);
         }
     }
@@ -39,7 +38,7 @@ impl LockContext<'_> {
         reply: ExtendReply,
         now: Instant,
     ) {
-        let Some(lease) = self.record.lease_mut() else {
+        let Some(lease) = self.entry.lease_mut() else {
             return broken("only a holder extends");
         };
         lease.request_extension(timing, reply);
@@ -52,7 +51,7 @@ impl LockContext<'_> {
         // The lease may have run out while the extension waited for capacity or for a quorum (P5).
         let now = self.parts.latest(now);
         self.poll_lease(now);
-        let lease = self.record.lease_mut();
+        let lease = self.entry.lease_mut();
         match lease.is_some_and(|lease| lease.start_extension(self.parts, now)) {
             true => self.evaluate_extension(now),
             false => self.parts.scheduler.skipped(JobClass::Extensions),
@@ -61,14 +60,14 @@ impl LockContext<'_> {
 
     /// Decides the extension in flight without `node`, which has stopped answering.
     pub(in crate::engine) fn on_node_silent(&mut self, node: usize, now: Instant) {
-        if let Some(lease) = self.record.lease_mut() {
+        if let Some(lease) = self.entry.lease_mut() {
             lease.on_node_silent(node);
             self.evaluate_extension(now);
         }
     }
 
     pub(super) fn evaluate_extension(&mut self, now: Instant) {
-        let Some(lease) = self.record.lease_mut() else {
+        let Some(lease) = self.entry.lease_mut() else {
             return broken("only a lease has an extension");
         };
         let Some(extended) = lease.decide_extension(self.parts, now) else {
@@ -84,8 +83,8 @@ impl LockContext<'_> {
         if let Some((reply, result)) = extended.reply {
             // If the holder has downgraded, this extension may be the one that made the lock shared on the nodes.
             // Waiting clients are woken, because their readers can then acquire the lock.
-            if self.record.is_reader
-                && (self.record.lease()).is_some_and(|it| !it.hold().spec().shared)
+            if self.entry.is_reader
+                && (self.entry.lease()).is_some_and(|it| !it.hold().spec().shared)
             {
                 self.wake_queue(self.parts.quorum.all());
             }
@@ -100,7 +99,7 @@ impl LockContext<'_> {
         reply: oneshot::Sender<()>,
         now: Instant,
     ) {
-        let Some(lease) = self.record.lease_mut() else {
+        let Some(lease) = self.entry.lease_mut() else {
             return broken("only a holder is warned");
         };
         lease.add_warning(before, reply);
@@ -109,7 +108,7 @@ impl LockContext<'_> {
 
     /// Gives the lease the fencing token and terms of its lock set, once all locks of the set are held (P16, P17).
     pub(in crate::engine) fn join_set(&mut self, join: Join, now: Instant) {
-        let Some(lease) = self.record.lease_mut() else {
+        let Some(lease) = self.entry.lease_mut() else {
             return broken("only a held lock joins a set");
         };
         let step = lease.start_join(join, self.parts, now);
@@ -125,7 +124,7 @@ impl LockContext<'_> {
     /// Ends a lease that was lost before its holder released it. The holder is notified at once, without waiting for
     /// any node (P8).
     pub(in crate::engine) fn lose(&mut self, loss: Loss, now: Instant) {
-        let Some(lease) = self.record.lease() else {
+        let Some(lease) = self.entry.lease() else {
             return broken("only a held lock is lost");
         };
         let hold = lease.hold();

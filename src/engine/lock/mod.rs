@@ -1,4 +1,4 @@
-//! The life of one lock, as state transitions on its record.
+//! The life of one lock, as state transitions on its entry.
 //!
 //! ```text
 //!         acquire          the nodes have capacity             a quorum         release, loss
@@ -23,10 +23,10 @@
 
 use super::broken;
 use super::command::HoldId;
+use super::entry::{LeaseRequest, LockEntry, Refusal, State};
 use super::id::LockId;
 use super::meters::Meter;
 use super::parts::{Due, Parts};
-use super::record::{LeaseRequest, LockRecord, Refusal, State};
 use super::table::Lent;
 use super::waiters::{Unqueued, Waiter};
 use super::waiting::Waiting;
@@ -42,58 +42,58 @@ mod shared;
 mod ticket;
 mod wait;
 
-/// One lock's record and the engine's parts, borrowed for the handling of one event.
+/// One lock's entry and the engine's parts, borrowed for the handling of one event.
 pub(super) struct LockContext<'a> {
     id: LockId,
-    record: &'a mut LockRecord,
-    /// For a reader's record, the lock's main record if there is one. Only the main record stores the lock's
+    entry: &'a mut LockEntry,
+    /// For a reader's entry, the lock's main entry if there is one. Only the main entry stores the lock's
     /// [`Waiting`].
-    main: Option<&'a mut LockRecord>,
+    main: Option<&'a mut LockEntry>,
     parts: &'a mut Parts,
     follow_up: Option<FollowUp>,
 }
 
-/// The remainder of a transition, which the engine runs on another record of the same lock. Only shared locks need
-/// follow-ups, because only they have several records.
+/// The remainder of a transition, which the engine runs on another entry of the same lock. Only shared locks need
+/// follow-ups, because only they have several entries.
 pub(super) enum FollowUp {
-    /// Give this reader a record of its own, and start its round there.
+    /// Give this reader an entry of its own, and start its round there.
     StartReader(Unqueued),
-    /// A reader's round has ended, so the main record can serve its next caller.
+    /// A reader's round has ended, so the main entry can serve its next caller.
     ResumeQueue,
-    /// Put a refused reader back into the main record's queue.
+    /// Put a refused reader back into the main entry's queue.
     Requeue(Unqueued, Refusal),
 }
 
 impl<'a> LockContext<'a> {
-    pub(super) fn new(id: LockId, (record, main): Lent<'a>, parts: &'a mut Parts) -> Self {
+    pub(super) fn new(id: LockId, (entry, main): Lent<'a>, parts: &'a mut Parts) -> Self {
         LockContext {
             id,
-            record,
+            entry,
             main,
             parts,
             follow_up: None,
         }
     }
 
-    /// Ends the transition, and sets the record's timer. Returns the follow-up, and whether the record can be removed.
+    /// Ends the transition, and sets the entry's timer. Returns the follow-up, and whether the entry can be removed.
     pub(super) fn finish(self) -> (Option<FollowUp>, bool) {
-        let due = self.record.next_due();
-        if due < self.record.timer {
-            self.record.timer = due;
+        let due = self.entry.next_due();
+        if due < self.entry.timer {
+            self.entry.timer = due;
             self.parts.timers.set(due, Due::Lock(self.id));
         }
-        let is_idle = self.record.is_idle();
-        debug_assert!(!is_idle || self.record.queue.first().is_none());
+        let is_idle = self.entry.is_idle();
+        debug_assert!(!is_idle || self.entry.queue.first().is_none());
         (self.follow_up, is_idle)
     }
 
     /// Routes a node's reply to the request that waits for it.
     pub(super) fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
-        if let Some(lease) = self.record.lease_mut() {
+        if let Some(lease) = self.entry.lease_mut() {
             lease.on_overdue_reply(node, id, &reply, self.parts, now);
         }
         self.track_reply(node, id, &reply, now);
-        match &mut self.record.state {
+        match &mut self.entry.state {
             State::Acquiring(round) if round.id() == id => {
                 if round.on_vote(node, reply, self.parts, now) {
                     self.evaluate_open_round(now);
@@ -129,10 +129,10 @@ impl<'a> LockContext<'a> {
         self.on_release_reply(node, id, &reply, now);
     }
 
-    /// Handles the record's timer. Timers cannot be cancelled, so there may be nothing to do.
+    /// Handles the entry's timer. Timers cannot be cancelled, so there may be nothing to do.
     pub(super) fn on_timer(&mut self, now: Instant) {
-        self.record.timer = Instant::FAR;
-        match self.record.state {
+        self.entry.timer = Instant::FAR;
+        match self.entry.state {
             State::Waiting(sleep) if sleep.until <= now => self.end_wait(now),
             State::Acquiring(_) => self.evaluate_round(now),
             State::Held(_) => self.poll_lease(now),
@@ -142,11 +142,11 @@ impl<'a> LockContext<'a> {
     }
 
     pub(super) fn is_held_by(&self, hold: HoldId) -> bool {
-        self.record.is_held_by(hold)
+        self.entry.is_held_by(hold)
     }
 
     fn first_waiter(&self) -> Option<&Waiter> {
-        self.parts.waiters.get(self.record.queue.first()?)
+        self.parts.waiters.get(self.entry.queue.first()?)
     }
 
     /// Whether a caller waits, and the first one meets `condition`.
@@ -154,16 +154,16 @@ impl<'a> LockContext<'a> {
         self.first_waiter().is_some_and(condition)
     }
 
-    /// The lock's main record. Returns `None` for a reader's record whose main record has been removed.
-    fn main_record(&mut self) -> Option<&mut LockRecord> {
-        match self.record.is_reader {
+    /// The lock's main entry. Returns `None` for a reader's entry whose main entry has been removed.
+    fn main_entry(&mut self) -> Option<&mut LockEntry> {
+        match self.entry.is_reader {
             true => self.main.as_deref_mut(),
-            false => Some(self.record),
+            false => Some(self.entry),
         }
     }
 
     fn waiting(&mut self) -> Option<&mut Waiting> {
-        self.main_record()?.waiting.as_deref_mut()
+        self.main_entry()?.waiting.as_deref_mut()
     }
 
     fn follow_with(&mut self, follow_up: FollowUp) {

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use super::LockContext;
 use crate::clock::Instant;
+use crate::engine::entry::{PendingRound, State};
 use crate::engine::parts::Parts;
-use crate::engine::record::{PendingRound, State};
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, QueueAccess, Request, Sleeper, Step, Waiting};
 use crate::proto::queue::{MIN_WAIT_TO_YIELD, Place, QueueMessage, QueueOp};
@@ -29,7 +29,7 @@ impl LockContext<'_> {
         now: Instant,
         transition: impl FnOnce(&mut Waiting, &mut Env<'_>) -> R,
     ) -> Option<R> {
-        let main = self.main.as_deref_mut().unwrap_or(self.record);
+        let main = self.main.as_deref_mut().unwrap_or(self.entry);
         let waiting = main.waiting.as_deref_mut()?;
         let mut env = Env::new(now, self.parts.rtt.mean(), &mut self.parts.random.jitter);
         let result = transition(waiting, &mut env);
@@ -40,7 +40,7 @@ impl LockContext<'_> {
 
     pub(super) fn send_requests(&mut self, requests: &[Request], now: Instant) {
         for &request in requests {
-            let key = Arc::clone(&self.record.key);
+            let key = Arc::clone(&self.entry.key);
             match request {
                 Request::Subscribe => self.parts.broadcast(self.id, &Op::Subscribe { key }),
                 Request::Unsubscribe => self.parts.broadcast(self.id, &Op::Unsubscribe { key }),
@@ -63,7 +63,7 @@ impl LockContext<'_> {
     }
 
     fn send_queue_op(&mut self, nodes: NodeSet, op: QueueOp) {
-        let key = Arc::clone(&self.record.key);
+        let key = Arc::clone(&self.entry.key);
         (self.parts.outbox).request(nodes, self.id, &Op::Queue { key, op });
     }
 }
@@ -99,8 +99,8 @@ impl LockContext<'_> {
 
     /// The place in the nodes' queue that the first caller's round requests, or `None` if the round bypasses the queue.
     pub(super) fn place_for_round(&mut self, now: Instant) -> Option<Place> {
-        let (parts, first) = (&*self.parts, self.record.queue.first()?);
-        let main = self.main.as_deref_mut().unwrap_or(self.record);
+        let (parts, first) = (&*self.parts, self.entry.queue.first()?);
+        let main = self.main.as_deref_mut().unwrap_or(self.entry);
         let waiting = main.waiting.as_deref_mut()?;
         let first = parts.waiters.get(first).filter(|it| !it.has_ticket())?;
         let client = parts.inbox.as_ref()?.client()?;
@@ -124,7 +124,7 @@ impl LockContext<'_> {
             waiting.on_node_refused(node);
         }
         let is_stray = matches!(reply, Reply::Queued { .. })
-            && self.record.round().is_none_or(|round| round.id() != id);
+            && self.entry.round().is_none_or(|round| round.id() != id);
         self.with_waiting(now, |waiting, env| {
             waiting.on_reply(node, id, is_stray, env)
         });
@@ -157,7 +157,7 @@ fn rank_time(parts: &Parts, at: Instant) -> Option<u64> {
     parts.proposals.node_micros(at).or(unordered)
 }
 
-/// Messages from the nodes, which are always handled in the lock's main record.
+/// Messages from the nodes, which are always handled in the lock's main entry.
 impl LockContext<'_> {
     pub(in crate::engine) fn on_queue_message(
         &mut self,
@@ -165,8 +165,8 @@ impl LockContext<'_> {
         message: QueueMessage,
         now: Instant,
     ) {
-        let is_held = self.record.lease().is_some();
-        if self.record.waiting.is_some() {
+        let is_held = self.entry.lease().is_some();
+        if self.entry.waiting.is_some() {
             self.deliver_message(now, |waiting, sleeper, env| {
                 waiting.on_queue_message(node, message, (sleeper, is_held), env)
             });
@@ -213,7 +213,7 @@ impl LockContext<'_> {
     }
 
     fn sleeper(&self, now: Instant) -> Option<Sleeper> {
-        let State::Waiting(sleep) = self.record.state else {
+        let State::Waiting(sleep) = self.entry.state else {
             return None;
         };
         let patient = (self.first_waiter()).filter(|it| it.is_patient(now) && it.rounds() > 0);

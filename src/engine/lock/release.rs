@@ -14,7 +14,7 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::ReleaseReply;
-use crate::engine::record::{PendingRelease, PendingRound, State};
+use crate::engine::entry::{PendingRound, ReleaseRound, State};
 use crate::engine::waiting::Waiting;
 use crate::engine::wake::answer;
 use crate::error::Loss;
@@ -39,7 +39,7 @@ impl LockContext<'_> {
         let next = self
             .first_waiter()
             .filter(|next| !next.has_ticket() && !next.spec.shared);
-        let (Some(next), Some(lease)) = (next.map(|it| it.spec.clone()), self.record.lease_mut())
+        let (Some(next), Some(lease)) = (next.map(|it| it.spec.clone()), self.entry.lease_mut())
         else {
             return false;
         };
@@ -53,19 +53,19 @@ impl LockContext<'_> {
 
     /// Ends the lease, schedules the deletion of its keys, and serves the next caller.
     pub(super) fn release_keys(&mut self, why: Loss, reply: Option<ReleaseReply>, now: Instant) {
-        let Some(mut lease) = self.record.take_lease() else {
+        let Some(mut lease) = self.entry.take_lease() else {
             return broken("only a held lock is released");
         };
         let earlier_loss = lease.hold().loss();
         lease.end(why, self.parts, now);
-        self.push_release(PendingRelease::of_lease(
+        self.push_release(ReleaseRound::of_lease(
             &lease,
             earlier_loss,
             reply,
             self.parts,
             now,
         ));
-        if let Some(waiting) = &mut self.record.waiting {
+        if let Some(waiting) = &mut self.entry.waiting {
             waiting.on_lease_ended(now);
         }
         self.parts.scheduler.push_release(self.id);
@@ -75,23 +75,23 @@ impl LockContext<'_> {
     /// Deletes the keys that a round may have set. The rollback waits for no capacity, because those keys block other
     /// clients.
     pub(super) fn roll_back(&mut self, round: &PendingRound, now: Instant) {
-        if let Some(rollback) = PendingRelease::of_round(round, self.parts, now) {
+        if let Some(rollback) = ReleaseRound::of_round(round, self.parts, now) {
             self.push_release(rollback);
             self.send_release(now);
         }
     }
 
-    fn push_release(&mut self, release: PendingRelease) {
-        self.record.releases.push(release);
+    fn push_release(&mut self, release: ReleaseRound) {
+        self.entry.releases.push(release);
         self.parts.shutdown.on_release_queued();
     }
 
     /// Sends the oldest release that has not been sent.
     pub(in crate::engine) fn send_release(&mut self, now: Instant) {
-        let Some(release) = self.record.releases.iter_mut().find(|it| it.id().is_none()) else {
+        let Some(release) = self.entry.releases.iter_mut().find(|it| it.id().is_none()) else {
             return broken("each release is sent once");
         };
-        release.send(self.id, Arc::clone(&self.record.key), self.parts, now);
+        release.send(self.id, Arc::clone(&self.entry.key), self.parts, now);
     }
 
     /// Handles a reply if it belongs to one of the lock's releases.
@@ -104,7 +104,7 @@ impl LockContext<'_> {
     ) {
         let has_vote = self.parts.nodes.voters(now).contains(node);
         let now = self.parts.latest(now);
-        let releases = &mut self.record.releases;
+        let releases = &mut self.entry.releases;
         let Some(index) = releases.iter().position(|it| it.id() == Some(id)) else {
             return;
         };
@@ -116,7 +116,7 @@ impl LockContext<'_> {
         if releases[index].on_reply(node, reply, has_vote, self.parts, now) {
             releases.remove(index);
             if releases.is_empty() {
-                // Free the allocation, since the record may live for a long time while the lock is awaited or held.
+                // Free the allocation, since the entry may live for a long time while the lock is awaited or held.
                 *releases = ThinVec::new();
             }
         }
@@ -124,7 +124,7 @@ impl LockContext<'_> {
             self.wake_queue([node].into_iter().collect());
         }
         let quorum = self.parts.quorum;
-        if let (&Reply::Released { listeners, .. }, Some(main)) = (reply, self.main_record())
+        if let (&Reply::Released { listeners, .. }, Some(main)) = (reply, self.main_entry())
             && (listeners > 0 || main.waiting.is_some())
         {
             let waiting = (main.waiting).get_or_insert_with(|| Waiting::new(quorum, now));
@@ -139,12 +139,12 @@ impl LockContext<'_> {
             self.roll_back(&round, now);
         }
         self.detach_if_abandoned(now);
-        if self.record.lease().is_some() {
+        if self.entry.lease().is_some() {
             self.release_keys(Loss::Closed, None, now);
         }
-        if !self.record.is_reader {
+        if !self.entry.is_reader {
             self.with_waiting(now, Waiting::withdraw);
         }
-        self.record.state = State::Free;
+        self.entry.state = State::Free;
     }
 }

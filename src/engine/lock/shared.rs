@@ -1,15 +1,15 @@
 //! Shared locks: several readers may hold a lock at once (P18 to P20).
 //!
 //! ```text
-//!   main record      in the queue ─► start_reader          requeue_reader ─► waits like any caller
+//!   main entry      in the queue ─► start_reader          requeue_reader ─► waits like any caller
 //!                                         │                      ▲
-//!   reader's record                  admit_reader ─► round ─► on_reader_refused
+//!   reader's entry                  admit_reader ─► round ─► on_reader_refused
 //!                                                      └────► Held
 //! ```
 //!
-//! Readers and writers wait in the same queue, which is in the lock's main record. A reader at the head of the queue
-//! moves to a record of its own, so that other readers can acquire and hold the lock at the same time. After a refusal
-//! only one reader retries, and the others wait for its result. The main record never has a shared lease, and shared
+//! Readers and writers wait in the same queue, which is in the lock's main entry. A reader at the head of the queue
+//! moves to an entry of its own, so that other readers can acquire and hold the lock at the same time. After a refusal
+//! only one reader retries, and the others wait for its result. The main entry never has a shared lease, and shared
 //! leases are never handed over.
 
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use super::{FollowUp, LockContext};
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::ExtendReply;
+use crate::engine::entry::{Refusal, State};
 use crate::engine::id::WaiterId;
-use crate::engine::record::{Refusal, State};
 use crate::engine::waiters::{Position, Unqueued};
 use crate::engine::waiting::Sleep;
 use crate::proto::{Op, OwnerToken};
@@ -34,31 +34,31 @@ impl LockContext<'_> {
         self.first_is(|first| first.spec.shared)
     }
 
-    /// Whether a new reader may start a round at once, which requires that it is first in the queue and that the record
+    /// Whether a new reader may start a round at once, which requires that it is first in the queue and that the entry
     /// has no refusal from an earlier round.
     pub(super) fn may_join_readers(&self, reader: WaiterId) -> bool {
-        self.record.queue.first() == Some(reader) && self.record.refusal.is_none()
+        self.entry.queue.first() == Some(reader) && self.entry.refusal.is_none()
     }
 
     fn pop_first(&mut self) -> Option<Unqueued> {
-        let first = self.record.queue.first()?;
-        self.record.queue.remove(first, &mut self.parts.waiters)
+        let first = self.entry.queue.first()?;
+        self.entry.queue.remove(first, &mut self.parts.waiters)
     }
 
-    /// Moves the first caller, a reader, from the main record to a record of its own, where its round starts.
+    /// Moves the first caller, a reader, from the main entry to an entry of its own, where its round starts.
     pub(super) fn start_reader(&mut self, now: Instant) {
         let Some(reader) = self.pop_first() else {
             return broken("a round starts for the first caller");
         };
-        let was_refused = self.record.refusal.take().is_some();
+        let was_refused = self.entry.refusal.take().is_some();
         // If a writer of this client has blocked new readers with an intent, that writer has left or is queued behind
         // this reader, so the intent is cleared. A reader with a ticket is the exception: it has overtaken the writer
         // only to attach an existing lease.
         if !reader.waiter.has_ticket() {
             self.clear_writer_intent(now);
         }
-        if self.record.queue.first().is_none() {
-            self.record.overdue = ThinVec::new();
+        if self.entry.queue.first().is_none() {
+            self.entry.overdue = ThinVec::new();
         }
         if !was_refused && self.is_first_a_reader() {
             self.schedule_round(now);
@@ -70,10 +70,10 @@ impl LockContext<'_> {
         self.follow_with(FollowUp::StartReader(reader));
     }
 
-    /// Receives a reader in its new record.
+    /// Receives a reader in its new entry.
     pub(in crate::engine) fn admit_reader(&mut self, reader: Unqueued) {
         self.enqueue(reader, Position::Back);
-        self.record.state = State::Ready;
+        self.entry.state = State::Ready;
     }
 
     /// Serves the callers that waited for the result of a round, after that round has ended without a refusal.
@@ -81,41 +81,41 @@ impl LockContext<'_> {
         // Callers that wait for a release normally keep waiting. They are resumed too if the reader's grant has
         // consumed the client's place in the nodes' queue, since no turn would be announced.
         let lost_place = self.waiting().is_some_and(|it| it.has_lost_place());
-        let state = self.main_record().map(|main| &main.state);
+        let state = self.main_entry().map(|main| &main.state);
         if !matches!(state, Some(State::Waiting(sleep)) if !sleep.listens || lost_place) {
             return;
         }
-        if self.record.is_reader {
+        if self.entry.is_reader {
             return self.follow_with(FollowUp::ResumeQueue);
         }
-        self.record.refusal = None;
+        self.entry.refusal = None;
         self.end_wait(now);
     }
 
-    /// Whether this is a reader's record, and another reader of this client was admitted after `time`.
+    /// Whether this is a reader's entry, and another reader of this client was admitted after `time`.
     pub(super) fn reader_admitted_after(&mut self, time: Instant) -> bool {
-        self.record.is_reader
+        self.entry.is_reader
             && self
                 .waiting()
                 .is_some_and(|it| it.admitted_reader_after(time))
     }
 
-    /// Sends a refused reader back to the main record, unless it has left.
+    /// Sends a refused reader back to the main entry, unless it has left.
     pub(super) fn on_reader_refused(&mut self, refusal: Refusal) {
-        self.record.overdue.clear();
+        self.entry.overdue.clear();
         if let Some(reader) = self.pop_first() {
             self.follow_with(FollowUp::Requeue(reader, refusal));
         }
     }
 
-    /// Receives a refused reader in the main record, as near to the front as possible.
+    /// Receives a refused reader in the main entry, as near to the front as possible.
     pub(in crate::engine) fn requeue_reader(
         &mut self,
         reader: Unqueued,
         refusal: Refusal,
         now: Instant,
     ) {
-        if let State::Free | State::Waiting(Sleep { listens: false, .. }) = self.record.state {
+        if let State::Free | State::Waiting(Sleep { listens: false, .. }) = self.entry.state {
             self.enqueue(reader, Position::Front);
             return self.on_refused(refusal, now);
         }
@@ -132,7 +132,7 @@ impl LockContext<'_> {
         };
         let id = reader.id;
         self.enqueue(reader, Position::Second);
-        self.record.refusal = Some(Box::new(refusal));
+        self.entry.refusal = Some(Box::new(refusal));
         let jitter = self.parts.jitter();
         let reader = self.parts.waiters.get_mut(id);
         if reader.is_none_or(|it| it.on_round_failed(&failed, jitter, now) == Next::GiveUp) {
@@ -144,7 +144,7 @@ impl LockContext<'_> {
     /// Downgrades the holder to a reader, and sends an extension to inform the nodes. The holder is a reader from this
     /// call on, regardless of the nodes' replies (P19).
     pub(in crate::engine) fn downgrade(&mut self, reply: ExtendReply, now: Instant) {
-        if let Some(lease) = self.record.lease_mut() {
+        if let Some(lease) = self.entry.lease_mut() {
             lease.share();
         }
         self.extend(None, reply, now);
@@ -164,7 +164,7 @@ impl LockContext<'_> {
             return;
         };
         let intent = Op::SetWriterIntent {
-            key: Arc::clone(&self.record.key),
+            key: Arc::clone(&self.entry.key),
             owner,
             ttl_millis: (until.since(now) + parts.config.node_timeout).as_millis() as u64,
         };
@@ -174,7 +174,7 @@ impl LockContext<'_> {
     /// Removes the client's writer intent from the nodes. With `notify`, blocked readers are woken.
     pub(super) fn send_intent_removal(&mut self, notify: bool) {
         if let Some(owner) = self.parts.intent_owner {
-            let key = Arc::clone(&self.record.key);
+            let key = Arc::clone(&self.entry.key);
             (self.parts).broadcast(self.id, &Op::ClearWriterIntent { key, owner, notify });
         }
     }
@@ -186,12 +186,12 @@ impl LockContext<'_> {
     /// Called after a caller has left the queue. If that caller was a writer that waited for readers, and the next
     /// caller is a reader, the reader's wait ends at once.
     pub(super) fn unblock_next_reader(&mut self, now: Instant) {
-        let record = &*self.record;
-        let waited_for_readers = record.waiting.as_ref().is_some_and(|it| it.has_intent())
-            || record.refusal.as_ref().is_some_and(|it| it.is_by_readers());
+        let entry = &*self.entry;
+        let waited_for_readers = entry.waiting.as_ref().is_some_and(|it| it.has_intent())
+            || entry.refusal.as_ref().is_some_and(|it| it.is_by_readers());
         if waited_for_readers
             && self.is_first_a_reader()
-            && let State::Waiting(sleep) = &mut self.record.state
+            && let State::Waiting(sleep) = &mut self.entry.state
         {
             sleep.until = now;
             self.clear_writer_intent(now);

@@ -12,7 +12,7 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::Secret;
-use crate::engine::record::{Lease, Refusal, State};
+use crate::engine::entry::{Lease, Refusal, State};
 use crate::engine::waiters::{Position, Unqueued};
 use crate::engine::wake::{answer, drop_reply};
 use crate::error::Loss;
@@ -27,7 +27,7 @@ impl LockContext<'_> {
         reply: oneshot::Sender<Secret>,
         now: Instant,
     ) {
-        let Some(lease) = self.record.lease() else {
+        let Some(lease) = self.entry.lease() else {
             return broken("only a holder gets a ticket");
         };
         let (secret, is_valid) = (lease.secret(), lease.hold().valid_until().is_some());
@@ -44,7 +44,7 @@ impl LockContext<'_> {
 
     /// Ends the lease without deleting its keys.
     pub(in crate::engine) fn detach(&mut self, now: Instant) {
-        let Some(mut lease) = self.record.take_lease() else {
+        let Some(mut lease) = self.entry.take_lease() else {
             return broken("only a held lock is detached");
         };
         lease.end(Loss::Detached, self.parts, now);
@@ -54,7 +54,7 @@ impl LockContext<'_> {
     /// Detaches a lease that was attached for a caller that stopped waiting before it received the guard. The lease
     /// must not be released, because the ticket may be used again.
     pub(super) fn detach_if_abandoned(&mut self, now: Instant) {
-        if self.record.lease().is_some_and(Lease::is_abandoned) {
+        if self.entry.lease().is_some_and(Lease::is_abandoned) {
             self.detach(now);
         }
     }
@@ -63,10 +63,10 @@ impl LockContext<'_> {
     /// a single try is, it is marked overdue so that it is still answered after the next round.
     pub(super) fn enqueue_ticket(&mut self, waiter: Unqueued, now: Instant) {
         if self.first_is(|first| first.deadline <= now) {
-            self.record.overdue.extend(self.record.queue.first());
+            self.entry.overdue.extend(self.entry.queue.first());
         }
         self.enqueue(waiter, Position::Front);
-        if matches!(self.record.state, State::Ready) {
+        if matches!(self.entry.state, State::Ready) {
             self.schedule_attachment(now);
         }
     }
@@ -88,14 +88,14 @@ impl LockContext<'_> {
     pub(super) fn on_ticket_refused(&mut self, owner: OwnerToken, refusal: Refusal, now: Instant) {
         let waiters = &self.parts.waiters;
         let ticket = |id| Some(waiters.get(id)?.kind.adopts()?.owner);
-        let queue = self.record.queue.iter(waiters);
+        let queue = self.entry.queue.iter(waiters);
         let refused: Vec<_> = queue.filter(|&id| ticket(id) == Some(owner)).collect();
-        self.record.refusal = Some(Box::new(refusal));
+        self.entry.refusal = Some(Box::new(refusal));
         for id in refused {
             self.give_up(id, now);
         }
-        self.record.refusal = None;
-        match self.record.is_reader {
+        self.entry.refusal = None;
+        match self.entry.is_reader {
             true => self.resume_queue(now),
             false => self.serve_next(now),
         }

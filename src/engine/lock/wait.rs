@@ -9,10 +9,10 @@
 use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
+use crate::engine::entry::{Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
-use crate::engine::record::{Refusal, State};
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, Refused, Sleep, Step, Waiting};
 use crate::error::Vote;
@@ -50,7 +50,7 @@ impl LockContext<'_> {
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to
     /// return.
     pub(in crate::engine) fn fail_impatient(&mut self, now: Instant) {
-        if !matches!(self.record.state, State::Ready) || self.may_attach(now) {
+        if !matches!(self.entry.state, State::Ready) || self.may_attach(now) {
             return;
         }
         if self
@@ -65,19 +65,19 @@ impl LockContext<'_> {
 
     /// Answers the callers who give up after this refusal, and lets the first remaining one wait.
     pub(super) fn on_refused(&mut self, refusal: Refusal, now: Instant) {
-        self.record.state = State::Free;
-        if self.record.is_reader {
+        self.entry.state = State::Free;
+        if self.entry.is_reader {
             return self.on_reader_refused(refusal);
         }
         let refused = refusal.summary();
-        self.record.refusal = Some(Box::new(refusal));
+        self.entry.refusal = Some(Box::new(refusal));
         // Overdue callers, whose deadline passed during the round, are normally refused here. But if readers hold the
         // lock, an overdue reader may still get it. In that case they are refused only once it is clear that a writer
         // keeps waiting ahead of them.
         if !refused.by_readers {
             self.answer_overdue(now);
         }
-        while let Some(first) = self.record.queue.first() {
+        while let Some(first) = self.entry.queue.first() {
             if refused.by_readers && self.is_first_a_reader() {
                 return self.schedule_round(now);
             }
@@ -97,7 +97,7 @@ impl LockContext<'_> {
     fn next_step(&mut self, first: WaiterId, refused: Refused, now: Instant) -> Option<Step> {
         let is_patient = self.parts.waiters.get(first)?.is_patient(now);
         let access = self.queue_access(is_patient && refused.contest.is_some(), now);
-        let (parts, slot) = (&mut *self.parts, &mut self.record.waiting);
+        let (parts, slot) = (&mut *self.parts, &mut self.entry.waiting);
         let waiter = parts.waiters.get_mut(first)?;
         let is_new = slot.is_none();
         let waiting = slot.get_or_insert_with(|| Waiting::new(parts.quorum, now));
@@ -117,19 +117,19 @@ impl LockContext<'_> {
     pub(super) fn take_step(&mut self, step: Step, now: Instant) {
         match step {
             Step::Ask => self.end_wait(now),
-            Step::Sleep(sleep) => self.record.state = State::Waiting(sleep),
+            Step::Sleep(sleep) => self.entry.state = State::Waiting(sleep),
         }
     }
 
     /// Delays the next round until `until`. A release of the lock does not end the delay.
     pub(super) fn sleep_until(&mut self, until: Instant) {
-        self.record.state = State::Waiting(Sleep::delay(until));
+        self.entry.state = State::Waiting(Sleep::delay(until));
     }
 
     /// Whether the last round timed out more than `retry.max_delay` ago. A caller that comes or goes then gets a new one.
     pub(super) fn is_backed_off(&self, now: Instant) -> bool {
         let refusal = self
-            .record
+            .entry
             .refusal
             .as_ref()
             .filter(|it| !it.timeout.is_zero());
@@ -139,10 +139,10 @@ impl LockContext<'_> {
     }
 
     pub(super) fn end_wait(&mut self, now: Instant) {
-        if self.record.queue.first().is_some() {
+        if self.entry.queue.first().is_some() {
             return self.schedule_round(now);
         }
-        self.record.state = State::Free;
+        self.entry.state = State::Free;
         self.on_queue_empty(now);
     }
 }
@@ -163,23 +163,23 @@ impl LockContext<'_> {
         }
         let config = &self.parts.config;
         let limit = waiter.answer_by;
-        let may_be_free = matches!(&self.record.waiting, Some(waiting) if waiting.may_be_free());
-        let is_stale = self.record.refusal.is_none()
+        let may_be_free = matches!(&self.entry.waiting, Some(waiting) if waiting.may_be_free());
+        let is_stale = self.entry.refusal.is_none()
             || self.is_backed_off(now)
-            || may_be_free && self.record.queue.first() == Some(id);
-        match self.record.state {
+            || may_be_free && self.entry.queue.first() == Some(id);
+        match self.entry.state {
             State::Acquiring(ref round) if round.expires() <= limit.max(now) => {
-                self.record.overdue.push(id);
+                self.entry.overdue.push(id);
             }
             // The round began late and may end after `limit`, so a timer ensures that the caller is answered by then.
             State::Acquiring(_) if now < limit => {
-                self.record.overdue.push(id);
+                self.entry.overdue.push(id);
                 self.parts.timers.set(limit, Due::Waiter(id));
             }
             // The caller gets one more round if the last refusal is missing or stale, or if the sleep has already
             // ended. The latter means that the process was paused before it could retry.
             State::Waiting(sleep) if is_stale || sleep.until <= now => {
-                self.record.overdue.push(id);
+                self.entry.overdue.push(id);
                 let limit = limit.max(now.after(config.node_timeout));
                 self.parts.timers.set(limit, Due::Waiter(id));
                 self.schedule_round(now);
@@ -188,7 +188,7 @@ impl LockContext<'_> {
             State::Ready
                 if now < limit && (may_attach || !self.parts.nodes.is_unavailable(now)) =>
             {
-                self.record.overdue.push(id);
+                self.entry.overdue.push(id);
                 self.parts.timers.set(limit, Due::Waiter(id));
             }
             _ => {
@@ -200,8 +200,8 @@ impl LockContext<'_> {
 
     /// Refuses the callers whose deadline passed during the round that has just ended.
     pub(super) fn answer_overdue(&mut self, now: Instant) {
-        for id in std::mem::take(&mut self.record.overdue) {
-            // A reader may have moved to a record of its own, and gets the result of its round there.
+        for id in std::mem::take(&mut self.entry.overdue) {
+            // A reader may have moved to an entry of its own, and gets the result of its round there.
             if self.parts.waiters.get(id).map(Waiter::lock) == Some(self.id) {
                 self.give_up(id, now);
             }
@@ -219,7 +219,7 @@ impl LockContext<'_> {
 
     fn explain(&mut self, has_ticket: bool, now: Instant) -> Refusal {
         let nodes = &mut self.parts.nodes;
-        if let Some(lease) = self.record.lease() {
+        if let Some(lease) = self.entry.lease() {
             let left = Some(lease.hold().remaining());
             return Refusal::new(Shortfall::Contended, nodes, now, |node| {
                 match lease.is_on(node) {
@@ -233,11 +233,11 @@ impl LockContext<'_> {
         let still_applies = !has_ticket && nodes.capability(now).grant;
         // Nor are the nodes to blame for an earlier timeout if overdue extensions have held the next round back since.
         let is_held_back = |refusal: &Refusal| {
-            matches!(self.record.state, State::Ready)
+            matches!(self.entry.state, State::Ready)
                 && matches!(refusal.why(), Shortfall::Unavailable)
                 && self.parts.scheduler.was_behind_since(refusal.at())
         };
-        match self.record.refusal.as_deref() {
+        match self.entry.refusal.as_deref() {
             Some(refusal) if still_applies && !is_held_back(refusal) || refusal.at() == now => {
                 refusal.clone()
             }
@@ -259,37 +259,37 @@ impl LockContext<'_> {
                 waited: now.since(waiter.entered),
             });
         }
-        let error = refusal.into_error(&waiter, self.record.lease().is_some(), self.parts, now);
+        let error = refusal.into_error(&waiter, self.entry.lease().is_some(), self.parts, now);
         self.parts.outbox.fail(waiter.reply, error);
     }
 
     /// Takes a caller out of the queue. If no caller is left, the client stops waiting for the lock.
     pub(super) fn remove_waiter(&mut self, id: WaiterId, now: Instant) -> Option<Box<Waiter>> {
-        let removed = self.record.queue.remove(id, &mut self.parts.waiters)?;
-        if self.record.queue.first().is_some() {
+        let removed = self.entry.queue.remove(id, &mut self.parts.waiters)?;
+        if self.entry.queue.first().is_some() {
             self.unblock_next_reader(now);
-        } else if let State::Waiting(_) | State::Ready = self.record.state {
-            self.record.state = State::Free;
+        } else if let State::Waiting(_) | State::Ready = self.entry.state {
+            self.entry.state = State::Free;
             self.on_queue_empty(now);
         }
         Some(removed.waiter)
     }
 
-    /// Stops waiting for the lock, because the record's queue is empty. This does nothing in a reader's record, since
-    /// other callers may still wait in the main record.
+    /// Stops waiting for the lock, because the entry's queue is empty. This does nothing in a reader's entry, since
+    /// other callers may still wait in the main entry.
     pub(super) fn on_queue_empty(&mut self, now: Instant) {
-        if !self.record.is_reader {
+        if !self.entry.is_reader {
             self.with_waiting(now, Waiting::on_callers_gone);
         }
     }
 
     /// Drops the lock's [`Waiting`] once no caller has needed it for a while.
     pub(super) fn expire_waiting(&mut self, now: Instant) {
-        let is_held = self.record.lease().is_some();
-        if !self.record.is_reader
+        let is_held = self.entry.lease().is_some();
+        if !self.entry.is_reader
             && self.with_waiting(now, |waiting, env| waiting.on_timer(is_held, env)) == Some(true)
         {
-            self.record.waiting = None;
+            self.entry.waiting = None;
         }
     }
 }

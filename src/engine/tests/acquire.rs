@@ -99,7 +99,7 @@ fn cancelled_caller_rolls_back_its_round() {
     assert_eq!(kinds(&scene.requests()), "GGG");
     drop(outcome);
     scene.handle.send(Command::Cancel(id));
-    scene.turn();
+    scene.step();
     let rollback = scene.requests();
     assert_eq!(kinds(&rollback), "LLL");
     scene.answer(&rollback, took);
@@ -128,7 +128,7 @@ fn two_simultaneous_tries_are_both_answered_at_once() {
     let mut scene = Scene::new();
     let (_, mut one) = scene.enter(terms(), Wait::For(ms(0)), None);
     let (_, mut other) = scene.enter(terms(), Wait::For(ms(0)), None);
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     scene.answer(&requests, took);
     let _won = one.try_recv().unwrap().unwrap();
@@ -185,7 +185,7 @@ fn close_needs_no_rollback_reply_from_a_node_that_refused_the_lock() {
     scene.answer(&requests[1..2], held_for(ms(700)));
     let (reply, mut closed) = oneshot::channel();
     scene.handle.send(Command::Close(reply));
-    scene.turn();
+    scene.step();
     let rollback = scene.requests();
     assert_eq!(kinds(&rollback), "LL");
     scene.answer(&rollback[..1], took);
@@ -220,6 +220,6 @@ fn open_round_succeeds_when_a_nodes_restart_delay_ends() {
     scene.clock.set(now);
     // The driver starts scheduled work before it handles timers.
     scene.engine.begin(now);
-    scene.turn();
+    scene.step();
     assert!(outcome.try_recv().unwrap().is_ok());
 }

@@ -82,7 +82,7 @@ fn late_clock_reply_showing_a_pause_ends_a_newer_lease() {
     let mut terms = terms();
     terms.extend_every = None;
     let (_, mut outcome) = scene.enter_for("late", false, terms, Wait::Forever, None);
-    scene.turn();
+    scene.step();
     let round = scene.requests();
     scene.answer(&round, took);
     let late = outcome.try_recv().unwrap().unwrap();
@@ -182,7 +182,7 @@ fn release_during_pause_detection_suspends_no_node() {
     let (sent, time) = (scene.now(), Duration::from_secs(1_005));
     scene.event(0, Event::Time { sent, time });
     drop(won);
-    scene.turn();
+    scene.step();
     (1..3).for_each(|node| scene.event(node, Event::Time { sent, time }));
     scene.after(ms(100));
     let mut log_events = std::iter::from_fn(|| scene.engine.poll_log_event());

@@ -55,7 +55,7 @@ fn many_expiry_warnings_fire_in_time_and_are_cheap() {
     let (mut late, mut early) = (watch(ms(850)), watch(ms(950)));
     let began = std::time::Instant::now();
     let _others: Vec<_> = (0..25_000).map(|_| watch(ms(100))).collect();
-    scene.turn();
+    scene.step();
     // A quadratic algorithm would take several times as long.
     assert!(began.elapsed() < Duration::from_secs(5));
     assert!(late.try_recv().is_err() && early.try_recv().is_err());
@@ -101,7 +101,7 @@ fn manual_extension_fails_when_quorum_is_lost() {
         let ended = Event::Disconnected(refused());
         scene.engine.event(node, ended, now);
     }
-    scene.turn();
+    scene.step();
     let answer = outcome.try_recv().expect("an answer");
     assert!(matches!(answer, Err(ExtendError::Unconfirmed)));
     assert!(won.claim.hold.valid_until().is_some());
@@ -115,7 +115,7 @@ fn extension_after_handover_gets_its_own_request() {
     let mut former = scene.extend(&first, None);
     let extensions = scene.requests();
     drop(first);
-    scene.turn();
+    scene.step();
     let second = next.try_recv().unwrap().unwrap();
     assert!(matches!(
         former.try_recv(),
@@ -294,7 +294,7 @@ fn guard_dropped_during_extension_logs_no_loss() {
     let lost = log_events.filter(|it| matches!(it, LogEvent::Lost { .. }));
     assert_eq!(lost.count(), 0);
     drop(won);
-    scene.turn();
+    scene.step();
     assert_eq!(kinds(&scene.requests()), "LLL");
 }
 
@@ -333,7 +333,7 @@ fn pending_extension_reports_expiry_or_close() {
         let loss = match close {
             true => {
                 scene.handle.send(Command::Close(oneshot::channel().0));
-                scene.turn();
+                scene.step();
                 Loss::Closed
             }
             false => {

@@ -125,11 +125,11 @@ impl Scene {
 
     fn after(&mut self, span: Duration) {
         self.clock.set(self.now().after(span));
-        self.turn();
+        self.step();
     }
 
     /// Runs one turn of the driver: queued commands, then timers, then scheduled work.
-    fn turn(&mut self) {
+    fn step(&mut self) {
         let now = self.now();
         while let Ok(command) = self.commands.try_recv() {
             self.engine.command(command, now);
@@ -145,7 +145,7 @@ impl Scene {
 
     fn acquire_on(&mut self, terms: Terms, wait: Wait) -> (WaiterId, Outcome) {
         let caller = self.enter(terms, wait, None);
-        self.turn();
+        self.step();
         caller
     }
 
@@ -283,7 +283,7 @@ impl Scene {
             timing,
             reply,
         });
-        self.turn();
+        self.step();
         outcome
     }
 
@@ -313,7 +313,7 @@ impl Scene {
     fn crowd(&mut self) {
         let won = self.held();
         drop(won);
-        self.turn();
+        self.step();
         let releases = self.requests();
         self.answer(&releases, |_, _| Reply::Released {
             deleted: true,

@@ -16,14 +16,14 @@ fn admin_reply_does_not_clear_out_of_memory_state() {
         admin_op,
         reply,
     });
-    scene.turn();
+    scene.step();
     let query = scene.requests();
     let time = || Reply::Admin(Box::new(Ok(AdminReply::Time(None))));
     scene.answer(&query, |_, _| time());
     assert_eq!(values.try_recv(), Ok(time()));
     let (reply, mut nodes) = oneshot::channel();
     scene.handle.send(Command::Nodes(reply));
-    scene.turn();
+    scene.step();
     let nodes = nodes.try_recv().expect("an answer");
     let why = nodes[0].state().why().map(Fault::kind);
     assert_eq!(why, Some(FaultKind::OutOfMemory), "{nodes:?}");
@@ -78,7 +78,7 @@ fn extension_does_not_clear_out_of_memory_state() {
     let mut scene = Scene::new();
     let _won = scene.held();
     let _other = scene.enter_for("other", false, terms(), Wait::For(ms(0)), None);
-    scene.turn();
+    scene.step();
     let grants = scene.requests();
     scene.answer(&grants[..1], |_, _| {
         Reply::Failed(FaultKind::OutOfMemory.into())

@@ -250,7 +250,7 @@ impl Play {
 
     /// Runs a turn, queues the engine's requests at the nodes, and collects the locks that were granted.
     fn pass_on(&mut self) {
-        self.scene.turn();
+        self.scene.step();
         for (index, request) in self.scene.requests() {
             let node = &mut self.nodes[index];
             if node.connected {
@@ -484,7 +484,7 @@ fn random_faults_leak_no_waiters_keys_or_engine_state() {
             0,
             "seed {seed}: keys"
         );
-        assert_eq!(engine.table.len(), 0, "seed {seed}: records");
+        assert_eq!(engine.table.len(), 0, "seed {seed}: entries");
         assert_eq!(engine.parts.waiters.len(), 0, "seed {seed}");
         assert_eq!(
             (

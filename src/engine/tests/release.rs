@@ -15,7 +15,7 @@ fn admin_query_follows_earlier_releases() {
         admin_op,
         reply,
     });
-    scene.turn();
+    scene.step();
     assert_eq!(kinds(&scene.requests()), "LLLQ");
 }
 
@@ -23,7 +23,7 @@ fn admin_query_follows_earlier_releases() {
 fn dropping_a_held_lock_releases_it_and_leaves_no_client_state() {
     let mut scene = Scene::new();
     drop(scene.held());
-    scene.turn();
+    scene.step();
     let releases = scene.requests();
     assert_eq!(kinds(&releases), "LLL");
     scene.answer(&releases, took);
@@ -40,7 +40,7 @@ fn in_process_handover_sends_no_request_and_increases_the_fencing_token() {
     let mut next = scene.acquire(Wait::Forever);
     let token = first.claim.token;
     drop(first);
-    scene.turn();
+    scene.step();
     assert_eq!(kinds(&scene.requests()), "");
     let second = next.try_recv().unwrap().unwrap();
     assert!(second.claim.token > token);
@@ -56,7 +56,7 @@ fn close_refuses_waiters_and_releases_locks() {
     let (again, mut second) = oneshot::channel();
     scene.handle.send(Command::Close(reply));
     scene.handle.send(Command::Close(again));
-    scene.turn();
+    scene.step();
     assert!(matches!(
         waiting.try_recv().unwrap(),
         Err(AcquireError::Closed)
@@ -84,7 +84,7 @@ fn release_is_confirmed_only_by_a_quorum() {
         let (reply, mut outcome) = oneshot::channel();
         let (hold, reply) = (claim.id, Some(reply));
         assert!(claim.end(Command::Release { hold, reply }));
-        scene.turn();
+        scene.step();
         let releases = scene.requests();
         scene.answer(&releases, |node, op| match node < lost {
             true => Reply::Failed(FaultKind::Busy.into()),
@@ -148,13 +148,13 @@ fn in_process_handovers_stop_when_reserved_fencing_tokens_run_out() {
     for turn in 1..127 {
         let (_, mut next) = scene.acquire_on(generous(), Wait::Forever);
         drop(won);
-        scene.turn();
+        scene.step();
         won = next.try_recv().unwrap().unwrap();
         assert_eq!(u64::from(won.claim.token), first + turn);
     }
     let (_, mut next) = scene.acquire_on(generous(), Wait::Forever);
     drop(won);
-    scene.turn();
+    scene.step();
     assert!(next.try_recv().is_err());
     assert_eq!(kinds(&scene.requests()), "LLLGGG");
 }
@@ -166,11 +166,11 @@ fn release_by_former_holder_is_ignored() {
     let former = first.claim.id;
     let mut next = scene.acquire(Wait::Forever);
     drop(first);
-    scene.turn();
+    scene.step();
     let next = next.try_recv().unwrap().unwrap();
     let (hold, reply) = (former, None);
     scene.handle.send(Command::Release { hold, reply });
-    scene.turn();
+    scene.step();
     assert!(next.claim.hold.valid_until().is_some());
     assert_eq!(kinds(&scene.requests()), "");
 }
@@ -192,7 +192,7 @@ fn release_answered_after_expiry_reports_no_loss() {
     let (reply, mut released) = oneshot::channel();
     let (hold, reply) = (won.claim.id, Some(reply));
     won.claim.end(Command::Release { hold, reply });
-    scene.turn();
+    scene.step();
     let releases = scene.requests();
     scene.after(ms(20));
     let gone = Reply::Released {

@@ -8,7 +8,7 @@ fn join(scene: &mut Scene, won: Acquired, more: u64) -> oneshot::Receiver<Claim>
     let token = FencingToken::from_u64(u64::from(won.claim.token) + more);
     let spec = won.claim.hold.spec().clone();
     let joined = won.claim.join(spec, token);
-    scene.turn();
+    scene.step();
     joined
 }
 
@@ -34,7 +34,7 @@ fn lock_adopts_multi_lock_fencing_token_once_a_quorum_stores_it() {
     // After a handover, the next holder's token follows the set's token.
     let mut next = scene.acquire(Wait::Forever);
     drop(claim);
-    scene.turn();
+    scene.step();
     let next = next.try_recv().unwrap().unwrap();
     assert_eq!(u64::from(next.claim.token), last + 5);
     assert_eq!(kinds(&scene.requests()), "");
@@ -71,7 +71,7 @@ fn cancel_while_storing_the_multi_lock_fencing_token_releases_the_lock() {
     drop(join(&mut scene, won, BLOCK));
     let raises = scene.requests();
     scene.answer(&raises, took);
-    scene.turn();
+    scene.step();
     assert_eq!(kinds(&scene.requests()), "LLL");
 }
 

@@ -27,7 +27,7 @@ fn won(outcome: &mut Outcome) -> Acquired {
 fn readers_acquire_and_hold_concurrently() {
     let mut scene = Scene::new();
     let mut outcomes: Vec<Outcome> = (0..3).map(|_| scene.share(Wait::Forever)).collect();
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "GGGGGGGGG");
     scene.answer(&requests, took);
@@ -35,7 +35,7 @@ fn readers_acquire_and_hold_concurrently() {
     assert!(holds.iter().all(|won| won.claim.token.is_shared()));
     // Each reader releases only its own share.
     drop(holds);
-    scene.turn();
+    scene.step();
     let releases = scene.requests();
     assert_eq!(kinds(&releases), "LLLLLLLLL");
     scene.answer(&releases, took);
@@ -46,7 +46,7 @@ fn readers_acquire_and_hold_concurrently() {
 fn only_one_of_several_refused_readers_retries() {
     let mut scene = Scene::new();
     let mut outcomes: Vec<Outcome> = (0..3).map(|_| scene.share(Wait::Forever)).collect();
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     scene.answer(&requests, held_for(ms(700)));
     // The first refused reader subscribes and tries once more. The others wait for its result.
@@ -71,7 +71,7 @@ fn queued_reader_acquires_before_a_writer_that_arrived_later() {
     let mut shared = scene.share(Wait::Forever);
     let mut next = scene.acquire(Wait::Forever);
     drop(alone);
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "LLLGGG", "in order of arrival");
     scene.answer(&requests, shared_by_others);
@@ -121,7 +121,7 @@ fn waiting_writer_stops_blocking_readers_on_grant_or_timeout() {
     let alone = won(&mut outcome);
     assert_eq!(kinds(&scene.requests()), "VVV", "it has the lock");
     drop(alone);
-    scene.turn();
+    scene.step();
     let releases = scene.requests();
     scene.answer(&releases, took);
     let outcome = waits(&mut scene, Wait::For(ms(100)));
@@ -129,7 +129,7 @@ fn waiting_writer_stops_blocking_readers_on_grant_or_timeout() {
     let mut shared = scene.share(Wait::Forever);
     scene.after(ms(100));
     drop(outcome);
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     assert_eq!(
         kinds(&requests),
@@ -166,7 +166,7 @@ fn downgrade_admits_readers_and_keeps_its_reserved_fencing_token_range() {
     let (reply, mut outcome) = oneshot::channel();
     let hold = alone.claim.id;
     alone.claim.send(Command::Downgrade { hold, reply });
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "EEEGGG");
     let sharing =
@@ -184,11 +184,11 @@ fn downgrade_admits_readers_and_keeps_its_reserved_fencing_token_range() {
         detach: false,
         reply,
     });
-    scene.turn();
+    scene.step();
     assert!(secret.try_recv().unwrap().token == alone.claim.token);
     assert_eq!(u64::from(alone.claim.token), u64::from(first) + 127);
     drop(alone);
-    scene.turn();
+    scene.step();
     assert_eq!(
         kinds(&scene.requests()),
         "LLL",
@@ -228,7 +228,7 @@ fn confirm_subscriptions(scene: &mut Scene) {
 fn simultaneous_shared_tries_get_independent_results() {
     let mut scene = Scene::new();
     let mut outcomes = [scene.share(Wait::For(ms(0))), scene.share(Wait::For(ms(0)))];
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "GGGGGG");
     scene.answer(&requests[..3], refused_by_one);
@@ -245,7 +245,7 @@ fn read_lock_try_succeeds_when_queued_behind_a_refused_writer() {
     let mut alone = scene.acquire(Wait::For(ms(0)));
     let round = scene.requests();
     let mut shares = scene.share(Wait::For(ms(0)));
-    scene.turn();
+    scene.step();
     scene.answer(&round, shared_by_others);
     assert!(alone.try_recv().unwrap().is_err());
     let early = shares.try_recv();
@@ -260,7 +260,7 @@ fn read_lock_try_succeeds_when_queued_behind_a_refused_writer() {
 fn shared_try_during_a_round_gets_no_stale_refusal() {
     let mut scene = Scene::new();
     let mut first = scene.share(Wait::Forever);
-    scene.turn();
+    scene.step();
     let subscribes = until(&mut scene, refused_by_one, 'S');
     confirm_subscriptions(&mut scene);
     scene.answer(&subscribes, refused_by_one);
@@ -274,7 +274,7 @@ fn shared_try_during_a_round_gets_no_stale_refusal() {
     // The first reader's round is in flight and will be granted. A try that arrives now must wait for that result, and
     // not fail with the earlier refusal.
     let mut second = scene.share(Wait::For(ms(0)));
-    scene.turn();
+    scene.step();
     let early = second.try_recv();
     assert!(early.is_err(), "{}", early.unwrap().err().unwrap());
     scene.answer(&look, took);
@@ -299,7 +299,7 @@ fn writer_that_gives_up_mid_round_stops_blocking_new_readers() {
         assert_eq!(kinds(&look), "GGG");
         if cancelled {
             scene.handle.send(Command::Cancel(id));
-            scene.turn();
+            scene.step();
             scene.answer(&look, took);
         } else {
             // The writer's deadline passes while its round is in flight.
@@ -328,7 +328,7 @@ fn resuming_a_read_lock_by_ticket_keeps_new_readers_blocked_for_a_writer() {
         is_verified: false,
     };
     let (_, mut joined) = scene.enter_for("job", true, terms(), Wait::For(ms(0)), Some(secret));
-    scene.turn();
+    scene.step();
     let round = scene.requests();
     assert_eq!(kinds(&round), "ERERER");
     scene.answer(&round, took);
@@ -339,7 +339,7 @@ fn resuming_a_read_lock_by_ticket_keeps_new_readers_blocked_for_a_writer() {
 fn writer_cancelled_during_a_long_backoff_stops_blocking_new_readers() {
     let mut scene = Scene::new();
     drop(scene.held());
-    scene.turn();
+    scene.step();
     let releases = scene.requests();
     let (deleted, listeners) = (true, 1);
     scene.answer(&releases, |_, _| Reply::Released { deleted, listeners });
@@ -351,7 +351,7 @@ fn writer_cancelled_during_a_long_backoff_stops_blocking_new_readers() {
     scene.after(ms(260));
     scene.requests();
     scene.handle.send(Command::Cancel(id));
-    scene.turn();
+    scene.step();
     assert!(kinds(&scene.requests()).contains("VVV"));
 }
 
@@ -361,7 +361,7 @@ fn writer_cancelled_during_a_long_backoff_stops_blocking_new_readers() {
 fn cancelled_writer_stops_blocking_a_requeued_reader() {
     let mut scene = Scene::new();
     let (_first, _second) = (scene.share(Wait::Forever), scene.share(Wait::Forever));
-    scene.turn();
+    scene.step();
     let rounds = scene.requests();
     scene.answer(&rounds[..3], took);
     scene.answer(&rounds[3..4], took);
@@ -381,7 +381,7 @@ fn cancelled_writer_stops_blocking_a_requeued_reader() {
     scene.after(ms(60));
     scene.requests();
     scene.handle.send(Command::Cancel(id));
-    scene.turn();
+    scene.step();
     let next = kinds(&scene.requests());
     assert!(next.ends_with("VVVGGG"), "{next}");
 }
@@ -390,11 +390,11 @@ fn cancelled_writer_stops_blocking_a_requeued_reader() {
 fn cancelled_reader_unblocks_the_next_caller() {
     let mut scene = Scene::new();
     let (shared, _outcome) = scene.enter_for("job", true, terms(), Wait::Forever, None);
-    scene.turn();
+    scene.step();
     let _alone = scene.acquire(Wait::Forever);
     assert_eq!(kinds(&scene.requests()), "GGG");
     scene.handle.send(Command::Cancel(shared));
-    scene.turn();
+    scene.step();
     assert_eq!(kinds(&scene.requests()), "LLLGGG");
 }
 
@@ -430,7 +430,7 @@ fn refused_reader_retries_if_another_reader_was_admitted() {
         requests
     };
     let mut second = scene.share(Wait::Forever);
-    scene.turn();
+    scene.step();
     let asked = grants(&mut scene);
     scene.answer(&asked[..1], took);
     scene.answer(&asked[1..2], held_for(ms(700)));
@@ -440,7 +440,7 @@ fn refused_reader_retries_if_another_reader_was_admitted() {
     }
     scene.after(ms(1));
     let mut third = scene.share(Wait::Forever);
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     scene.answer(&requests, took);
     let _third = won(&mut third);
@@ -458,39 +458,39 @@ fn subscription_expires_despite_concurrent_release() {
     // The subscription expires 250 ms after its last caller left, which is while the next caller's replies arrive.
     scene.after(ms(130));
     let mut tried = scene.share(Wait::Forever);
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     scene.clock.set(scene.now().after(ms(40)));
     scene.answer(&requests, took);
     drop(won(&mut tried));
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     let ends = |it: &&(usize, Request)| matches!(it.1.op, Op::Unsubscribe { .. });
     assert_eq!(requests.iter().filter(ends).count(), 3);
 }
 
-/// The lock's main record is kept for as long as other clients are subscribed. Shared tries that have been answered
+/// The lock's main entry is kept for as long as other clients are subscribed. Shared tries that have been answered
 /// must not accumulate in its `overdue` list meanwhile.
 #[test]
 fn finished_read_lock_tries_do_not_accumulate_in_client_state() {
     let mut scene = Scene::new();
     let (patient, _) = scene.enter_for("job", true, terms(), Wait::Forever, None);
-    scene.turn();
+    scene.step();
     for _ in 0..2 {
         let requests = scene.requests();
         scene.answer(&requests, held_for(ms(700)));
     }
     assert!(scene.handle.send(Command::Cancel(patient)));
-    scene.turn();
+    scene.step();
     for _ in 0..20 {
         let mut tries = [(); 2].map(|()| scene.share(Wait::For(ms(0))));
-        scene.turn();
+        scene.step();
         for _ in 0..2 {
             let grants = scene.requests();
             scene.answer(&grants, took);
         }
         drop(tries.each_mut().map(won));
-        scene.turn();
+        scene.step();
         let releases = scene.requests();
         scene.answer(&releases, |_, _| Reply::Released {
             deleted: true,
@@ -498,6 +498,6 @@ fn finished_read_lock_tries_do_not_accumulate_in_client_state() {
         });
         scene.after(ms(10));
     }
-    let overdue = scene.engine.table.records_mut();
+    let overdue = scene.engine.table.entries_mut();
     assert_eq!(overdue.map(|it| it.overdue.len()).sum::<usize>(), 0);
 }

@@ -8,7 +8,7 @@ fn acquire_times_out_if_another_caller_resumes_the_lease_by_ticket() {
     let mut outcome = scene.acquire(Wait::For(ms(100)));
     let round = scene.requests();
     let (_, mut ticket) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-    scene.turn();
+    scene.step();
     scene.answer(&round, took);
     let requests = scene.requests();
     assert_eq!(kinds(&requests), "LLLERERER");
@@ -25,7 +25,7 @@ fn try_fails_at_once_if_another_caller_resumes_the_lease_by_ticket() {
     let mut outcome = scene.acquire(Wait::For(ms(0)));
     let round = scene.requests();
     let (_, _ticket) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-    scene.turn();
+    scene.step();
     scene.answer(&round, took);
     let requests = scene.requests();
     scene.answer(&requests, took);
@@ -41,14 +41,14 @@ fn waiter_keeps_waiting_if_another_caller_resumes_the_lease_by_ticket() {
     let (_, mut outcome) = scene.acquire_on(counting, Wait::Forever);
     let round = scene.requests();
     let (_, mut ticket) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-    scene.turn();
+    scene.step();
     scene.answer(&round, took);
     let requests = scene.requests();
     scene.answer(&requests, took);
     let won = ticket.try_recv().unwrap().unwrap();
     assert!(outcome.try_recv().is_err(), "no answer yet");
     drop(won);
-    scene.turn();
+    scene.step();
     let requests = scene.requests();
     scene.answer(&requests, took);
     assert!(outcome.try_recv().unwrap().is_ok());
@@ -60,7 +60,7 @@ fn try_queued_behind_a_failed_lease_resumption_is_answered_at_once() {
     scene.crowd();
     let (_, _patient) = scene.enter(terms(), Wait::Forever, None);
     let (_, _stale) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-    scene.turn();
+    scene.step();
     let take_over = scene.requests();
     assert_eq!(kinds(&take_over), "ERERER");
     let mut single = scene.acquire(Wait::For(ms(0)));
@@ -76,11 +76,11 @@ fn expired_ticket_does_not_fail_other_callers() {
     for wait in [ms(0), ms(5000)] {
         let mut scene = Scene::new();
         let (_, mut stale) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-        scene.turn();
+        scene.step();
         let take_over = scene.requests();
         let mut other = scene.acquire(Wait::For(wait));
         let (_, mut good) = scene.enter(terms(), Wait::For(ms(0)), secret(88));
-        scene.turn();
+        scene.step();
         scene.answer(&take_over, |_, _| Reply::Absent);
         let refused = stale.try_recv().unwrap().err().unwrap();
         assert!(matches!(refused, AcquireError::Contended(_)), "{refused}");
@@ -99,11 +99,11 @@ fn expired_ticket_does_not_fail_other_callers() {
 fn resuming_by_ticket_never_yields_the_lease_of_a_different_ticket() {
     let mut scene = Scene::new();
     let (first, _outcome) = scene.enter(terms(), Wait::Forever, secret(77));
-    scene.turn();
+    scene.step();
     let round = scene.requests();
     let (_, mut other) = scene.enter(terms(), Wait::Forever, secret(88));
     scene.handle.send(Command::Cancel(first));
-    scene.turn();
+    scene.step();
     scene.answer(&round, took);
     assert!(other.try_recv().is_err());
     let own = scene.requests();
@@ -129,13 +129,13 @@ fn lease_can_be_resumed_by_ticket_right_after_a_cancelled_attempt() {
                 .1
         };
         let first = take_over(&mut scene);
-        scene.turn();
+        scene.step();
         let round = scene.requests();
         drop(first);
         // The next caller's command is queued before the engine learns that the first caller has left.
         let mut next = take_over(&mut scene);
         scene.answer(&round, took);
-        scene.turn();
+        scene.step();
         let round = scene.requests();
         assert_eq!(kinds(&round), "ERERER");
         scene.answer(&round, took);
@@ -148,14 +148,14 @@ fn lease_can_be_resumed_by_ticket_right_after_a_cancelled_attempt() {
 fn close_does_not_release_a_lease_whose_resumption_was_cancelled() {
     let mut scene = Scene::new();
     let (_, given_up) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-    scene.turn();
+    scene.step();
     let round = scene.requests();
     drop(given_up);
     // `Close` is queued ahead of the `Detach` command for the abandoned lease.
     let (reply, _closed) = oneshot::channel();
     scene.handle.send(Command::Close(reply));
     scene.answer(&round, took);
-    scene.turn();
+    scene.step();
     assert_eq!(kinds(&scene.requests()), "");
 }
 
@@ -170,7 +170,7 @@ fn resuming_a_lease_is_not_failed_by_another_callers_refused_acquire() {
         is_verified: false,
     };
     let (_, mut taken_over) = scene.enter(terms(), Wait::For(ms(0)), Some(secret));
-    scene.turn();
+    scene.step();
     scene.answer(&round, held_by_another);
     // The first refusals do not name the holder, so the engine repeats the request with the script that does.
     let by_script = scene.requests();
@@ -218,7 +218,7 @@ fn lease_ticket_is_accepted_only_if_a_fencing_counter_reached_its_token() {
     ] {
         let mut scene = Scene::new();
         let (_, mut outcome) = scene.enter(terms(), Wait::For(ms(0)), secret(77));
-        scene.turn();
+        scene.step();
         let round = scene.requests();
         scene.answer(&round, |node, op| match op {
             Op::Raise { .. } => registers[node].clone(),

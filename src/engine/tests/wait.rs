@@ -144,7 +144,7 @@ fn caller_with_limited_attempts_still_yields_to_waiting_clients() {
 fn client_yields_even_if_one_node_reports_no_waiters() {
     let mut scene = Scene::new();
     drop(scene.held());
-    scene.turn();
+    scene.step();
     let releases = scene.requests();
     scene.answer(&releases, |node, _| Reply::Released {
         deleted: true,
@@ -210,6 +210,6 @@ fn finish_turns(scene: &mut Scene) {
         .next_timeout()
         .is_some_and(|due| due <= scene.now())
     {
-        scene.turn();
+        scene.step();
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   observe.lua ─► Facts ─┐               ┌─► the marker and a Reason ─► Roster: counts the delay
-//!   witnesses ─► Location ┴─► decide() ───┴─► the keys to store ─► mark.lua, a compare-and-set
+//!   witnesses ─► Location ┴─► decide() ───┴─► the keys to store ─► write_marker.lua, a compare-and-set
 //! ```
 //!
 //! | evidence | function | the answer |

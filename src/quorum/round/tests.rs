@@ -60,17 +60,17 @@ fn five_node_round_is_decided_correctly_at_the_earliest_vote() {
         let mut told = (0, 0);
         for (node, part) in parts.iter().enumerate() {
             let vote = match part {
-                Part::Grant => Vote::Granted,
-                Part::Refuse => Vote::Refused,
-                Part::Fail => Vote::Failed,
+                Part::Grant => Ballot::Granted,
+                Part::Refuse => Ballot::Refused,
+                Part::Fail => Ballot::Failed,
                 Part::Late | Part::Never => continue,
             };
             if round.verdict(at(110), all) != Verdict::Open {
                 break;
             }
             round.vote(node, vote);
-            told.0 += usize::from(vote == Vote::Granted);
-            told.1 += usize::from(vote != Vote::Granted);
+            told.0 += usize::from(vote == Ballot::Granted);
+            told.1 += usize::from(vote != Ballot::Granted);
             let certain = told.0 >= 3 || told.1 >= 3;
             let verdict = round.verdict(at(110), all);
             assert_eq!(verdict != Verdict::Open, certain, "{parts:?} at {node}");
@@ -98,7 +98,7 @@ fn five_node_round_is_decided_correctly_at_the_earliest_vote() {
             if *part == Part::Late && grants < 3 {
                 let before = round.verdict(at(150), all);
                 let mut later = round.clone();
-                later.vote(node, Vote::Granted);
+                later.vote(node, Ballot::Granted);
                 assert!(
                     later.granted().len() > 2
                         || later.verdict(at(151), all) == before
@@ -114,10 +114,10 @@ fn five_node_round_is_decided_correctly_at_the_earliest_vote() {
 fn repeated_vote_counts_once() {
     let (mut round, all) = round(5);
     for _ in 0..5 {
-        round.vote(2, Vote::Granted);
+        round.vote(2, Ballot::Granted);
     }
     assert_eq!(round.granted().len(), 1);
-    round.vote(2, Vote::Refused);
+    round.vote(2, Ballot::Refused);
     assert!(
         round.rollback_nodes().contains(2),
         "the first answer stands"
@@ -128,8 +128,8 @@ fn repeated_vote_counts_once() {
 #[test]
 fn vote_of_unknown_node_is_ignored() {
     let (mut round, all) = round(3);
-    round.vote(3, Vote::Granted);
-    round.vote(4, Vote::Granted);
+    round.vote(3, Ballot::Granted);
+    round.vote(4, Ballot::Granted);
     assert!(round.granted().is_empty());
     assert_eq!(round.verdict(at(101), all), Verdict::Open);
 }
@@ -137,11 +137,11 @@ fn vote_of_unknown_node_is_ignored() {
 #[test]
 fn round_on_four_nodes_needs_three_grants() {
     let (mut round, all) = round(4);
-    round.vote(0, Vote::Granted);
-    round.vote(1, Vote::Granted);
-    round.vote(2, Vote::Refused);
+    round.vote(0, Ballot::Granted);
+    round.vote(1, Ballot::Granted);
+    round.vote(2, Ballot::Refused);
     assert_eq!(round.verdict(at(101), all), Verdict::Open);
-    round.vote(3, Vote::Refused);
+    round.vote(3, Ballot::Refused);
     let contended = Verdict::Failed(Shortfall::Contended);
     assert_eq!(round.verdict(at(101), all), contended);
 }
@@ -149,8 +149,8 @@ fn round_on_four_nodes_needs_three_grants() {
 #[test]
 fn round_fails_at_once_when_two_of_four_nodes_refuse() {
     let (mut round, all) = round(4);
-    round.vote(0, Vote::Refused);
-    round.vote(1, Vote::Refused);
+    round.vote(0, Ballot::Refused);
+    round.vote(1, Ballot::Refused);
     let contended = Verdict::Failed(Shortfall::Contended);
     assert_eq!(round.verdict(at(101), all), contended);
 }
@@ -158,8 +158,8 @@ fn round_fails_at_once_when_two_of_four_nodes_refuse() {
 #[test]
 fn late_quorum_fails_as_too_slow() {
     let (mut round, all) = round(3);
-    round.vote(0, Vote::Granted);
-    round.vote(1, Vote::Granted);
+    round.vote(0, Ballot::Granted);
+    round.vote(1, Ballot::Granted);
     let deadline = at(100 + 988);
     let granted = Verdict::Granted { deadline };
     assert_eq!(round.verdict(at(1087), all), granted);
@@ -170,10 +170,10 @@ fn late_quorum_fails_as_too_slow() {
 #[test]
 fn quorum_counts_all_configured_nodes() {
     let (mut round, all) = round(5);
-    round.vote(0, Vote::Granted);
-    round.vote(1, Vote::Granted);
+    round.vote(0, Ballot::Granted);
+    round.vote(1, Ballot::Granted);
     for node in 2..5 {
-        round.vote(node, Vote::Failed);
+        round.vote(node, Ballot::Failed);
     }
     let unavailable = Verdict::Failed(Shortfall::Unavailable);
     assert_eq!(round.verdict(at(101), all), unavailable);
@@ -182,10 +182,10 @@ fn quorum_counts_all_configured_nodes() {
 #[test]
 fn two_refusals_and_one_node_failure_of_five_are_reported_as_contention() {
     let (mut round, all) = round(5);
-    round.vote(0, Vote::Refused);
-    round.vote(1, Vote::Refused);
-    round.vote(2, Vote::Failed);
-    round.vote(3, Vote::Granted);
+    round.vote(0, Ballot::Refused);
+    round.vote(1, Ballot::Refused);
+    round.vote(2, Ballot::Failed);
+    round.vote(3, Ballot::Granted);
     let contended = Verdict::Failed(Shortfall::Contended);
     assert_eq!(round.verdict(at(101), all), contended);
 }
@@ -194,7 +194,7 @@ fn two_refusals_and_one_node_failure_of_five_are_reported_as_contention() {
 fn permanent_errors_on_three_of_five_nodes_fail_the_round_permanently() {
     let (mut round, all) = round(5);
     for node in 0..3 {
-        round.vote(node, Vote::Rejected);
+        round.vote(node, Ballot::Rejected);
     }
     let rejected = Verdict::Failed(Shortfall::Rejected);
     assert_eq!(round.verdict(at(101), all), rejected);
@@ -205,18 +205,18 @@ fn permanent_errors_on_three_of_five_nodes_fail_the_round_permanently() {
 #[test]
 fn contention_on_one_node_does_not_hide_permanent_errors_on_three() {
     let (mut round, all) = round(5);
-    round.vote(3, Vote::Refused);
-    round.vote(0, Vote::Rejected);
-    round.vote(1, Vote::Rejected);
+    round.vote(3, Ballot::Refused);
+    round.vote(0, Ballot::Rejected);
+    round.vote(1, Ballot::Rejected);
     assert_eq!(round.verdict(at(101), all), Verdict::Open);
     let mut rejecting = round.clone();
-    rejecting.vote(2, Vote::Rejected);
+    rejecting.vote(2, Ballot::Rejected);
     let rejected = Verdict::Failed(Shortfall::Rejected);
     assert_eq!(rejecting.verdict(at(101), all), rejected);
     // The remaining nodes may instead grant, or stay silent until the node timeout.
     let mut contended = round.clone();
-    contended.vote(2, Vote::Granted);
-    contended.vote(4, Vote::Granted);
+    contended.vote(2, Ballot::Granted);
+    contended.vote(4, Ballot::Granted);
     let verdict = Verdict::Failed(Shortfall::Contended);
     assert_eq!(contended.verdict(at(101), all), verdict);
     let unavailable = Verdict::Failed(Shortfall::Unavailable);
@@ -226,8 +226,8 @@ fn contention_on_one_node_does_not_hide_permanent_errors_on_three() {
 #[test]
 fn permanent_error_on_one_node_does_not_delay_reporting_contention() {
     let (mut round, all) = round(5);
-    round.vote(0, Vote::Rejected);
-    (1..4).for_each(|node| round.vote(node, Vote::Refused));
+    round.vote(0, Ballot::Rejected);
+    (1..4).for_each(|node| round.vote(node, Ballot::Refused));
     let contended = Verdict::Failed(Shortfall::Contended);
     assert_eq!(round.verdict(at(101), all), contended);
 }
@@ -237,12 +237,12 @@ fn grant_counts_once_its_node_gains_a_vote() {
     let (mut round, all) = round(3);
     let mut counted = all;
     counted.remove(1);
-    round.vote(0, Vote::Granted);
-    round.vote(1, Vote::Granted);
+    round.vote(0, Ballot::Granted);
+    round.vote(1, Ballot::Granted);
     assert_eq!(round.verdict(at(101), counted), Verdict::Open);
     let granted = matches!(round.verdict(at(101), all), Verdict::Granted { .. });
     assert!(granted, "the node has gained its vote");
-    round.vote(2, Vote::Failed);
+    round.vote(2, Ballot::Failed);
     let unavailable = Verdict::Failed(Shortfall::Unavailable);
     assert_eq!(round.verdict(at(101), counted), unavailable);
     assert!(round.rollback_nodes().contains(1), "what it set must go");
@@ -251,18 +251,18 @@ fn grant_counts_once_its_node_gains_a_vote() {
 #[test]
 fn silent_node_fails_at_the_node_timeout() {
     let (mut round, all) = round(3);
-    round.vote(0, Vote::Granted);
+    round.vote(0, Ballot::Granted);
     assert_eq!(round.verdict(at(149), all), Verdict::Open);
     let unavailable = Verdict::Failed(Shortfall::Unavailable);
     assert_eq!(round.verdict(at(150), all), unavailable);
 }
 
-fn any_vote() -> impl Strategy<Value = Vote> {
+fn any_vote() -> impl Strategy<Value = Ballot> {
     prop_oneof![
-        Just(Vote::Granted),
-        Just(Vote::Refused),
-        Just(Vote::Failed),
-        Just(Vote::Rejected),
+        Just(Ballot::Granted),
+        Just(Ballot::Refused),
+        Just(Ballot::Failed),
+        Just(Ballot::Rejected),
     ]
 }
 
@@ -287,7 +287,7 @@ proptest! {
                 first[node] = Some(vote);
             }
             let verdict = round.verdict(at(now), counted);
-            let grants = (0..nodes).filter(|&n| first[n] == Some(Vote::Granted) && counted.contains(n)).count();
+            let grants = (0..nodes).filter(|&n| first[n] == Some(Ballot::Granted) && counted.contains(n)).count();
             match verdict {
                 Verdict::Granted { deadline } => {
                     prop_assert!(grants > nodes / 2);
@@ -295,7 +295,7 @@ proptest! {
                     prop_assert_eq!(deadline, at(100 + 988));
                 }
                 Verdict::Failed(Shortfall::Contended) => {
-                    prop_assert!(first.contains(&Some(Vote::Refused)));
+                    prop_assert!(first.contains(&Some(Ballot::Refused)));
                 }
                 Verdict::Failed(_) | Verdict::Open => {}
             }
@@ -312,8 +312,8 @@ proptest! {
 #[test]
 fn retried_node_votes_again_and_needs_rollback() {
     let (mut round, all) = round(3);
-    round.vote(0, Vote::Refused);
-    round.vote(1, Vote::Refused);
+    round.vote(0, Ballot::Refused);
+    round.vote(1, Ballot::Refused);
     let refused: Vec<_> = round.refused().iter().collect();
     assert_eq!(refused, [0, 1]);
     assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [2]);
@@ -321,8 +321,8 @@ fn retried_node_votes_again_and_needs_rollback() {
     assert_eq!(round.refused().iter().collect::<Vec<_>>(), [1]);
     assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [0, 2]);
     assert_eq!(round.verdict(at(101), all), Verdict::Open);
-    round.vote(0, Vote::Granted);
-    round.vote(2, Vote::Granted);
+    round.vote(0, Ballot::Granted);
+    round.vote(2, Ballot::Granted);
     let verdict = round.verdict(at(101), all);
     assert!(matches!(verdict, Verdict::Granted { .. }), "{verdict:?}");
 }
@@ -337,15 +337,15 @@ fn node_first_asked_in_a_retry_needs_rollback() {
 #[test]
 fn revoked_grant_does_not_count_toward_quorum_and_needs_rollback() {
     let (mut round, all) = round(3);
-    round.vote(0, Vote::Granted);
-    round.vote(1, Vote::Refused);
+    round.vote(0, Ballot::Granted);
+    round.vote(1, Ballot::Refused);
     round.revoke(0);
     round.revoke(1);
     round.revoke(2);
     assert!(round.granted().is_empty());
     assert_eq!(round.answered().iter().collect::<Vec<_>>(), [0, 1]);
     assert_eq!(round.rollback_nodes().iter().collect::<Vec<_>>(), [0, 2]);
-    round.vote(2, Vote::Granted);
+    round.vote(2, Ballot::Granted);
     let verdict = round.verdict(at(101), all);
     assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::search::{self, Found, full, search};
 use crate::clock::Instant;
 use crate::quorum::contest::MAX_RETRIES;
-use crate::quorum::{Contest, Drift, Quorum, Round, Timing, Verdict, Vote};
+use crate::quorum::{Ballot, Contest, Drift, Quorum, Round, Timing, Verdict};
 
 const NOW: Instant = Instant::from_nanos(0);
 
@@ -76,7 +76,7 @@ impl World {
         else {
             return;
         };
-        round.vote(node, holder.map_or(Vote::Granted, |_| Vote::Refused));
+        round.vote(node, holder.map_or(Ballot::Granted, |_| Ballot::Refused));
         if let Some(holder) = holder {
             contest.refused(node, holder.into(), None);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 
 use super::EtcdStore;
-use super::connect::PROBE_KEY;
+use super::connect::UNUSED_KEY;
 use super::format::{queue_prefix, seconds};
 use super::grpc::{Status, unless_fatal};
 use super::locks::MAX_ATTEMPTS;
@@ -49,7 +49,7 @@ impl EtcdStore {
             }
             // etcd does not report its time, so this only measures a round trip. A permission error is a round trip
             // too.
-            AdminOp::Time => match self.api.get(PROBE_KEY).await {
+            AdminOp::Time => match self.api.get(UNUSED_KEY).await {
                 Err(status) if !status.says("permission denied") => return Err(status),
                 _ => AdminReply::Time(None),
             },

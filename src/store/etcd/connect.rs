@@ -19,7 +19,7 @@ use crate::store::members::{self, Account, Endpoint};
 use crate::store::worker::spawn_socket_task;
 
 /// A key that is read only to make a round trip. Nothing is stored under it.
-pub(super) const PROBE_KEY: &[u8] = b"\0quorumlock";
+pub(super) const UNUSED_KEY: &[u8] = b"\0quorumlock";
 
 /// The HTTP/2 flow-control window of the connection. It is a limit, and reserves no memory.
 ///
@@ -75,12 +75,12 @@ pub(super) async fn connect(
 /// A proxy's refusal has the id zero.
 async fn cluster_id_without_login(channel: &Channel) -> Result<u64, Status> {
     let request = Some(WatchChange::Create(WatchCreateRequest {
-        key: PROBE_KEY.to_vec(),
+        key: UNUSED_KEY.to_vec(),
         ..Default::default()
     }));
     let (response, mut watches) = channel.open("Watch/Watch", None).await?;
     watches.send_data(framed(&WatchRequest { request }), false)?;
-    let _ = unless_fatal(channel.call::<()>("KV/Range", range(PROBE_KEY)).await)?;
+    let _ = unless_fatal(channel.call::<()>("KV/Range", range(UNUSED_KEY)).await)?;
     let refusal = ResponseStream::new(response).await?.next().await?;
     let refusal: WatchResponse = decode(refusal.unwrap_or_default())?;
     Ok(refusal.header.map_or(0, |header| header.cluster_id))
@@ -92,24 +92,24 @@ pub(super) async fn inspect(
     several: bool,
 ) -> Result<(bool, NodeIdentity), Fault> {
     // The cluster id is in the header of etcd's responses. Three calls are made, because the first two may yield no
-    // header: an account that is limited to the lock prefix may not read the probe key, and a gRPC proxy answers
+    // header: an account that is limited to the lock prefix may not read the unused key, and a gRPC proxy answers
     // `MemberList` itself, without a header. Any account may query a lease that does not exist.
     let no_lease = LeaseRequest { id: NO_LEASE };
-    let (probe, member_list, lease) = tokio::join!(
-        channel.call::<RangeResponse>("KV/Range", range(PROBE_KEY)),
+    let (read, member_list, lease) = tokio::join!(
+        channel.call::<RangeResponse>("KV/Range", range(UNUSED_KEY)),
         channel.call::<MemberListResponse>("Cluster/MemberList", ()),
         channel.call::<LeaseResponse>("Lease/LeaseTimeToLive", no_lease)
     );
     // etcd confirms a read with a majority before it checks the permission. So "permission denied" also proves that the
     // member can reach a majority.
-    if let Err(status) = &probe
+    if let Err(status) = &read
         && !status.says("permission denied")
     {
         return Err(status.clone().fault());
     }
     let member_list = member_list.unwrap_or_default();
     let headers = [
-        probe.unwrap_or_default().header,
+        read.unwrap_or_default().header,
         member_list.header,
         lease.unwrap_or_default().header,
     ];

@@ -19,6 +19,7 @@ use super::watch::Purpose;
 use crate::proto::record::{leader_key, ticket_key};
 use crate::proto::side_keys::label_key;
 use crate::proto::{FaultKind, Op, OwnerToken, Reply};
+use crate::quorum::BLOCK;
 use crate::store::queue::watched::Queueing;
 use crate::store::queue::{Grant, RESERVED, is_inbox};
 use crate::store::replies::{HELD, refused};
@@ -61,7 +62,7 @@ impl EtcdStore {
                 yields,
                 ..
             } => {
-                if *contended && let Some(refusal) = self.mark_waiter(key).await? {
+                if *contended && let Some(refusal) = self.flag_waiter(key).await? {
                     return Ok(refusal);
                 }
                 let queueing = Queueing::outside(*yields, *contended);
@@ -136,7 +137,7 @@ impl EtcdStore {
                     return Ok(refusal.clone());
                 }
                 Ok(Creation::TokenTooLow(register)) => {
-                    token = token.max(decode_token(register.as_ref()) + 128);
+                    token = token.max(decode_token(register.as_ref()) + BLOCK);
                     RegisterGuard::Unchanged(register.as_ref())
                 }
                 // etcd ran the transaction before it had created the lease, so try again.
@@ -187,7 +188,7 @@ impl EtcdStore {
     }
 
     /// If the lock is held, records that a client waits for it and returns the refusal.
-    pub(super) async fn mark_waiter(&self, key: &[u8]) -> Result<Option<Reply>, Status> {
+    pub(super) async fn flag_waiter(&self, key: &[u8]) -> Result<Option<Reply>, Status> {
         let Some(lock) = self.api.get(key).await? else {
             return Ok(None);
         };
@@ -300,7 +301,7 @@ impl EtcdStore {
                 return Ok(Reply::Raised(None));
             }
             let stored = decode_token(read.found(0));
-            let token = to.max(stored + if past { 128 } else { 0 });
+            let token = to.max(stored + if past { BLOCK } else { 0 });
             let txn = if_ours().if_unchanged(&register, read.found(0));
             let txn = txn.put(&register, &encode_token(token), NO_LEASE);
             if token == stored || self.api.commit(txn).await? {

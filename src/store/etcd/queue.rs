@@ -80,7 +80,7 @@ impl EtcdStore {
 fn view(
     own: Vec<u8>,
     lock: Option<&KeyValue>,
-    waiter_mark: Option<&KeyValue>,
+    waiter_flag: Option<&KeyValue>,
     entries: &[KeyValue],
 ) -> Option<View> {
     let created = entries.iter().find(|it| it.key == own)?.create_revision;
@@ -95,7 +95,7 @@ fn view(
         lock,
         own,
         ahead: ahead.iter().map(|it| (it.key.clone(), turn(it))).collect(),
-        listeners: u32::from(is_waking && waiter_mark.is_some()),
+        listeners: u32::from(is_waking && waiter_flag.is_some()),
     })
 }
 
@@ -168,6 +168,6 @@ impl Backend for EtcdStore {
     }
 
     async fn ask_to_yield(&self, key: &[u8]) -> Result<(), Status> {
-        self.mark_waiter(key).await.map(drop)
+        self.flag_waiter(key).await.map(drop)
     }
 }

@@ -12,6 +12,7 @@ use super::session::{LOCK_TIMEOUT, Rows, Session};
 use super::statements::{EXTEND, GRANT, MARK_WANTED, PEEK, Query, RELEASE, Sql};
 use crate::proto::queue::QueueOp;
 use crate::proto::{BatchReply, Fault, FaultKind, Op, OwnerToken, Reply};
+use crate::quorum::BLOCK;
 use crate::store::queue::{Grant, RESERVED, is_inbox};
 use crate::store::replies::HELD;
 
@@ -183,7 +184,7 @@ impl Session {
                     to,
                     past,
                 } => {
-                    let numbers = [0, *to, u64::from(*past) * 128];
+                    let numbers = [0, *to, u64::from(*past) * BLOCK];
                     extensions.push(place, key, owner, numbers);
                 }
                 Op::Release { key, owner, .. } => releases.push(place, key, owner, [0; 3]),

@@ -2,7 +2,7 @@
 //!
 //! At login a server announces the id of its process, for cancel requests. A pooler has to announce
 //! an id of its own, because the process that it will lend is not known yet. So a connection is
-//! direct only if the announced id is the one that `pg_backend_pid()` returns. Unlike a probe over
+//! direct only if the announced id is the one that `pg_backend_pid()` returns. Unlike a test over
 //! a second connection, this does not depend on how busy the pool is, and it changes nothing on the
 //! server.
 

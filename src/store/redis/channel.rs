@@ -225,7 +225,7 @@ impl RedisChannel {
         self.is_provisional
     }
 
-    /// Handles the reply of `observe.lua`, which may be preceded by the reply of `mark.lua`.
+    /// Handles the reply of `observe.lua`, which may be preceded by the reply of `write_marker.lua`.
     fn on_observation(
         &mut self,
         replies: &[Value],
@@ -237,9 +237,9 @@ impl RedisChannel {
         };
         earlier
             .iter()
-            .for_each(|reply| self.identification.on_mark_reply(reply));
-        // Flush the collected releases first, because the next step may write a call of `mark.lua`, which must not
-        // overtake them.
+            .for_each(|reply| self.identification.on_marker_written(reply));
+        // Flush the collected releases first, because the next step may write a call of `write_marker.lua`, which must
+        // not overtake them.
         self.flush_batch();
         let identified = (self.identification).on_observation(
             observation,

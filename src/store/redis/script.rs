@@ -18,7 +18,7 @@ macro_rules! scripts {
 
 scripts! {
     Observe = "observe.lua",
-    Mark = "mark.lua",
+    WriteMarker = "write_marker.lua",
     Grant = "grant.lua",
     Raise = "raise.lua",
     Extend = "extend.lua",

@@ -36,7 +36,7 @@ impl ScriptCache {
     /// Records a call of `script`. Returns `None` if the call must carry the text.
     pub(super) fn on_call(&mut self, script: Script) -> Option<Generation> {
         // A repeated call runs behind later requests, and a forced release would then delete their keys.
-        let may_repeat = !matches!(script, Script::Force | Script::Mark);
+        let may_repeat = !matches!(script, Script::Force | Script::WriteMarker);
         let was_sent = mem::replace(&mut self.sent[script as usize], may_repeat);
         (was_sent && self.digests != Digests::Unusable).then_some(self.generation)
     }

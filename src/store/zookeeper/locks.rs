@@ -22,6 +22,7 @@ use super::{locked, now};
 use crate::clock::Instant;
 use crate::proto::record::leader_key;
 use crate::proto::{OwnerToken, Reply};
+use crate::quorum::BLOCK;
 use crate::store::queue::watched::Queueing;
 use crate::store::queue::{Grant, RESERVED};
 use crate::store::replies::{HELD, refused};
@@ -156,7 +157,7 @@ impl Locks {
             Queueing::Served(entry) => seen.entry = Some(String::from_utf8_lossy(entry).into()),
             _ => {}
         }
-        seen.token = proposed(grant.proposal).max(seen.token + 128);
+        seen.token = proposed(grant.proposal).max(seen.token + BLOCK);
         self.create(key, &seen, owner, ttl, deadline).await?;
         let stored = grant.proposal.map(|_| seen.token);
         Ok(Reply::Granted { stored })
@@ -276,7 +277,7 @@ impl Locks {
             // This only reads the register, for a ticket, and so needs no commit.
             return Ok(Reply::Raised(Some(seen.token)));
         }
-        seen.token = to.max(seen.token + if past { 128 } else { 0 });
+        seen.token = to.max(seen.token + if past { BLOCK } else { 0 });
         self.write(&self.pool.first, key, &seen, Change::Keep)
             .await?;
         Ok(Reply::Raised(Some(seen.token)))

@@ -68,11 +68,11 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(200);
 /// After this many expiry intervals, the extra sessions that hold no locks and were not used meanwhile are dropped.
 const INTERVALS_PER_IDLE_CHECK: u64 = 300;
 
-/// The delay before a connection first probes the server's `minSessionTimeout`, and the interval between retries. The
+/// The delay before a connection first queries the server's `minSessionTimeout`, and the interval between retries. The
 /// value is not needed in the first 3 s, because no heartbeat counts as a renewal before then. The delay saves
-/// short-lived clients the probe.
-const TICK_PROBE_DELAY: Duration = Duration::from_secs(1);
-const TICK_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// short-lived clients the query.
+const TICK_QUERY_DELAY: Duration = Duration::from_secs(1);
+const TICK_QUERY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The servers of one ensemble.
 #[derive(Clone, Debug)]
@@ -285,9 +285,9 @@ async fn expire_locks(locks: Arc<Locks>, turn: Arc<tokio::sync::Mutex<()>>, noti
 /// Learns the server's `minSessionTimeout`, which bounds its `tickTime`. This is needed only while the sessions rely on
 /// an assumed tick length.
 async fn learn_tick(locks: Arc<Locks>) {
-    tokio::time::sleep(jittered(TICK_PROBE_DELAY)).await;
+    tokio::time::sleep(jittered(TICK_QUERY_DELAY)).await;
     while locks.pool.assumes_tick() && locks.pool.min_timeout().await.is_none() {
-        tokio::time::sleep(jittered(TICK_PROBE_INTERVAL)).await;
+        tokio::time::sleep(jittered(TICK_QUERY_INTERVAL)).await;
     }
 }
 

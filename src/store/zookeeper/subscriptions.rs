@@ -96,10 +96,11 @@ impl Waiters {
         let (session, root) = (&self.locks.pool.first, &self.locks.root);
         let watched = self.watch(Purpose::Subscription, key);
         if !is_leader_key(key) {
-            let mark = Multi::new().create(&self.mark(key), "", CreateMode::Ephemeral, &root.acl);
-            session.make_room(&mark).await?;
+            let flag =
+                Multi::new().create(&self.waiter_flag(key), "", CreateMode::Ephemeral, &root.acl);
+            session.make_room(&flag).await?;
             // The result is ignored, because the count of waiters is only a hint.
-            drop(session.commit(mark));
+            drop(session.commit(flag));
         }
         watched.await.map(|_| Reply::Done)
     }
@@ -107,12 +108,12 @@ impl Waiters {
     pub(super) async fn unsubscribe(&self, key: &[u8]) -> Result<Reply, Error> {
         self.unwatch(Purpose::Subscription, key);
         if !is_leader_key(key) {
-            let _ = self.locks.pool.first.delete(&self.mark(key)).await;
+            let _ = self.locks.pool.first.delete(&self.waiter_flag(key)).await;
         }
         Ok(Reply::Done)
     }
 
-    fn mark(&self, key: &[u8]) -> String {
+    fn waiter_flag(&self, key: &[u8]) -> String {
         let register = self.locks.root.path_of(&register(key));
         format!("{register}/{:x}", self.locks.pool.first.id)
     }

@@ -3,7 +3,7 @@
 //! them.
 //!
 //! ```text
-//!   step: poll a task │ let a server work │ turn a hub │ move the clock
+//!   step: poll a task │ let a server work │ run a hub │ move the clock
 //!         in this order of preference, one thing at a time, each with its number
 //! ```
 //!

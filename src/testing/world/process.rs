@@ -63,7 +63,7 @@ impl Process {
     }
 
     /// Runs one iteration of a hub that has work at `now`. Returns `false` if no hub has any.
-    pub(super) fn turn(&mut self, now: Instant) -> bool {
+    pub(super) fn step(&mut self, now: Instant) -> bool {
         if self.frozen_until > now {
             return false;
         }
@@ -87,7 +87,7 @@ impl Process {
         let Some(index) = self.running.iter().position(due) else {
             return false;
         };
-        if !self.running[index].turn(self.id, nodes, now) {
+        if !self.running[index].step(self.id, nodes, now) {
             let ended = self.running.remove(index);
             ended.leave(nodes, now);
         }
@@ -142,7 +142,7 @@ impl Running {
     }
 
     /// One iteration of the event loop, as in the driver. Returns `false` when the client has ended.
-    fn turn(&mut self, id: ClientId, nodes: &[Node], now: Instant) -> bool {
+    fn step(&mut self, id: ClientId, nodes: &[Node], now: Instant) -> bool {
         for (index, mut server) in nodes.iter().map(Node::server).enumerate() {
             let node = self.hub.node(index);
             self.conns[index].retain(|&(socket, conn)| {
@@ -166,7 +166,7 @@ impl Running {
             self.called = false;
             self.hub.abandoned();
         }
-        let goes_on = self.hub.turn(now);
+        let goes_on = self.hub.step(now);
         for (index, mut server) in nodes.iter().map(Node::server).enumerate() {
             let node = self.hub.node(index);
             let conns = &mut self.conns[index];

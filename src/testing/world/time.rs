@@ -43,7 +43,7 @@ impl World {
         }
         while let Some((_, id)) = self.next_process(now).filter(|(due, _)| *due == now) {
             self.0.woken.push(id as u64);
-            if self.0.processes.borrow_mut()[id].turn(now) {
+            if self.0.processes.borrow_mut()[id].step(now) {
                 return Step::Turned;
             }
         }

@@ -65,7 +65,7 @@ impl Pool {
         }
     }
 
-    /// The lock to probe first.
+    /// The lock to try first.
     pub(super) fn best_guess(&self) -> usize {
         let count = self.parts.len();
         let last = self.last_granted.swap(usize::MAX, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A modelled client. It runs one round at a time with the library's own rules, as `engine/record/round.rs` does.
+//! A modelled client. It runs one round at a time with the library's own rules, as `engine/entry/round.rs` does.
 
 use super::hold::Hold;
 use super::server::Marker;
@@ -95,7 +95,7 @@ impl Client {
                 round.sent(node);
                 self.send(node, Op::Grant { proposal });
             } else {
-                round.not_sent(node, Vote::Failed);
+                round.not_sent(node, Ballot::Failed);
             }
         }
         let fence = scenario.fencing;
@@ -135,7 +135,7 @@ impl Client {
         let lost = match &mut self.phase {
             Phase::Idle => false,
             Phase::Acquiring(pending) => {
-                pending.round.vote(node, Vote::Failed);
+                pending.round.vote(node, Ballot::Failed);
                 if let Some(fence) = &mut pending.fence
                     && fence.raising().contains(node)
                 {
@@ -189,12 +189,14 @@ impl Client {
         let votes = self.roster.counted(at(now)).contains(node);
         match (&mut self.phase, reply) {
             (Phase::Acquiring(pending), Reply::Granted { stored }) => {
-                pending.round.vote(node, Vote::Granted);
+                pending.round.vote(node, Ballot::Granted);
                 if let Some(fence) = &mut pending.fence {
                     fence.granted(node, stored);
                 }
             }
-            (Phase::Acquiring(pending), Reply::Refused) => pending.round.vote(node, Vote::Refused),
+            (Phase::Acquiring(pending), Reply::Refused) => {
+                pending.round.vote(node, Ballot::Refused)
+            }
             (Phase::Acquiring(pending), Reply::Raised(number)) => {
                 if let Some(fence) = &mut pending.fence {
                     fence.raised(node, number);

@@ -1,4 +1,4 @@
-//! A lease that a modelled client holds, and its extensions, as in `engine/record/lease.rs`.
+//! A lease that a modelled client holds, and its extensions, as in `engine/entry/lease.rs`.
 
 use super::client::{Client, Phase};
 use super::*;

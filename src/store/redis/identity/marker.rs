@@ -13,8 +13,8 @@ pub(in crate::store::redis) fn marker_key(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"since"].concat()
 }
 
-/// Formats a time. `write_time` is formatted as `@`, and the millisecond before it as `<`. `mark.lua` replaces these
-/// placeholders with actual times.
+/// Formats a time. `write_time` is formatted as `@`, and the millisecond before it as `<`. `write_marker.lua` replaces
+/// these placeholders with actual times.
 fn time(time: Millis, write_time: Option<Millis>) -> String {
     match write_time.and_then(|it| it.checked_sub(time)) {
         Some(0) => "@".to_owned(),

@@ -57,9 +57,9 @@ pub(super) struct Identification {
     /// Whether the reply to `HELLO` said that the server is a replica. This works even for a user who may not run
     /// `INFO`.
     pub(super) says_replica: bool,
-    /// How often `mark.lua` was sent since the server was last identified.
+    /// How often `write_marker.lua` was sent since the server was last identified.
     writes: u8,
-    /// The server's error for the last call of `mark.lua`, if that call failed.
+    /// The server's error for the last call of `write_marker.lua`, if that call failed.
     refusal: Option<Fault>,
     /// The finding of the first observation of this identification, before any write by this client.
     first_sight: FirstSight,
@@ -86,12 +86,12 @@ impl Identification {
         self.has_succeeded
     }
 
-    pub(super) fn on_mark_reply(&mut self, reply: &Value) {
+    pub(super) fn on_marker_written(&mut self, reply: &Value) {
         self.refusal = matches!(reply, Value::ServerError(_)).then(|| fault(reply));
     }
 
-    /// Handles a reply of `observe.lua`. Returns `None` if the stored keys need an update. A call of `mark.lua` has
-    /// then been written to `to`, and the caller must follow it with another observation.
+    /// Handles a reply of `observe.lua`. Returns `None` if the stored keys need an update. A call of `write_marker.lua`
+    /// has then been written to `to`, and the caller must follow it with another observation.
     ///
     /// # Errors
     /// The server is a replica, or cannot serve locks.
@@ -138,7 +138,7 @@ impl Identification {
             ));
         }
         self.writes += 1;
-        observation.write_mark(&decision, keyspace.prefix(), to);
+        observation.write_marker(&decision, keyspace.prefix(), to);
         Ok(None)
     }
 }

@@ -1,5 +1,5 @@
-//! Calls `observe.lua` and `mark.lua`, and parses the reply of `observe.lua` into the facts that decide whether the
-//! server has a vote (P10).
+//! Calls `observe.lua` and `write_marker.lua`, and parses the reply of `observe.lua` into the facts that decide whether
+//! the server has a vote (P10).
 
 use std::sync::Arc;
 
@@ -71,9 +71,9 @@ impl Observation {
         })
     }
 
-    /// Writes the call of `mark.lua` that replaces the observed values with those in `decision`. The call has one
-    /// reply.
-    pub(super) fn write_mark(&self, decision: &Decision, prefix: &[u8], to: &mut Pipeline) {
+    /// Writes the call of `write_marker.lua` that replaces the observed values with those in `decision`. The call has
+    /// one reply.
+    pub(super) fn write_marker(&self, decision: &Decision, prefix: &[u8], to: &mut Pipeline) {
         let is_new = !decision.marker_is_stored(&self.facts.stored);
         let write_time = is_new.then_some(self.facts.now);
         let origin = decision.origin.as_ref();
@@ -86,7 +86,7 @@ impl Observation {
         let old = self.values.iter().map(Vec::as_slice);
         let arguments: Vec<&[u8]> = old.chain(new.iter().map(String::as_bytes)).collect();
         to.call(
-            Script::Mark,
+            Script::WriteMarker,
             &keys.each_ref().map(|key| Some(&key[..])),
             &arguments,
         );

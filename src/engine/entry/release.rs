@@ -13,7 +13,7 @@ use crate::error::{Loss, ReleaseError};
 use crate::proto::{Op, OwnerToken, Reply, RequestId};
 use crate::quorum::{NodeSet, Quorum};
 
-pub(crate) struct PendingRelease {
+pub(crate) struct ReleaseRound {
     /// The request id, or `None` until the release is sent.
     id: Option<RequestId>,
     owner: OwnerToken,
@@ -41,9 +41,9 @@ pub(crate) struct PendingRelease {
     loss: Option<Loss>,
 }
 
-impl PendingRelease {
+impl ReleaseRound {
     fn new(owner: OwnerToken, targets: NodeSet, valid_until: Instant, expired_at: Instant) -> Self {
-        PendingRelease {
+        ReleaseRound {
             id: None,
             ends_lease: false,
             owner,
@@ -72,7 +72,7 @@ impl PendingRelease {
         // The release goes to every connected node, and to each disconnected node that may have the key.
         let targets = lease.touched_nodes().or(parts.nodes.connected());
         let owner = lease.secret().owner;
-        PendingRelease {
+        ReleaseRound {
             failed: parts.quorum.all().minus(targets),
             ends_lease: true,
             job: Some(now),
@@ -93,7 +93,7 @@ impl PendingRelease {
         if job.is_some() {
             parts.scheduler.start_rollback();
         }
-        Some(PendingRelease {
+        Some(ReleaseRound {
             absent: parts.quorum.all().minus(targets),
             job,
             ..Self::new(round.owner(), targets, now, expired_at)

@@ -23,16 +23,16 @@ mod ticket_check;
 pub(super) use join::JoinStep;
 pub(super) use lease::{Lease, LeaseRequest};
 pub(super) use refusal::Refusal;
-pub(super) use release::PendingRelease;
+pub(super) use release::ReleaseRound;
 pub(super) use round::{Decision, PendingRound};
 
 /// What a client knows about one lock that it wants or holds.
 ///
-/// Each lock has one *main* record, where all of its callers wait. A reader gets a record of its own while it acquires
+/// Each lock has one *main* entry, where all of its callers wait. A reader gets an entry of its own while it acquires
 /// and holds the lock, so that several readers can do so at once (P18).
-pub(crate) struct LockRecord {
+pub(crate) struct LockEntry {
     pub(super) key: Arc<[u8]>,
-    /// Whether this is one reader's record instead of the main one.
+    /// Whether this is one reader's entry instead of the main one.
     pub(super) is_reader: bool,
     pub(super) state: State,
     /// The callers in order of arrival. Rounds are only ever made for the first one.
@@ -40,13 +40,13 @@ pub(crate) struct LockRecord {
     /// Callers whose deadline passed during a round. They are answered when it ends.
     pub(super) overdue: ThinVec<WaiterId>,
     /// Releases that wait to be sent or to be answered.
-    pub(super) releases: ThinVec<PendingRelease>,
-    /// The state of the client's wait for other clients to release the lock. It is set only in a main record, and only
+    pub(super) releases: ThinVec<ReleaseRound>,
+    /// The state of the client's wait for other clients to release the lock. It is set only in a main entry, and only
     /// while the lock is contended.
     pub(super) waiting: Option<Box<Waiting>>,
     /// Why the last round failed.
     pub(super) refusal: Option<Box<Refusal>>,
-    /// The time of this record's earliest timer.
+    /// The time of this entry's earliest timer.
     pub(super) timer: Instant,
 }
 
@@ -62,9 +62,9 @@ pub(crate) enum State {
     Held(Box<Lease>),
 }
 
-impl LockRecord {
+impl LockEntry {
     pub(super) fn new(key: Arc<[u8]>) -> Self {
-        LockRecord {
+        LockEntry {
             key,
             is_reader: false,
             state: State::Free,
@@ -77,7 +77,7 @@ impl LockRecord {
         }
     }
 
-    /// When the record next needs a timer.
+    /// When the entry next needs a timer.
     pub(super) fn next_due(&self) -> Instant {
         let state = match &self.state {
             State::Free | State::Ready => Instant::FAR,
@@ -89,7 +89,7 @@ impl LockRecord {
         state.min(waiting.unwrap_or(Instant::FAR))
     }
 
-    /// Whether the record can be removed. A record with a [`Waiting`] stays until that state expires, because its
+    /// Whether the entry can be removed. An entry with a [`Waiting`] stays until that state expires, because its
     /// expiry ends the subscription to the lock.
     pub(super) fn is_idle(&self) -> bool {
         matches!(self.state, State::Free) && self.releases.is_empty() && self.waiting.is_none()
@@ -123,7 +123,7 @@ impl LockRecord {
         }
     }
 
-    /// Takes the round out, if one is in flight, and leaves the record `Free`.
+    /// Takes the round out, if one is in flight, and leaves the entry `Free`.
     pub(super) fn take_round(&mut self) -> Option<Box<PendingRound>> {
         match std::mem::replace(&mut self.state, State::Free) {
             State::Acquiring(round) => return Some(round),
@@ -132,7 +132,7 @@ impl LockRecord {
         None
     }
 
-    /// Takes the lease out, if the lock is held, and leaves the record `Free`.
+    /// Takes the lease out, if the lock is held, and leaves the entry `Free`.
     pub(super) fn take_lease(&mut self) -> Option<Box<Lease>> {
         match std::mem::replace(&mut self.state, State::Free) {
             State::Held(lease) => return Some(lease),
@@ -153,7 +153,7 @@ impl LockRecord {
         self.lease().is_some_and(|lease| lease.hold_id() == hold)
     }
 
-    /// Whether the record's lease or round has this owner token, shared or not.
+    /// Whether the entry's lease or round has this owner token, shared or not.
     pub(super) fn has_owner(&self, owner: OwnerToken) -> bool {
         match &self.state {
             State::Held(lease) => lease.secret().owner.is(&owner) && !lease.is_abandoned(),

@@ -16,11 +16,12 @@ use crate::engine::parts::Parts;
 use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::Queued;
-use crate::error::Vote as ReportedVote;
+use crate::error::Vote;
 use crate::proto::queue::{Place, QueueOp};
 use crate::proto::{ContenderId, Fault, FaultKind, Op, Owner, OwnerToken, Reply, RequestId};
 use crate::quorum::{
-    Agreement, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall, Verdict, Vote,
+    Agreement, Ballot, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall,
+    Verdict,
 };
 
 pub(crate) struct PendingRound {
@@ -32,7 +33,7 @@ pub(crate) struct PendingRound {
     /// round is never rolled back.
     attaches: bool,
     /// Each node's reply, for the caller's error.
-    reported: SmallVec<[Option<ReportedVote>; 5]>,
+    reported: SmallVec<[Option<Vote>; 5]>,
     /// The other contenders that the nodes have named in their refusals.
     contest: Contest,
     retries: u32,
@@ -163,7 +164,7 @@ impl PendingRound {
     /// Fails the round without sending any request, as if every node had refused.
     pub(crate) fn refuse(&mut self, quorum: Quorum) {
         for node in quorum.all().iter() {
-            self.tally.not_sent(node, Vote::Refused);
+            self.tally.not_sent(node, Ballot::Refused);
         }
     }
 
@@ -248,11 +249,11 @@ impl PendingRound {
     /// Counts a reply as a vote, and keeps it for the caller's error.
     fn count(&mut self, node: usize, reply: Reply, parts: &mut Parts) {
         let failure = |fault: &Fault| match fault.kind() {
-            _ if parts.nodes.rejects_permanently(node, fault) => Vote::Rejected,
+            _ if parts.nodes.rejects_permanently(node, fault) => Ballot::Rejected,
             FaultKind::OutOfMemory | FaultKind::Misconfigured | FaultKind::ReadOnly => {
-                Vote::Unwritable
+                Ballot::Unwritable
             }
-            _ => Vote::Failed,
+            _ => Ballot::Failed,
         };
         let (vote, reported) = match reply {
             Reply::Granted { stored } => {
@@ -262,9 +263,9 @@ impl PendingRound {
                 if let Some(fence) = &mut self.fence {
                     fence.granted(node, stored);
                 }
-                (Vote::Granted, ReportedVote::Granted)
+                (Ballot::Granted, Vote::Granted)
             }
-            Reply::Renewed => (Vote::Granted, ReportedVote::Granted),
+            Reply::Renewed => (Ballot::Granted, Vote::Granted),
             Reply::Held { contender, left }
             | Reply::Queued {
                 contender, left, ..
@@ -273,24 +274,21 @@ impl PendingRound {
                     self.contest.refused(node, contender.contender(), left);
                 }
                 let reported = match contender {
-                    Some(Owner::Readers) => ReportedVote::Shared { left },
-                    Some(Owner::WriterIntent) => ReportedVote::Reserved { left },
-                    Some(Owner::Reservation) => ReportedVote::Promised { left },
-                    Some(Owner::Holder(_)) | None => ReportedVote::Held { left },
+                    Some(Owner::Readers) => Vote::Shared { left },
+                    Some(Owner::WriterIntent) => Vote::Reserved { left },
+                    Some(Owner::Reservation) => Vote::Promised { left },
+                    Some(Owner::Holder(_)) | None => Vote::Held { left },
                 };
-                (Vote::Refused, reported)
+                (Ballot::Refused, reported)
             }
-            Reply::Absent => (Vote::Refused, ReportedVote::Absent),
+            Reply::Absent => (Ballot::Refused, Vote::Absent),
             Reply::NotSent(ref fault) => {
                 self.tally.not_sent(node, failure(fault));
-                self.reported[node].get_or_insert(ReportedVote::Failed(fault.clone()));
+                self.reported[node].get_or_insert(Vote::Failed(fault.clone()));
                 return;
             }
-            Reply::Failed(ref fault) => (failure(fault), ReportedVote::Failed(fault.clone())),
-            _ => (
-                Vote::Failed,
-                ReportedVote::Failed(FaultKind::Protocol.into()),
-            ),
+            Reply::Failed(ref fault) => (failure(fault), Vote::Failed(fault.clone())),
+            _ => (Ballot::Failed, Vote::Failed(FaultKind::Protocol.into())),
         };
         self.tally.vote(node, vote);
         self.reported[node].get_or_insert(reported);
@@ -312,11 +310,11 @@ impl PendingRound {
             Reply::Raised(None) => {
                 let detail = "its key was gone when its register was raised";
                 let fault = Fault::new(FaultKind::Register, detail);
-                self.reported[node] = Some(ReportedVote::Failed(fault));
+                self.reported[node] = Some(Vote::Failed(fault));
                 self.tally.revoke(node);
             }
             Reply::Failed(fault) | Reply::NotSent(fault) => {
-                self.reported[node] = Some(ReportedVote::Failed(fault.clone()));
+                self.reported[node] = Some(Vote::Failed(fault.clone()));
             }
             _ => {}
         }
@@ -414,7 +412,7 @@ impl PendingRound {
             }
         };
         for node in self.tally.granted().iter() {
-            self.reported[node] = Some(ReportedVote::Failed(fault.clone()));
+            self.reported[node] = Some(Vote::Failed(fault.clone()));
         }
         Decision::Failed(why)
     }
@@ -442,7 +440,7 @@ impl PendingRound {
     pub(crate) fn refusal(&self, why: Shortfall, parts: &mut Parts, now: Instant) -> Refusal {
         let voters = parts.nodes.voters_since(self.started(), now);
         let raising = self.fence.as_ref().map_or(NodeSet::EMPTY, Fence::raising);
-        let timeout = |what: &str| ReportedVote::Failed(Fault::new(FaultKind::Timeout, what));
+        let timeout = |what: &str| Vote::Failed(Fault::new(FaultKind::Timeout, what));
         let queued = match (self.queued_on.is_empty(), self.must_watch) {
             (true, _) => Queued::No,
             (false, false) => Queued::Behind(self.ahead),
@@ -453,19 +451,19 @@ impl PendingRound {
         let is_overloaded = parts.scheduler.overload(self.started(), 0).is_some();
         let is_busy = |node| is_overloaded && parts.nodes.has_served_since(node, halfway);
         let vote = |node: usize| match &self.reported[node] {
-            Some(ReportedVote::Granted) if !voters.contains(node) => {
-                ReportedVote::Failed(parts.nodes.no_vote_reason(node, now))
+            Some(Vote::Granted) if !voters.contains(node) => {
+                Vote::Failed(parts.nodes.no_vote_reason(node, now))
             }
-            Some(ReportedVote::Granted) if raising.contains(node) => {
+            Some(Vote::Granted) if raising.contains(node) => {
                 timeout("no answer to the raise of its fencing register")
             }
             Some(vote) => vote.clone(),
-            None if self.tally.retrying().contains(node) => ReportedVote::Held { left: None },
+            None if self.tally.retrying().contains(node) => Vote::Held { left: None },
             None if now >= self.expires() && !is_busy(node) => {
                 let limit = self.spec.terms.timing.node_timeout().as_millis();
                 timeout(&format!("no answer within {limit} ms"))
             }
-            None => ReportedVote::NotWaitedFor,
+            None => Vote::NotWaitedFor,
         };
         let mut refusal = Refusal::new(why, &parts.nodes, now, vote);
         refusal.queued = queued;
