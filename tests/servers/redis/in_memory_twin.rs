@@ -351,7 +351,7 @@ const SHARE: &str = include_str!("../../../src/store/redis/share.lua");
 const FORCE: &str = include_str!("../../../src/store/redis/force.lua");
 const RECORD: &str = include_str!("../../../src/store/redis/record.lua");
 const LABEL: &str = include_str!("../../../src/store/redis/label.lua");
-const MARK: &str = include_str!("../../../src/store/redis/mark.lua");
+const MARK: &str = include_str!("../../../src/store/redis/write_marker.lua");
 
 /// Returns a script as the client sends it, without comments and indentation.
 fn bare(text: &str) -> String {
