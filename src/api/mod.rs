@@ -9,6 +9,7 @@ pub(crate) mod core;
 pub(crate) mod guard;
 pub(crate) mod jobs;
 pub(crate) mod lock;
+mod overrides;
 pub(crate) mod ready;
 mod refusal;
 pub(crate) mod ticket;

@@ -10,6 +10,7 @@ use tracing::{Instrument, warn};
 
 use crate::api::core::Core;
 use crate::api::guard::{Guard, Held};
+use crate::api::overrides::Overrides;
 use crate::config::whole_millis;
 use crate::error::{AcquireError, ConfigError, Printable, ReleaseError, RunError};
 use crate::quorum::Wait;
@@ -30,7 +31,6 @@ mod votes;
 use any::Pool;
 use options::HoldOptions;
 pub(crate) use options::Resource;
-pub(super) use part::Overrides;
 use part::Part;
 
 /// Describes what to lock, and with which settings. **It holds nothing:** keeping a `Lock` in a
