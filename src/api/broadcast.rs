@@ -1,11 +1,8 @@
 //! Sends admin operations, such as reads of keys and writes of records, to all nodes of a client.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
-use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use tokio::sync::oneshot;
 
 use super::core::Core;
@@ -14,6 +11,10 @@ use crate::engine::{Command, WeakHandle};
 use crate::error::AcquireError;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, NodeState, NodeStatus, Reply};
 use crate::quorum::Quorum;
+
+mod gather;
+
+pub(crate) use gather::Patience;
 
 pub(crate) type NodeReply = Result<AdminReply, Fault>;
 
@@ -72,64 +73,50 @@ impl Broadcaster {
     }
 
     /// Sends `op` to one node immediately. The operation is executed even if the future is dropped.
+    ///
+    /// A proxy may drop an idle connection without notice. If the request fails that way, the future repeats it once,
+    /// over the new connection.
     pub(crate) fn send(&self, node: usize, op: AdminOp) -> impl Future<Output = NodeReply> + use<> {
-        let (reply, answer) = oneshot::channel();
-        self.handle.send(Command::Query {
-            node,
-            admin_op: op,
-            reply,
-        });
-        async move {
-            match answer.await {
-                Ok(Reply::Admin(answer)) => *answer,
-                Ok(Reply::NotSent(fault) | Reply::Failed(fault)) => Err(fault),
-                _ => Err(Fault::new(
-                    FaultKind::ConnectionLost,
-                    "the client is closed",
-                )),
-            }
-        }
+        self.send_with(node, op, || {})
     }
 
-    /// Sends `op` to every node immediately, and yields the replies as they arrive.
-    pub(crate) fn broadcast(
+    /// Like [`Broadcaster::send`], but calls `on_repeat` if the request is repeated.
+    fn send_with<F: FnOnce()>(
         &self,
-        op: &AdminOp,
-    ) -> impl Stream<Item = (usize, NodeReply)> + Unpin + use<> {
-        let send = |node| {
-            let reply = self.send(node, op.clone());
-            async move { (node, reply.await) }
-        };
-        FuturesUnordered::from_iter((0..self.names.len()).map(send))
+        node: usize,
+        op: AdminOp,
+        on_repeat: F,
+    ) -> impl Future<Output = NodeReply> + use<F> {
+        let handle = self.handle.clone();
+        let first = query(&handle, node, op.clone());
+        // If a forced release was executed after all, a second one would free the next holder's lock.
+        let is_repeatable = !matches!(op, AdminOp::ForceRelease(_));
+        async move {
+            match first.await {
+                Err(fault) if fault.is_after_idle() && is_repeatable => {
+                    on_repeat();
+                    query(&handle, node, op).await
+                }
+                reply => reply,
+            }
+        }
     }
 
     /// Sends `op` to every node immediately. The future returns the number of nodes that confirmed it, as soon as that
     /// number reaches `enough` or all nodes have replied.
     pub(crate) fn write(&self, op: &AdminOp, enough: usize) -> impl Future<Output = usize> + use<> {
-        let is_done = |(_, reply): &(usize, NodeReply)| {
-            std::future::ready(*reply == Ok(AdminReply::Done(true)))
-        };
-        self.broadcast(op).filter(is_done).take(enough).count()
+        self.gather(op, Patience::Unlimited).confirmations(enough)
     }
 
     /// Sends `op` to every node, and returns each node's reply. Once a quorum has answered, the remaining nodes have
     /// one more `node_timeout` before they count as timed out.
     pub(crate) async fn read(&self, op: &AdminOp) -> Vec<NodeReply> {
-        let mut replies: Vec<NodeReply> = vec![Err(FaultKind::Timeout.into()); self.names.len()];
-        let mut pending = self.broadcast(op);
-        while replies.iter().flatten().count() < self.quorum().needed() {
-            let Some((node, reply)) = pending.next().await else {
-                return replies;
-            };
-            replies[node] = reply;
-        }
-        let mut timeout = pin!(self.sleep(self.node_timeout));
-        while let Either::Left((Some((node, reply)), _)) =
-            select(pending.next(), timeout.as_mut()).await
-        {
-            replies[node] = reply;
-        }
-        replies
+        let replies = self
+            .gather(op, Patience::AfterQuorum)
+            .until(|_| false)
+            .await;
+        let or_timeout = |reply: Option<_>| reply.unwrap_or(Err(FaultKind::Timeout.into()));
+        replies.into_iter().map(or_timeout).collect()
     }
 
     /// The state of each node, or nothing if the client's thread has ended.
@@ -149,5 +136,28 @@ impl Broadcaster {
             }
         }
         faults
+    }
+}
+
+fn query(
+    handle: &WeakHandle,
+    node: usize,
+    admin_op: AdminOp,
+) -> impl Future<Output = NodeReply> + use<> {
+    let (reply, answer) = oneshot::channel();
+    handle.send(Command::Query {
+        node,
+        admin_op,
+        reply,
+    });
+    async move {
+        match answer.await {
+            Ok(Reply::Admin(answer)) => *answer,
+            Ok(Reply::NotSent(fault) | Reply::Failed(fault)) => Err(fault),
+            _ => Err(Fault::new(
+                FaultKind::ConnectionLost,
+                "the client is closed",
+            )),
+        }
     }
 }

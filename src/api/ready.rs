@@ -3,10 +3,9 @@
 use std::fmt;
 use std::pin::pin;
 
-use futures::StreamExt;
-use futures::future::{Either, join_all, select};
+use futures::future::{join_all, select};
 
-use super::broadcast::Broadcaster;
+use super::broadcast::{Broadcaster, Patience};
 use super::client::Client;
 use crate::engine::Command;
 use crate::error::AcquireError;
@@ -57,24 +56,12 @@ impl Client {
 
         let mut results: Vec<Result<(), Fault>> =
             vec![Err(FaultKind::Timeout.into()); nodes.names.len()];
-        let mut replies = nodes.broadcast(&AdminOp::ReadRecord(done_key(&unused)));
-        'waiting: loop {
-            // Connecting has its own time limit. So while a node is still connecting, the `node_timeout` of the probe
-            // is restarted each time it expires.
-            let is_connecting =
-                |node: &NodeStatus| matches!(node.state, NodeState::Connecting { .. });
-            let was_connecting = self.nodes().await.iter().any(is_connecting);
-            let mut timeout = pin!(nodes.sleep(nodes.node_timeout));
-            loop {
-                match select(replies.next(), timeout.as_mut()).await {
-                    Either::Left((Some((node, reply)), _)) => results[node] = reply.map(drop),
-                    Either::Right((Ok(()), _)) if was_connecting => continue 'waiting,
-                    _ => break 'waiting,
-                }
-                let answered = results.iter().flatten().count();
-                if answered >= needed && has_quorum(&self.observed(&results).await) {
-                    return Ok(());
-                }
+        let mut replies = nodes.gather(&AdminOp::ReadRecord(done_key(&unused)), Patience::OneRound);
+        while let Some((node, reply)) = replies.next().await {
+            results[node] = reply.map(drop);
+            let answered = results.iter().flatten().count();
+            if answered >= needed && has_quorum(&self.observed(&results).await) {
+                return Ok(());
             }
         }
 

@@ -12,9 +12,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::select;
-use futures::stream::StreamExt;
 
-use super::broadcast::{Broadcaster, NodeReply};
+use super::broadcast::{Broadcaster, NodeReply, Patience};
 use super::core::Core;
 use super::ticket::LeaseTicket;
 use crate::engine::Secret;
@@ -83,16 +82,17 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
     let nodes = Broadcaster::start(core)?;
     let (quorum, started) = (nodes.quorum(), nodes.now());
     let read = AdminOp::ReadRecord(keys(core, ticket).1);
-    let mut votes = read_quorum(&nodes, &read, &ticket.secret).await;
-    let faults = |votes: &[Option<Verdict>]| {
-        let faults = votes.iter().flatten().filter_map(|it| it.clone().err());
-        faults.collect::<Vec<_>>()
+    let has_quorum = |replies: &[Option<NodeReply>]| {
+        replies.iter().flatten().flatten().count() >= quorum.needed()
     };
-    // Read once more if a request failed on an idle connection, which a proxy may have dropped.
-    if faults(&votes).iter().any(Fault::is_after_idle) {
-        votes = read_quorum(&nodes, &read, &ticket.secret).await;
-    }
-    let faults = faults(&votes);
+    let replies = nodes
+        .gather(&read, Patience::Unlimited)
+        .until(has_quorum)
+        .await;
+    let verdict = |reply: Option<NodeReply>| Some(judge(reply?, &ticket.secret));
+    let votes: Vec<_> = replies.into_iter().map(verdict).collect();
+    let faults = votes.iter().flatten().filter_map(|vote| vote.clone().err());
+    let faults: Vec<_> = faults.collect();
     let refusals = faults.iter().filter(|fault| fault.is_permanent()).count();
     let headline = if faults.contains(&never_granted()) || refusals > quorum.spare() {
         Headline::Rejected
@@ -116,19 +116,6 @@ pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, Ac
         limit: None,
     };
     Err(attempt.into_error())
-}
-
-/// Reads the record until a quorum has answered without a fault or a contradicting token, or until all nodes have
-/// answered. Nodes that have not answered by then are `None` in the result.
-async fn read_quorum(nodes: &Broadcaster, read: &AdminOp, secret: &Secret) -> Vec<Option<Verdict>> {
-    let mut votes = vec![None; nodes.names.len()];
-    let mut replies = nodes.broadcast(read);
-    while votes.iter().flatten().flatten().count() < nodes.quorum().needed()
-        && let Some((node, reply)) = replies.next().await
-    {
-        votes[node] = Some(judge(reply, secret));
-    }
-    votes
 }
 
 fn judge(reply: NodeReply, secret: &Secret) -> Verdict {

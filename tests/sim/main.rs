@@ -47,6 +47,7 @@ mod extend;
 mod fencing;
 mod fleet;
 mod hand_over;
+mod idle_connections;
 mod invariants;
 mod jobs;
 mod load;

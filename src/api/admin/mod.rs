@@ -159,18 +159,6 @@ impl Client {
     /// # Errors
     /// The node did not answer, or answered with an error.
     async fn ask(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
-        // Never repeat a forced release. If the first one was executed, a second would free the next holder's lock.
-        let is_repeatable = !matches!(admin_op, AdminOp::ForceRelease(_));
-        match self.ask_once(node, admin_op.clone()).await {
-            // Retry once if the request failed on an idle connection, which a proxy may have dropped.
-            Err(fault) if fault.is_after_idle() && is_repeatable => {
-                self.ask_once(node, admin_op).await
-            }
-            reply => reply,
-        }
-    }
-
-    async fn ask_once(&self, node: usize, admin_op: AdminOp) -> Result<AdminReply, Fault> {
         let unusable =
             |error: AcquireError| Fault::new(FaultKind::ConnectionLost, error.to_string());
         let nodes = Broadcaster::start(self.core()).map_err(unusable)?;

@@ -1,13 +1,9 @@
 //! The median time of the nodes' clocks, which a minority of wrong clocks cannot distort (P35).
 
-use std::pin::pin;
 use std::time::SystemTime;
 
-use futures::StreamExt;
-use futures::future::{Either, select};
-
 use super::done_mark::{millis, since_epoch};
-use crate::api::broadcast::Broadcaster;
+use crate::api::broadcast::{Broadcaster, Patience};
 use crate::clock::{Clock, Instant};
 use crate::proto::{AdminOp, AdminReply};
 use crate::quorum::Quorum;
@@ -32,29 +28,20 @@ impl Moment {
     /// too few nodes answer, or if their clocks disagree too much to determine the median.
     pub(crate) async fn on_store(self, nodes: &Broadcaster, tolerance: u64) -> Option<u64> {
         let (quorum, mut times) = (nodes.quorum(), Vec::new());
-        let mut replies = nodes.broadcast(&AdminOp::Time);
-        // This timeout is awaited only once a quorum has answered, and limits the wait for the remaining nodes.
-        let mut timeout = pin!(nodes.sleep(nodes.node_timeout));
-        loop {
-            let reply = match times.len() < quorum.needed() {
-                true => replies.next().await,
-                false => match select(replies.next(), timeout.as_mut()).await {
-                    Either::Left((reply, _)) => reply,
-                    Either::Right(_) => None,
-                },
-            };
+        let mut replies = nodes.gather(&AdminOp::Time, Patience::AfterQuorum);
+        while let Some((_, reply)) = replies.next().await {
             match reply {
-                Some((_, Ok(AdminReply::Time(Some(time))))) => {
+                Ok(AdminReply::Time(Some(time))) => {
                     times.push(millis(time.saturating_sub(nodes.now().since(self.instant))));
                 }
-                Some((_, Ok(_))) => times.push(self.wall),
-                Some((_, Err(_))) => {}
-                None => return break_tie(&mut times, quorum, self.wall, tolerance),
+                Ok(_) => times.push(self.wall),
+                Err(_) => {}
             }
             if let Some(time) = agreed(&mut times, quorum, tolerance) {
                 return Some(time);
             }
         }
+        break_tie(&mut times, quorum, self.wall, tolerance)
     }
 }
 

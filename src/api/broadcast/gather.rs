@@ -1,0 +1,122 @@
+//! Gathers the nodes' replies to one operation, and decides how long to wait for them.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use futures::future::{Either, select};
+use futures::stream::{FuturesUnordered, StreamExt};
+
+use super::{Broadcaster, NodeReply};
+use crate::clock::Instant;
+use crate::proto::{AdminOp, AdminReply, NodeState, NodeStatus};
+
+/// How long to wait for nodes that have not replied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// Until their connections fail, which ends every request.
+    Unlimited,
+    /// The same, but for only one `node_timeout` once a quorum has answered.
+    AfterQuorum,
+    /// For one `node_timeout`. It starts again while a node is connecting, which has a time limit of its own, and after
+    /// a request was repeated.
+    OneRound,
+}
+
+type PendingReply = Pin<Box<dyn Future<Output = (usize, NodeReply)> + Send + Sync>>;
+
+/// The outstanding replies to an operation that was sent to every node.
+pub(crate) struct Replies {
+    nodes: Broadcaster,
+    pending: FuturesUnordered<PendingReply>,
+    patience: Patience,
+    /// How many nodes have replied without a fault.
+    answered: usize,
+    deadline: Option<Instant>,
+    /// Whether a request has had to wait for a new connection since `deadline` was set.
+    was_connecting: Arc<AtomicBool>,
+}
+
+impl Broadcaster {
+    /// Sends `op` to every node immediately. It is executed even if the result is dropped.
+    pub(crate) fn gather(&self, op: &AdminOp, patience: Patience) -> Replies {
+        let was_connecting = Arc::new(AtomicBool::new(false));
+        let send = |node| -> PendingReply {
+            let flag = Arc::clone(&was_connecting);
+            let reply = self.send_with(node, op.clone(), move || flag.store(true, Relaxed));
+            Box::pin(async move { (node, reply.await) })
+        };
+        Replies {
+            nodes: self.clone(),
+            pending: (0..self.names.len()).map(send).collect(),
+            patience,
+            answered: 0,
+            deadline: None,
+            was_connecting,
+        }
+    }
+}
+
+impl Replies {
+    /// Returns the next reply and its node, or `None` when all nodes have replied or the time is up.
+    pub(crate) async fn next(&mut self) -> Option<(usize, NodeReply)> {
+        let (node, reply) = loop {
+            let Some(deadline) = self.deadline().await else {
+                break self.pending.next().await?;
+            };
+            let timeout = pin!(self.nodes.sleep(deadline.since(self.nodes.now())));
+            if let Either::Left((reply, _)) = select(self.pending.next(), timeout).await {
+                break reply?;
+            }
+            if self.patience != Patience::OneRound || !self.was_connecting.load(Relaxed) {
+                return None;
+            }
+            self.deadline = None;
+        };
+        self.answered += usize::from(reply.is_ok());
+        Some((node, reply))
+    }
+
+    /// Collects the replies, in the order of the nodes, until they are conclusive or there are no more.
+    pub(crate) async fn until(
+        mut self,
+        is_conclusive: impl Fn(&[Option<NodeReply>]) -> bool,
+    ) -> Vec<Option<NodeReply>> {
+        let mut replies = vec![None; self.nodes.names.len()];
+        while !is_conclusive(&replies)
+            && let Some((node, reply)) = self.next().await
+        {
+            replies[node] = Some(reply);
+        }
+        replies
+    }
+
+    /// Counts the nodes that confirm a write, up to `enough`.
+    pub(crate) async fn confirmations(self, enough: usize) -> usize {
+        let count = |replies: &[Option<NodeReply>]| {
+            let answers = replies.iter().flatten().flatten();
+            answers
+                .filter(|answer| **answer == AdminReply::Done(true))
+                .count()
+        };
+        count(&self.until(|replies| count(replies) >= enough).await)
+    }
+
+    /// Starts the timeout if that is due, and returns its end.
+    async fn deadline(&mut self) -> Option<Instant> {
+        if self.deadline.is_none() {
+            match self.patience {
+                Patience::AfterQuorum if self.answered >= self.nodes.quorum().needed() => {}
+                Patience::AfterQuorum | Patience::Unlimited => return None,
+                Patience::OneRound => {
+                    let connects =
+                        |node: &NodeStatus| matches!(node.state, NodeState::Connecting { .. });
+                    let is_connecting = self.nodes.statuses().await.iter().any(connects);
+                    self.was_connecting.store(is_connecting, Relaxed);
+                }
+            }
+            self.deadline = Some(self.nodes.now().after(self.nodes.node_timeout));
+        }
+        self.deadline
+    }
+}

@@ -1,0 +1,61 @@
+//! The first call after a proxy has dropped the client's idle connections without notice.
+
+use std::time::SystemTime;
+
+use quorumlock::{Client, LeaseTicket};
+
+use crate::common::{JOB, acquire, finish, ms, process, run, world};
+
+fn first_call<T, F>(call: impl FnOnce(Client, LeaseTicket) -> F) -> T
+where
+    F: Future<Output = T> + Send + 'static,
+    T: Send + 'static,
+{
+    let world = world(3);
+    // A new connection takes longer than the first request leaves of its `node_timeout`.
+    (0..3).for_each(|node| world.server(node).latency(ms(20), ms(20)));
+    let me = process(&world, ms(60_000));
+    let (guard, job) = (acquire(&world, &me), report(&me.1));
+    let prepare = world.spawn(me.0, async move {
+        let work = |_| async { Ok::<_, ()>(()) };
+        job.run(work).await.unwrap().unwrap();
+        guard.detach().await.unwrap()
+    });
+    let ticket = finish(&world, &prepare, ms(1_000));
+    run(&world, ms(3_000));
+    (0..3).for_each(|node| world.link(me.0, node).silence());
+    finish(&world, &world.spawn(me.0, call(me.1, ticket)), ms(3_000))
+}
+
+fn report(client: &Client) -> quorumlock::Job {
+    let time = SystemTime::UNIX_EPOCH + ms(1_000);
+    client.lock("report").once_for(time)
+}
+
+#[test]
+fn client_is_ready() {
+    first_call(|client, _| async move { client.ready().await }).unwrap();
+}
+
+#[test]
+fn finished_job_is_done() {
+    assert!(first_call(|client, _| async move { report(&client).is_done().await }).unwrap());
+}
+
+#[test]
+fn free_lock_reads_as_free() {
+    first_call(|client, _| async move { client.lock("free").wait(ms(0)).wait_until_free().await })
+        .unwrap();
+}
+
+#[test]
+fn held_lock_reads_as_held() {
+    let status = first_call(|client, _| async move { client.status(JOB).await });
+    assert!(status.unwrap().state.is_held());
+}
+
+#[test]
+fn ticket_attaches() {
+    let guard = first_call(|client, ticket| async move { client.attach(&ticket).await });
+    assert_eq!(guard.unwrap().resource(), JOB.as_bytes());
+}
