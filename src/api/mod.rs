@@ -12,5 +12,6 @@ pub(crate) mod lock;
 mod overrides;
 pub(crate) mod ready;
 mod refusal;
+mod retries;
 pub(crate) mod ticket;
 mod ticket_record;

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::backoff::{Retry, fraction};
+use super::backoff::{Retry, TimeoutBackoff, fraction};
 use super::contest::Contested;
 use super::round::Shortfall;
 use crate::clock::Instant;
@@ -68,8 +68,7 @@ pub(crate) struct Acquisition {
     delays: u32,
     /// The number of split votes (rounds in which no contender had a quorum) since the lock was last seen held.
     splits: u32,
-    /// The window from which the delay is drawn if the next round times out too.
-    window: Duration,
+    timeouts: TimeoutBackoff,
     /// Under `retry.attempts`, when the next attempt is due.
     next_attempt: Instant,
 }
@@ -80,9 +79,6 @@ const POLL: Duration = Duration::from_secs(2);
 
 /// The longest delay after a split vote, in round trips.
 const MAX_DELAY_RTTS: u32 = 64;
-
-/// The longest delay after repeated timeouts, in node timeouts. By default that is the 2 s of a reconnect.
-const MAX_WINDOW: u32 = 4;
 
 impl Acquisition {
     /// How many rounds have ended.
@@ -137,10 +133,7 @@ impl Acquisition {
         let contest = failed
             .contest
             .filter(|_| failed.why == Shortfall::Contended);
-        // Nodes that answer too late still do the work of the round and its rollback, so hundreds of callers could keep
-        // them overloaded. The window therefore grows with each timeout after the first.
-        let window = self.window.min(failed.timeout.saturating_mul(MAX_WINDOW));
-        self.window = (window + failed.timeout) * 2;
+        let after_timeout = self.timeouts.delay(failed.timeout, random);
         match contest {
             Some(Contested::Split { rivals, .. }) => {
                 let delay = self.after_split(rivals, failed.rtt, random);
@@ -158,7 +151,7 @@ impl Acquisition {
             _ => {
                 let delay = retry.backoff(self.delays, random);
                 self.delays = self.delays.saturating_add(1);
-                Next::RetryAt(now.after(delay.max(fraction(window, random))))
+                Next::RetryAt(now.after(delay.max(after_timeout)))
             }
         }
     }

@@ -30,6 +30,16 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
+    /// Delays that double from `delay` up to `max_delay`, for any number of attempts.
+    pub(crate) const fn doubling(delay: Duration, max_delay: Duration, jitter: Jitter) -> Self {
+        Retry {
+            delay,
+            max_delay,
+            jitter,
+            attempts: None,
+        }
+    }
+
     /// Returns the next delay, given that `earlier` delays came before it. Before jitter, each delay is twice as long
     /// as the previous one, up to `max_delay`. `random` is one uniform draw over all of `u64`.
     pub(crate) fn backoff(&self, earlier: u32, random: u64) -> Duration {
@@ -51,6 +61,26 @@ impl Retry {
         let rest = mean.saturating_mul(delays.saturating_sub(DRAWN));
         let drawn = (0..delays.min(DRAWN)).map(|earlier| self.backoff(earlier, random()));
         Some(drawn.fold(rest, Duration::saturating_add))
+    }
+}
+
+/// The longest delay after repeated timeouts, in node timeouts. By default that is the 2 s of a reconnect.
+const MAX_WINDOW: u32 = 4;
+
+/// The delay after rounds that time out. Nodes that answer too late still do the work of a round and its rollback, so
+/// hundreds of callers could keep them overloaded. The delay therefore grows with each timeout after the first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TimeoutBackoff {
+    /// The window from which the delay is drawn if the next round times out too.
+    window: Duration,
+}
+
+impl TimeoutBackoff {
+    /// Returns the least delay after a failed round. `timeout` is the one that the round has run into, or zero.
+    pub(crate) fn delay(&mut self, timeout: Duration, random: u64) -> Duration {
+        let window = self.window.min(timeout.saturating_mul(MAX_WINDOW));
+        self.window = (window + timeout) * 2;
+        fraction(window, random)
     }
 }
 

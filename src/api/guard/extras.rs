@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use super::Guard;
 use super::label::{Await, Label, LabelWriter};
+use crate::api::retries::Retries;
 use crate::clock::Instant;
 use crate::config::whole_millis;
 use crate::engine::Command;
 use crate::error::{ExtendError, Loss, ReleaseError};
 use crate::proto::OwnerToken;
-use crate::quorum::Quorum;
+use crate::quorum::{Jitter, Quorum, Retry};
 
 /// The default label of a lock that stays taken after its release because of `at_least`.
 const KEPT: &str = "kept by at_least";
 
-/// The first pause between two attempts to extend the keys for the minimum hold time. It doubles each time.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The pauses between attempts to extend the keys for the minimum hold time.
+const RETRY: Retry = Retry::doubling(Duration::from_millis(50), Duration::MAX, Jitter::None);
 
 pub(super) struct Extras {
     pub(super) writer: Arc<LabelWriter>,
@@ -127,19 +128,15 @@ impl Guard {
         let extras = self.extras().await.map_err(ExtendError::Lost)?;
         let nodes = extras.writer.nodes();
         let until = nodes.now().after(minimum);
-        let give_up = nodes
-            .now()
-            .after(self.first.core.settings().time_scale() / 2);
-        let mut delay = RETRY_DELAY;
+        let core = &self.first.core;
+        let mut retries = Retries::new(core, RETRY, core.settings().time_scale() / 2);
         let is_secured = loop {
             if self.cover(until.since(nodes.now())).await? {
                 break true;
             }
-            let left = give_up.since(nodes.now());
-            if left.is_zero() || nodes.sleep(delay.min(left)).await.is_err() {
+            if !retries.pause().await.unwrap_or(false) {
                 break false;
             }
-            delay = delay.saturating_mul(2);
         };
         *extras.minimum() = Some(Minimum { until, is_secured });
         is_secured.then_some(()).ok_or(ExtendError::Unconfirmed)

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use rand::RngExt;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::observer::{Interest, Observation, Observer, not_awaited};
@@ -14,11 +13,17 @@ use crate::api::background;
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::Held;
 use crate::api::lock::{Lock, Resource};
+use crate::api::retries::Retries;
 use crate::error::{AcquireError, Attempt, Headline, NodeVote, RunError, Vote};
 use crate::proto::{FaultKind, KeyState};
+use crate::quorum::{Jitter, Retry};
 
-/// The longest pause between two attempts at a lock that looks free and cannot be acquired.
-const MAX_BACKOFF: Duration = Duration::from_millis(250);
+/// The pauses between attempts at a lock that looks free and cannot be acquired.
+const RETRY: Retry = Retry::doubling(
+    Duration::from_millis(4),
+    Duration::from_millis(250),
+    Jitter::Full,
+);
 
 /// The channel on which one waiting caller receives each newly read state of the lock.
 type Waiter = UnboundedSender<Arc<Observation>>;
@@ -98,27 +103,26 @@ impl Lock {
         let lock = self.clone();
         async move {
             let resource = lock.single("fill_once").map_err(AcquireError::from)?;
-            let clock = &resource.core.source().clock;
-            let started = clock.now();
-            let left = || lock.wait_limit().saturating_sub(clock.now().since(started));
-            let mut backoff = Duration::ZERO;
+            let mut retries = Retries::new(&resource.core, RETRY, lock.wait_limit());
+            let mut has_waited = false;
             let guard = loop {
                 if let Some(found) = look().await.transpose() {
                     return Ok(found);
                 }
-                if !backoff.is_zero() {
+                if has_waited {
                     // The lock became free but the cache is still empty. Either the caller that ran `fill` failed, or
                     // several callers tried the lock at once and none got it. A random pause lets one caller win.
-                    let pause = backoff.mul_f64(resource.core.rng().random()).min(left());
-                    Broadcaster::start(&resource.core)?.sleep(pause).await?;
+                    retries.pause().await?;
                 }
                 match lock.try_acquire().await {
                     Ok(guard) => break guard,
-                    Err(error) if error.is_retryable() && !left().is_zero() => {}
+                    Err(error) if error.is_retryable() && !retries.left().is_zero() => {
+                        retries.note(&error)
+                    }
                     Err(error) => return Err(error.into()),
                 }
-                wait_until_free(&resource, left()).await?;
-                backoff = (backoff * 2).clamp(Duration::from_millis(4), MAX_BACKOFF);
+                wait_until_free(&resource, retries.left()).await?;
+                has_waited = true;
             };
             let look_or_fill = |held| async move {
                 // The previous holder may have filled the cache since this caller looked.

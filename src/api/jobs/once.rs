@@ -16,12 +16,14 @@ use super::done_mark::{DoneMark, MAX_TIME, millis, since_epoch};
 use super::schedule::{Call, Schedule};
 use super::skip::{JobOutcome, Skip, SkipReason};
 use super::store_time::Moment;
-use super::tick::{RETRY_DELAY, Retry, Tick, still_held};
+use super::tick::{RETRY_DELAY, Tick, pause, still_held};
 use crate::api::broadcast::Broadcaster;
 use crate::api::guard::{Guard, Held};
 use crate::api::lock::Lock;
 use crate::api::refusal::refused;
+use crate::api::retries::Retries;
 use crate::error::{AcquireError, ConfigError, JobError, Origin, Printable};
+use crate::quorum::{Jitter, Retry};
 
 /// The longest lifetime of a mark. etcd refuses leases of more than 285 years.
 const MAX_LIFETIME: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -349,19 +351,16 @@ impl Job {
     /// holder has time to record its start.
     pub async fn has_started(&self) -> Result<bool, JobError> {
         let (tick, nodes) = self.connect()?;
-        let until = nodes.now().after(nodes.node_timeout * 3);
-        let mut delay = RETRY_DELAY;
+        let retry = Retry::doubling(RETRY_DELAY, Duration::MAX, Jitter::None);
+        let mut retries = Retries::new(&tick.resource.core, retry, nodes.node_timeout * 3);
         loop {
             let reading = tick.read(&nodes).await;
             if reading.is_some_and(|it| it.call.has_started(&it.last)) {
                 return Ok(true);
             }
-            let left = until.since(nodes.now());
-            if left.is_zero() {
+            if !retries.pause().await? {
                 return Ok(false);
             }
-            nodes.sleep(delay.min(left)).await?;
-            delay = delay.saturating_mul(2);
         }
     }
 
@@ -416,12 +415,12 @@ impl Job {
     async fn decide(&self, guard: &Guard) -> Result<Result<JobRun, Skip>, JobError> {
         let (tick, nodes) = self.connect()?;
         tick.owner(guard).await?;
-        let retry = Retry::new(tick, &nodes);
+        let mut retries = tick.retries();
         let reading = loop {
             if let Some(reading) = tick.read(&nodes).await {
                 break reading;
             }
-            retry.pause(guard, JobError::Unavailable).await?;
+            pause(&mut retries, guard, JobError::Unavailable).await?;
         };
         let call = reading.call;
         let mark = match call.decide(&reading.last) {

@@ -13,10 +13,12 @@ use crate::api::broadcast::{Broadcaster, NodeReply};
 use crate::api::guard::Guard;
 use crate::api::lock::Resource;
 use crate::api::refusal::refused;
+use crate::api::retries::Retries;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ConfigError, JobError, Origin};
 use crate::proto::record::{RecordWrite, done_key};
 use crate::proto::{AdminOp, OwnerToken};
+use crate::quorum::{Jitter, Retry};
 
 /// The pause between two attempts to read or write the mark.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -48,6 +50,13 @@ pub(super) struct Reading {
 }
 
 impl Tick {
+    /// Paces the attempts to read or write the mark, for one TTL at most.
+    pub(super) fn retries(&self) -> Retries<'_> {
+        let core = &self.resource.core;
+        let steady = Retry::doubling(RETRY_DELAY, RETRY_DELAY, Jitter::None);
+        Retries::new(core, steady, core.settings().time_scale())
+    }
+
     /// The owner token with which `guard` holds the job's lock, alone or in a set.
     pub(super) async fn owner(&self, guard: &Guard) -> Result<OwnerToken, JobError> {
         let owner = guard.owner_of(&self.resource.key).await;
@@ -157,9 +166,9 @@ impl Tick {
         let op = self
             .write_op(guard, DoneMark { expires, ..mark }, now)
             .await?;
-        let (needed, retry) = (nodes.quorum().needed(), Retry::new(self, nodes));
+        let (needed, mut retries) = (nodes.quorum().needed(), self.retries());
         while nodes.write(&op, needed).await < needed {
-            retry.pause(guard, failure.clone()).await?;
+            pause(&mut retries, guard, failure.clone()).await?;
             // A node accepts the mark only if it has the lock's key. Extend the lock to restore the key on nodes that
             // lost it.
             let _ = guard.extend().await;
@@ -190,26 +199,13 @@ pub(super) fn still_held(guard: &Guard) -> Result<(), JobError> {
     guard.loss().map(JobError::Lost).map_or(Ok(()), Err)
 }
 
-/// Paces the attempts to read or write the mark, for one TTL at most.
-pub(super) struct Retry<'a> {
-    nodes: &'a Broadcaster,
-    until: Instant,
-}
-
-impl<'a> Retry<'a> {
-    pub(super) fn new(tick: &Tick, nodes: &'a Broadcaster) -> Self {
-        let until = nodes
-            .now()
-            .after(tick.resource.core.settings().time_scale());
-        Retry { nodes, until }
-    }
-
-    pub(super) async fn pause(&self, guard: &Guard, failure: JobError) -> Result<(), JobError> {
-        let slept = self.nodes.sleep(RETRY_DELAY).await;
-        still_held(guard)?;
-        match slept.is_ok() && self.nodes.now() < self.until {
-            true => Ok(()),
-            false => Err(failure),
-        }
-    }
+/// Waits for the next attempt to read or write the mark, or returns `failure` if there is none.
+pub(super) async fn pause(
+    retries: &mut Retries<'_>,
+    guard: &Guard,
+    failure: JobError,
+) -> Result<(), JobError> {
+    let goes_on = retries.pause().await.unwrap_or(false);
+    still_held(guard)?;
+    goes_on.then_some(()).ok_or(failure)
 }

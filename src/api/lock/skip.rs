@@ -5,20 +5,27 @@
 //! the work were skipped because of such keys, no host would do it. So before it reports contention, this module reads
 //! the nodes to confirm that the lock has a holder.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use rand::RngExt;
 
 use super::{Lock, Part, Target};
 use crate::api::admin::verdict;
 use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Guard;
+use crate::api::retries::Retries;
 use crate::error::{AcquireError, Headline};
 use crate::proto::{AdminOp, Fault, key};
+use crate::quorum::{Jitter, Retry};
 
-/// How often a refused try is repeated while no holder can be confirmed. The pauses add up to about 3 s.
-const MAX_RETRIES: u32 = 12;
+/// How a refused try is repeated while no holder can be confirmed. The pauses add up to about 3 s.
+const RETRY: Retry = Retry {
+    delay: Duration::from_millis(40),
+    max_delay: Duration::from_millis(640),
+    jitter: Jitter::Full,
+    attempts: NonZeroU32::new(13),
+};
 
 /// The pause after a set was refused. It lets the release of the set's partial grants arrive, so that the following
 /// read does not mistake them for a holder.
@@ -60,32 +67,31 @@ impl Lock {
     /// ```
     pub async fn acquire_unless_held(&self) -> Result<Guard, AcquireError> {
         let mut outcome = self.acquire().await;
-        if let (Err(AcquireError::Unavailable(_)), Some(part)) = (&outcome, self.parts().first())
+        let Some(part) = self.parts().first() else {
+            return outcome;
+        };
+        if matches!(outcome, Err(AcquireError::Unavailable(_)))
             && self.wait_limit().is_zero()
             && await_lookups(part).await?
         {
             outcome = self.acquire().await;
         }
-        let mut retries = 0;
+        let mut retries = Retries::new(&part.core, RETRY, Duration::MAX);
         loop {
-            let (mut attempt, core) = match (outcome, self.parts().first()) {
-                (Err(AcquireError::Contended(attempt)), Some(part)) => (attempt, &part.core),
-                (outcome, _) => return outcome,
+            let Err(AcquireError::Contended(mut attempt)) = outcome else {
+                return outcome;
             };
-            let nodes = Broadcaster::start(core)?;
+            let nodes = Broadcaster::start(&part.core)?;
             if let Target::All(_) = self.target {
                 nodes.sleep(SETTLE_TIME).await?;
             }
             if attempt.held_here && self.parts().len() == 1 || self.has_holder().await? {
                 return Err(AcquireError::Contended(attempt));
             }
-            if retries == MAX_RETRIES {
+            if !retries.pause().await? {
                 attempt.headline = Headline::Unavailable;
                 return Err(AcquireError::Unavailable(attempt));
             }
-            retries += 1;
-            let longest = Duration::from_millis(20 << retries.min(5));
-            nodes.sleep(longest.mul_f64(core.rng().random())).await?;
             outcome = self.try_acquire().await;
         }
     }

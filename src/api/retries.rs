@@ -1,0 +1,110 @@
+//! Paces the attempts of a call that the caller's future repeats. The engine paces the rounds of an acquisition by the
+//! same rules (P12).
+
+use std::mem;
+use std::time::Duration;
+
+use rand::Rng;
+
+use super::broadcast::Broadcaster;
+use super::core::Core;
+use crate::clock::Instant;
+use crate::error::{AcquireError, Vote, WaitLimit};
+use crate::proto::FaultKind;
+use crate::quorum::Retry;
+use crate::quorum::backoff::TimeoutBackoff;
+
+/// The state of a call between its attempts.
+pub(crate) struct Retries<'a> {
+    core: &'a Core,
+    retry: Retry,
+    started: Instant,
+    wait: Duration,
+    failures: u32,
+    timeouts: TimeoutBackoff,
+    has_timed_out: bool,
+}
+
+impl<'a> Retries<'a> {
+    /// Starts a call whose last attempt begins after `wait`, or sooner if `retry` limits their number.
+    pub(crate) fn new(core: &'a Core, retry: Retry, wait: Duration) -> Self {
+        Retries {
+            core,
+            retry,
+            started: core.source().clock.now(),
+            wait,
+            failures: 0,
+            timeouts: TimeoutBackoff::default(),
+            has_timed_out: false,
+        }
+    }
+
+    pub(crate) fn waited(&self) -> Duration {
+        self.core.source().clock.now().since(self.started)
+    }
+
+    pub(crate) fn left(&self) -> Duration {
+        self.wait.saturating_sub(self.waited())
+    }
+
+    /// Counts a failed attempt, and sleeps until the next one. Returns `false` at once if that attempt was the last.
+    ///
+    /// # Errors
+    /// The client is closed.
+    pub(crate) async fn pause(&mut self) -> Result<bool, AcquireError> {
+        let earlier = self.failures;
+        self.failures = earlier.saturating_add(1);
+        if self.limit().is_some() {
+            return Ok(false);
+        }
+        let (nodes, random) = (Broadcaster::start(self.core)?, self.core.rng().next_u64());
+        // A caller that counts its attempts has chosen their delays too.
+        let timeout = if mem::take(&mut self.has_timed_out) && self.retry.attempts.is_none() {
+            nodes.node_timeout
+        } else {
+            Duration::ZERO
+        };
+        let delay = self.retry.backoff(earlier, random);
+        let delay = delay.max(self.timeouts.delay(timeout, random));
+        nodes.sleep(delay.min(self.left())).await?;
+        Ok(true)
+    }
+
+    /// Notes why an attempt has failed, so that the next pause is longer if nodes keep timing out.
+    pub(crate) fn note(&mut self, error: &AcquireError) {
+        let is_timeout =
+            |vote: &Vote| matches!(vote, Vote::Failed(fault) if fault.kind() == FaultKind::Timeout);
+        if let AcquireError::Unavailable(attempt) = error {
+            self.has_timed_out = attempt.votes.iter().any(|node| is_timeout(&node.vote));
+        }
+    }
+
+    /// Repeats `attempt` while it fails with [`AcquireError::Unavailable`]. The last error describes the whole call.
+    pub(crate) async fn while_unavailable<T, F>(
+        mut self,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, AcquireError>
+    where
+        F: Future<Output = Result<T, AcquireError>>,
+    {
+        loop {
+            let mut last = match attempt().await.inspect_err(|error| self.note(error)) {
+                Err(AcquireError::Unavailable(last)) if !self.wait.is_zero() => last,
+                outcome => return outcome,
+            };
+            if !self.pause().await? {
+                (last.rounds, last.waited) = (self.failures, self.waited());
+                last.limit = self.limit();
+                return Err(AcquireError::Unavailable(last));
+            }
+        }
+    }
+
+    /// The limit that the call has reached, if any.
+    fn limit(&self) -> Option<WaitLimit> {
+        match self.retry.attempts {
+            Some(most) if self.failures >= most.get() => Some(WaitLimit::Attempts(self.failures)),
+            _ => self.left().is_zero().then_some(WaitLimit::Time(self.wait)),
+        }
+    }
+}
