@@ -169,10 +169,12 @@ pub(crate) struct Run {
     /// Like --wait, but a number without a unit means seconds, as with flock
     #[arg(long, short = 'w', value_name = "SECONDS", conflicts_with = "wait")]
     timeout: Option<String>,
-    /// Take the lock as a reader, together with other users of --shared (Redis and Valkey only).
-    /// Without it the lock is exclusive
+    /// Take the lock as a reader, together with other users of --shared (Redis and Valkey only)
     #[arg(long, short)]
     pub(crate) shared: bool,
+    /// Take the lock exclusively, which is the default, as with flock
+    #[arg(long, short = 'x', short_alias = 'e', overrides_with = "shared")]
+    exclusive: bool,
     /// Use the bare name as the Redis key, and so share the lock with redsync, node-redlock, redis-py
     /// and rslock. It does not exclude a run without this option
     #[arg(long)]
@@ -229,6 +231,9 @@ pub(crate) struct Run {
     /// What to do if the lock is held elsewhere [default: fail; for a scheduled job, skip after the wait]
     #[arg(long, value_name = "WHAT")]
     pub(crate) if_held: Option<IfHeld>,
+    /// The exit status if the lock is held elsewhere, as with flock. With 0 there is no message [default: 75]
+    #[arg(long, short = 'E', value_name = "NUMBER", conflicts_with = "if_held")]
+    pub(crate) conflict_exit_code: Option<u8>,
     /// Do not say who holds the lock, neither while waiting for it nor with status 75, and report
     /// no skip of a scheduled job except for a mark in the future
     #[arg(long, short)]
@@ -270,8 +275,11 @@ impl Run {
 
     /// Whether the command exits with 0, instead of failing, if another client holds the lock for the whole wait.
     pub(crate) fn skips_if_held(&self) -> bool {
-        self.if_held
-            .map_or(self.is_scheduled(), |it| it == IfHeld::Skip)
+        match (self.if_held, self.conflict_exit_code) {
+            (Some(choice), _) => choice == IfHeld::Skip,
+            (None, Some(status)) => status == 0,
+            (None, None) => self.is_scheduled(),
+        }
     }
 
     /// Whether the command is a scheduled job, which runs once for each tick (scheduled time) across all hosts.

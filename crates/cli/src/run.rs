@@ -156,7 +156,7 @@ async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
                 let text = |holder: &str| format!("did not get lock {name}: {holder}");
                 acquire::report_holder(plan, out, "held", text).await;
             }
-            exit::HELD
+            plan.args.conflict_exit_code.unwrap_or(exit::HELD)
         }
         AcquireError::Unavailable(_) | AcquireError::Rejected(_) | AcquireError::TooSlow(_) => {
             out.report("unavailable", error);
