@@ -1,11 +1,12 @@
 //! The `Display` forms of the reports. The command formats its own tables for statuses and listings.
 
 use std::fmt;
+use std::time::Duration;
 
 use super::check::report::{NodeReport, Report};
 use super::verdict::faults;
 use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
-use crate::api::admin::text::{cut, short, tail};
+use crate::api::admin::text::{abbreviate, coarse, cut, short};
 use crate::error::Printable;
 
 /// `lock "nightly": held by 3f9a01bc… on 5 nodes, 7.2 s left`
@@ -151,7 +152,7 @@ fn foreign(nodes: &[NodeKey]) -> usize {
 }
 
 /// The widest line of a report.
-const WIDTH: usize = 100;
+const WIDTH: usize = 80;
 const INDENT: &str = "         ";
 
 impl fmt::Display for Report {
@@ -186,11 +187,11 @@ impl fmt::Display for Report {
     }
 }
 
-fn cells(node: &NodeReport) -> [String; 8] {
+fn cells(node: &NodeReport) -> [String; 7] {
     let known = |text: Option<String>| text.unwrap_or_else(|| "?".to_owned());
     let server = node.product.as_ref().zip(node.version.as_ref());
     let vote = match node.votes_in {
-        Some(left) => format!("in {}", short(left)),
+        Some(left) => format!("in {}", coarse(left)),
         None => if node.votes { "yes" } else { "no" }.to_owned(),
     };
     let data = match (node.aof, node.rdb) {
@@ -207,35 +208,63 @@ fn cells(node: &NodeReport) -> [String; 8] {
         }
         _ => "?",
     };
-    let clock = node
-        .clock
-        .map(|it| format!("{:+.1} ± {:.1} ms", it.offset_ms, it.offset_doubt_ms));
+    let clock = node.clock.map(|clock| {
+        let sign = if clock.offset_ms < 0.0 { '-' } else { '+' };
+        format!(
+            "{sign}{}±{}",
+            millis(clock.offset_ms.abs()),
+            millis(clock.offset_doubt_ms)
+        )
+    });
+    let latency = |span: Duration| millis(span.as_secs_f64() * 1e3);
     [
-        tail(&node.name, 24),
         known(server.map(|(product, version)| cut(&format!("{product} {version}"), 14))),
-        known(node.uptime.map(short)),
+        known(node.uptime.map(coarse)),
         vote,
         data.to_owned(),
-        known(node.p50.map(short)),
-        known(node.p99.map(short)),
+        known(node.p50.map(latency)),
+        known(node.p99.map(latency)),
         known(clock),
     ]
 }
 
-/// Prints a line for each node, in columns as wide as their widest cell.
+/// Formats a number of milliseconds without its unit, which is in the column's heading.
+fn millis(value: f64) -> String {
+    match value {
+        ..1.0 => format!("{value:.2}"),
+        1.0..10.0 => format!("{value:.1}"),
+        _ => format!("{value:.0}"),
+    }
+}
+
+/// Prints a row for each node. The names get the room that the other columns leave, or else lines of their own.
 fn table(f: &mut fmt::Formatter<'_>, nodes: &[NodeReport], is_store: bool) -> fmt::Result {
     let vote = if is_store { "locks" } else { "vote" };
-    let head = ["node", "server", "up", vote, "data", "p50", "p99", "clock"];
+    let head = ["server", "up", vote, "data", "p50 ms", "p99 ms", "clock ms"];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(nodes.iter().map(cells));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: [_; 8] = std::array::from_fn(|column| width(column).unwrap_or(0));
-    for row in &rows {
+    let widths: [_; 7] = std::array::from_fn(|column| width(column).unwrap_or(0));
+    let room = WIDTH.saturating_sub(widths.iter().map(|width| width + 2).sum());
+    let whole: Vec<&str> = nodes.iter().map(|node| &*node.name).collect();
+    let mut names = vec!["node".to_owned()];
+    match abbreviate(&whole, room) {
+        Some(short) => names.extend(short),
+        None => names.extend(whole.into_iter().map(str::to_owned)),
+    }
+    let lengths = names.iter().map(|name| name.chars().count());
+    let indent = lengths.filter(|length| *length <= room).max().unwrap_or(0);
+    for (name, row) in names.iter().zip(&rows) {
+        if name.chars().count() > indent {
+            write!(f, "{name}\n{:indent$}", "")?;
+        } else {
+            write!(f, "{name:indent$}")?;
+        }
         let cells = row.iter().zip(widths);
         let line: String = cells
-            .map(|(cell, width)| format!("{cell:<width$}  "))
+            .map(|(cell, width)| format!("  {cell:<width$}"))
             .collect();
-        writeln!(f, "{}", cut(line.trim_end(), WIDTH))?;
+        writeln!(f, "{}", line.trim_end())?;
     }
     Ok(())
 }

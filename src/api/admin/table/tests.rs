@@ -58,3 +58,9 @@ fn durations_are_shown_in_a_suitable_unit() {
         assert_eq!(short(Duration::from_millis(millis)), text);
     }
 }
+
+#[test]
+fn uptime_is_shown_in_whole_seconds() {
+    let shown = [0, 7, 7_200].map(|seconds| coarse(Duration::from_secs(seconds)));
+    assert_eq!(shown, ["<1 s", "7 s", "2 h"]);
+}

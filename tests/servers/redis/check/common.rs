@@ -44,7 +44,7 @@ pub async fn check(config: Config) -> Report {
         assert!(!text.contains(PASSWORD), "{text}");
     }
     for line in texts[0].lines() {
-        assert!(line.chars().count() <= 100, "too wide: {line}");
+        assert!(line.chars().count() <= 80, "too wide: {line}");
     }
     report
 }
