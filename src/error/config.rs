@@ -148,7 +148,10 @@ impl fmt::Display for ConfigError {
         if !known {
             write!(f, " ({origin})")?;
         }
-        write!(f, ": {}", self.problem())?;
+        if !setting.is_empty() || !known {
+            f.write_str(": ")?;
+        }
+        f.write_str(self.problem())?;
         match self.remedy() {
             "" => Ok(()),
             remedy => write!(f, "; {remedy}"),
