@@ -4,10 +4,19 @@
 #
 #     COPY --from=registry.example/quorumlock:1 /usr/local/bin/quorumlock /usr/local/bin/
 #
-# It needs five machines, since no two nodes may be on one; with three, write three nodes everywhere. Before Kubernetes
-# 1.34 an update restarts all nodes at once: there, add `updateStrategy: {type: OnDelete}`, and delete each pod when all are ready.
+# It needs five machines, since no two nodes may be on one; with three, write three nodes everywhere.
+# Both pod templates meet the Pod Security level "restricted".
 #
-# First: kubectl create secret generic lock --from-literal=password="$(openssl rand -hex 32)"
+# The nodes accept two passwords, and clients use the first. Begin with the same value for both:
+#
+#     secret=$(openssl rand -hex 32)
+#     kubectl create secret generic lock --from-literal=password="$secret" --from-literal=spare="$secret"
+#
+# To change the password, update the Secret in three steps. In one step, new pods could not log in to the old nodes.
+#
+#     1. password=OLD spare=NEW  Run `kubectl rollout restart statefulset/lock`, and wait for `rollout status`.
+#     2. password=NEW spare=OLD  Wait until the jobs that started with the old password have ended.
+#     3. password=NEW spare=NEW  Restart the nodes again.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,7 +38,8 @@ spec:
   serviceName: lock
   replicas: 5
   podManagementPolicy: Parallel
-  # A new pod has a new address, and the cluster's DNS may serve the old one for 30 s.
+  # A new pod has a new address, and the cluster's DNS may serve the old one for 30 s. Kubernetes 1.33 also replaces
+  # one pod at a time, but ignores this setting, which matters with restart_guard = "trust-aof".
   minReadySeconds: 30
   selector:
     matchLabels:
@@ -51,13 +61,23 @@ spec:
         runAsNonRoot: true
         runAsUser: 999
         fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: valkey
           image: valkey/valkey:8.1.10-alpine
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           args:
             - valkey-server
-            - --requirepass
-            - $(PASSWORD)
+            - --user
+            - default
+            - "on"
+            - ">$(PASSWORD)"
+            - ">$(SPARE)"
+            - allkeys
+            - allchannels
+            - allcommands
             - --appendonly
             - "yes"
             - --save
@@ -70,6 +90,9 @@ spec:
             - name: PASSWORD
               valueFrom:
                 secretKeyRef: {name: lock, key: password}
+            - name: SPARE
+              valueFrom:
+                secretKeyRef: {name: lock, key: spare}
           ports:
             - containerPort: 6379
           readinessProbe:
@@ -86,6 +109,12 @@ spec:
         - name: gate
           image: registry.example/quorumlock:1
           command: [sh, -c, 'trap exit TERM; sleep 2147483647 & wait']
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 128Mi}
           startupProbe:
             exec:
               command: [quorumlock, check, --restart, --wait, 5m]
@@ -156,6 +185,11 @@ spec:
           restartPolicy: Never
           # TERM reaches the job through quorumlock, which keeps the lock until the job is gone.
           terminationGracePeriodSeconds: 60
+          securityContext:
+            runAsNonRoot: true
+            # The image's user "nobody". Kubernetes can verify only a number.
+            runAsUser: 65534
+            seccompProfile: {type: RuntimeDefault}
           containers:
             - name: nightly
               image: registry.example/quorumlock:1
@@ -174,6 +208,12 @@ spec:
                 - sh
                 - -c
                 - echo "the nightly work"
+              securityContext:
+                allowPrivilegeEscalation: false
+                capabilities: {drop: [ALL]}
+              resources:
+                requests: {cpu: 50m, memory: 32Mi}
+                limits: {memory: 128Mi}
               env:
                 - name: QUORUMLOCK_CONFIG
                   value: /etc/quorumlock/quorumlock.toml

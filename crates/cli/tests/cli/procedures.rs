@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorumlock::Config;
 use quorumlock::blocking::Client;
-use support::{Cluster, Proxy, Server, eventually};
+use quorumlock::{Config, Node};
+use support::{Cluster, Proxy, Reply, Server, eventually};
 
 use crate::common::{LIMIT, Running, Site, program};
 
@@ -19,6 +19,9 @@ restart_server() { step stop "$1"; sleep 1; step start "$1"; }
 stop_old_server() { step stop "$1"; }
 empty_new_server() { step empty "$1"; }
 move_name() { step move "$1"; }
+old=first new=second
+on_each_node() { step "$@"; }
+update_clients() { step clients "$new"; }
 "#;
 
 fn script(heading: &str) -> String {
@@ -105,6 +108,59 @@ fn replacement_fails_no_call() {
     follow("Replacing a node", "auto");
 }
 
+/// After each step all connections are closed, so that the holder must log in again.
+#[test]
+fn password_change_locks_no_client_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let (password, step) = (dir.path().join("password"), dir.path().join("step"));
+    fs::write(&password, "first").unwrap();
+    let cluster = Cluster::with(3, |index, server| {
+        let users = dir.path().join(format!("{index}.acl"));
+        fs::write(&users, "user locker on >first ~* &* +@all\n").unwrap();
+        server.args(["--aclfile", users.to_str().unwrap()])
+    });
+    let config = cluster.iter().fold(Config::default(), |config, server| {
+        config.node(
+            Node::url(server.url())
+                .username("locker")
+                .password_file(&password),
+        )
+    });
+    let client = Client::with_config(config.ttl(LIMIT)).unwrap();
+    let held = client.lock("held").acquire().unwrap();
+
+    let script = script("Changing the password");
+    let mut operator = Running::start(program("sh", dir.path(), &["-c", &script]));
+    while eventually(LIMIT, || step.exists() || operator.has_ended()) && step.exists() {
+        let line = fs::read_to_string(&step).unwrap();
+        let words: Vec<_> = line.split_whitespace().collect();
+        if let ["clients", new] = words[..] {
+            fs::write(&password, new).unwrap();
+        } else {
+            for server in cluster.iter() {
+                assert_eq!(server.probe().command(&words), Reply::Simple("OK".into()));
+            }
+        }
+        for server in cluster.iter() {
+            server
+                .probe()
+                .command(&["CLIENT", "KILL", "USER", "locker"]);
+        }
+        drop(client.lock("call").acquire().unwrap());
+        assert!(held.is_held(), "{line}: {:?}", held.loss());
+        fs::remove_file(&step).unwrap();
+    }
+    assert_eq!(operator.finish().code(), 0);
+    held.release().unwrap();
+    for server in cluster.iter() {
+        server.restart();
+        let accepts = |password| {
+            server.probe().command(&["AUTH", "locker", password]) == Reply::Simple("OK".into())
+        };
+        assert_eq!(["first", "second"].map(accepts), [false, true]);
+    }
+}
+
 #[test]
 fn restart_check_has_a_status_for_each_no() {
     let site = Site::start(3);
@@ -119,9 +175,10 @@ fn restart_check_has_a_status_for_each_no() {
         );
     }
     let only = site.cluster[2].url();
-    assert_eq!(
-        site.run(&["check", "--restart", "--node", &only]).code(),
-        64
+    let refused = site.run(&["check", "--restart", "--node", &only]);
+    assert!(
+        refused.code() == 64 && refused.err.starts_with("quorumlock: a restart"),
+        "{refused:?}"
     );
     assert_eq!(site.run(&["check", "--wait", "1s"]).code(), 64);
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use saphyr::{LoadableYamlNode, Yaml};
+use support::Server;
 
 use crate::common::*;
 
@@ -163,4 +164,80 @@ fn kubernetes_example_configures_all_five_nodes() {
     assert!(!support::eventually(TTL, || gate.has_ended()));
     site.cluster[4].restart();
     assert_eq!(gate.finish_within(2 * LIMIT).code(), 0);
+}
+
+/// The specifications of the nodes' pods and of the job's pod.
+fn kubernetes_pods(text: &str) -> [Yaml<'_>; 2] {
+    let documents = Yaml::load_from_str(text).expect("YAML");
+    let spec = |kind| {
+        let found = documents
+            .iter()
+            .find(|document| document["kind"].as_str() == Some(kind));
+        &found.expect(kind)["spec"]
+    };
+    [spec("StatefulSet"), &spec("CronJob")["jobTemplate"]["spec"]]
+        .map(|spec| spec["template"]["spec"].clone())
+}
+
+#[test]
+fn kubernetes_pods_are_restricted_and_have_resources() {
+    for pod in kubernetes_pods(&example("kubernetes/nightly.yaml")) {
+        let security = &pod["securityContext"];
+        assert_eq!(security["runAsNonRoot"].as_bool(), Some(true));
+        assert!(security["runAsUser"].as_integer() > Some(0));
+        assert_eq!(
+            security["seccompProfile"]["type"].as_str(),
+            Some("RuntimeDefault")
+        );
+        for container in pod["containers"].as_vec().expect("a list") {
+            let security = &container["securityContext"];
+            assert_eq!(security["allowPrivilegeEscalation"].as_bool(), Some(false));
+            assert_eq!(security["capabilities"]["drop"][0].as_str(), Some("ALL"));
+            assert!(container["resources"]["requests"]["cpu"].is_string());
+            assert!(container["resources"]["limits"]["memory"].is_string());
+        }
+    }
+}
+
+/// During each step in the example's header, pods with the previous Secret run beside pods with the next one.
+#[test]
+fn kubernetes_password_change_locks_no_pod_out() {
+    let text = example("kubernetes/nightly.yaml");
+    let [pod, _] = kubernetes_pods(&text);
+    let arguments = pod["containers"][0]["args"].as_vec().expect("a list");
+    let steps = text.lines().filter_map(|line| {
+        let (password, rest) = line.split_once(". password=")?.1.split_once(" spare=")?;
+        Some((password, rest.split(' ').next()?))
+    });
+    let start = |(password, spare)| {
+        let words = arguments[1..]
+            .iter()
+            .map(|word| word.as_str().expect("text"));
+        let words = words.map(|word| {
+            word.replace("$(PASSWORD)", password)
+                .replace("$(SPARE)", spare)
+        });
+        (Server::builder().args(words).start(), password)
+    };
+    let stages: Vec<_> = [("OLD", "OLD")]
+        .into_iter()
+        .chain(steps)
+        .map(start)
+        .collect();
+    let dir = tempfile::tempdir().expect("a directory");
+    let job = |server: &Server, password: &str| {
+        let mut job = command(dir.path(), &["run", "nightly", "true"]);
+        job.env(
+            "QUORUMLOCK_NODES",
+            format!("redis://:{password}@127.0.0.1:{}", server.port()),
+        );
+        Running::start(job).finish().code()
+    };
+    for ((old_node, old_password), (new_node, new_password)) in stages.iter().zip(&stages[1..]) {
+        assert_eq!(
+            [job(old_node, new_password), job(new_node, old_password)],
+            [0, 0]
+        );
+    }
+    assert_eq!(job(&stages[3].0, "OLD"), 69);
 }
