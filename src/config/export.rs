@@ -67,7 +67,9 @@ impl Config {
                 Values::default().set(name, value, given.origin())?;
                 text.push_str(&format!("{name} = {value}\n"));
             } else if let Some(effective) = effective.get(index) {
-                text.push_str(&format!("# {name} = {}\n", effective.value()));
+                let unused = self.unused_value(effective);
+                let default = unused.as_deref().unwrap_or(effective.value());
+                text.push_str(&format!("# {name} = {default}\n"));
             }
         }
         match super::prefix::stray_characters(&self.values.prefix) {

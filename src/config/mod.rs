@@ -355,6 +355,15 @@ impl Config {
         Ok(nodes.chain(values.rows()).collect())
     }
 
+    /// The configured value of `row` as TOML, if these nodes ignore it. A single node ignores `restart_guard`. Showing
+    /// its effective "off" would invite users to copy that value to a list of several nodes.
+    #[doc(hidden)] // For the command.
+    #[must_use]
+    pub fn unused_value(&self, row: &Effective) -> Option<String> {
+        let given = value::Value::show(&self.values.restart_guard);
+        (row.name == "restart_guard" && row.value != given).then_some(given)
+    }
+
     /// Adds the warning that the setting [`names::RETIRED`], given as `name`, has no effect.
     pub(crate) fn ignore_retired(&mut self, name: &str, origin: &Origin) {
         let problem = "has no effect, since fencing registers never expire";

@@ -100,12 +100,7 @@ impl SharedSettings {
             // A single node has no guard by default, and gets one client by client before a second node is added.
             let is_dangerous = is_concurrent && self.nodes.len().max(other.nodes.len()) > 1;
             let effect = "both can hold one lock after nodes restart";
-            report(
-                "restart_guard",
-                |of| of.restart_guard.clone(),
-                effect,
-                is_dangerous,
-            );
+            report("restart_guard", Self::guard_name, effect, is_dangerous);
         }
         // These two need to agree only among the clients of one lock, and the record does not name locks.
         if self.plain_keys != other.plain_keys {
@@ -123,6 +118,14 @@ impl SharedSettings {
     /// whole milliseconds.
     fn forgets_leases_of(&self, other: &Self) -> bool {
         self.has_restart_guard() && self.restart_delay.as_millis() < other.safe_delay.as_millis()
+    }
+
+    /// The record has the effective guard, which for a single node is "off" even if the user has left it at "auto".
+    fn guard_name(&self) -> String {
+        if self.nodes.len() == 1 && !self.has_restart_guard() {
+            return "unused (one node)".to_owned();
+        }
+        self.restart_guard.clone()
     }
 
     fn node_list(&self) -> String {

@@ -102,3 +102,11 @@ fn missing_entry_is_no_other_list() {
         assert_eq!(ours.disagreements(&views), []);
     }
 }
+
+#[test]
+fn default_guard_of_one_node_is_not_called_off() {
+    let mut single = client("b", 0b1);
+    single.restart_guard = "off".into();
+    let found = client("a", 0b11).disagreements(&views(0b11, &single, 0b1));
+    assert_eq!(found[0].theirs, "unused (one node)");
+}
