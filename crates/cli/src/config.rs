@@ -4,9 +4,9 @@ use quorumlock::Origin;
 use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
+use super::layout::columns;
 use super::out::Out;
 use super::settings::Loaded;
-use super::table::columns;
 
 pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     let rows = found.config.effective()?;
@@ -27,6 +27,13 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
     };
     let rows = rows.iter().map(|row| {
         let (name, value, origin) = (row.name(), row.value(), row.origin());
+        if let Some(value) = found.config.unused_value(row) {
+            return [
+                name.to_owned(),
+                format!("= {value}"),
+                format!("# {origin}; unused with one node"),
+            ];
+        }
         let scheme = row.scheme().map(|scheme| format!(" ({scheme}://)"));
         let value = format!("= {value}{}", scheme.unwrap_or_default());
         [name.to_owned(), value, format!("# {origin}")]

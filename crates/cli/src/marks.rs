@@ -9,19 +9,26 @@ use quorumlock::{AcquireError, Client, ForgetError, Mark, Marks};
 use serde_json::json;
 
 use super::exit::{self, Failure};
+use super::holder::describe_holder;
+use super::layout::{columns, unwrapped};
 use super::out::Out;
-use super::table::{columns, name};
+use super::progress;
+use super::table::name;
 
 pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8, Failure> {
     show(&client.marks(prefix.as_bytes()).await, "", out)
 }
 
 pub(crate) async fn forget(client: &Client, resource: &OsStr, out: Out) -> Result<u8, Failure> {
-    let mark = match client.forget_mark(resource.as_bytes()).await {
+    let (resource, name) = (resource.as_bytes(), name(resource.as_bytes()));
+    let waiting = async |_| match client.status(resource).await {
+        Ok(status) => format!("waiting for lock {name}: {}", describe_holder(&status)),
+        Err(error) => error.to_string(),
+    };
+    let mark = match progress::during(client.forget_mark(resource), out, waiting).await {
         Ok(mark) => mark,
         Err(error) => return Ok(failed(&error, out)),
     };
-    let name = name(resource.as_bytes());
     let (text, code) = match &mark {
         Some(mark) => {
             let table = table(std::slice::from_ref(mark));
@@ -94,5 +101,18 @@ fn table(marks: &[Mark]) -> String {
         ]
     };
     let head = ["job", "tick", "last run finished", "expires", "note"].map(str::to_owned);
-    columns([head].into_iter().chain(marks.iter().map(row)))
+    // A narrow terminal has no room for three times and a note, so the expiry becomes part of the note.
+    let narrow_row = |mark: &Mark| {
+        let [job, tick, finished, expires, note] = row(mark);
+        let note = match mark.expires {
+            Some(_) if note.is_empty() => format!("expires {expires}"),
+            Some(_) => format!("{note}; expires {expires}"),
+            None => note,
+        };
+        [job, tick, finished, note]
+    };
+    unwrapped([head].into_iter().chain(marks.iter().map(row))).unwrap_or_else(|| {
+        let head = ["job", "tick", "last run finished", "note"].map(str::to_owned);
+        columns([head].into_iter().chain(marks.iter().map(narrow_row)))
+    })
 }

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -111,8 +112,41 @@ pub(crate) fn queue_panics() {
     std::panic::set_hook(Box::new(|panic| queue(format!("quorumlock: {panic}\n"))));
 }
 
-/// Hands a message to the thread that writes to standard error.
+/// Whether the cursor is at the end of a progress line.
+static LINE_IS_SHOWN: AtomicBool = AtomicBool::new(false);
+
+/// Replaces the progress line on the terminal.
+pub(crate) fn draw_line(text: String) {
+    // While the terminal is stopped, redraws must not fill the queue and displace messages.
+    if stderr_has_room() {
+        submit(move || {
+            overwrite_line(&text);
+            LINE_IS_SHOWN.store(true, Ordering::Relaxed);
+        });
+    }
+}
+
+/// Erases the progress line, and waits for that, since a result or the child's output follows.
+pub(crate) fn erase_line() {
+    queue(String::new());
+    flush();
+}
+
 fn queue(text: String) {
+    submit(move || overwrite_line(&text));
+}
+
+/// Writes to standard error, in place of the progress line if there is one. A failure cannot be reported anywhere.
+fn overwrite_line(text: &str) {
+    if LINE_IS_SHOWN.swap(false, Ordering::Relaxed) {
+        // This bypasses anstream, which would strip the sequence under `NO_COLOR`.
+        let _ = write(io::stderr(), "\r\x1b[K");
+    }
+    let _ = write(anstream::stderr(), text);
+}
+
+/// Hands a write to the thread for standard error.
+fn submit(write: impl FnOnce() + Send + 'static) {
     let writer = WRITER.get_or_init(|| {
         let (sender, jobs) = sync_channel::<Job>(QUEUE);
         let write = move || {
@@ -126,10 +160,6 @@ fn queue(text: String) {
         let _ = thread::Builder::new().spawn(write);
         sender
     });
-    let write = move || {
-        // A failed write to standard error cannot be reported anywhere.
-        let _ = write(anstream::stderr(), &text);
-    };
     // If the writer thread could not start, as at a container's process limit, this thread writes the message, provided
     // that standard error has room.
     if let Err(TrySendError::Disconnected(write)) = writer.try_send(Box::new(write))

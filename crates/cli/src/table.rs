@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use humantime::{format_duration, format_rfc3339_seconds};
-use quorumlock::{KeyState, LastRun, Listing, LockState, Status};
+use quorumlock::{KeyState, LastRun, Listed, Listing, LockState, Status};
 
 use super::holder::{Holder, describe_holder};
+use super::layout::{columns, unwrapped};
 
 pub(crate) fn status(status: &Status) -> String {
     let all = status.nodes.len();
@@ -112,32 +113,45 @@ pub(crate) fn list(listing: &Listing) -> String {
         "resource", "state", "label", "age", "host", "process", "left", "owner",
     ]
     .map(str::to_owned);
-    let rows = locks.iter().map(|lock| {
-        let holder = lock
-            .label
-            .as_deref()
-            .map(Holder::of_label)
-            .unwrap_or_default();
-        let plain = |text: Option<&str>| text.map(|text| text.escape_debug().to_string());
-        let (state, left) = match &lock.state {
-            LockState::Held { left, .. } => ("held", left.map(|left| format!("{left:.1?}"))),
-            LockState::Shared { left, .. } => ("shared", left.map(|left| format!("{left:.1?}"))),
-            LockState::Split => ("split", None),
-            _ => ("unknown", None),
-        };
-        [
-            Some(name(&lock.resource)),
-            Some(state.to_owned()),
-            plain(holder.label.as_deref()),
-            holder.age().map(|age| format_duration(age).to_string()),
-            plain(holder.host.as_deref()),
-            holder.process.map(|process| process.to_string()),
-            left,
-            lock.state.owner().map(|owner| format!("{owner}…")),
-        ]
-        .map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
+    let table = unwrapped([head].into_iter().chain(locks.iter().map(wide_row)));
+    let table = table.unwrap_or_else(|| {
+        let head = ["resource", "state", "left", "holder"].map(str::to_owned);
+        columns([head].into_iter().chain(locks.iter().map(narrow_row)))
     });
-    text + "\n" + &columns([head].into_iter().chain(rows))
+    text + "\n" + &table
+}
+
+fn holder(lock: &Listed) -> Option<Holder> {
+    lock.label.as_deref().map(Holder::of_label)
+}
+
+fn wide_row(lock: &Listed) -> [String; 8] {
+    let holder = holder(lock).unwrap_or_default();
+    let plain = |text: Option<&str>| text.map(|text| text.escape_debug().to_string());
+    let (state, left) = match &lock.state {
+        LockState::Held { left, .. } => ("held", left.map(|left| format!("{left:.1?}"))),
+        LockState::Shared { left, .. } => ("shared", left.map(|left| format!("{left:.1?}"))),
+        LockState::Split => ("split", None),
+        _ => ("unknown", None),
+    };
+    [
+        Some(name(&lock.resource)),
+        Some(state.to_owned()),
+        plain(holder.label.as_deref()),
+        holder.age().map(|age| format_duration(age).to_string()),
+        plain(holder.host.as_deref()),
+        holder.process.map(|process| process.to_string()),
+        left,
+        lock.state.owner().map(|owner| format!("{owner}…")),
+    ]
+    .map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
+}
+
+/// A row for a narrow terminal, with one cell for all that is known of the holder.
+fn narrow_row(lock: &Listed) -> [String; 4] {
+    let [resource, state, _, _, _, _, left, owner, ..] = wide_row(lock);
+    let holder = holder(lock).map_or(owner, |holder| holder.to_string());
+    [resource, state, left, holder]
 }
 
 /// Quotes a resource name, and escapes its bytes if it is not UTF-8.
@@ -152,19 +166,4 @@ fn time_left(left: Option<Duration>) -> String {
     left.map_or("does not expire".to_owned(), |left| {
         format!("{left:.1?} left")
     })
-}
-
-/// Formats rows as a table in which each column is as wide as its widest cell.
-pub(crate) fn columns<const N: usize>(rows: impl Iterator<Item = [String; N]>) -> String {
-    let rows: Vec<_> = rows.collect();
-    let width = |column: &usize| rows.iter().map(|row| row[*column].chars().count()).max();
-    let widths: Vec<_> = (0..N).map(|column| width(&column).unwrap_or(0)).collect();
-    let line = |row: &[String; N]| {
-        let cells = row.iter().zip(&widths);
-        let line: String = cells
-            .map(|(cell, width)| format!("{cell:<width$}  "))
-            .collect();
-        format!("{}\n", line.trim_end())
-    };
-    rows.iter().map(line).collect()
 }

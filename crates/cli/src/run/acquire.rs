@@ -12,12 +12,10 @@ use quorumlock::{
 use super::super::causes::missing_quorum;
 use super::super::holder::{Holder, describe_holder};
 use super::super::out::Out;
+use super::super::progress::{LONG_WAIT, Progress, countdown};
 use super::finish::waive_minimum;
 use super::plan::{MAX_VOTE_WAIT, Plan};
 use super::signals::Signals;
-
-/// A wait that lasts longer than this is reported on standard error.
-const REPORT_WAIT_AFTER: Duration = Duration::from_secs(2);
 
 /// The pause between two tries while too few nodes are connected. Such a try sends nothing.
 const CONNECT_POLL: Duration = Duration::from_millis(100);
@@ -64,16 +62,21 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
     }
 }
 
-/// After `REPORT_WAIT_AFTER`, reports who holds the lock and how much longer the command will wait. Never returns.
+/// Says who holds the lock and how much longer the command will wait: continuously on a terminal, and otherwise once.
 async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
-    tokio::time::sleep(REPORT_WAIT_AFTER).await;
+    if let Some(progress) = Progress::start(out).filter(|_| !plan.args.quiet) {
+        return progress
+            .follow(async |waited| progress_line(plan, waited).await)
+            .await;
+    }
+    tokio::time::sleep(LONG_WAIT).await;
     if !plan.args.quiet && !plan.once && !plan.args.skips_if_held() {
         let nodes = plan.client.nodes().await;
         let restarted = nodes.iter().filter(
             |node| matches!(node.state(), NodeState::Restarting { left } if *left <= MAX_VOTE_WAIT),
         );
         let needs_votes = 2 * restarted.count() >= nodes.len();
-        let end = match plan.wait.map(|wait| wait.saturating_sub(REPORT_WAIT_AFTER)) {
+        let end = match plan.wait.map(|wait| wait.saturating_sub(LONG_WAIT)) {
             Some(_) if plan.waits_for_votes && needs_votes => {
                 format!("waits up to {MAX_VOTE_WAIT:?} for their votes")
             }
@@ -87,6 +90,22 @@ async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
         .await;
     }
     pending().await
+}
+
+async fn progress_line(plan: &Plan<'_>, waited: Duration) -> String {
+    let limit = if plan.once {
+        Some(plan.connect_wait)
+    } else {
+        plan.wait
+    };
+    let left = limit.and_then(|limit| limit.checked_sub(waited));
+    let left = left.map(|left| format!(" ({} left)", countdown(left)));
+    let obstacle = obstacle(plan, blocking_lock(plan).await.as_ref()).await;
+    format!(
+        "waiting for lock {}{}: {obstacle}",
+        plan.name(),
+        left.unwrap_or_default()
+    )
 }
 
 /// Returns the status of the first requested lock that is held, or of the last one if none is held.
@@ -103,8 +122,17 @@ async fn blocking_lock(plan: &Plan<'_>) -> Option<Status> {
     last
 }
 
-/// Prints a message that names the lock's holder. If the lock is not held and too many nodes have failed, the message
-/// names the failed nodes instead.
+/// Names the lock's holder. If the lock is not held and too many nodes have failed, it names those instead.
+async fn obstacle(plan: &Plan<'_>, status: Option<&Status>) -> String {
+    let is_held = status.is_some_and(|status| status.state.is_held());
+    match (status, missing_quorum(&plan.client).await) {
+        (_, Some(causes)) if !is_held => causes,
+        (Some(status), _) => describe_holder(status),
+        (None, _) => "its holder is unknown".to_owned(),
+    }
+}
+
+/// Prints a message that includes the [`obstacle`].
 pub(super) async fn report_holder(
     plan: &Plan<'_>,
     out: Out,
@@ -112,12 +140,7 @@ pub(super) async fn report_holder(
     text: impl FnOnce(&str) -> String,
 ) {
     let status = blocking_lock(plan).await;
-    let is_held = status.as_ref().is_some_and(|it| it.state.is_held());
-    let obstacle = match (&status, missing_quorum(&plan.client).await) {
-        (_, Some(causes)) if !is_held => causes,
-        (Some(status), _) => describe_holder(status),
-        (None, _) => "its holder is unknown".to_owned(),
-    };
+    let obstacle = obstacle(plan, status.as_ref()).await;
     let label = status.and_then(|status| status.label);
     let more = serde_json::json!({"holder": label.as_deref().map(Holder::of_label)});
     out.report_with(kind, text(&obstacle), more);

@@ -18,6 +18,7 @@ mod postgres;
 mod procedures;
 mod pty;
 mod schedules;
+mod screen;
 mod sentinel;
 mod sets;
 mod settings;

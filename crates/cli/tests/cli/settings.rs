@@ -270,3 +270,19 @@ fn section_of_a_service_file_is_read() {
         assert!(done.code() == 64 && done.err.contains(expected), "{done:?}");
     }
 }
+
+#[test]
+fn default_guard_of_one_node_is_shown_as_auto() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let line = |flags: &[&str]| {
+        let args = [&["config", "--node", "redis://127.0.0.1:2"], flags].concat();
+        let done = Running::start(command(dir.path(), &args)).finish();
+        let line = done.out.lines().find(|line| line.contains("restart_guard"));
+        Vec::from_iter(line.unwrap().split_whitespace()).join(" ")
+    };
+    assert_eq!(
+        line(&[]),
+        "restart_guard = \"auto\" # default; unused with one node"
+    );
+    assert_eq!(line(&["--toml"]), "# restart_guard = \"auto\"");
+}
