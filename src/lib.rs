@@ -211,12 +211,11 @@ pub use api::jobs::{
     Job, JobOutcome, JobRun, JobStart, LastRun, Leader, Leadership, Skip, SkipReason, Watcher,
 };
 pub use api::lock::Lock;
-pub use api::ready::ReadyError;
 pub use api::ticket::LeaseTicket;
 pub use config::{AsConnectionInfo, Config, Effective, Node};
 pub use error::{
     AcquireError, AttachError, Attempt, ConfigError, DetachError, ExtendError, JobError, Loss,
-    NodeVote, Origin, PublishError, ReleaseError, RunError, Vote, WaitLimit,
+    NodeVote, Origin, PublishError, ReadyError, ReleaseError, RunError, Vote, WaitLimit,
 };
 pub use net::hook::{Connected, Credentials};
 pub use net::tls::TlsVerify;

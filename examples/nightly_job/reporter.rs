@@ -74,7 +74,7 @@ impl Reporter {
         });
     }
 
-    /// Reports an outage in one short line. The error's own message would list every node's fault.
+    /// Reports an outage in one short line. The error's own message also names nodes and a remedy.
     pub fn unavailable(&self, after: Duration, attempt: &Attempt) {
         let votes = attempt.votes();
         let faults: Vec<_> = votes.iter().filter_map(|vote| vote.vote.fault()).collect();

@@ -1,6 +1,5 @@
 //! The readiness probe: checks that a quorum of nodes answers and has a vote, which means that their grants count.
 
-use std::fmt;
 use std::pin::pin;
 
 use futures::future::{join_all, select};
@@ -8,7 +7,7 @@ use futures::future::{join_all, select};
 use super::broadcast::{Broadcaster, Patience};
 use super::client::Client;
 use crate::engine::Command;
-use crate::error::AcquireError;
+use crate::error::{AcquireError, ReadyError};
 use crate::proto::record::done_key;
 use crate::proto::{AdminOp, Fault, FaultKind, NodeState, NodeStatus, key};
 
@@ -103,32 +102,4 @@ impl Client {
 
 fn voters(nodes: &[NodeStatus]) -> usize {
     nodes.iter().filter(|node| node.votes()).count()
-}
-
-/// Why [`Client::ready`] has failed.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ReadyError {
-    /// Fewer than a quorum of nodes are both reachable and allowed to vote.
-    #[error("{} of {} nodes can grant a lock, and a quorum is {needed}{}", voters(nodes), nodes.len(), Failing(nodes))]
-    #[non_exhaustive]
-    NoQuorum {
-        /// The size of a quorum.
-        needed: usize,
-        /// Every node, in the order of the configuration.
-        nodes: Vec<NodeStatus>,
-    },
-    /// The client is closed, or its thread could not be started.
-    #[error(transparent)]
-    Other(#[from] AcquireError),
-}
-
-/// Displays the nodes whose grants do not count at present, each with its state.
-struct Failing<'a>(&'a [NodeStatus]);
-
-impl fmt::Display for Failing<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut failing = self.0.iter().filter(|node| !node.votes());
-        failing.try_for_each(|node| write!(f, "; {node}"))
-    }
 }

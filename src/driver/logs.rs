@@ -80,7 +80,7 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
             warn!(node = %names[node], "the node has lost its data");
         }
         LogEvent::ClockSet { node } => {
-            warn!(node = %names[node], "the node's clock was set forward: no vote for now");
+            warn!(node = %names[node], "the node's clock was set forward, or runs faster than drift.factor allows: no vote for now");
         }
         LogEvent::AwaitingVotes { node, why, left } => {
             let left = format!("{left:.1?}");

@@ -364,7 +364,8 @@ impl Nodes {
     /// Why a node's grants do not count yet, as text for errors and for the `status` and `check` commands.
     fn pending_vote(&self, node: usize, now: Instant) -> Option<PendingVote> {
         let nodes = self.quorum.nodes();
-        let why = match self.roster.why_young(node, now)? {
+        let cause = self.roster.why_young(node, now)?;
+        let why = match cause {
             NoVote::MayHaveMissed(reason) => reason.text().to_owned(),
             NoVote::Strict => "the set looks new, and restart_guard is \"strict\"".to_owned(),
             NoVote::Unconfirmed { answered, needed } => format!(
@@ -373,6 +374,7 @@ impl Nodes {
             ),
         };
         Some(PendingVote {
+            cause,
             why: why.into(),
             has_begun: !self.roster.awaits_marker(node),
         })

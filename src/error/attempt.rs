@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{AcquireError, Overload, WaitLimit};
+use super::{AcquireError, Failures, Overload, WaitLimit};
 use crate::proto::{Fault, FaultKind};
 
 /// Details of a failed acquisition, including each node's answer in the last round.
+///
+/// Its message groups the nodes by cause. [`Attempt::votes`] has the details of each node.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -94,6 +96,22 @@ impl Attempt {
         self.limit
     }
 
+    /// How long there will be no quorum, counted from the failure, if nodes only have to wait for their votes, as after a
+    /// restart. It is `None` for all other failures. A node that recovers or fails meanwhile can change that time.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        let left = self.failures().retry_after();
+        left.filter(|_| self.headline == Headline::Unavailable)
+    }
+
+    fn failures(&self) -> Failures<'_> {
+        let failed = self.votes.iter().filter_map(|node| match &node.vote {
+            Vote::Failed(fault) => Some((&*node.node, fault)),
+            _ => None,
+        });
+        Failures::new(failed, self.votes.len(), self.needed)
+    }
+
     /// Wraps the attempt in the error that its headline stands for.
     pub(crate) fn into_error(self) -> AcquireError {
         let error = match self.headline {
@@ -114,9 +132,15 @@ impl Attempt {
         self.votes.iter().filter(|vote| wanted(&vote.vote)).count()
     }
 
+    fn write_limit(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.limit {
+            Some(limit) => write!(f, " (limit: {limit})"),
+            None => Ok(()),
+        }
+    }
+
     fn write_only_vote(&self, only: &NodeVote, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let said = match &only.vote {
-            Vote::Failed(fault) => fault.to_string(),
             Vote::Held { .. } if !self.held_here => "held by another owner".to_owned(),
             Vote::Shared { .. } if !self.held_here => "held by shared holders".to_owned(),
             Vote::Reserved { .. } => {
@@ -138,7 +162,6 @@ impl Attempt {
         let shared = self.count(|vote| matches!(vote, Vote::Shared { .. }));
         let reserved = self.count(|vote| matches!(vote, Vote::Reserved { .. }));
         let held = self.count(|vote| matches!(vote, Vote::Held { .. })) + shared + reserved;
-        let failed = self.count(|vote| matches!(vote, Vote::Failed(_)));
         write!(f, ": of {all} nodes (quorum {needed}) {granted} granted, ")?;
         let by = match self.held_here {
             true => "",
@@ -156,15 +179,7 @@ impl Attempt {
         if let absent @ 1.. = self.count(|vote| matches!(vote, Vote::Absent)) {
             write!(f, "{absent} without the key, ")?;
         }
-        write!(f, "{failed} failed")?;
-        let mut before = " (";
-        for NodeVote { node, vote } in &self.votes {
-            if let Vote::Failed(fault) = vote {
-                write!(f, "{before}{node}: {fault}")?;
-                before = "; ";
-            }
-        }
-        f.write_str(if failed > 0 { ")" } else { "" })?;
+        self.failures().write_groups("", f)?;
         if self.headline == Headline::Unavailable && granted >= needed {
             f.write_str("; the nodes' clocks are too far apart for a fencing token")?;
         }
@@ -177,6 +192,11 @@ impl fmt::Display for Attempt {
         let name = Printable(&self.resource);
         // A single node may be a database, so its messages do not mention a quorum.
         let only = self.votes.first().filter(|_| self.votes.len() == 1);
+        let failures = self.failures();
+        if let (Headline::Unavailable, Some(countdown)) = (self.headline, failures.countdown()) {
+            write!(f, "{countdown}: {failures}; lock {name}")?;
+            return self.write_limit(f);
+        }
         match self.headline {
             Headline::Unavailable if only.is_some() => write!(f, "lock {name} is unavailable")?,
             Headline::Rejected if only.is_some() => write!(f, "the server rejects lock {name}")?,
@@ -201,6 +221,7 @@ impl fmt::Display for Attempt {
             return f.write_str(": it expired before the caller was woken");
         }
         match only {
+            _ if failures.missing() > 0 => write!(f, ": {failures}")?,
             Some(vote) => self.write_only_vote(vote, f)?,
             None => self.write_votes(f)?,
         }
@@ -210,10 +231,7 @@ impl fmt::Display for Attempt {
         if !self.waited.is_zero() {
             write!(f, " in {:.1?}", self.waited)?;
         }
-        match self.limit {
-            Some(limit) => write!(f, " (limit: {limit})"),
-            None => Ok(()),
-        }
+        self.write_limit(f)
     }
 }
 
@@ -379,7 +397,7 @@ mod tests {
         let refused = Vote::Failed(FaultKind::ConnectionRefused.into());
         assert_eq!(
             attempt(Headline::Unavailable, vec![refused]).to_string(),
-            "lock \"nightly\" is unavailable: n1:6379: connection refused; 4 rounds in 2.0s"
+            "lock \"nightly\" is unavailable: n1:6379: connection refused; start what is down; 4 rounds in 2.0s"
         );
     }
 

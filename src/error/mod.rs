@@ -3,19 +3,24 @@
 //! An error's message already includes its [`Loss`], so `Error::source` does not return the loss again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 mod attempt;
 mod config;
+mod failures;
 mod jobs;
 mod limit;
 mod overload;
+mod ready;
 
 pub use attempt::{Attempt, NodeVote, Vote};
 pub(crate) use attempt::{Headline, Printable};
 pub use config::{ConfigError, Origin};
+pub(crate) use failures::Failures;
 pub use jobs::{JobError, PublishError};
 pub use limit::WaitLimit;
 pub(crate) use overload::Overload;
+pub use ready::ReadyError;
 
 /// Why a lock was not acquired.
 ///
@@ -78,6 +83,22 @@ impl AcquireError {
         }
     }
 
+    /// How long there will be no locks, if that is known: see [`Attempt::retry_after`].
+    ///
+    /// ```no_run
+    /// # async fn example(lock: quorumlock::Lock) {
+    /// if let Err(error) = lock.try_acquire().await
+    ///     && let Some(left) = error.retry_after()
+    /// {
+    ///     println!("Retry-After: {}", left.as_secs() + 1);
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.attempt()?.retry_after()
+    }
+
     /// Whether another holder had the lock, as opposed to a failure.
     #[must_use]
     pub fn is_contended(&self) -> bool {
@@ -138,18 +159,27 @@ impl From<AcquireError> for AttachError {
 #[non_exhaustive]
 pub enum Loss {
     /// The lease expired: no quorum extended it in time.
-    #[error("the lease expired before it was extended")]
+    #[error(
+        "the lease expired before it was extended: the servers failed, this process stalled, or auto_extend is off"
+    )]
     Expired,
-    /// The key was deleted on so many nodes that no quorum holds it.
-    #[error("the lock's key was deleted")]
+    /// The key is missing on so many nodes that no quorum holds it.
+    #[error(
+        "the lock's key is gone: it was deleted, lost with a server's data, or expired early (drift.factor)"
+    )]
     Deleted,
     /// Another owner has the key on so many nodes that this holder cannot have a quorum.
-    #[error("another owner holds the lock's key")]
+    #[error(
+        "another owner holds the lock's key: ours was deleted, lost with a server's data, or expired early (drift.factor)"
+    )]
     Taken,
-    /// The clocks of a quorum of nodes show that this machine was paused without its own clock noticing, as happens to
-    /// a suspended virtual machine. The same loss is reported if the clocks of a quorum are set forward at the same
-    /// moment, which also makes the leases on those nodes expire early.
-    #[error("this machine was paused")]
+    /// The clocks of a quorum of nodes have advanced further than this machine's clock and the drift allowance explain,
+    /// so the keys may have expired early. This machine was paused without its clock noticing, as happens to a suspended
+    /// virtual machine; or the nodes' clocks were set forward; or they run faster than `drift.factor` allows.
+    #[error(
+        "the servers' clocks gained on this machine's: it was paused, they were set forward, or they run faster \
+         than drift.factor allows (see `quorumlock check --drift`)"
+    )]
     Frozen,
     /// The lock was held for the longest time allowed, the setting `max_hold`.
     #[error("the lock was held for as long as max_hold allows")]

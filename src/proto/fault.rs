@@ -2,6 +2,9 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
+
+use crate::quorum::NoVote;
 
 /// The kind of a node's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -135,6 +138,8 @@ pub(crate) enum Cause {
     SlotMigrating,
     /// PostgreSQL's commits wait for a synchronous standby that does not confirm them.
     NoStandby,
+    /// The node's restart delay is running, and ends after `left`.
+    NoVote { why: NoVote, left: Duration },
     /// The lookup of the host name is still running.
     SlowLookup,
     /// The TTL is longer than ZooKeeper's `maxSessionTimeout`.

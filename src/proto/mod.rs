@@ -38,6 +38,8 @@ mod status;
 pub(crate) mod topology;
 mod work;
 
+pub(crate) use crate::quorum::NoVote;
+pub(crate) use crate::quorum::eligibility::Reason;
 pub(crate) use admin::{AdminOp, AdminReply, printable};
 pub(crate) use dial::{DialStep, Notice};
 pub(crate) use fault::Cause;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind, NoVote};
 
 /// The state of a node, as the client sees it.
 ///
@@ -144,6 +144,8 @@ pub struct NodeStatus {
 /// Why a node must wait before its grants count towards a quorum (P10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingVote {
+    pub(crate) cause: NoVote,
+    /// The cause as a sentence.
     pub(crate) why: Arc<str>,
     /// Whether the marker that starts the node's restart delay has been written. If not, the delay may begin only when
     /// a client next asks for a lock.
@@ -153,15 +155,31 @@ pub(crate) struct PendingVote {
 impl PendingVote {
     /// The fault to report for a node whose grants will count after the time `left`.
     pub(crate) fn fault(&self, left: Duration) -> Fault {
-        let detail = match self.has_begun {
-            true => format!("{}; has a vote in {left:.1?}", self.why),
-            false => format!("{}; has a vote {left:.1?} after the next acquire", self.why),
-        };
-        Fault::new(FaultKind::Restarting, detail)
+        if !self.has_begun {
+            let detail = format!("{}; has a vote {left:.1?} after the next acquire", self.why);
+            return Fault::new(FaultKind::Restarting, detail);
+        }
+        let detail = format!("{}; has a vote in {left:.1?}", self.why);
+        let why = self.cause;
+        Fault::new(FaultKind::Restarting, detail).caused_by(Cause::NoVote { why, left })
     }
 }
 
 impl NodeStatus {
+    /// Why the node cannot grant a lock now, or `None` if it can.
+    pub(crate) fn obstacle(&self) -> Option<Fault> {
+        match (&self.state, &self.no_vote) {
+            (NodeState::Ready, _) => None,
+            (NodeState::Restarting { left }, Some(vote)) => Some(vote.fault(*left)),
+            (state, _) => Some(
+                state
+                    .why()
+                    .cloned()
+                    .unwrap_or_else(Fault::not_connected_yet),
+            ),
+        }
+    }
+
     /// The node's name in errors and logs. It never contains a secret.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -74,12 +74,14 @@ async fn ready_fails_during_the_restart_delay_of_a_majority() {
         matches!(states[1], NodeState::Restarting { .. }),
         "{states:?}"
     );
-    let message = client.ready().await.unwrap_err().to_string();
+    let error = client.ready().await.unwrap_err();
+    let message = error.to_string();
+    assert_eq!(format!("{error:?}"), format!("NoQuorum({message})"));
     assert!(
-        message.starts_with("1 of 3 nodes can grant a lock, and a quorum is 2; memory-2"),
+        message.starts_with("no locks for another 6") && message.contains("2 of 3 nodes restarted"),
         "{message}"
     );
-    sleep(Duration::from_secs(62)).await;
+    sleep(error.retry_after().unwrap()).await;
     client.ready().await.unwrap();
     assert!(client.lock("job").try_acquire().await.is_ok());
 }

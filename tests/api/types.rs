@@ -148,7 +148,10 @@ fn force_released_job_returns_an_error() {
     let error = block_on(job(&client)).unwrap_err();
     assert_eq!(
         format!("{error:#}"),
-        "the lock was lost before it was released: the lock's key was deleted"
+        format!(
+            "the lock was lost before it was released: {}",
+            Loss::Deleted
+        )
     );
     let error = block_on(job_in_run(&client)).unwrap_err();
     assert!(matches!(
@@ -213,7 +216,7 @@ fn debug_output_of_errors_is_readable() {
     let error: BoxError = block_on(lock.run(async |_held| ())).unwrap_err().into();
     let text = format!("{error:?}");
     assert!(
-        text.starts_with("Acquire(Unavailable(no quorum for lock \"job\": of 3 nodes (quorum 2)"),
+        text.starts_with("Acquire(Unavailable(no quorum for lock \"job\": 3 of 3 nodes failed"),
         "{text}"
     );
     let error = Client::open(["http://a"]).unwrap_err();

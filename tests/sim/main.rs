@@ -51,6 +51,7 @@ mod idle_connections;
 mod invariants;
 mod jobs;
 mod load;
+mod messages;
 mod moved_names;
 mod new_client;
 mod new_set;

@@ -68,7 +68,7 @@ fn error_in_a_new_deployment_blames_missing_nodes_and_not_a_restart() {
     let first = process(&world, TTL);
     let error = acquiring(&world, &first, ms(0)).unwrap_err().to_string();
     assert!(
-        error.contains("4 of its 5 nodes must answer once"),
+        error.contains("3 of 5 nodes started empty (a new set needs 4)"),
         "{error}"
     );
     assert!(!error.contains("restart"), "{error}");

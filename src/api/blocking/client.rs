@@ -3,10 +3,9 @@
 use super::{Guard, Lock, wait};
 use crate::api::client;
 use crate::api::client::CloseError;
-use crate::api::ready::ReadyError;
 use crate::api::ticket::LeaseTicket;
 use crate::config::Config;
-use crate::error::{AttachError, ConfigError};
+use crate::error::{AttachError, ConfigError, ReadyError};
 
 /// [`quorumlock::Client`](crate::Client) with blocking calls. It is cheap to clone, and all clones, including async
 /// ones, are the same client.

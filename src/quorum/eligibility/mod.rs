@@ -50,7 +50,7 @@ pub(crate) enum Reason {
     Overwritten,
     /// The server has taken over as the primary from another server.
     NewPrimary,
-    /// The server's clock was set forward, so keys expired early.
+    /// The server's clock was set forward or runs too fast, so keys expired early.
     ClockSet,
 }
 
@@ -70,7 +70,10 @@ impl Reason {
             Reason::Restarted => "it restarted, and may have forgotten locks",
             Reason::Overwritten => "it restarted, and has since run SWAPDB, or was refilled",
             Reason::NewPrimary => "it is a new primary, and may have missed locks",
-            Reason::ClockSet => "its clock was set forward, so locks may have expired early",
+            Reason::ClockSet => {
+                "its clock gained on this machine's, so locks may have expired early: it was set forward, or \
+                 runs faster than drift.factor allows"
+            }
         }
     }
 }

@@ -196,7 +196,7 @@ fn incompatible_server_is_refused_at_once() {
 fn subcommands_report_nodes_in_their_restart_delay() {
     let site = site();
     site.cluster.iter().take(2).for_each(Server::restart_empty);
-    assert_all_fail(&site, "it restarted");
+    assert_all_fail(&site, "restarted");
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn connecting_node_is_not_reported_as_failed() {
     site.cluster.iter().take(2).for_each(Server::kill);
     site.cluster[2].pause();
     let done = site.spawn_patient(TAKERS[0]).finish();
-    assert_names_cause(&site, TAKERS[0], &done.err, "2 failed");
+    assert_names_cause(&site, TAKERS[0], &done.err, "2 of 3 nodes failed");
 }
 
 #[test]

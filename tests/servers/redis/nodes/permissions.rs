@@ -49,9 +49,10 @@ async fn acl_denial_fails_acquire_only_if_it_affects_a_majority() {
         assert_eq!(said(&error)[..3], [denied; 3], "{error}");
         let text = error.to_string();
         for server in cluster.iter().take(3) {
-            let named = format!("127.0.0.1:{}: permission denied", server.port());
+            let named = format!("127.0.0.1:{}", server.port());
             assert!(text.contains(&named), "{text}");
         }
+        assert_eq!(text.matches("permission denied").count(), 1, "{text}");
         assert!(text.contains("+eval +evalsha +set +getrange"), "{text}");
     }
 }

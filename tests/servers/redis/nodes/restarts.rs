@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorumlock::fence::redis::write;
 use quorumlock::{AcquireError, Client, Config, FaultKind, Guard, Loss, RestartGuard};
 
-use support::nodes::{EXTEND_EVERY, MS, SLACK, Said, client, key, said};
+use support::nodes::{EXTEND_EVERY, MS, SLACK, Said, client, key, last_round, said};
 use support::{Cluster, Proxy, Server, eventually_async};
 
 const TTL: Duration = Duration::from_millis(2900);
@@ -106,8 +106,9 @@ async fn empty_restart_does_not_allow_a_second_holder() {
     // grant.
     let young = |error: &AcquireError| said(error)[2] == Said::Failed(FaultKind::Restarting);
     assert!(errors.iter().any(young), "{}", errors[0]);
-    let text = errors.iter().find(|it| young(it)).map(ToString::to_string);
-    assert!(text.is_some_and(|text| text.contains("has a vote in")));
+    let error = errors.iter().find(|it| young(it)).expect("one was found");
+    assert!(error.to_string().contains("restarted"), "{error}");
+    assert!(format!("{:?}", last_round(error).votes()[2]).contains("has a vote in"));
 
     held.release().await.expect("a release");
     let guard = rival.lock("job").acquire().await;

@@ -192,7 +192,12 @@ fn check_shows_cause_and_time_left_of_restart_delay() {
     let young = |has_begun| {
         judged(&config(3), 3, |measurements| {
             let why = "it restarted".into();
-            measurements[1].report.no_vote = Some(crate::proto::PendingVote { why, has_begun });
+            let cause = crate::proto::NoVote::MayHaveMissed(crate::proto::Reason::Restarted);
+            measurements[1].report.no_vote = Some(crate::proto::PendingVote {
+                cause,
+                why,
+                has_begun,
+            });
             measurements[1]
                 .report
                 .record_state(NodeState::Restarting { left });

@@ -1,0 +1,182 @@
+//! Summarizes the failed nodes for an error message: grouped by cause, with the time left and a remedy.
+
+use std::fmt;
+use std::mem::discriminant;
+use std::time::Duration;
+
+use crate::proto::{Cause, Fault, FaultKind, NoVote, Reason};
+
+/// The further nodes of a group are counted instead of named if their names are longer than this.
+const MAX_NAMES: usize = 40;
+
+/// The nodes that cannot grant a lock, out of `nodes`, of which a lock needs `needed`.
+pub(crate) struct Failures<'a> {
+    /// The largest group comes first. No group is empty.
+    groups: Vec<Vec<(&'a str, &'a Fault)>>,
+    nodes: usize,
+    needed: usize,
+}
+
+impl<'a> Failures<'a> {
+    pub(crate) fn new(
+        failed: impl Iterator<Item = (&'a str, &'a Fault)>,
+        nodes: usize,
+        needed: usize,
+    ) -> Self {
+        let mut groups: Vec<Vec<(&str, &Fault)>> = Vec::new();
+        for (node, fault) in failed {
+            match groups.iter_mut().find(|group| are_alike(group[0].1, fault)) {
+                Some(group) => group.push((node, fault)),
+                None => groups.push(vec![(node, fault)]),
+            }
+        }
+        groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+        Failures {
+            groups,
+            nodes,
+            needed,
+        }
+    }
+
+    fn faults(&self) -> impl Iterator<Item = &'a Fault> {
+        self.groups.iter().flatten().map(|(_, fault)| *fault)
+    }
+
+    /// How many of the failed nodes must recover before there is a quorum.
+    pub(crate) fn missing(&self) -> usize {
+        (self.needed + self.faults().count()).saturating_sub(self.nodes)
+    }
+
+    /// The time until the end of restart delays alone restores a quorum.
+    pub(crate) fn retry_after(&self) -> Option<Duration> {
+        let pending = self.faults().filter_map(pending_vote);
+        let mut waits: Vec<_> = pending.map(|(_, left)| left).collect();
+        waits.sort_unstable();
+        waits.get(self.missing().checked_sub(1)?).copied()
+    }
+
+    /// The beginning of the message if the end of the outage is known. It rounds up, so that a retry is not too early.
+    pub(crate) fn countdown(&self) -> Option<String> {
+        let seconds = self.retry_after()?.as_millis().div_ceil(1000).max(1);
+        Some(format!("no locks for another {seconds} s"))
+    }
+
+    /// Writes each group with its size. `total` follows the first size.
+    pub(crate) fn write_groups(&self, total: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.groups.is_empty() {
+            return write!(f, "0{total} failed");
+        }
+        for (index, group) in self.groups.iter().enumerate() {
+            match index {
+                0 => write!(f, "{}{total} ", group.len())?,
+                _ => write!(f, ", {} ", group.len())?,
+            }
+            let (node, fault) = group[0];
+            if let Some((why, _)) = pending_vote(fault) {
+                f.write_str(&predicate(why))?;
+                continue;
+            }
+            let others: Vec<_> = group[1..].iter().map(|(node, _)| *node).collect();
+            let names = others.join(", ");
+            write!(f, "failed ({node}: {fault}")?;
+            match names.len() {
+                0 => f.write_str(")")?,
+                1..=MAX_NAMES => write!(f, "; likewise {names})")?,
+                _ => write!(f, "; likewise {} more)", others.len())?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes what ends the outage. A repair is offered instead of the wait only if it can restore a quorum sooner.
+    fn write_remedy(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let broken = || self.faults().filter(|fault| pending_vote(fault).is_none());
+        let repair = broken().find_map(repair);
+        let (Some(_), Some((why, _))) = (self.retry_after(), self.faults().find_map(pending_vote))
+        else {
+            return repair.map_or(Ok(()), |repair| write!(f, "; {repair}"));
+        };
+        let is_sooner =
+            broken().count() >= self.missing() || matches!(why, NoVote::Unconfirmed { .. });
+        match (repair.filter(|_| is_sooner), why) {
+            (Some(repair), _) => write!(f, "; wait, or {repair}"),
+            (None, NoVote::MayHaveMissed(Reason::ClockSet)) => {
+                f.write_str("; wait, and run `quorumlock check --drift`")
+            }
+            (None, _) => f.write_str("; wait for any forgotten locks to expire (restart_guard)"),
+        }
+    }
+}
+
+/// The causes and the remedy.
+impl fmt::Display for Failures<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.groups.first().map(|group| group[0]) {
+            // A single node may be a database, so its messages count no nodes.
+            Some((node, fault)) if self.nodes == 1 => match pending_vote(fault) {
+                Some((why, _)) => write!(f, "{node} has no vote yet: it {}", predicate(why))?,
+                None => write!(f, "{node}: {fault}")?,
+            },
+            _ => self.write_groups(&format!(" of {} nodes", self.nodes), f)?,
+        }
+        self.write_remedy(f)
+    }
+}
+
+fn pending_vote(fault: &Fault) -> Option<(NoVote, Duration)> {
+    match fault.known_cause()? {
+        Cause::NoVote { why, left } => Some((*why, *left)),
+        _ => None,
+    }
+}
+
+/// Whether one fault can stand for the other. Details often differ only in a duration or an address, so they matter
+/// only where the kind says nothing.
+fn are_alike(one: &Fault, other: &Fault) -> bool {
+    let class = |fault: &Fault| {
+        let why = pending_vote(fault).map(|(why, _)| predicate(why));
+        (fault.kind(), fault.known_cause().map(discriminant), why)
+    };
+    class(one) == class(other)
+        && (one.kind() != FaultKind::ServerError || one.detail() == other.detail())
+}
+
+/// What happened to nodes without a vote. The past tense fits one node as well as several.
+fn predicate(why: NoVote) -> String {
+    let text = match why {
+        NoVote::Strict => "started empty, and restart_guard is \"strict\"",
+        NoVote::Unconfirmed { needed, .. } => {
+            return format!("started empty (a new set needs {needed})");
+        }
+        NoVote::MayHaveMissed(reason) => match reason {
+            Reason::NoData | Reason::Emptied => "restarted empty, lost data or joined late",
+            Reason::LostData => "restarted empty or lost data",
+            Reason::Restarted => "restarted",
+            Reason::Overwritten => "restarted, and then ran SWAPDB or got refilled",
+            Reason::NewPrimary => "became a new primary",
+            Reason::PromotedWithoutData => {
+                "came into first use, possibly as a promoted replica, which costs one restart_delay"
+            }
+            Reason::ClockSet => "gained on this machine's clock, by a step or beyond drift.factor",
+        },
+    };
+    text.to_owned()
+}
+
+/// A remedy that is right for every store. `check` knows the store, and has more precise ones.
+fn repair(fault: &Fault) -> Option<&'static str> {
+    use FaultKind::*;
+    Some(match fault.kind() {
+        ConnectionRefused => "start what is down",
+        Timeout | ConnectionLost | Unreachable => "check the servers and the network",
+        Unresolved => "check the host names",
+        Auth => "correct the credentials",
+        Loading => "try again shortly",
+        Duplicate => "list each server once",
+        ReadOnly | NotServing | Busy | OutOfMemory | Misconfigured | WrongSlot | Protocol
+        | ServerError => "run `quorumlock check` for advice",
+        // The fault's own text has the remedy, or the fault is not the server's.
+        Tls | Permission | NotSetUp | NotALock | Register | Overloaded | Restarting
+        | Randomness => return None,
+    })
+}

@@ -1,0 +1,85 @@
+//! The error of an outage leads with its meaning, groups the nodes by cause, and names a remedy.
+
+use std::time::Duration;
+
+use quorumlock::testing::world::World;
+use quorumlock::{AcquireError, FaultKind};
+
+use crate::common::{acquiring, ms, process, restart_delay, run, world};
+
+const TTL: Duration = ms(60_000);
+
+/// Five nodes that have been in use for a while.
+fn used() -> World {
+    let world = world(5);
+    process(&world, TTL);
+    run(&world, 2 * restart_delay(TTL));
+    world
+}
+
+fn refusal(world: &World, wait: Duration) -> AcquireError {
+    let error = acquiring(world, &process(world, TTL), wait).unwrap_err();
+    assert!(format!("Error: {error:?}").len() <= 220, "{error:?}");
+    error
+}
+
+#[test]
+fn restarted_majority_leads_with_the_time_left() {
+    let world = used();
+    (0..3).for_each(|node| world.server(node).restart_with_data());
+    assert_eq!(
+        refusal(&world, ms(30_000)).to_string(),
+        "no locks for another 32 s: 3 of 5 nodes restarted; wait for any forgotten locks to expire \
+         (restart_guard); lock \"job\" (limit: wait = 30s)"
+    );
+}
+
+/// Four nodes restart ten seconds apart, so the second of them completes the quorum.
+#[test]
+fn retry_after_is_when_locks_resume() {
+    let world = used();
+    for node in 0..4 {
+        world.server(node).restart_empty();
+        process(&world, TTL);
+        run(&world, ms(10_000));
+    }
+    let me = process(&world, TTL);
+    let error = acquiring(&world, &me, ms(0)).unwrap_err();
+    run(&world, error.retry_after().unwrap() - ms(10));
+    assert!(acquiring(&world, &me, ms(0)).is_err());
+    run(&world, ms(10));
+    assert!(acquiring(&world, &me, ms(0)).is_ok());
+}
+
+#[test]
+fn no_time_is_promised_while_a_majority_is_down() {
+    let world = used();
+    (0..3).for_each(|node| world.server(node).kill());
+    world.server(3).restart_with_data();
+    let error = refusal(&world, ms(1_000));
+    assert_eq!(error.retry_after(), None);
+    let text = error.to_string();
+    assert!(
+        text.starts_with("no quorum for lock \"job\": 3 of 5 nodes failed (memory-1"),
+        "{text}"
+    );
+    assert!(
+        text.contains("), 1 restarted; start what is down"),
+        "{text}"
+    );
+    assert_eq!(text.matches("connection refused").count(), 1, "{text}");
+    let votes = error.attempt().unwrap().votes();
+    assert_eq!(votes[2].vote.fault(), Some(FaultKind::ConnectionRefused));
+}
+
+#[test]
+fn repair_is_offered_only_if_it_can_beat_the_wait() {
+    for (restarted, is_offered) in [(2, true), (3, false)] {
+        let world = used();
+        (0..restarted).for_each(|node| world.server(node).restart_with_data());
+        world.server(4).kill();
+        let text = refusal(&world, ms(0)).to_string();
+        assert!(text.starts_with("no locks for another"), "{text}");
+        assert_eq!(text.contains("start what is down"), is_offered, "{text}");
+    }
+}
