@@ -2,7 +2,7 @@
 #
 #   docker compose up -d --wait      brings them up on 127.0.0.1:7101 to 7105
 #   scripts/cluster kill 1 2         breaks them; scripts/cluster --help knows more
-#   docker compose down -v           ends them, and removes their data
+#   scripts/cluster down             ends them and any workers, and removes their data
 #
 # With "docker compose up worker" three workers compete for one job on them.
 # "docker compose up sentinel" and "docker compose up sharded" start the other kinds of set-up.

@@ -2,6 +2,7 @@
 //! listen on the ports that `scripts/cluster` reports. `scripts/network` runs the tests that start containers.
 
 use std::fs;
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -89,6 +90,10 @@ fn check_cluster_script(base_port: u16, kind: &str) {
         "{status}"
     );
     cluster("pause 2").unwrap_err();
+    let intruder = TcpListener::bind(("127.0.0.1", base_port + 1)).unwrap();
+    let complaint = cluster("up").unwrap_err();
+    assert!(complaint.contains("in use"), "{complaint}");
+    drop(intruder);
     cluster("restart 2").unwrap();
     assert_eq!(
         second().command(&["GET", "key"]),
@@ -132,7 +137,21 @@ fn cluster_script_controls_containers() {
         status.matches("(healthy)").count() == 5
     };
     assert!(eventually(Duration::from_secs(30), healthy));
+    cluster(port, "compose", "compose pause node2").unwrap();
     check_cluster_script(port, "compose");
+
+    // Volumes without containers are left by `compose down`, and by a fallback to local processes.
+    for (kind, arguments) in [
+        ("compose", "up"),
+        ("compose", "compose down"),
+        ("processes", "up"),
+        ("", "down"),
+    ] {
+        cluster(port, kind, arguments).unwrap();
+    }
+    let volumes = Command::new("docker").args(["volume", "ls"]).output();
+    let volumes = String::from_utf8(volumes.unwrap().stdout).unwrap();
+    assert!(!volumes.contains(&format!("{port}_node")), "{volumes}");
 }
 
 /// The TTL of the locks. It is also used as `max_ttl`, so a restarted node's grants do not count for about this long.
