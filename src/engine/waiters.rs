@@ -11,7 +11,7 @@ use crate::clock::Instant;
 use crate::error::WaitLimit;
 use crate::hash::FastMap;
 use crate::proto::OwnerToken;
-use crate::quorum::{Acquisition, Failed, Next, Wait};
+use crate::quorum::{Acquisition, Failed, Next, NodeSet, Wait};
 
 /// One pending call of `acquire`.
 pub(crate) struct Waiter {
@@ -29,6 +29,8 @@ pub(crate) struct Waiter {
     /// The latest time at which the caller is answered, even if no round has ended by then.
     pub(super) answer_by: Instant,
     acquisition: Acquisition,
+    /// The nodes that the caller's next round leaves out, because their silence has kept a split vote open (P34).
+    pub(super) leaves_out: NodeSet,
     /// Whether a timer is set for the caller's next attempt.
     has_attempt_timer: bool,
     pub(super) handle: WeakHandle,
@@ -62,6 +64,7 @@ impl Waiter {
             },
             answer_by: now.after(answer_within),
             acquisition: Acquisition::default(),
+            leaves_out: NodeSet::EMPTY,
             has_attempt_timer: false,
             handle: acquire.handle,
             reply: acquire.reply,

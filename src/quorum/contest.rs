@@ -105,14 +105,18 @@ impl Contest {
     /// After a split vote, the contender with the most nodes retries a few times (P12). The retries may end without a
     /// winner, which only delays a caller that can wait for another round. A single try has no next round, so it also
     /// retries while its id is larger than that of every rival it sees (P34). Ids never change during a round, so the
-    /// try with the largest id yields only to a contender that has won a quorum.
+    /// try with the largest id yields only to a contender that has its keys on a quorum.
+    ///
+    /// That contender has not won yet if some of its nodes lack a vote. But its rivals cannot tell it from a holder,
+    /// whose keys count there too, and so they all yield. It therefore retries whatever its id.
     pub(crate) fn persists(&self, granted: NodeSet, retries: u32, is_try: bool) -> bool {
         let Contested::Split { first, .. } = self.standing(granted) else {
             return false;
         };
         let refusals = self.refusals_outside(granted);
         let outranks_all = refusals.iter().all(|refusal| refusal.contender < self.me);
-        first && retries < MAX_RETRIES || is_try && outranks_all && retries < MAX_TRY_RETRIES
+        let rivals_yield = outranks_all || self.quorum.reached_by(granted);
+        first && retries < MAX_RETRIES || is_try && rivals_yield && retries < MAX_TRY_RETRIES
     }
 
     /// The time until this client could have a quorum, given that it has `ours` nodes already and that the rivals' keys

@@ -44,6 +44,54 @@ fn races(nodes: usize, down: usize, lock: fn(&Client, usize) -> Lock) {
     }
 }
 
+/// Lets clients at uneven distances race just after `fault` has hit a minority of the nodes.
+fn races_after(fault: fn(&World, usize)) {
+    for seed in 0..pick(60, 3_000) {
+        let nodes = [3, 5][seed as usize % 2];
+        let world = World::new(seed, nodes, false);
+        let clients: Vec<_> = (0..2 + seed % 3).map(|_| process(&world, TTL)).collect();
+        // A connection that was idle times out a little earlier.
+        run(&world, ms(500) * (seed % 5) as u32);
+        for (process, _) in &clients {
+            for node in 0..nodes {
+                let latency =
+                    world.span(ms(1), ms(2)) * world.span(ms(1), ms(4)).subsec_millis().pow(2);
+                world.link(*process, node).latency(latency, latency);
+            }
+        }
+        (0..nodes / 2).for_each(|node| fault(&world, node));
+        let start = |(process, client): &(usize, Client)| {
+            let lock = client.lock("job");
+            world.spawn(*process, async move { lock.try_acquire().await })
+        };
+        let tries: Vec<_> = clients.iter().map(start).collect();
+        let results: Vec<_> = tries.iter().map(|task| finish(&world, task, TTL)).collect();
+        assert_eq!(
+            results.iter().flatten().count(),
+            1,
+            "seed {seed}: {results:#?}"
+        );
+        let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+        assert!(
+            errors.all(AcquireError::is_contended),
+            "seed {seed}: {results:#?}"
+        );
+    }
+}
+
+#[test]
+fn tries_have_a_winner_after_a_restart() {
+    races_after(|world, node| {
+        world.server(node).restart_empty();
+        run(world, ms(1_000));
+    });
+}
+
+#[test]
+fn tries_have_a_winner_just_after_a_hang() {
+    races_after(|world, node| world.server(node).hang());
+}
+
 #[test]
 fn simultaneous_tries_for_a_lock_have_one_winner() {
     for (nodes, down) in [(2, 0), (3, 0), (5, 0), (5, 2)] {

@@ -12,6 +12,7 @@ use super::waiting::{Sleep, Waiting};
 use crate::clock::Instant;
 use crate::proto::OwnerToken;
 
+mod bid;
 mod extension;
 mod join;
 mod lease;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::Refusal;
+use super::bid::Bid;
 use super::ticket_check::TicketCheck;
 use crate::clock::Instant;
 use crate::engine::command::AcquireKind;
@@ -15,9 +16,8 @@ use crate::engine::meters::Meter;
 use crate::engine::parts::Parts;
 use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
-use crate::engine::waiting::Queued;
 use crate::error::Vote;
-use crate::proto::queue::{Place, QueueOp};
+use crate::proto::queue::Place;
 use crate::proto::{ContenderId, Fault, FaultKind, Op, Owner, OwnerToken, Reply, RequestId};
 use crate::quorum::{
     Agreement, Ballot, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall,
@@ -29,35 +29,25 @@ pub(crate) struct PendingRound {
     owner: OwnerToken,
     spec: Spec,
     tally: Round,
-    /// Whether the round attaches an existing lease with a ticket. The lease's keys existed before the round, so such a
-    /// round is never rolled back.
-    attaches: bool,
     /// Each node's reply, for the caller's error.
     reported: SmallVec<[Option<Vote>; 5]>,
-    /// The other contenders that the nodes have named in their refusals.
-    contest: Contest,
-    retries: u32,
-    /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote (P34).
-    is_try: bool,
-    /// The state of the agreement on a fencing token. `None` without fencing, and when a lease is attached.
-    fence: Option<Fence>,
-    /// The check of a ticket's fencing token. `None` unless the round attaches a lease whose token is not verified yet.
-    ticket: Option<TicketCheck>,
     /// The proposed fencing token, or the token of the lease that is attached.
     proposal: u64,
     /// The requests that raise fencing registers in a second round trip.
     raises: SmallVec<[RequestId; 1]>,
-    /// Whether the store should refuse this round while other clients wait in its queue. It applies only if `place` is
-    /// `None`.
-    yields: bool,
-    /// The place that the round requests in the nodes' queue (P32). `queued_on` has the nodes that refused the round
-    /// and queued the client.
-    place: Option<Place>,
-    queued_on: NodeSet,
-    /// Whether a node that queued the client has reported that the holder's release will not notify the queue.
-    must_watch: bool,
-    /// The smallest number of clients ahead of this client that any node has reported.
-    ahead: u32,
+    goal: Goal,
+}
+
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large variant is the hot path"
+)]
+enum Goal {
+    /// A new lease.
+    Grant(Bid),
+    /// The lease of a ticket, with the check of its fencing token unless that is verified. The lease's keys existed
+    /// before the round, so such a round is never rolled back.
+    Attach(Option<TicketCheck>),
 }
 
 /// The result of a round so far.
@@ -92,35 +82,50 @@ impl PendingRound {
         if spec.shared {
             owner = owner.sharing();
         }
-        let fencing = parts.config.fencing && kind.adopts().is_none();
-        let proposal = match kind.adopts() {
-            Some(secret) => secret.token.into(),
-            None if fencing => parts.proposals.next(spec.register, now),
-            None => 0,
+        let fencing = parts.config.fencing;
+        let (proposal, goal) = if let Some(secret) = kind.adopts() {
+            let token = u64::from(secret.token);
+            let needs_check = fencing && token > 0 && !secret.is_verified;
+            (token, Goal::Attach(needs_check.then(TicketCheck::default)))
+        } else {
+            let proposal = fencing.then(|| parts.proposals.next(spec.register, now));
+            let reach = parts.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
+            let fence = proposal.map(|proposal| Fence::new(quorum, proposal, reach));
+            let contest = Contest::new(quorum, contender_id(owner, &spec));
+            (
+                proposal.unwrap_or(0),
+                Goal::Grant(Bid::new(contest, fence, is_try)),
+            )
         };
-        let has_ticket_token =
-            parts.config.fencing && proposal > 0 && kind.adopts().is_some_and(|it| !it.is_verified);
-        let reach = parts.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
         Some(Box::new(PendingRound {
             id,
             owner,
             tally: Round::begin(now, quorum, spec.terms.timing),
-            attaches: kind.adopts().is_some(),
             reported: SmallVec::from_elem(None, quorum.nodes()),
-            contest: Contest::new(quorum, contender_id(owner, &spec)),
-            retries: 0,
-            is_try,
-            fence: fencing.then(|| Fence::new(quorum, proposal, reach)),
-            ticket: has_ticket_token.then(TicketCheck::default),
             proposal,
             raises: SmallVec::new(),
-            yields: false,
-            place: None,
-            queued_on: NodeSet::EMPTY,
-            must_watch: false,
-            ahead: u32::MAX,
+            goal,
             spec,
         }))
+    }
+
+    fn bid(&self) -> Option<&Bid> {
+        match &self.goal {
+            Goal::Grant(bid) => Some(bid),
+            Goal::Attach(_) => None,
+        }
+    }
+
+    /// Counts `nodes` as timed out without asking them, because they have left the caller's last round unanswered.
+    pub(crate) fn leave_out(&mut self, nodes: NodeSet, parts: &mut Parts) {
+        for node in nodes.iter() {
+            self.count(node, Reply::NotSent(self.no_answer()), parts);
+        }
+    }
+
+    fn no_answer(&self) -> Fault {
+        let limit = self.spec.terms.timing.node_timeout().as_millis();
+        Fault::new(FaultKind::Timeout, format!("no answer within {limit} ms"))
     }
 
     /// Sends the request to every usable node. `contended` says that other clients may want the lock.
@@ -131,8 +136,10 @@ impl PendingRound {
         parts: &mut Parts,
         now: Instant,
     ) {
-        (self.place, self.yields) = (place, yields);
-        for node in parts.quorum.all().iter() {
+        if let Goal::Grant(bid) = &mut self.goal {
+            (bid.place, bid.yields) = (place, yields);
+        }
+        for node in parts.quorum.all().minus(self.tally.answered()).iter() {
             if let Some(fault) = parts.nodes.skip_reason(node, now) {
                 self.count(node, Reply::NotSent(fault), parts);
             } else {
@@ -146,7 +153,7 @@ impl PendingRound {
     /// Reads a node's fencing register, if the round has to verify a ticket's token. A raise to zero changes nothing,
     /// and returns the register's value.
     fn read_register(&mut self, node: usize, parts: &mut Parts) {
-        if self.ticket.is_none() {
+        if !matches!(self.goal, Goal::Attach(Some(_))) {
             return;
         }
         if self.raises.is_empty() {
@@ -169,43 +176,21 @@ impl PendingRound {
     }
 
     fn request(&self, node: usize, contended: bool, parts: &mut Parts, now: Instant) {
-        let (key, owner) = (Arc::clone(&self.spec.key), self.owner);
-        let ttl_millis = self.spec.terms.timing.ttl_millis();
-        let op = if self.attaches {
-            Op::Extend {
-                key,
-                owner,
-                ttl_millis,
+        let op = match &self.goal {
+            Goal::Grant(bid) => {
+                // If the proposed token is too far ahead of this node's clock, send zero, which lets the node choose the
+                // token.
+                let fits = parts.proposals.may_send(node, self.proposal, now);
+                let proposal = if fits { self.proposal } else { 0 };
+                bid.request(&self.spec, self.owner, proposal, contended)
+            }
+            Goal::Attach(_) => Op::Extend {
+                key: Arc::clone(&self.spec.key),
+                owner: self.owner,
+                ttl_millis: self.spec.terms.timing.ttl_millis(),
                 restore: false,
                 token: None,
-            }
-        } else {
-            // If the proposed token is too far ahead of this node's clock, send zero, which lets the node choose the
-            // token.
-            let fits = parts.proposals.may_send(node, self.proposal, now);
-            let proposal = if fits { self.proposal } else { 0 };
-            let (slot, proposal) = (self.spec.register, self.fence.is_some().then_some(proposal));
-            match self.place {
-                None => Op::Grant {
-                    key,
-                    owner,
-                    ttl_millis,
-                    slot,
-                    proposal,
-                    contended,
-                    yields: self.yields,
-                },
-                Some(place) => Op::Queue {
-                    key,
-                    op: QueueOp::Grant {
-                        owner,
-                        ttl_millis,
-                        slot,
-                        proposal,
-                        place,
-                    },
-                },
-            }
+            },
         };
         parts.outbox.send(node, self.id, op);
     }
@@ -229,16 +214,11 @@ impl PendingRound {
         now: Instant,
     ) -> bool {
         let is_anonymous = matches!(reply, Reply::Held { contender, .. } if contender.is_none());
-        if is_anonymous && !self.attaches && self.request_again(node, parts, now) {
+        if is_anonymous && !self.attaches() && self.request_again(node, parts, now) {
             return false;
         }
-        match reply {
-            Reply::Queued { watch, ahead, .. } => {
-                self.ahead = self.ahead.min(ahead);
-                self.queued_on.insert(node);
-                self.must_watch |= watch;
-            }
-            _ => self.queued_on.remove(node),
+        if let Goal::Grant(bid) = &mut self.goal {
+            bid.on_reply(node, &reply);
         }
         self.count(node, reply, parts);
         let after = now.since(self.started());
@@ -260,9 +240,6 @@ impl PendingRound {
                 if let Some(stored) = stored {
                     parts.proposals.saw(self.spec.register, stored);
                 }
-                if let Some(fence) = &mut self.fence {
-                    fence.granted(node, stored);
-                }
                 (Ballot::Granted, Vote::Granted)
             }
             Reply::Renewed => (Ballot::Granted, Vote::Granted),
@@ -270,9 +247,6 @@ impl PendingRound {
             | Reply::Queued {
                 contender, left, ..
             } => {
-                if let Some(contender) = contender {
-                    self.contest.refused(node, contender.contender(), left);
-                }
                 let reported = match contender {
                     Some(Owner::Readers) => Vote::Shared { left },
                     Some(Owner::WriterIntent) => Vote::Reserved { left },
@@ -296,10 +270,13 @@ impl PendingRound {
 
     /// Handles a node's reply to the raise of its fencing register.
     pub(crate) fn on_raise(&mut self, node: usize, reply: &Reply, parts: &mut Parts) {
-        if let Some(ticket) = &mut self.ticket {
+        if let Goal::Attach(Some(ticket)) = &mut self.goal {
             return ticket.on_register(node, reply, self.proposal);
         }
-        if let Some(fence) = &mut self.fence {
+        if let Goal::Grant(Bid {
+            fence: Some(fence), ..
+        }) = &mut self.goal
+        {
             match reply {
                 Reply::Raised(number) => fence.raised(node, *number),
                 _ => fence.unraised(node),
@@ -323,7 +300,7 @@ impl PendingRound {
     /// Evaluates the votes so far, and sends further requests if the result depends on them.
     pub(crate) fn decide(&mut self, parts: &mut Parts, now: Instant) -> Decision {
         // A key that is on all nodes is also on the quorum that the previous holder relied on (P7).
-        let is_everywhere = self.attaches && self.tally.granted() == parts.quorum.all();
+        let is_everywhere = self.attaches() && self.tally.granted() == parts.quorum.all();
         let voters = if is_everywhere && parts.nodes.all_have_their_data(now) {
             parts.quorum.all()
         } else {
@@ -338,7 +315,7 @@ impl PendingRound {
             // When a lease is attached, refusals prove it lost only if the remaining nodes are no quorum. With fewer
             // refusals the lease may still exist, so the failure counts as an outage once no further reply is due.
             Verdict::Failed(Shortfall::Contended)
-                if self.attaches && self.tally.refused().len() <= parts.quorum.spare() =>
+                if self.attaches() && self.tally.refused().len() <= parts.quorum.spare() =>
             {
                 if self.tally.answered() != parts.quorum.all() && now < self.expires() {
                     return Decision::Pending;
@@ -358,7 +335,10 @@ impl PendingRound {
         parts: &mut Parts,
         now: Instant,
     ) -> Decision {
-        let Some(fence) = &mut self.fence else {
+        let Goal::Grant(Bid {
+            fence: Some(fence), ..
+        }) = &mut self.goal
+        else {
             return self.accept_proposal(deadline, parts.quorum, now);
         };
         let silent = parts.quorum.all().minus(self.tally.answered());
@@ -389,11 +369,11 @@ impl PendingRound {
     /// Decides a granted round that needs no new fencing token, because fencing is off or a lease is attached. An
     /// unverified token from a ticket must first pass its check against the registers.
     fn accept_proposal(&mut self, deadline: Instant, quorum: Quorum, now: Instant) -> Decision {
-        let (fault, why) = match self
-            .ticket
-            .as_ref()
-            .map_or(Some(true), |it| it.verdict(quorum))
-        {
+        let verdict = match &self.goal {
+            Goal::Attach(Some(ticket)) => ticket.verdict(quorum),
+            _ => Some(true),
+        };
+        let (fault, why) = match verdict {
             Some(true) => {
                 let token = self.proposal;
                 return Decision::Granted { deadline, token };
@@ -421,7 +401,7 @@ impl PendingRound {
     /// it, while the other contenders roll back. Returns whether this round has repeated any request.
     fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
         let granted = self.tally.granted();
-        if self.attaches || !self.contest.persists(granted, self.retries, self.is_try) {
+        if !self.bid().is_some_and(|bid| bid.persists(granted)) {
             return false;
         }
         let mut asked = false;
@@ -432,20 +412,45 @@ impl PendingRound {
                 asked = true;
             }
         }
-        self.retries += u32::from(asked);
+        if let Goal::Grant(bid) = &mut self.goal {
+            bid.retries += u32::from(asked);
+            bid.first_retry = bid.first_retry.min(now);
+        }
         asked
+    }
+
+    /// The nodes for which a single try has waited in vain, if it has run out of time in a split vote. Its rivals have
+    /// waited for the same nodes, so none of them may have won (P34).
+    pub(crate) fn split_held_up_by(&self, parts: &Parts, now: Instant) -> NodeSet {
+        let granted = self.tally.granted();
+        let is_split =
+            |bid: &Bid| bid.is_try && matches!(bid.standing(granted), Contested::Split { .. });
+        if now < self.expires() || !self.bid().is_some_and(is_split) {
+            return NodeSet::EMPTY;
+        }
+        // A node that was asked again just before the end has had no time to answer.
+        let halfway = now.before(now.since(self.started()) / 2);
+        let retried_early = self.bid().is_some_and(|bid| bid.first_retry < halfway);
+        let is_silent = |&node: &usize| match &self.reported[node] {
+            Some(vote) => matches!(vote, Vote::Failed(fault) if fault.is_silence()),
+            None if self.tally.retrying().contains(node) => {
+                retried_early && !parts.nodes.has_served_since(node, halfway)
+            }
+            None => true,
+        };
+        self.tally
+            .rollback_nodes()
+            .iter()
+            .filter(is_silent)
+            .collect()
     }
 
     /// Explains a failed round, node by node.
     pub(crate) fn refusal(&self, why: Shortfall, parts: &mut Parts, now: Instant) -> Refusal {
         let voters = parts.nodes.voters_since(self.started(), now);
-        let raising = self.fence.as_ref().map_or(NodeSet::EMPTY, Fence::raising);
+        let fence = self.bid().and_then(|bid| bid.fence.as_ref());
+        let raising = fence.map_or(NodeSet::EMPTY, Fence::raising);
         let timeout = |what: &str| Vote::Failed(Fault::new(FaultKind::Timeout, what));
-        let queued = match (self.queued_on.is_empty(), self.must_watch) {
-            (true, _) => Queued::No,
-            (false, false) => Queued::Behind(self.ahead),
-            (false, true) => Queued::Watching,
-        };
         // A node that is still answering this client's earlier requests is not to blame for a timeout.
         let halfway = now.before(now.since(self.started()) / 2);
         let is_overloaded = parts.scheduler.overload(self.started(), 0).is_some();
@@ -459,20 +464,20 @@ impl PendingRound {
             }
             Some(vote) => vote.clone(),
             None if self.tally.retrying().contains(node) => Vote::Held { left: None },
-            None if now >= self.expires() && !is_busy(node) => {
-                let limit = self.spec.terms.timing.node_timeout().as_millis();
-                timeout(&format!("no answer within {limit} ms"))
-            }
+            None if now >= self.expires() && !is_busy(node) => Vote::Failed(self.no_answer()),
             None => Vote::NotWaitedFor,
         };
         let mut refusal = Refusal::new(why, &parts.nodes, now, vote);
-        refusal.queued = queued;
+        if let Some(bid) = self.bid() {
+            refusal.queued = bid.queued();
+            refusal.contest =
+                (why == Shortfall::Contended).then(|| bid.standing(self.tally.granted()));
+        }
         // A connection can time out a little before the round does.
         let limit = self.spec.terms.timing.node_timeout();
         if why != Shortfall::Contended && now.since(self.started()) > limit / 2 {
             refusal.timeout = limit;
         }
-        refusal.contest = (why == Shortfall::Contended).then(|| self.contest());
         refusal
     }
 
@@ -480,7 +485,7 @@ impl PendingRound {
     /// check is needed because the caller that started the round may have left.
     pub(crate) fn suits(&self, waiter: &Waiter) -> bool {
         let ticket = waiter.kind.adopts().map(|secret| secret.owner);
-        ticket == self.attaches.then_some(self.owner)
+        ticket == self.attaches().then_some(self.owner)
             && waiter.spec.shared == self.spec.shared
             && waiter.spec.terms == self.spec.terms
     }
@@ -490,33 +495,17 @@ impl PendingRound {
     /// network latency.
     pub(crate) fn rtt_sample(&self, now: Instant) -> Option<Duration> {
         let elapsed = now.since(self.started());
-        (self.retries == 0).then(|| elapsed.min(self.spec.terms.timing.node_timeout()))
-    }
-
-    /// Classifies a contended round: either another client has a quorum, or the vote is split.
-    fn contest(&self) -> Contested {
-        let granted = self.tally.granted();
-        match self.contest.standing(granted) {
-            // A round that overlaps a handover can see the last holder, the reservation and the next holder on
-            // different nodes. That is not a split vote which a client further back in the queue has to resolve.
-            Contested::Split { .. }
-                if granted.is_empty() && !self.queued_on.is_empty() && !self.must_watch =>
-            {
-                Contested::Held {
-                    free: self.contest.earliest_expiry(),
-                }
-            }
-            standing => standing,
-        }
+        let is_one_trip = self.bid().is_none_or(|bid| bid.retries == 0);
+        is_one_trip.then(|| elapsed.min(self.spec.terms.timing.node_timeout()))
     }
 
     pub(crate) fn place(&self) -> Option<Place> {
-        self.place
+        self.bid()?.place
     }
 
     /// The nodes that have refused the round and kept the client in their queue.
     pub(crate) fn queued_on(&self) -> NodeSet {
-        self.queued_on
+        self.bid().map_or(NodeSet::EMPTY, |bid| bid.queued_on)
     }
 
     /// The id by which notifications refer to this round's keys.
@@ -541,7 +530,7 @@ impl PendingRound {
     }
 
     pub(crate) fn attaches(&self) -> bool {
-        self.attaches
+        self.bid().is_none()
     }
 
     pub(crate) fn tally(&self) -> &Round {

@@ -6,6 +6,7 @@
 //!                                  └──────────────── wait.rs ◄──────────────────┘
 //! ```
 
+use std::mem;
 use std::sync::Arc;
 
 use super::LockContext;
@@ -21,7 +22,7 @@ use crate::engine::waiters::{Position, Unqueued, Waiter};
 use crate::engine::wake::answer;
 use crate::error::Vote;
 use crate::proto::FaultKind;
-use crate::quorum::{Shortfall, Wait};
+use crate::quorum::{NodeSet, Shortfall, Wait};
 
 impl LockContext<'_> {
     /// Queues a new caller, and starts to serve it if no other caller is ahead.
@@ -151,6 +152,13 @@ impl LockContext<'_> {
             round.refuse(self.parts.quorum);
         } else {
             let yields = self.yields_to_queue(now);
+            let first = self.entry.queue.first();
+            if let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) {
+                round.leave_out(
+                    mem::replace(&mut first.leaves_out, NodeSet::EMPTY),
+                    self.parts,
+                );
+            }
             round.send((contended, yields), place, self.parts, now);
         }
         if let (Some(_), Some(waiting)) = (round.place(), self.waiting()) {

@@ -9,7 +9,7 @@
 use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
-use crate::engine::entry::{Refusal, State};
+use crate::engine::entry::{PendingRound, Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
@@ -41,10 +41,24 @@ impl LockContext<'_> {
         // lock since the round began.
         let is_stale = contended && self.reader_admitted_after(round.started());
         let retries = |first: &Waiter| first.has_ticket() || is_stale && first.is_patient(now);
-        if self.first_is(retries) {
+        if self.first_is(retries) || contended && self.repeats_split_try(&round, now) {
             return self.schedule_round(now);
         }
         self.on_refused(refusal, now);
+    }
+
+    /// Whether a single try gets another round, without the silent nodes that have kept its split vote open (P34).
+    fn repeats_split_try(&mut self, round: &PendingRound, now: Instant) -> bool {
+        let silent = round.split_held_up_by(self.parts, now);
+        let first = self.entry.queue.first();
+        let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) else {
+            return false;
+        };
+        let repeats = !silent.is_empty() && now < first.answer_by;
+        if repeats {
+            first.leaves_out = silent;
+        }
+        repeats
     }
 
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to

@@ -1,6 +1,6 @@
 //! Simultaneous single tries for a free lock have exactly one winner, in every order of messages (P34).
 //!
-//! [`Round`] and [`Contest`] decide, as they do in the engine. No node fails and no time passes.
+//! [`Round`] and [`Contest`] decide, as they do in the engine. No node fails and no time passes, but some may lack a vote.
 
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ const NOW: Instant = Instant::from_nanos(0);
 struct Scenario {
     clients: u8,
     nodes: usize,
+    /// How many of the nodes have a vote.
+    voters: usize,
     /// Whether a try keeps retrying while it outranks all its rivals (P34). Otherwise only the contender with the most
     /// nodes retries, as for callers that wait.
     by_rank: bool,
@@ -80,7 +82,7 @@ impl World {
         if let Some(holder) = holder {
             contest.refused(node, holder.into(), None);
         }
-        match round.verdict(NOW, Quorum::of(scenario.nodes).all()) {
+        match round.verdict(NOW, (0..scenario.voters).collect()) {
             Verdict::Open => {}
             Verdict::Granted { .. } => *state = Try::Won,
             Verdict::Failed(_) if contest.persists(round.granted(), *retries, scenario.by_rank) => {
@@ -164,10 +166,11 @@ impl search::World for World {
     }
 }
 
-fn explore(clients: u8, nodes: usize, by_rank: bool) -> Found<Step> {
+fn explore(clients: u8, nodes: usize, voters: usize, by_rank: bool) -> Found<Step> {
     let scenario = Scenario {
         clients,
         nodes,
+        voters,
         by_rank,
     };
     search::<World>(&scenario, 30_000_000)
@@ -180,7 +183,7 @@ fn simultaneous_tries_never_all_fail() {
         false => &[(2, 2), (2, 4), (3, 2)],
     };
     for &(clients, nodes) in sizes {
-        let found = explore(clients, nodes, true);
+        let found = explore(clients, nodes, nodes, true);
         println!("{clients} clients, {nodes} nodes: {} worlds", found.states);
         assert!(found.fault.is_none(), "{:?}", found.fault);
         assert!(found.complete);
@@ -189,5 +192,17 @@ fn simultaneous_tries_never_all_fail() {
 
 #[test]
 fn without_a_tie_break_simultaneous_tries_can_all_fail() {
-    assert!(explore(2, 2, false).fault.is_some());
+    assert!(explore(2, 2, 2, false).fault.is_some());
+}
+
+#[test]
+fn tries_have_a_winner_beside_a_node_without_a_vote() {
+    for (clients, nodes) in [(2, 3), (2, 4), (3, 3)]
+        .into_iter()
+        .take(if full() { 3 } else { 2 })
+    {
+        let found = explore(clients, nodes, nodes - 1, true);
+        assert!(found.fault.is_none(), "{:?}", found.fault);
+        assert!(found.complete);
+    }
 }
