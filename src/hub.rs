@@ -136,6 +136,7 @@ impl Hub {
         }
         self.exchange(now);
         self.engine.handle_timeout(now);
+        self.hurry_reconnects(now);
         self.exchange(now);
         let activity = if self.engine.holds_a_lock() {
             Activity::Holding
@@ -148,6 +149,19 @@ impl Hub {
             .iter_mut()
             .for_each(|node| node.set_activity(activity));
         !self.engine.is_over() || self.lingers(now)
+    }
+
+    /// Tells the connections how much the client's locks need them.
+    fn hurry_reconnects(&mut self, now: Instant) {
+        let lacks_quorum =
+            !self.nodes.iter().all(Connection::is_ready) && self.engine.lacks_quorum(now);
+        let is_last_chance = self.engine.take_last_chance();
+        for node in &mut self.nodes {
+            if is_last_chance {
+                node.on_last_chance(now);
+            }
+            node.set_lacks_quorum(lacks_quorum, now);
+        }
     }
 
     /// Whether a closed client has work left. Releases that failed earlier get one more attempt, since their nodes may

@@ -6,8 +6,12 @@
 //! | the attempt | costs the server | the next one starts |
 //! |---|---|---|
 //! | is refused, or does not arrive | nothing | soon |
-//! | is accepted, and not answered | a handshake, even if the client has left | late, and later each time |
-//! | is rejected | a handshake and a log line | after a quarter of the time that the rejections have lasted |
+//! | is accepted, and not answered | little | after about the connect timeout |
+//! | the same with TLS, or on a database | a handshake, even if the client has left | late, and later each time |
+//! | is rejected | at most a handshake and a log line | after a quarter of the time that the rejections have lasted |
+//!
+//! A client cannot tell a hung server, which queues every handshake for later, from a proxy that has lost them all. So
+//! one that lacks a quorum repeats even a costly attempt soon, but only a few times.
 
 use std::time::Duration;
 
@@ -23,18 +27,30 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(25), Duration::from_m
 /// The longest pause after a refused login. Providers ban addresses that fail to log in too often.
 const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
 
+/// How many unanswered costly attempts a client without a quorum repeats soon. They span the 10 s after which a proxy
+/// usually hangs up, which shows that the server has queued none of them.
+const HURRIED_ATTEMPTS: u32 = 4;
+
 pub(crate) struct Budget {
     jitter: StdRng,
     /// The time within which an attempt should succeed.
     timeout: Duration,
     /// The first pause after a refused login.
     login_pause: Duration,
+    /// Whether an accepted attempt costs the server a TLS handshake or a database login.
+    pub(super) is_costly: bool,
+    /// Whether the client hurries, because it lacks both this server and a quorum.
+    pub(super) is_needed: bool,
+    /// What is left of [`HURRIED_ATTEMPTS`]. A new client has none, since its whole fleet may be starting.
+    hurried_left: u32,
     pauses: Pauses,
 }
 
 #[derive(Default)]
 struct Pauses {
     until: Option<Instant>,
+    /// When the pause ends for a client without a quorum, if that may be sooner.
+    hurried_until: Option<Instant>,
     /// The end of the longer pause after a refused login.
     login_until: Option<Instant>,
     /// The kind of the latest rejections, and when they began.
@@ -51,6 +67,9 @@ impl Budget {
             jitter: StdRng::seed_from_u64(seed),
             timeout,
             login_pause,
+            is_costly: true,
+            is_needed: false,
+            hurried_left: 0,
             pauses: Pauses::default(),
         }
     }
@@ -59,7 +78,9 @@ impl Budget {
     /// server, and so treats a refused login like any other rejection.
     pub(crate) fn next_attempt(&self, wanted: Instant, holds_a_lock: bool) -> Instant {
         let login = self.pauses.login_until.filter(|_| !holds_a_lock);
-        wanted.max(self.pauses.until.max(login).unwrap_or(wanted))
+        let hurried = self.pauses.hurried_until.filter(|_| self.is_needed);
+        let until = self.pauses.until.min(hurried.or(self.pauses.until));
+        wanted.max(until.max(login).unwrap_or(wanted))
     }
 
     /// A random number from 0 to 1.
@@ -75,14 +96,27 @@ impl Budget {
     /// that has since ended.
     pub(super) fn on_start(&mut self, expected: Duration, now: Instant) {
         self.pauses.until = self.after(now, expected.clamp(RETRY.1, self.timeout));
+        self.pauses.hurried_until = None;
     }
 
     /// The server has accepted an attempt. A further one helps only if a proxy has lost this one, and otherwise adds to
     /// the queue of a server that is already slow.
     pub(crate) fn on_accepted(&mut self, now: Instant) {
+        let soon = Some(now.after(self.timeout.mul_f64(1.0 + self.draw() / 5.0)));
+        if !self.is_costly {
+            self.pauses.until = soon;
+            return;
+        }
+        self.pauses.hurried_until = soon.filter(|_| self.hurried_left > 0);
+        self.hurried_left = self.hurried_left.saturating_sub(1);
         let first = self.timeout.saturating_mul(2);
         let pause = doubling((first, first.saturating_mul(3)), &mut self.pauses.accepted);
         self.pauses.until = self.after(now, pause);
+    }
+
+    /// Haste would not help: the server has answered late, or the outage has outlasted a lease.
+    pub(super) fn stop_hurrying(&mut self) {
+        (self.hurried_left, self.pauses.hurried_until) = (0, None);
     }
 
     /// An attempt has failed, or a connection has ended right after it was made.
@@ -93,16 +127,15 @@ impl Budget {
             .take_if(|(kind, _)| *kind != why.kind());
         if was_accepted {
             let longest = match why.kind() {
-                // This is how a proxy refuses a port, so the server itself may be down.
-                FaultKind::ConnectionLost => self.timeout,
-                // These end by themselves, and a rolling restart or a failover waits for the clients.
-                FaultKind::Loading | FaultKind::ReadOnly => self.timeout.saturating_mul(2),
-                _ => self.timeout.saturating_mul(4),
+                // A refused password or certificate costs a whole handshake, and lasts until an operator acts.
+                FaultKind::Auth | FaultKind::Tls => self.timeout.saturating_mul(4),
+                _ => self.timeout,
             };
             let lasted = now.since(self.pauses.rejected.get_or_insert((why.kind(), now)).1);
             pause = pause.max(longest.min(lasted / 4));
-            self.pauses.accepted = 0;
+            (self.pauses.accepted, self.hurried_left) = (0, HURRIED_ATTEMPTS);
         }
+        self.pauses.hurried_until = None;
         self.pauses.until = self.after(now, pause);
         // A holder's attempts within the pause do not lengthen it, or its release would wait for the longest one.
         if why.kind() == FaultKind::Auth
@@ -119,7 +152,7 @@ impl Budget {
 
     /// The server has answered an attempt at once. Its failures still count, since it may drop the connection again.
     pub(super) fn on_prompt_answer(&mut self) {
-        self.pauses.accepted = 0;
+        (self.pauses.accepted, self.hurried_left) = (0, HURRIED_ATTEMPTS);
         self.skip_pause();
     }
 
@@ -129,7 +162,7 @@ impl Budget {
 
     /// Forgets the past, because the server has been healthy for a while, or has been replaced.
     pub(crate) fn reset(&mut self) {
-        self.pauses = Pauses::default();
+        (self.pauses, self.hurried_left) = (Pauses::default(), HURRIED_ATTEMPTS);
     }
 }
 

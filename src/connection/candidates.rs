@@ -45,28 +45,36 @@ impl Connection {
                     .due(self.activity != Activity::Idle || session.is_duplicate)?
             }
         };
-        let (candidates, is_holding) =
-            (&self.dialler.candidates, self.activity == Activity::Holding);
-        let mut due = self.dialler.budget.next_attempt(wanted, is_holding);
-        // A hung primary still accepts connections, and a holder must find its successor before the lease ends. So its
-        // pauses do not grow while such a server answers nothing at all.
-        if let (true, Some(session), Some(newest)) = (is_holding, &self.session, candidates.last())
-            && (session.identity.replicated || matches!(self.channel, Channel::Batched(_)))
-            && !self.has_outlived(newest)
-            && newest.socket == self.dialler.last_socket
-        {
-            due = due
-                .min(
-                    newest
-                        .started
-                        .after(self.connect_timeout().saturating_mul(3) / 2),
-                )
-                .max(wanted);
-        }
+        let is_holding = self.activity == Activity::Holding;
+        let mut candidates = self.dialler.candidates.iter();
         candidates
-            .iter()
             .all(|other| other.identity.is_none())
-            .then_some(due)
+            .then(|| self.dialler.budget.next_attempt(wanted, is_holding))
+    }
+
+    /// Says whether too few nodes answer for the client's locks.
+    pub(crate) fn set_lacks_quorum(&mut self, lacks_quorum: bool, now: Instant) {
+        // All holders meet a stall within an extension period, so they leave the server to answer, and rely on their
+        // last chance.
+        let can_wait = self.is_ready() || self.is_connected() && self.activity == Activity::Holding;
+        let is_needed = lacks_quorum && !can_wait;
+        if !mem::replace(&mut self.dialler.budget.is_needed, is_needed) && is_needed {
+            self.dial(now);
+        }
+    }
+
+    /// A lease is about to end for lack of a quorum. Unless this node answers, it gets an attempt whatever the pause.
+    pub(crate) fn on_last_chance(&mut self, now: Instant) {
+        if self.is_ready() && self.is_silent() {
+            self.begin_stall(now);
+        }
+        if self.is_connected() && !self.is_ready() {
+            self.dialler.budget.stop_hurrying();
+        }
+        if !self.is_ready() {
+            self.dialler.budget.skip_pause();
+            self.dial(now);
+        }
     }
 
     /// Starts a candidate if one is due.
@@ -75,11 +83,11 @@ impl Connection {
             return;
         }
         let mut redis = RedisChannel::new(self.settings.keyspace.clone());
-        let mut purpose = Purpose::Connect;
+        let (mut purpose, expects_move) = (Purpose::Connect, self.holder_expects_move());
         if let (State::Ready, Some(session)) = (self.state, &mut self.session)
             && let Some(probes) = &mut session.probes
         {
-            probes.schedule(now, self.dialler.budget.draw());
+            probes.schedule(now, expects_move, self.dialler.budget.draw());
             probes.count += 1;
             purpose = if self.address.strangers.is_empty() {
                 Purpose::RoutineProbe
@@ -188,7 +196,10 @@ impl Connection {
         }
         match finding {
             Finding::Same => {
-                self.with_probes(|probes, draw| probes.schedule(candidate.started, draw));
+                let expects_move = self.holder_expects_move();
+                self.with_probes(|probes, draw| {
+                    probes.schedule(candidate.started, expects_move, draw)
+                });
                 self.release_replies(candidate.started);
             }
             Finding::Unsure => self.probe_now(now),
@@ -240,6 +251,12 @@ impl Connection {
         {
             act(probes, self.dialler.budget.draw());
         }
+    }
+
+    /// Whether this client holds a lock on a server whose replica has left and not come back.
+    fn holder_expects_move(&self) -> bool {
+        self.activity == Activity::Holding
+            && matches!(&self.channel, Channel::Redis(redis) if redis.misses_replica())
     }
 
     fn probe_now(&mut self, now: Instant) {

@@ -117,6 +117,14 @@ impl Dialler {
         }
     }
 
+    /// The socket to a Redis server is open. Its login costs that server little, so only TLS makes attempts costly.
+    pub(super) fn on_redis_open(&mut self, socket: SocketId, now: Instant) {
+        if let Some(candidate) = self.get(socket) {
+            self.budget.is_costly = candidate.step == DialStep::Tls;
+        }
+        self.on_step(socket, DialStep::Login, now);
+    }
+
     /// The fault of a candidate that is not ready after `limit`.
     pub(super) fn timed_out(&self, candidate: &Candidate, limit: Duration) -> Fault {
         match candidate.step {

@@ -1,7 +1,5 @@
 //! Carries replies from the channel to the engine, and resends the requests that a reply makes necessary (P2).
 
-use std::mem;
-
 use super::channel::Channel;
 use super::{Connection, State};
 use crate::clock::Instant;
@@ -153,7 +151,7 @@ impl Connection {
         if self.pending_releases.of(key).any(is_this_grant) {
             return false;
         }
-        let pending = self.pending_releases.of(key).any(|it| !it.found_nothing);
+        let pending = self.pending_releases.of(key).any(|it| !it.is_confirmed);
         // Scanning the requests in flight is costly, so it is skipped unless a release is pending or was resent after
         // the grant. A batched channel is always scanned: there `sent` is the time of dispatch, which can be long after
         // the grant was queued, so it does not show which request came first.
@@ -164,7 +162,7 @@ impl Connection {
         }
         self.channel.releases(key).is_some_and(|in_flight| {
             !in_flight.iter().copied().any(is_this_grant)
-                && (pending || in_flight.iter().any(|it| !it.found_nothing))
+                && (pending || in_flight.iter().any(|it| !it.is_confirmed))
         })
     }
 
@@ -174,20 +172,18 @@ impl Connection {
         reply: Reply,
         now: Instant,
     ) -> Result<(), Fault> {
-        let again = match &reply {
-            // If the release found no key, its grant may still be in flight on an abandoned connection. So the release
-            // is sent once more.
-            Reply::Released { deleted: false, .. } | Reply::Superseded => {
-                !mem::replace(&mut release.found_nothing, true)
+        let (id, pending) = (release.id.take(), &mut self.pending_releases);
+        let is_transient = |why: &Fault| ends_connection(why) || !why.kind().is_permanent();
+        match &reply {
+            Reply::Released { deleted, .. } => pending.on_confirmed(release, *deleted, now),
+            Reply::Superseded => pending.on_confirmed(release, false, now),
+            Reply::Failed(why) if is_transient(why) && release.until > now => {
+                pending.push(release, now)
             }
-            Reply::Failed(fault) => ends_connection(fault) || !fault.kind().is_permanent(),
-            _ => false,
-        };
-        let id = release.id.take();
-        if again && release.until > now {
-            self.pending_releases.push(release, now);
-        } else if matches!(&reply, Reply::Failed(why) if why.kind() == FaultKind::Permission) {
-            self.pending_releases.on_refused(release);
+            Reply::Failed(why) if why.kind() == FaultKind::Permission => {
+                pending.on_refused(release)
+            }
+            _ => {}
         }
         self.deliver(id, reply, false)
     }

@@ -105,6 +105,8 @@ pub(crate) struct Connection {
     /// Why there is no connection.
     last_fault: Fault,
     activity: Activity,
+    /// The socket of the last connection that was given up while it was silent.
+    abandoned: Option<SocketId>,
     /// Whether the client has been asked for a lock. A client that only inspects locks writes nothing.
     takes_locks: bool,
     /// Whether this client has seen a marker on any server of the node. A missing marker is then a loss of data.
@@ -193,6 +195,7 @@ impl Connection {
             awaited: Awaited::default(),
             last_fault: Fault::not_connected_yet(),
             activity: Activity::Idle,
+            abandoned: None,
             takes_locks: false,
             has_seen_marker: false,
             probes_fail: false,
@@ -344,7 +347,7 @@ impl Connection {
             .unconfirmed()
             .chain(self.channel.all_releases());
         releases
-            .filter(|release| !release.found_nothing && release.until > now)
+            .filter(|release| !release.is_confirmed && release.until > now)
             .map(|release| &*release.key)
             .collect()
     }
@@ -356,7 +359,7 @@ impl Connection {
         let is_unanswered = || {
             self.channel
                 .all_releases()
-                .any(|release| !release.found_nothing)
+                .any(|release| !release.is_confirmed)
         };
         if connecting && (self.pending_releases.may_delete_a_key() || is_unanswered()) {
             return false;

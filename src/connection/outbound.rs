@@ -41,7 +41,7 @@ impl Connection {
                     key,
                     owner,
                     until: until.after(self.settings.release_grace),
-                    found_nothing: false,
+                    is_confirmed: false,
                 };
                 self.release(release, now);
             }

@@ -1,25 +1,45 @@
 //! Releases that a node has not confirmed yet, and that must be sent or resent (P2).
+//!
+//! A confirmed release stays pending too while a *late grant* may undo it. That is a request on a connection that has
+//! ended, which a proxy may still deliver, without the release that was behind it.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::proto::{PendingRelease, RequestId};
+use crate::proto::queue::QueueOp;
+use crate::proto::{Op, OwnerToken, PendingRelease, RequestId, Work};
 
-/// The pending releases of one node, oldest first. Sending and adding take constant time, however many there are.
+/// When the releases of a key are sent, and a serial number that keeps the order of those with the same time.
+type Slot = (Instant, u64);
+
+/// The pending releases of one node.
 #[derive(Debug, Default)]
 pub(super) struct PendingReleases {
-    by_key: HashMap<Arc<[u8]>, Vec<PendingRelease>>,
-    /// The keys in the order in which they were added, each with that time. A key whose releases were
-    /// [taken](PendingReleases::take) stays in the queue until it reaches the front.
-    queue: VecDeque<(Instant, Arc<[u8]>)>,
-    /// How many entries at the front of the queue were added before the current connection, and so are sent without the
-    /// retry delay.
-    urgent: usize,
+    by_key: HashMap<Arc<[u8]>, (Slot, Vec<PendingRelease>)>,
+    queue: BTreeMap<Slot, Arc<[u8]>>,
+    last_serial: u64,
+    /// The owners that may get a late grant, in their shared form, since a holder may become a reader meanwhile.
+    late_grants: HashMap<OwnerToken, LateGrant>,
     /// The latest releases that the node has refused permanently. They are not sent again, but `close` reports them.
     refused: VecDeque<PendingRelease>,
 }
+
+#[derive(Clone, Copy, Debug)]
+struct LateGrant {
+    closed_at: Instant,
+    /// From when the grant is no longer expected.
+    until: Instant,
+}
+
+/// The bounds of the time for which a late grant is expected. Linux retransmits at least every two minutes.
+const LATE_GRANT_WITHIN: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
+
+/// The longest delay between the releases of a late grant, and so the longest time for which one blocks a lock. No grant
+/// goes to a node that has been silent for `node_timeout`, so by default these releases are fewer than the usual ones.
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// The most refused releases that are remembered. One is enough to make `close` fail.
 const MAX_REFUSED: usize = 256;
@@ -28,12 +48,64 @@ const MAX_REFUSED: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl PendingReleases {
+    /// Queues a release that was not sent, or whose outcome is unknown.
     pub(super) fn push(&mut self, release: PendingRelease, now: Instant) {
-        let releases = self.by_key.entry(Arc::clone(&release.key)).or_default();
-        if releases.is_empty() {
-            self.queue.push_back((now, Arc::clone(&release.key)));
+        self.schedule(release, now.after(RETRY_DELAY));
+    }
+
+    fn schedule(&mut self, mut release: PendingRelease, due: Instant) {
+        if let Some(grant) = self.late_grant(&release) {
+            // The key's TTL begins only when the grant arrives.
+            release.until = release.until.max(grant.until);
         }
+        self.last_serial += 1;
+        let (key, new_slot) = (Arc::clone(&release.key), (due, self.last_serial));
+        let entry = self.by_key.entry(Arc::clone(&key));
+        let (slot, releases) = entry.or_insert((new_slot, Vec::new()));
         releases.push(release);
+        if new_slot <= *slot {
+            self.queue.remove(&mem::replace(slot, new_slot));
+            self.queue.insert(new_slot, key);
+        }
+    }
+
+    fn late_grant(&self, release: &PendingRelease) -> Option<LateGrant> {
+        self.late_grants.get(&release.owner.sharing()).copied()
+    }
+
+    /// A connection has ended with `unanswered` work, the oldest of which was sent `silence` ago. TCP doubles the
+    /// interval of its retransmissions, so the next one comes within about that time again.
+    pub(super) fn on_closed(&mut self, unanswered: &[Work], silence: Duration, now: Instant) {
+        let (least, most) = LATE_GRANT_WITHIN;
+        let grant = LateGrant {
+            closed_at: now,
+            until: now.after(silence.saturating_mul(2).clamp(least, most)),
+        };
+        self.late_grants.retain(|_, grant| grant.until > now);
+        let owners = unanswered.iter().filter_map(owner_of_new_key);
+        self.late_grants
+            .extend(owners.map(|owner| (owner.sharing(), grant)));
+    }
+
+    /// The node has carried out a release. It is repeated at growing intervals while a late grant is expected. If it has
+    /// found no key, it is repeated at least once, since the grant of a ticket is on another client's connection.
+    pub(super) fn on_confirmed(
+        &mut self,
+        mut release: PendingRelease,
+        found_key: bool,
+        now: Instant,
+    ) {
+        let is_first = !mem::replace(&mut release.is_confirmed, true);
+        if let Some(grant) = self.late_grant(&release).filter(|grant| grant.until > now) {
+            let delay = (now.since(grant.closed_at) / 2).clamp(RETRY_DELAY, MAX_DELAY);
+            self.schedule(release, now.after(delay));
+        } else if is_first && !found_key && release.until > now {
+            self.push(release, now);
+        }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &PendingRelease> {
+        self.by_key.values().flat_map(|(_, releases)| releases)
     }
 
     pub(super) fn on_refused(&mut self, release: PendingRelease) {
@@ -43,50 +115,52 @@ impl PendingReleases {
 
     /// The releases that are pending or were refused, in no particular order.
     pub(super) fn unconfirmed(&self) -> impl Iterator<Item = &PendingRelease> {
-        self.by_key.values().flatten().chain(&self.refused)
+        self.all().chain(&self.refused)
     }
 
     /// The pending releases of one key.
     pub(super) fn of(&self, key: &[u8]) -> impl Iterator<Item = &PendingRelease> {
-        self.by_key.get(key).into_iter().flatten()
+        self.by_key
+            .get(key)
+            .into_iter()
+            .flat_map(|(_, releases)| releases)
     }
 
     /// Whether any of the releases may still find its key.
     pub(super) fn may_delete_a_key(&self) -> bool {
-        self.by_key
-            .values()
-            .flatten()
-            .any(|release| !release.found_nothing)
+        self.all().any(|release| !release.is_confirmed)
     }
 
     /// Removes the releases of one key, which must be sent before its next grant.
     pub(super) fn take(&mut self, key: &[u8]) -> Vec<PendingRelease> {
-        match self.by_key.is_empty() {
-            true => Vec::new(),
-            false => self.by_key.remove(key).unwrap_or_default(),
+        // An empty map would still hash the key, for every grant.
+        if !self.by_key.is_empty()
+            && let Some((slot, releases)) = self.by_key.remove(key)
+        {
+            self.queue.remove(&slot);
+            return releases;
         }
+        Vec::new()
     }
 
     /// Lets all queued releases be sent without the retry delay. Called when a new connection is ready.
-    pub(super) fn start(&mut self) {
-        self.urgent = self.queue.len();
+    pub(super) fn start(&mut self, now: Instant) {
+        for key in self.queue.split_off(&(now, u64::MAX)).into_values() {
+            for release in self.take(&key) {
+                self.schedule(release, now);
+            }
+        }
     }
 
     /// When [`PendingReleases::next`] has something to return.
     pub(super) fn due(&self) -> Option<Instant> {
-        let &(since, _) = self.queue.front()?;
-        Some(if self.urgent > 0 {
-            since
-        } else {
-            since.after(RETRY_DELAY)
-        })
+        self.queue.first_key_value().map(|((due, _), _)| *due)
     }
 
     /// Removes and returns the releases of the oldest key, if it is time to send them.
     pub(super) fn next(&mut self, now: Instant) -> Option<Vec<PendingRelease>> {
         self.due().filter(|&due| due <= now)?;
-        let (_, key) = self.queue.pop_front()?;
-        self.urgent = self.urgent.saturating_sub(1);
+        let (_, key) = self.queue.pop_first()?;
         Some(self.take(&key))
     }
 
@@ -94,19 +168,39 @@ impl PendingReleases {
     /// in length, so an expired release may be anywhere in the queue.
     pub(super) fn expire(&mut self, now: Instant) {
         self.by_key
-            .retain(|_, releases| releases.iter().any(|release| release.until > now));
-        if self.queue.len() > 2 * self.by_key.len() {
-            self.queue.retain(|(_, key)| self.by_key.contains_key(key));
+            .retain(|_, (_, releases)| releases.iter().any(|release| release.until > now));
+        if self.queue.len() > self.by_key.len() {
+            self.queue.retain(|_, key| self.by_key.contains_key(key));
         }
     }
 
     /// Takes the ids of the requests that still wait for a reply. The releases stay pending.
     pub(super) fn take_request_ids(&mut self) -> Vec<RequestId> {
         let mut waiting = Vec::new();
-        for (_, key) in &self.queue {
-            let releases = self.by_key.get_mut(key).into_iter().flatten();
+        for key in self.queue.values() {
+            let releases = self
+                .by_key
+                .get_mut(key)
+                .into_iter()
+                .flat_map(|(_, releases)| releases);
             waiting.extend(releases.filter_map(|release| release.id.take()));
         }
         waiting
+    }
+}
+
+/// The owner for which `work` sets a key that is missing.
+fn owner_of_new_key(work: &Work) -> Option<OwnerToken> {
+    let Work::Request(_, op) = work else {
+        return None;
+    };
+    match op {
+        Op::Grant { owner, .. }
+        | Op::Queue {
+            op: QueueOp::Grant { owner, .. },
+            ..
+        } => Some(*owner),
+        Op::Extend { owner, restore, .. } => restore.then_some(*owner),
+        _ => None,
     }
 }

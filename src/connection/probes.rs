@@ -11,17 +11,23 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::proto::{Event, Fault, FaultKind, Reply};
 
+/// How long after a failover the address may follow, as when its name is cached.
+const LATE_ADDRESS: Duration = Duration::from_secs(60);
+
 /// The rule for the probes of one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProbeRule {
     /// The time within which a client must notice that the address has moved.
     window: Duration,
+    /// Whether a new server waits for `restart_delay` before it votes.
+    is_guarded: bool,
 }
 
 impl ProbeRule {
     /// The rule with the longest interval, which default settings give.
     pub(crate) const USUAL: Self = ProbeRule {
         window: Duration::from_secs(60),
+        is_guarded: true,
     };
 
     /// `is_guarded` says whether a new server waits for `restart_delay`. If not, no interval is safe, and probes only
@@ -29,7 +35,7 @@ impl ProbeRule {
     pub(crate) fn new(restart_delay: Duration, is_guarded: bool) -> Self {
         let relaxed = restart_delay.max(Duration::from_secs(4)).saturating_mul(2);
         let window = if is_guarded { restart_delay } else { relaxed };
-        ProbeRule { window }
+        ProbeRule { window, is_guarded }
     }
 
     /// The interval between the probes of a healthy node, without jitter.
@@ -83,10 +89,15 @@ impl Probes {
     }
 
     /// Sets the timer after a probe that began at `started`.
-    pub(super) fn schedule(&mut self, started: Instant, draw: f64) {
-        let (due, stale) = self
-            .rule
-            .next(self.alerted_at.map(|at| started.since(at)), draw);
+    ///
+    /// Without a restart guard, a lock whose key has expired on a promoted replica is free from the moment at which the
+    /// address moves. So the alert of a holder that `expects_move` does not fade for a while.
+    pub(super) fn schedule(&mut self, started: Instant, expects_move: bool, draw: f64) {
+        let mut since_alert = self.alerted_at.map(|at| started.since(at));
+        if expects_move && !self.rule.is_guarded {
+            since_alert = since_alert.map(|since| since.saturating_sub(LATE_ADDRESS));
+        }
+        let (due, stale) = self.rule.next(since_alert, draw);
         (self.due, self.stale_at) = (started.after(due), started.after(stale));
     }
 

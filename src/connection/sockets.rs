@@ -28,6 +28,12 @@ impl Connection {
         Some(self.session.as_ref()?.socket)
     }
 
+    /// Whether a socket that is no longer listed must be reset. After an orderly close the kernel would go on
+    /// retransmitting, and could deliver a grant when its release has long been sent over the next connection (P2).
+    pub(crate) fn must_reset(&self, socket: SocketId) -> bool {
+        self.abandoned == Some(socket)
+    }
+
     /// The time within which an attempt should succeed. It goes on for as long as its socket is listed.
     pub(crate) fn connect_timeout(&self) -> Duration {
         self.dialler.timeout
@@ -64,7 +70,7 @@ impl Connection {
 
     /// A socket to a Redis server is open, TLS included, and nothing has been sent on it.
     pub(crate) fn connected(&mut self, socket: SocketId, credentials: Credentials, now: Instant) {
-        self.on_step(socket, DialStep::Login, now);
+        self.dialler.on_redis_open(socket, now);
         let observer = self.observer(now);
         if let Some(redis) = self.redis(socket) {
             redis.begin(credentials, observer, now);

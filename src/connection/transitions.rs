@@ -61,7 +61,7 @@ impl Connection {
         if self.channel.can_notify() {
             self.subscriptions.start();
         }
-        self.pending_releases.start();
+        self.pending_releases.start(now);
         self.send_backlog(now);
         self.send_admin_queue(now);
         self.events
@@ -104,6 +104,10 @@ impl Connection {
     fn close(&mut self, why: &Fault, now: Instant) {
         let unopened = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
         let mut closed = mem::replace(&mut self.channel, unopened);
+        let silence = now.since(closed.oldest_sent().unwrap_or(now));
+        if self.is_connected() && (self.is_silent() || !self.is_ready()) {
+            self.abandoned = self.socket();
+        }
         (self.session, self.releases_resent, self.held.period) = (None, None, None);
         self.held.fail(why);
         self.dialler.candidates.clear();
@@ -113,7 +117,9 @@ impl Connection {
         // If the connection had stalled or was only dropped while idle, the next one will soon confirm the releases, so
         // their callers keep waiting.
         let fails_releases = self.is_down() || self.is_ready() && !why.is_after_idle();
-        for work in closed.close(why, &mut self.events) {
+        let unanswered = closed.close(why, &mut self.events);
+        self.pending_releases.on_closed(&unanswered, silence, now);
+        for work in unanswered {
             let id = match work {
                 Work::Request(id, _) => Some(id),
                 Work::Release(mut release) => {
@@ -151,6 +157,7 @@ impl Connection {
     /// The server has answered after all. Tells the engine again what it has forgotten about the connection.
     pub(super) fn end_stall(&mut self, now: Instant) {
         self.state = State::Ready;
+        self.dialler.budget.stop_hurrying();
         // A handshake that the server has accepted costs it no less if it is abandoned, and then ends uncleanly.
         let is_kept = |candidate: &Candidate| {
             candidate.step.is_accepted() || candidate.purpose != Purpose::Connect

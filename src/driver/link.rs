@@ -178,6 +178,13 @@ impl Link {
         false
     }
 
+    /// Closes the socket, and discards what it has not delivered.
+    pub(super) fn reset(self) {
+        if let State::Socket(socket, _) = self.state {
+            socket.reset_on_drop();
+        }
+    }
+
     /// When [`Link::receive`] must be called even if no I/O event wakes the thread.
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         match &self.state {

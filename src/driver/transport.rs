@@ -91,10 +91,13 @@ impl NodeTransport {
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
-        let open = self.links.len();
-        self.links
-            .retain(|link| node.sockets().any(|id| id == link.id));
-        self.ended |= self.links.len() < open;
+        let is_unlisted = |link: &mut Link| node.sockets().all(|id| id != link.id);
+        for link in self.links.extract_if(.., is_unlisted) {
+            self.ended = true;
+            if node.must_reset(link.id) {
+                link.reset();
+            }
+        }
         let mut more = false;
         while let Some(id) = self.undialled(node) {
             let (within, is_routine) = (node.connect_timeout(), node.is_routine_probe(id));

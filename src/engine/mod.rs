@@ -15,6 +15,7 @@
 //! | [`inbox`] | the client's channel, on which the nodes announce its turns |
 //! | [`nodes`] | which nodes answer, which have a vote, and how their clocks move |
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
+//! | [`last_chance`] | whether a lease that is about to end needs an attempt to connect |
 //! | [`outbox`] | requests, log events and metrics on their way out |
 //! | [`watchers`] | callers that follow a key without acquiring it |
 //! | [`announcer`] | the client's entry in the nodes' record of shared settings |
@@ -44,6 +45,7 @@ mod entry;
 mod hold;
 mod id;
 mod inbox;
+mod last_chance;
 mod lock;
 mod log_event;
 mod meters;
@@ -303,6 +305,20 @@ impl Engine {
 
     pub(crate) fn holds_a_lock(&self) -> bool {
         self.parts.leases > 0
+    }
+
+    /// Whether too few nodes answer and have a vote.
+    pub(crate) fn lacks_quorum(&mut self, now: Instant) -> bool {
+        let voters = self.parts.nodes.voters(now);
+        !self
+            .parts
+            .quorum
+            .reached_by(voters.and(self.parts.nodes.usable(now)))
+    }
+
+    /// Whether the missing nodes must be dialled now to save a lease. Returns `true` once for each attempt.
+    pub(crate) fn take_last_chance(&mut self) -> bool {
+        self.parts.last_chance.take()
     }
 
     /// Whether the client is closed and all of its releases have been answered.

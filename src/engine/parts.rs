@@ -2,6 +2,7 @@
 
 use super::id::{LockId, WaiterId};
 use super::inbox::Inbox;
+use super::last_chance::LastChance;
 use super::nodes::Nodes;
 use super::outbox::Outbox;
 use super::scheduler::{JobClass, Sample, Scheduler};
@@ -51,6 +52,7 @@ pub(crate) struct Parts {
     pub(super) intent_owner: Option<OwnerToken>,
     /// The number of leases that the client holds.
     pub(super) leases: usize,
+    pub(super) last_chance: LastChance,
     pub(super) shutdown: Shutdown,
 }
 
@@ -72,6 +74,7 @@ impl Parts {
             rtt: RttEstimator::default(),
             intent_owner: None,
             leases: 0,
+            last_chance: LastChance::default(),
             shutdown: Shutdown::default(),
         }
     }

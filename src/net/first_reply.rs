@@ -8,6 +8,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use super::socket::OverTcp;
 
 /// Looks at the result of the first read, and may replace it with an error.
 type Explain = Box<dyn FnOnce(Result<&[u8], &io::Error>) -> Option<io::Error> + Send>;
@@ -46,6 +49,12 @@ impl<S: AsyncWrite + Unpin> FirstReply<S> {
     #[cfg(all(feature = "tls-no-provider", feature = "postgres"))]
     pub(crate) fn get_ref(&self) -> &S {
         &self.stream
+    }
+}
+
+impl<S: AsyncWrite + OverTcp + Unpin> OverTcp for FirstReply<S> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.stream.tcp()
     }
 }
 

@@ -84,6 +84,13 @@ impl_async_write!(tokio::net::TcpStream);
 #[cfg(unix)]
 impl_async_write!(tokio::net::UnixStream);
 
+#[cfg(unix)]
+impl super::socket::OverTcp for NoSignal<tokio::net::UnixStream> {
+    fn tcp(&self) -> Option<&tokio::net::TcpStream> {
+        None
+    }
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use nix::sys::signal::{SigSet, Signal};

@@ -3,8 +3,11 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 
 use crate::clock::Instant;
 use crate::proto::Fault;
@@ -38,9 +41,30 @@ pub(crate) trait Socket: Send {
     fn next_arrival(&self) -> Option<Instant> {
         None
     }
+
+    /// Makes dropping the socket discard the bytes that the peer has not acknowledged.
+    fn reset_on_drop(&self) {}
 }
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {
+/// A stream that may be layered over TCP.
+pub(crate) trait OverTcp {
+    fn tcp(&self) -> Option<&TcpStream>;
+}
+
+impl OverTcp for TcpStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + OverTcp + Send + Unpin> Socket for S {
+    fn reset_on_drop(&self) {
+        if let Some(tcp) = self.tcp() {
+            // Where the option is refused, repeated releases still remove a late grant.
+            let _ = SockRef::from(tcp).set_linger(Some(Duration::ZERO));
+        }
+    }
+
     fn poll_read(
         &mut self,
         context: &mut Context<'_>,

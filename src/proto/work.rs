@@ -38,6 +38,6 @@ pub(crate) struct PendingRelease {
     pub(crate) owner: OwnerToken,
     /// The time by which the key has expired, after which the release can be dropped.
     pub(crate) until: Instant,
-    /// Whether an earlier attempt found no key of this owner.
-    pub(crate) found_nothing: bool,
+    /// Whether the node has carried it out, so that it is repeated only in case its grant arrives late.
+    pub(crate) is_confirmed: bool,
 }

@@ -184,6 +184,17 @@ impl Server {
         }
     }
 
+    /// Like [`Server::silence`], but the oldest packet on its way to the server still arrives, after `delay`.
+    pub(crate) fn retransmit_late(&mut self, client: ClientId, delay: Duration, now: Instant) {
+        self.fault(now);
+        for conn in self.conns.values_mut().filter(|conn| conn.client == client) {
+            conn.to_server.keep_first();
+            conn.to_server.delay(now.after(delay));
+            conn.to_client.lose(now);
+            conn.silent = true;
+        }
+    }
+
     /// Partitions `client` from this server until [`Server::mend`]. The bytes sent meanwhile are then delivered in
     /// order. With `blackhole` they are lost instead.
     pub(crate) fn part(&mut self, client: ClientId, blackhole: bool, now: Instant) {

@@ -26,6 +26,8 @@ pub enum Dial {
     FailedLookup(Duration),
     /// They get no answer, as behind a full connection table.
     Dropped,
+    /// They are accepted, and then get no answer, as behind a proxy that cannot reach its server.
+    Unanswered,
     /// They reach the current machine and the former ones in turn, as behind a load balancer.
     RoundRobin,
 }

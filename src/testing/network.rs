@@ -81,6 +81,12 @@ impl Direction {
         !lost.is_empty()
     }
 
+    /// Drops all packets but the first.
+    pub(super) fn keep_first(&mut self) {
+        self.packets.truncate(1);
+        self.bytes = self.packets.iter().map(|packet| packet.item.len()).sum();
+    }
+
     /// Delays the packets in flight, so that none arrives before `moment`.
     pub(super) fn delay(&mut self, moment: Instant) {
         for packet in &mut self.packets {

@@ -144,6 +144,10 @@ impl Server {
             Dial::FailedLookup(span) => {
                 self.put(id, Item::End(FaultKind::Unresolved), now.after(span), false);
             }
+            Dial::Unanswered => {
+                self.put(id, Item::Open, now, false);
+                self.conns.entry(id).and_modify(|conn| conn.silent = true);
+            }
             _ => self.put(id, Item::Open, now, true),
         }
         id

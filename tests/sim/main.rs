@@ -55,6 +55,7 @@ mod messages;
 mod moved_names;
 mod new_client;
 mod new_set;
+mod outages;
 mod plots;
 mod queue;
 mod random_calls;

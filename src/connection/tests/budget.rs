@@ -22,7 +22,13 @@ fn pauses(bench: &mut Bench, server: impl Fn(&mut Bench)) -> Vec<f64> {
         .collect()
 }
 
+/// Accepts the attempt, with TLS.
 fn accept(bench: &mut Bench) {
+    bench.node.on_step(bench.socket, DialStep::Tls, bench.now);
+    accept_plain(bench);
+}
+
+fn accept_plain(bench: &mut Bench) {
     bench
         .node
         .connected(bench.socket, Credentials::default(), bench.now);
@@ -73,10 +79,27 @@ fn unanswered_attempts_back_off_with_jitter() {
 }
 
 #[test]
+fn cheap_attempts_do_not_back_off() {
+    assert_within(&pauses(&mut Bench::new(0), accept_plain), 2.0, 2.4);
+}
+
+#[test]
+fn client_without_quorum_hurries_four_times() {
+    let mut bench = Bench::ready();
+    bench.hang_up();
+    bench.node.set_lacks_quorum(true, bench.now);
+    let pauses = pauses(&mut bench, accept);
+    assert_within(&pauses[..4], 2.0, 2.4);
+    assert_within(&pauses[4..], 6.0, 12.0);
+}
+
+#[test]
 fn rejected_attempts_back_off() {
-    let pauses = pauses(&mut Bench::new(0), reject(FaultKind::ServerError));
-    assert_within(&pauses[..6], 0.0, 0.5);
-    assert_within(&pauses[pauses.len() - 8..], 4.0, 8.0);
+    for (kind, longest) in [(FaultKind::ServerError, 2.0), (FaultKind::Tls, 8.0)] {
+        let pauses = pauses(&mut Bench::new(0), reject(kind));
+        assert_within(&pauses[..6], 0.0, 0.5);
+        assert_within(&pauses[pauses.len() - 8..], longest / 2.0, longest);
+    }
 }
 
 #[test]
@@ -112,6 +135,7 @@ fn oldest_attempt_is_kept() {
 #[test]
 fn late_replies_do_not_renew_the_budget() {
     let (mut bench, mut attempts) = (Bench::ready(), 0);
+    bench.node.dialler.budget.is_needed = true;
     for id in 0..60 {
         bench.ask(id, grant());
         let reply = |command: String| match &*command {
@@ -124,6 +148,7 @@ fn late_replies_do_not_renew_the_budget() {
         assert!(!bench.node.is_ready());
         let candidate = bench.node.sockets().nth(1);
         if let Some(socket) = candidate {
+            bench.node.on_step(socket, DialStep::Tls, bench.now);
             bench
                 .node
                 .connected(socket, Credentials::default(), bench.now);

@@ -16,6 +16,7 @@ use crate::engine::broken;
 use crate::engine::command::{Claim, ExtendReply, Handle, HoldId, Join, Secret};
 use crate::engine::hold::Hold;
 use crate::engine::id::LockId;
+use crate::engine::last_chance::LastChance;
 use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
 use crate::engine::parts::Parts;
@@ -71,6 +72,9 @@ pub(crate) struct Lease {
     ask_silent_at: Instant,
     /// Whether a scheduled extension was last seen to wait for a quorum that answers.
     lacks_quorum: bool,
+    /// How long before the deadline the lease has its [`LastChance`], and the deadline for which it has had it.
+    last_chance_lead: Duration,
+    last_chance_for: Instant,
     /// The extensions that the holder has requested and that have not started, each with an optional TTL. The queue is
     /// boxed because most leases have no such requests.
     requested: Option<Box<RequestedExtensions>>,
@@ -143,6 +147,7 @@ impl Lease {
             presence.may_be_on(tally.rollback_nodes());
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
         };
+        let last_chance_lead = LastChance::lead(terms.timing.ttl(), parts.rtt.mean());
         parts.leases += 1;
         parts.scheduler.change_demand(None, terms.extend_every);
         parts.outbox.count(Meter::Held);
@@ -164,6 +169,8 @@ impl Lease {
             overdue: ThinVec::new(),
             ask_silent_at: started,
             lacks_quorum: false,
+            last_chance_lead,
+            last_chance_for: started,
             requested: None,
             warnings: ThinVec::new(),
             join: None,
@@ -289,7 +296,15 @@ impl Lease {
         warning
             .into_iter()
             .chain(silent)
+            .chain(self.last_chance_due())
             .fold(self.schedule.due(), Instant::min)
+    }
+
+    fn last_chance_due(&self) -> Option<Instant> {
+        let deadline = self.deadline();
+        let can_be_saved = self.schedule.hold_until() != Some(deadline);
+        (can_be_saved && self.last_chance_for != deadline)
+            .then(|| deadline.before(self.last_chance_lead))
     }
 
     /// Wakes the callers whose expiry warning threshold has been reached, and schedules an extension if it is time for
@@ -316,6 +331,13 @@ impl Lease {
             Step::Sleep(_) => {}
         }
         self.extend_without_quorum(parts, now);
+        if self.last_chance_due().is_some_and(|due| due <= now) {
+            self.last_chance_for = self.deadline();
+            if !parts.nodes.quorum_answers() {
+                let ttl = self.hold.spec().terms.timing.ttl();
+                parts.last_chance.request(ttl, now);
+            }
+        }
         None
     }
 

@@ -27,9 +27,17 @@ use super::version_1::as_version_3;
 use crate::net::dial::socket_fault;
 use crate::net::first_reply::FirstReply;
 use crate::net::no_signal::NoSignal;
+use crate::net::socket::OverTcp;
 use crate::proto::{Fault, FaultKind};
 
 pub(crate) type TlsStream = FirstReply<client::TlsStream<NoSignal<TcpStream>>>;
+
+impl OverTcp for client::TlsStream<NoSignal<TcpStream>> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        let (NoSignal(tcp), _) = self.get_ref();
+        Some(tcp)
+    }
+}
 
 /// Makes `stream` a TLS connection to `host`, and offers `protocols` by ALPN.
 pub(crate) async fn handshake(

@@ -53,7 +53,7 @@ impl Batch {
         match *work {
             Work::Release(ref release) if self.releases != Support::Refused => {
                 let is_usual = release.owner.wakes_queue() && !release.owner.is_shared();
-                (is_usual && !release.found_nothing && !keyspace.is_plain())
+                (is_usual && !release.is_confirmed && !keyspace.is_plain())
                     .then_some(Kind::Releases)
             }
             Work::Request(

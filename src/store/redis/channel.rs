@@ -158,6 +158,12 @@ impl RedisChannel {
         }
     }
 
+    /// Whether a replica has left the server, and none has taken its place.
+    pub(crate) fn misses_replica(&self) -> bool {
+        let replicas = self.replicas.as_ref();
+        replicas.is_some_and(|replicas| replicas.count < replicas.count_before_loss)
+    }
+
     /// The id of the server's process, once the handshake has read it.
     pub(crate) fn run_id(&self) -> Option<&str> {
         self.identification.run_id.as_deref()
@@ -254,6 +260,7 @@ impl RedisChannel {
         let identity = identified.identity;
         self.restrictions.no_run_id = identity.run_id.is_none();
         self.replicas = identified.replicas.map(|count| Replicas {
+            count_before_loss: 0,
             count,
             is_replicated: identity.replicated,
             asked: sent,

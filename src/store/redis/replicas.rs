@@ -15,6 +15,8 @@ const MAX_LAG: u64 = 3;
 pub(super) struct Replicas {
     /// How many replicas followed the server at the last check.
     pub(super) count: u64,
+    /// How many followed it before it last lost one.
+    pub(super) count_before_loss: u64,
     /// Whether the server is known to have taken part in replication.
     pub(super) is_replicated: bool,
     pub(super) asked: Instant,
@@ -56,6 +58,9 @@ impl Replicas {
             .count
             .max(u64::from(has_backlog && !self.is_replicated));
         (self.count, self.is_replicated) = (count, has_backlog);
+        if count < expected {
+            self.count_before_loss = expected;
+        }
         count < expected
     }
 }

@@ -280,6 +280,14 @@ impl Link {
         self.act("falls silent", server::Server::silence);
     }
 
+    /// Silences the link's connections, but delivers the oldest packet of each after `delay`, even if the client has
+    /// closed it. A kernel or a proxy retransmits like that, and the server's reply then resets the connection.
+    pub fn retransmit_late(&self, delay: Duration) {
+        self.act("retransmits late", |server, process, now| {
+            server.retransmit_late(process, delay, now)
+        });
+    }
+
     /// Resets the link's connections. `how` decides what happens to the commands in flight.
     pub fn reset(&self, how: Reset) {
         let what = format!("is reset: {how:?}");

@@ -18,7 +18,7 @@ use crate::connection::SocketId;
 use crate::driver::Setup;
 use crate::engine::{Command, Handle, Random};
 use crate::hub::Hub;
-use crate::proto::{Credentials, OwnerToken};
+use crate::proto::{Credentials, DialStep, OwnerToken};
 
 type StartRequest = (Setup, UnboundedReceiver<Command>);
 
@@ -148,7 +148,12 @@ impl Running {
             self.conns[index].retain(|&(socket, conn)| {
                 while let Some(item) = server.receive(conn, now) {
                     match item {
-                        Item::Open => node.connected(socket, Credentials::default(), now),
+                        Item::Open => {
+                            if !server.handshake.is_zero() {
+                                node.on_step(socket, DialStep::Tls, now);
+                            }
+                            node.connected(socket, Credentials::default(), now);
+                        }
                         Item::Bytes(bytes) => read(node, socket, &bytes, now),
                         Item::End(why) => {
                             node.disconnected(socket, why.into(), now);

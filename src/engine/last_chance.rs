@@ -1,0 +1,40 @@
+//! The last attempt to connect that can still save a lease.
+//!
+//! Pauses between attempts protect the servers, and know nothing of deadlines. So a lease that is about to end without
+//! a quorum gets one more attempt on each missing node, as late as possible: every outage that the lease can survive
+//! is over by then.
+
+use std::mem;
+use std::time::Duration;
+
+use crate::clock::Instant;
+
+#[derive(Default)]
+pub(super) struct LastChance {
+    is_due: bool,
+    /// The time of the latest attempt, and the TTL of its lease.
+    latest: Option<(Instant, Duration)>,
+}
+
+/// The round trips of a connection with TLS and a login, and of one extension.
+const ROUND_TRIPS: u32 = 6;
+
+impl LastChance {
+    /// How long before a lease's deadline the attempt starts.
+    pub(super) fn lead(ttl: Duration, rtt: Duration) -> Duration {
+        rtt.saturating_mul(ROUND_TRIPS).clamp(ttl / 20, ttl / 4)
+    }
+
+    /// Asks for the attempt. The leases of one outage end within an extension period of each other, and share the
+    /// attempt of the first, so that a client with many costs the servers no more.
+    pub(super) fn request(&mut self, ttl: Duration, now: Instant) {
+        let is_shared = |(at, other)| ttl <= other && now.since(at) < ttl / 3;
+        if !self.latest.is_some_and(is_shared) {
+            (self.is_due, self.latest) = (true, Some((now, ttl)));
+        }
+    }
+
+    pub(super) fn take(&mut self) -> bool {
+        mem::take(&mut self.is_due)
+    }
+}
