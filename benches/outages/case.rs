@@ -1,0 +1,199 @@
+//! The cases: a set-up, a fault, the nodes that it hits, and its length.
+
+use std::ops::RangeInclusive;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Route {
+    Direct,
+    /// Through HAProxy, which accepts at once and waits 10 s for its server, as a sidecar does.
+    Proxy,
+    /// Direct, but every second rival is 2 ms away from all nodes except the last.
+    Uneven,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Security {
+    Plain,
+    Tls,
+    /// Client certificates and `tls-session-caching no`, with which Redis aborts a resumed handshake.
+    Mutual,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Fault {
+    Healthy,
+    /// All packets to and from the server are lost. A proxy goes on accepting connections and bytes.
+    Loss,
+    LostRequests,
+    LostReplies,
+    /// All packets between the clients and the proxy are lost.
+    LostProxy,
+    /// SIGSTOP.
+    Hang,
+    /// The server closes all connections, and accepts new ones at once.
+    Disconnect,
+    /// The server is killed, and comes back with its append-only file.
+    Restart,
+    /// The server is killed, and comes back without data.
+    Wipe,
+    /// A restart at another address behind the proxy. The old address stays silent.
+    Move,
+    /// The server closes all connections, and has no room for new ones.
+    MaxClients,
+    /// The server restarts from a fresh snapshot, and answers `LOADING`.
+    Loading,
+    /// The primary is killed. At the end its replica is promoted, and the address follows.
+    Failover,
+    /// Primary and replica swap their roles. The address follows at the end.
+    Switchover,
+    /// The replica is promoted, and the old primary stays writable. The address follows at the end.
+    LateAddress,
+}
+
+impl Fault {
+    pub fn needs_replica(self) -> bool {
+        matches!(self, Self::Failover | Self::Switchover | Self::LateAddress)
+    }
+
+    pub fn restarts(self) -> bool {
+        matches!(
+            self,
+            Self::Restart | Self::Wipe | Self::Move | Self::Loading
+        )
+    }
+
+    /// Behind a late address, the keys expire on the new primary.
+    pub fn loses_data(self) -> bool {
+        matches!(self, Self::Wipe | Self::LateAddress)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Length {
+    Instant,
+    Blip,
+    Short,
+    /// Just within the outage that a holder must survive.
+    Edge,
+    /// The outage that the README's program must survive. Each holder does what that program does.
+    Readme,
+    Medium,
+    /// Longer than a lease.
+    Long,
+    /// Long enough to count a healthy client's probes.
+    Minute,
+}
+
+impl Length {
+    fn seconds(self) -> RangeInclusive<f64> {
+        match self {
+            Self::Instant => 0.0..=0.0,
+            Self::Blip => 0.2..=1.5,
+            Self::Short => 1.5..=4.5,
+            Self::Edge => 4.5..=5.3,
+            Self::Readme => 5.0..=5.0,
+            Self::Medium => 5.5..=12.0,
+            Self::Long => 12.0..=30.0,
+            Self::Minute => 60.0..=60.0,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Case {
+    pub name: String,
+    pub fault: Fault,
+    /// The fault hits this many of the first nodes.
+    pub faulty: usize,
+    pub nodes: usize,
+    pub route: Route,
+    pub security: Security,
+    /// The seconds before the fault. They vary, so that it meets the clients at another point of their cycles.
+    pub lead_in: f64,
+    pub seconds: f64,
+}
+
+impl Case {
+    pub fn hits_majority(&self) -> bool {
+        self.faulty > self.nodes / 2
+    }
+
+    /// The seconds from the repair until a majority has votes: the default `restart_delay`, and one second because a
+    /// server reports its uptime in whole seconds. A single node never waits.
+    pub fn wait_for_votes(&self) -> f64 {
+        if self.fault.restarts() && self.hits_majority() && self.nodes > 1 {
+            63.0
+        } else {
+            0.0
+        }
+    }
+}
+
+pub fn all(seed: u64) -> Vec<Case> {
+    use {Fault::*, Length::*, Route::*, Security::*};
+
+    let table = [
+        (Healthy, 0, 3, Direct, Plain, Minute),
+        // A minority.
+        (Loss, 1, 3, Direct, Plain, Long),
+        (Loss, 2, 5, Proxy, Tls, Short),
+        (LostRequests, 1, 3, Proxy, Plain, Medium),
+        (LostReplies, 2, 5, Direct, Plain, Short),
+        (Hang, 1, 3, Uneven, Plain, Short),
+        (Hang, 2, 5, Direct, Tls, Medium),
+        (Restart, 1, 3, Uneven, Plain, Blip),
+        (Restart, 2, 5, Proxy, Tls, Short),
+        (Wipe, 2, 5, Uneven, Plain, Short),
+        (Move, 1, 3, Proxy, Tls, Medium),
+        (MaxClients, 2, 5, Proxy, Plain, Medium),
+        (Loading, 1, 3, Direct, Tls, Medium),
+        // A majority, for a time that holders must survive.
+        (Loss, 5, 5, Direct, Plain, Readme),
+        (Loss, 3, 3, Direct, Plain, Short),
+        (Loss, 1, 1, Direct, Tls, Edge),
+        (Loss, 2, 3, Proxy, Plain, Edge),
+        (Loss, 3, 5, Direct, Tls, Blip),
+        (LostRequests, 1, 1, Proxy, Tls, Short),
+        (LostRequests, 3, 5, Direct, Plain, Short),
+        (LostReplies, 2, 3, Direct, Tls, Edge),
+        (LostReplies, 1, 1, Proxy, Plain, Blip),
+        (LostProxy, 3, 3, Proxy, Tls, Short),
+        (Hang, 1, 1, Direct, Plain, Edge),
+        (Hang, 2, 3, Proxy, Tls, Edge),
+        (Disconnect, 1, 1, Direct, Mutual, Instant),
+        (Restart, 1, 1, Proxy, Tls, Edge),
+        (Restart, 2, 3, Direct, Plain, Short),
+        (Move, 1, 1, Proxy, Plain, Edge),
+        (Move, 2, 3, Proxy, Tls, Edge),
+        (MaxClients, 2, 3, Direct, Tls, Edge),
+        (Loading, 1, 1, Proxy, Plain, Edge),
+        (Failover, 1, 1, Proxy, Tls, Edge),
+        (Switchover, 1, 1, Proxy, Plain, Short),
+        // A majority, for longer or with a loss of data.
+        (Loss, 2, 3, Direct, Tls, Long),
+        (Loss, 1, 1, Proxy, Plain, Long),
+        (Hang, 3, 5, Direct, Plain, Long),
+        (Move, 1, 1, Proxy, Tls, Long),
+        (MaxClients, 1, 1, Direct, Plain, Long),
+        (Loading, 1, 1, Direct, Tls, Medium),
+        (Wipe, 1, 1, Direct, Tls, Blip),
+        (Wipe, 2, 3, Proxy, Plain, Blip),
+        (LateAddress, 1, 1, Proxy, Plain, Long),
+    ];
+    let mut rng = StdRng::seed_from_u64(seed);
+    let cases = table.map(|(fault, faulty, nodes, route, security, length)| Case {
+        name: format!("{fault:?}-{faulty}of{nodes}-{route:?}-{security:?}-{length:?}")
+            .to_lowercase(),
+        fault,
+        faulty,
+        nodes,
+        route,
+        security,
+        lead_in: rng.random_range(4.0..5.0),
+        seconds: rng.random_range(length.seconds()),
+    });
+    cases.into()
+}

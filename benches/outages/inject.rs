@@ -1,0 +1,115 @@
+//! Causes a case's fault, and repairs it.
+
+use std::ops::Range;
+use std::thread;
+
+use support::Server;
+
+use crate::case::{Case, Fault};
+use crate::haproxy::{Haproxy, OLD_HOST};
+use crate::history::{now, time_until};
+use crate::site::{Site, follow, order};
+
+/// Returns the time from before the fault's first step until after the repair's last.
+pub fn inject(site: &Site, case: &Case) -> Range<f64> {
+    let faulty = &site.servers[..case.faulty];
+    let ports = |first: u16| format!("{first}-{}", usize::from(first) + case.faulty - 1);
+    let server_ports = ports(site.servers[0].public_port());
+    let requests = format!("tcp dport {server_ports}");
+    let replies = format!("tcp sport {server_ports}");
+    let proxy = || site.proxy.as_ref().expect("a case with a proxy");
+    let replica = || site.replica.as_ref().expect("a case with a replica");
+    let promote = || order(&mut replica().probe(), "REPLICAOF NO ONE");
+
+    let start = now();
+    let wait = || thread::sleep(time_until(start + case.seconds));
+    let lose = |packets: &[&str]| {
+        site.network.drop_packets(packets);
+        wait();
+        site.network.heal();
+    };
+    match case.fault {
+        Fault::Healthy => wait(),
+        Fault::Loss => lose(&[&requests, &replies]),
+        Fault::LostRequests => lose(&[&requests]),
+        Fault::LostReplies => lose(&[&replies]),
+        Fault::LostProxy => {
+            let ports = ports(Haproxy::port(0));
+            lose(&[&format!("tcp dport {ports}"), &format!("tcp sport {ports}")]);
+        }
+        Fault::Hang => on_each(faulty, |server| {
+            server.pause();
+            wait();
+            server.resume();
+        }),
+        Fault::Disconnect => on_each(faulty, |server| {
+            order(&mut server.probe(), "CLIENT KILL USER default")
+        }),
+        // Only the servers of `Restart` have an append-only file.
+        Fault::Restart | Fault::Wipe => on_each(faulty, |server| {
+            server.kill();
+            wait();
+            server.restart();
+        }),
+        Fault::Move => {
+            site.network
+                .drop_packets(&[&format!("ip daddr {OLD_HOST} {requests}")]);
+            on_each(faulty, |server| {
+                server.kill();
+                // The server starts a little earlier, so that the outage ends on time.
+                thread::sleep(time_until(start + case.seconds - 0.5));
+                server.restart();
+            });
+            wait();
+            for (node, server) in faulty.iter().enumerate() {
+                proxy().redirect(node, server.public_port());
+            }
+        }
+        Fault::MaxClients => on_each(faulty, |server| {
+            let mut admin = server.probe();
+            order(&mut admin, "CONFIG SET maxclients 1");
+            order(&mut admin, "CLIENT KILL USER default");
+            wait();
+            order(&mut admin, "CONFIG SET maxclients 4000");
+        }),
+        Fault::Loading => on_each(faulty, |server| load_slowly(server, wait)),
+        Fault::Failover => {
+            faulty[0].kill();
+            wait();
+            promote();
+        }
+        Fault::Switchover => {
+            follow(&faulty[0], replica());
+            promote();
+            wait();
+        }
+        Fault::LateAddress => {
+            promote();
+            wait();
+        }
+    }
+    if case.fault.needs_replica() {
+        proxy().redirect(0, replica().public_port());
+    }
+    start..now()
+}
+
+fn on_each(servers: &[Server], action: impl Fn(&Server) + Sync) {
+    thread::scope(|scope| {
+        for server in servers {
+            scope.spawn(|| action(server));
+        }
+    });
+}
+
+fn load_slowly(server: &Server, wait: impl Fn()) {
+    let reply = server.patient_probe().try_command(&["SHUTDOWN", "SAVE"]);
+    assert!(reply.is_err(), "the server did not shut down: {reply:?}");
+    thread::scope(|scope| {
+        scope.spawn(|| server.restart());
+        wait();
+        let mut admin = server.probe();
+        assert_eq!(admin.info("persistence")["loading"], "1");
+        order(&mut admin, "CONFIG SET key-load-delay 0");
+    });
+}

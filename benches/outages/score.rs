@@ -1,0 +1,105 @@
+//! The figures of one library in one case, and their comparison with another's.
+
+use serde::{Deserialize, Serialize};
+
+use crate::case::{Case, Fault};
+use crate::history::{Call, History, Kind};
+use crate::rules::Timeline;
+use crate::workload::CLIENTS;
+
+/// A call that takes more seconds than this has not recovered.
+const SLOW: f64 = 1.0;
+
+/// The figures count from the repair, and ignore votes: the wait after a restart is a cost that rslock does not have.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub struct Score {
+    pub second_holders: usize,
+    pub lost_locks: usize,
+    /// Acquisitions that failed while a majority of the servers was up.
+    pub failed_calls: usize,
+    pub false_refusals: usize,
+    /// The seconds from the repair to the end of the last acquisition that failed or was slow.
+    pub recovery: f64,
+    pub connections: usize,
+}
+
+impl Score {
+    pub fn new(case: &Case, timeline: &Timeline, history: &History, connections: usize) -> Self {
+        let fault = &timeline.fault;
+        let met_outage =
+            |call: &Call| case.hits_majority() && call.start < fault.end && call.end > fault.start;
+        let slow = history.calls.iter().filter(|call| {
+            matches!(call.kind, Kind::Try | Kind::Race | Kind::Wait) && call.end - call.start > SLOW
+        });
+        // A waiter that polls can be unlucky on healthy nodes too. That is no outage while others get the lock.
+        let stuck = slow.filter(|call| {
+            let lately = call.end - SLOW..call.end;
+            call.start < fault.end
+                || !history
+                    .holds
+                    .iter()
+                    .any(|hold| lately.contains(&hold.start) && hold.lock == call.lock)
+        });
+        Self {
+            second_holders: history.second_holders().count(),
+            lost_locks: history.losses().count(),
+            failed_calls: history.failures().filter(|call| !met_outage(call)).count(),
+            false_refusals: history.false_refusals().count(),
+            recovery: history
+                .failures()
+                .chain(stuck)
+                .map(|call| call.end - fault.end)
+                .fold(0.0, f64::max),
+            connections,
+        }
+    }
+
+    /// Adds the counts, and keeps the longer recovery.
+    pub fn merge(self, other: Self) -> Self {
+        Self {
+            second_holders: self.second_holders + other.second_holders,
+            lost_locks: self.lost_locks + other.lost_locks,
+            failed_calls: self.failed_calls + other.failed_calls,
+            false_refusals: self.false_refusals + other.false_refusals,
+            recovery: self.recovery.max(other.recovery),
+            connections: self.connections + other.connections,
+        }
+    }
+
+    /// The figures in which callers fare worse than with `other`, beyond the tolerances in `README.md`.
+    pub fn worse_than(&self, other: &Self) -> Vec<String> {
+        let counts = [
+            (
+                "second holders",
+                self.second_holders,
+                other.second_holders,
+                3,
+            ),
+            ("lost locks", self.lost_locks, other.lost_locks, 1),
+            ("failed calls", self.failed_calls, other.failed_calls, 20),
+        ];
+        let mut worse: Vec<_> = counts
+            .into_iter()
+            .filter(|(_, ours, theirs, tolerance)| *ours > theirs + tolerance)
+            .map(|(name, ours, theirs, _)| format!("{ours} {name} against {theirs}"))
+            .collect();
+        if self.recovery > other.recovery + 1.0 {
+            worse.push(format!(
+                "recovery in {:.1} s against {:.1} s",
+                self.recovery, other.recovery
+            ));
+        }
+        worse
+    }
+
+    pub fn excess_connections(&self, released: &Self, case: &Case) -> Option<String> {
+        let (ours, theirs) = (self.connections, released.connections);
+        let tolerance = if case.fault == Fault::Healthy {
+            theirs / 10
+        } else {
+            // To be back within 3 s, a client must try a faulty node about every 2 s.
+            theirs / 4 + CLIENTS * case.faulty * (case.seconds / 2.0).ceil() as usize
+        };
+        (ours > theirs + tolerance).then(|| format!("{ours} connections against {theirs}"))
+    }
+}
