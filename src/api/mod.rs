@@ -1,17 +1,23 @@
 //! The public types. They send commands to the client's thread and await its replies; `lib.rs` re-exports them.
 
+// Rustdoc lists the methods of `Client` and `Lock` in the order of these modules, which the blank lines keep from being sorted.
+pub(crate) mod client;
+
+pub(crate) mod lock;
+
+pub(crate) mod ticket;
+
+pub(crate) mod ready;
+
+pub(crate) mod jobs;
+
 pub(crate) mod admin;
 mod background;
 pub mod blocking;
 mod broadcast;
-pub(crate) mod client;
 pub(crate) mod core;
 pub(crate) mod guard;
-pub(crate) mod jobs;
-pub(crate) mod lock;
 mod overrides;
-pub(crate) mod ready;
 mod refusal;
 mod retries;
-pub(crate) mod ticket;
 mod ticket_record;

@@ -31,35 +31,76 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Combines several locks into a set that is held as a whole: see [`Lock::all`](crate::Lock::all).
+    /// Blocks until the lock is acquired, and returns the guard that holds it. The wait is limited
+    /// by [`Lock::wait`] or the setting `wait`, 30 seconds by default, and by `retry.attempts`. Threads and tasks of one
+    /// client are served in order of arrival.
+    ///
+    /// For a single try see [`Lock::try_acquire`]; for work that is one closure see [`Lock::run`].
+    ///
+    /// # Errors
+    /// Those of [`Lock::acquire`](crate::Lock::acquire), including [`AcquireError::Closed`] if another thread closes
+    /// the client during the call. Nothing is held after an error, and partial grants are released.
+    ///
+    /// # Guarantee
+    /// As for [the async call](crate::Lock::acquire): check [`Guard::is_held`] before each step that matters.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
-    /// use quorumlock::blocking::{Client, Lock};
+    /// # (|| {
+    /// use quorumlock::blocking::Client;
     ///
-    /// let (old, new) = (Client::in_memory(3), Client::in_memory(3));
-    /// let guard = Lock::all([old.lock("job"), new.lock("job")]).acquire().unwrap();
-    /// assert!(new.lock("job").try_acquire().is_err());
+    /// let guard = Client::in_memory(5).lock("nightly").acquire()?;
+    /// assert!(guard.is_held());
+    /// # Ok::<(), quorumlock::AcquireError>(()) })().unwrap();
+    /// # }
+    /// ```
+    pub fn acquire(&self) -> Result<Guard, AcquireError> {
+        wait(self.lock.acquire()).map(Guard::from)
+    }
+
+    /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
+    ///
+    /// # Errors
+    /// The same errors as [`Lock::acquire`], within the time limit of [the async call](crate::Lock::try_acquire).
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// use quorumlock::{AcquireError, blocking::Client};
+    ///
+    /// let lock = Client::in_memory(5).lock("nightly");
+    /// let guard = lock.try_acquire().unwrap();
+    /// assert!(matches!(lock.try_acquire(), Err(AcquireError::Contended(_))));
     /// # drop(guard);
     /// # }
     /// ```
-    pub fn all(locks: impl IntoIterator<Item = Lock>) -> Lock {
-        lock::Lock::all(locks.into_iter().map(|lock| lock.lock)).into()
+    pub fn try_acquire(&self) -> Result<Guard, AcquireError> {
+        wait(self.lock.try_acquire()).map(Guard::from)
     }
 
-    /// Combines several locks into a pool, of which the caller gets any one: see [`Lock::any`](crate::Lock::any).
+    /// Acquires the lock, runs `work` under it on this thread, releases it, and returns what `work`
+    /// returned. The lock is also released if `work` panics.
+    ///
+    /// `work` is not interrupted when the lock is lost, so it must check [`Held::is_held`] before each step that
+    /// matters.
+    ///
+    /// # Errors
+    /// As for [the async call](crate::Lock::run). After [`RunError::Lost`] the result of the work is discarded.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
-    /// use quorumlock::blocking::{Client, Lock};
+    /// use quorumlock::blocking::Client;
     ///
-    /// let client = Client::in_memory(3);
-    /// let gpu = Lock::any(["gpu/0", "gpu/1"].map(|name| client.lock(name)));
-    /// println!("works on {:?}", gpu.acquire().unwrap().resource());
+    /// let pages = Client::in_memory(5).lock("report").run(|held| {
+    ///     (1..=12).take_while(|_page| held.is_held()).count()
+    /// });
+    /// assert_eq!(pages.unwrap(), 12);
     /// # }
     /// ```
-    pub fn any(locks: impl IntoIterator<Item = Lock>) -> Lock {
-        lock::Lock::any(locks.into_iter().map(|lock| lock.lock)).into()
+    pub fn run<T, F>(&self, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> T,
+    {
+        wait(self.lock.run(async |held| work(held)))
     }
 
     /// Sets how long the lock lasts unless it is extended: see [`Lock::ttl`](crate::Lock::ttl).
@@ -216,33 +257,6 @@ impl Lock {
         self.lock.notice()
     }
 
-    /// Blocks until the lock is acquired, and returns the guard that holds it. The wait is limited
-    /// by [`Lock::wait`] or the setting `wait`, 30 seconds by default, and by `retry.attempts`. Threads and tasks of one
-    /// client are served in order of arrival.
-    ///
-    /// For a single try see [`Lock::try_acquire`]; for work that is one closure see [`Lock::run`].
-    ///
-    /// # Errors
-    /// Those of [`Lock::acquire`](crate::Lock::acquire), including [`AcquireError::Closed`] if another thread closes
-    /// the client during the call. Nothing is held after an error, and partial grants are released.
-    ///
-    /// # Guarantee
-    /// As for [the async call](crate::Lock::acquire): check [`Guard::is_held`] before each step that matters.
-    ///
-    /// ```
-    /// # #[cfg(feature = "test-util")] {
-    /// # (|| {
-    /// use quorumlock::blocking::Client;
-    ///
-    /// let guard = Client::in_memory(5).lock("nightly").acquire()?;
-    /// assert!(guard.is_held());
-    /// # Ok::<(), quorumlock::AcquireError>(()) })().unwrap();
-    /// # }
-    /// ```
-    pub fn acquire(&self) -> Result<Guard, AcquireError> {
-        wait(self.lock.acquire()).map(Guard::from)
-    }
-
     /// Like [`Lock::acquire`], but reports contention only if a quorum of nodes shows a holder: see
     /// [`Lock::acquire_unless_held`](crate::Lock::acquire_unless_held).
     ///
@@ -257,49 +271,35 @@ impl Lock {
         self.lock.wait_for_votes(limit).into()
     }
 
-    /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
-    ///
-    /// # Errors
-    /// The same errors as [`Lock::acquire`], within the time limit of [the async call](crate::Lock::try_acquire).
+    /// Combines several locks into a set that is held as a whole: see [`Lock::all`](crate::Lock::all).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
-    /// use quorumlock::{AcquireError, blocking::Client};
+    /// use quorumlock::blocking::{Client, Lock};
     ///
-    /// let lock = Client::in_memory(5).lock("nightly");
-    /// let guard = lock.try_acquire().unwrap();
-    /// assert!(matches!(lock.try_acquire(), Err(AcquireError::Contended(_))));
+    /// let (old, new) = (Client::in_memory(3), Client::in_memory(3));
+    /// let guard = Lock::all([old.lock("job"), new.lock("job")]).acquire().unwrap();
+    /// assert!(new.lock("job").try_acquire().is_err());
     /// # drop(guard);
     /// # }
     /// ```
-    pub fn try_acquire(&self) -> Result<Guard, AcquireError> {
-        wait(self.lock.try_acquire()).map(Guard::from)
+    pub fn all(locks: impl IntoIterator<Item = Lock>) -> Lock {
+        lock::Lock::all(locks.into_iter().map(|lock| lock.lock)).into()
     }
 
-    /// Acquires the lock, runs `work` under it on this thread, releases it, and returns what `work`
-    /// returned. The lock is also released if `work` panics.
-    ///
-    /// `work` is not interrupted when the lock is lost, so it must check [`Held::is_held`] before each step that
-    /// matters.
-    ///
-    /// # Errors
-    /// As for [the async call](crate::Lock::run). After [`RunError::Lost`] the result of the work is discarded.
+    /// Combines several locks into a pool, of which the caller gets any one: see [`Lock::any`](crate::Lock::any).
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
-    /// use quorumlock::blocking::Client;
+    /// use quorumlock::blocking::{Client, Lock};
     ///
-    /// let pages = Client::in_memory(5).lock("report").run(|held| {
-    ///     (1..=12).take_while(|_page| held.is_held()).count()
-    /// });
-    /// assert_eq!(pages.unwrap(), 12);
+    /// let client = Client::in_memory(3);
+    /// let gpu = Lock::any(["gpu/0", "gpu/1"].map(|name| client.lock(name)));
+    /// println!("works on {:?}", gpu.acquire().unwrap().resource());
     /// # }
     /// ```
-    pub fn run<T, F>(&self, work: F) -> Result<T, RunError>
-    where
-        F: FnOnce(Held) -> T,
-    {
-        wait(self.lock.run(async |held| work(held)))
+    pub fn any(locks: impl IntoIterator<Item = Lock>) -> Lock {
+        lock::Lock::any(locks.into_iter().map(|lock| lock.lock)).into()
     }
 }
 

@@ -43,10 +43,13 @@
 //! # }
 //! ```
 
+// Rustdoc lists the methods of `Client` and `Lock` in the order of these modules, which the blank lines keep from being sorted.
 mod client;
+
+mod lock;
+
 mod guard;
 mod jobs;
-mod lock;
 mod wait;
 
 // Kept for compatibility: the first published version had a separate `blocking::Held` type.

@@ -15,6 +15,101 @@ use crate::error::{AcquireError, Headline, Loss, RunError, Vote};
 use crate::quorum::{NodeSet, Wait};
 
 impl Lock {
+    /// Waits for the lock and returns the guard that holds it. The wait is limited by [`Lock::wait`] or the setting
+    /// `wait`, 30 seconds by default, and by [`Lock::retry_attempts`] or the setting `retry.attempts`, if one is given.
+    /// Tasks of one client are served in order of arrival, and so are clients that
+    /// wait in the store's queue. The lock is not reentrant: a task that acquires a lock it already holds waits for
+    /// itself.
+    ///
+    /// For a single try see [`Lock::try_acquire`]; for work that must stop when the lock is lost see
+    /// [`Lock::run`].
+    ///
+    /// # Errors
+    /// - [`AcquireError::Contended`]: another holder had the lock for the whole wait.
+    /// - [`AcquireError::Unavailable`]: too few nodes answered and had a vote.
+    /// - [`AcquireError::Rejected`]: too many nodes refuse this client. Returned without waiting.
+    /// - [`AcquireError::TooSlow`]: the lock was granted too late to be of use.
+    /// - [`AcquireError::Invalid`]: a setting of this lock cannot be used.
+    /// - [`AcquireError::Closed`]: the client was closed.
+    /// - [`AcquireError::Thread`]: the operating system could not start the client's thread.
+    ///
+    /// Nothing is held after an error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future ends the acquisition, and releases any lock that was already granted.
+    ///
+    /// # Tests with a paused clock
+    /// Under tokio's `start_paused = true`, a `tokio::time::timeout` around this call ends at once,
+    /// although the lock is free: tokio moves its clock forward whenever it has nothing to do, and the
+    /// client works on a thread of its own. Limit the time by [`Lock::wait`] instead, which uses the
+    /// real clock.
+    ///
+    /// # Round trips
+    /// One if the lock is free, occasionally two. None if another guard of this client hands the lock over. While
+    /// another client holds the lock, the caller is woken by the release, and also reads the lock regularly.
+    ///
+    /// # Guarantee
+    /// No other client holds the lock for [`Guard::remaining`], apart from the [documented
+    /// exceptions](crate#guarantees). A process that is paused may wake up after that: check
+    /// [`Guard::is_held`] before each step that matters.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// use std::time::Duration;
+    ///
+    /// let lock = client.lock("nightly").wait(Duration::from_secs(5));
+    /// let guard = lock.acquire().await?;
+    /// println!("working with token {}", guard.fencing_token());
+    /// guard.release().await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("lock", "write"))]
+    pub async fn acquire(&self) -> Result<Guard, AcquireError> {
+        self.claim(self.effective_wait(), None).await
+    }
+
+    /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
+    ///
+    /// If several clients try a free lock or set at the same moment, one of them gets it: they resolve a split
+    /// vote within the time limit below. A node or a contender that hangs for that long can still make all of
+    /// them fail.
+    ///
+    /// # Errors
+    /// The same errors as [`Lock::acquire`], returned within `node_timeout`. While the client is still connecting, the
+    /// limit is 2 s or twice `node_timeout`, whichever is longer. If the connections were idle and do not answer, a
+    /// proxy may have dropped them, so the try is repeated over new connections, at most once for each node.
+    ///
+    /// # Cancel safety
+    /// As for [`Lock::acquire`].
+    ///
+    /// # Round trips
+    /// As for [`Lock::acquire`]. Under `fencing = false` it takes two if another client holds the lock, to learn its
+    /// remaining time. A semaphore or [`Lock::any`] requests twice as many locks in each batch as in the previous one,
+    /// which makes twenty round trips if all of a thousand permits are held. A set with some free locks and one held
+    /// lock takes three.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// use quorumlock::AcquireError;
+    ///
+    /// match client.lock("nightly").try_acquire().await {
+    ///     Ok(guard) => guard.release().await?,
+    ///     Err(AcquireError::Contended(_)) => println!("another host is doing it"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("try_lock"))]
+    pub async fn try_acquire(&self) -> Result<Guard, AcquireError> {
+        self.claim(Wait::For(Duration::ZERO), None).await
+    }
+
     /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
     pub(super) fn claim(
         &self,

@@ -1,0 +1,105 @@
+//! Runs work under a lock, and stops it if the lock is lost.
+
+use tracing::{Instrument, warn};
+
+use super::{Lock, acquire};
+use crate::api::guard::{Guard, Held};
+use crate::error::{ReleaseError, RunError};
+
+impl Lock {
+    /// Acquires the lock, runs `work` under it, releases it, and returns what `work` returned.
+    ///
+    /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. That does not stop tasks
+    /// that it has spawned, or blocking code. `work` may return any type. If it returns a `Result`, the call ends in
+    /// `await??`, as with `tokio::time::timeout`: the first `?` is for the lock, the second one for the work. The
+    /// future borrows the `Lock`: to spawn it,
+    /// use [`Lock::run_owned`].
+    ///
+    /// # Errors
+    /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
+    /// [`RunError::Lost`] if the lock was lost while the work ran; any result of the work is then discarded. A release
+    /// that no quorum confirms is only logged, because the lock was held until the work ended.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the work and releases the lock.
+    ///
+    /// # Round trips
+    /// Those of [`Lock::acquire`], and one for the release.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")] {
+    /// # futures::executor::block_on(async {
+    /// use quorumlock::Client;
+    ///
+    /// let lock = Client::in_memory(5).lock("report");
+    /// let pages = lock.run(async |held| {
+    ///     assert!(held.is_held());
+    ///     "12".parse::<u32>()
+    /// });
+    /// assert_eq!(pages.await??, 12);
+    ///
+    /// // With `?` in the work, Rust cannot infer the error type: name it in the last line.
+    /// let doubled = lock.run(async |_held| {
+    ///     let pages: u32 = "12".parse()?;
+    ///     Ok::<_, std::num::ParseIntError>(2 * pages) // or `anyhow::Ok(..)`
+    /// });
+    /// assert_eq!(doubled.await??, 24);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// # }
+    /// ```
+    #[doc(alias("with_lock", "using"))]
+    pub async fn run<T, F, W>(&self, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = T>,
+    {
+        let span = acquire::run_span(&self.names());
+        let run = async { self.run_with(self.acquire().await?, work).await };
+        let outcome = run.instrument(span.clone()).await;
+        acquire::record_run(&span, outcome.as_ref().err());
+        outcome
+    }
+
+    /// As [`Lock::run`], but the future owns the `Lock`, so it can be spawned.
+    ///
+    /// # Errors
+    /// As for [`Lock::run`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future, or aborting its task, drops the work and releases the lock.
+    ///
+    /// ```
+    /// # #[cfg(feature = "test-util")]
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
+    /// # let client = quorumlock::Client::in_memory(5);
+    /// let task = tokio::spawn(client.lock("report").run_owned(async |_held| 12));
+    /// assert_eq!(task.await??, 12);
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
+    /// ```
+    #[doc(alias("spawn"))]
+    pub async fn run_owned<T, F, W>(self, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = T>,
+    {
+        self.run(work).await
+    }
+
+    /// The part of [`Lock::run`] that follows the acquisition.
+    pub(crate) async fn run_with<T, F, W>(&self, guard: Guard, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(Held) -> W,
+        W: Future<Output = T>,
+    {
+        let output = guard.until_lost(work(guard.held())).await;
+        let output = output.map_err(RunError::Lost)?;
+        match guard.release().await {
+            Ok(()) => {}
+            Err(ReleaseError::Lost(loss)) => return Err(RunError::Lost(loss)),
+            Err(error @ ReleaseError::Unconfirmed { .. }) => {
+                warn!(resource = %self.names(), %error, "released without a quorum");
+            }
+        }
+        Ok(output)
+    }
+}
