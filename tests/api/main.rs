@@ -19,6 +19,7 @@ mod jobs;
 mod long_ttls;
 mod ready;
 mod retry;
+mod shapes;
 mod switching;
 mod tokio_clock;
 mod types;

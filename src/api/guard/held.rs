@@ -85,18 +85,21 @@ impl Held {
     }
 
     /// As [`Guard::expiring`](super::Guard::expiring).
-    pub async fn expiring(&self, before: Duration) {
-        let warnings = self.claims().map(|claim| {
-            let (reply, warned) = oneshot::channel();
-            claim.handle.send(Command::Warn {
-                hold: claim.id,
-                before,
-                reply,
+    pub fn expiring(&self, before: Duration) -> impl Future<Output = ()> + use<> {
+        let held = self.clone();
+        async move {
+            let warnings = held.claims().map(|claim| {
+                let (reply, warned) = oneshot::channel();
+                claim.handle.send(Command::Warn {
+                    hold: claim.id,
+                    before,
+                    reply,
+                });
+                warned
             });
-            warned
-        });
-        // The engine drops the reply channel when the hold ends. The future must resolve in that case too.
-        let _ = select_all(warnings).await;
+            // The engine drops the reply channel when the hold ends. The future must resolve in that case too.
+            let _ = select_all(warnings).await;
+        }
     }
 
     /// As [`Guard::lost`](super::Guard::lost).

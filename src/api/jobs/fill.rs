@@ -53,9 +53,12 @@ impl Lock {
     /// # }
     /// ```
     #[doc(alias = "wait_for_unlock")]
-    pub async fn wait_until_free(&self) -> Result<(), AcquireError> {
-        let resource = self.single("wait_until_free")?;
-        wait_until_free(&resource, self.wait_limit()).await
+    pub fn wait_until_free(&self) -> impl Future<Output = Result<(), AcquireError>> + use<> {
+        let lock = self.clone();
+        async move {
+            let resource = lock.single("wait_until_free")?;
+            wait_until_free(&resource, lock.wait_limit()).await
+        }
     }
 
     /// Returns a value from your cache. On a miss, only one caller across all processes computes the value.

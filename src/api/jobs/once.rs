@@ -288,7 +288,7 @@ impl Job {
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<T, E>>,
     {
-        let (guard, run) = match self.start().await? {
+        let (guard, run) = match self.acquire_if_due().await? {
             JobStart::Due(guard, run) => (guard, run),
             JobStart::Skipped(skip) => {
                 let resource = Printable(self.lock.resource());
@@ -320,11 +320,16 @@ impl Job {
     ///
     /// # Cancel safety
     /// Dropping the future releases the lock. With [`Job::mark_first`] the tick may be marked already.
-    pub async fn start(&self) -> Result<JobStart, JobError> {
+    pub fn start(&self) -> impl Future<Output = Result<JobStart, JobError>> + use<> {
+        let job = self.duplicate();
+        async move { job.acquire_if_due().await }
+    }
+
+    async fn acquire_if_due(&self) -> Result<JobStart, JobError> {
         if let Some(skip) = self.known_skip().await? {
             return Ok(JobStart::Skipped(skip));
         }
-        let guard = self.lock.acquire_unless_held().await?;
+        let guard = self.lock.claim_unless_held().await?;
         match self.decide(&guard).await? {
             Ok(run) => Ok(JobStart::Due(guard, Box::new(run))),
             Err(skip) => {
@@ -349,17 +354,20 @@ impl Job {
     /// # Round trips
     /// One if the result is `true` at once. Otherwise the call keeps reading for three node timeouts, so that a new
     /// holder has time to record its start.
-    pub async fn has_started(&self) -> Result<bool, JobError> {
-        let (tick, nodes) = self.connect()?;
-        let retry = Retry::doubling(RETRY_DELAY, Duration::MAX, Jitter::None);
-        let mut retries = Retries::new(&tick.resource.core, retry, nodes.node_timeout * 3);
-        loop {
-            let reading = tick.read(&nodes).await;
-            if reading.is_some_and(|it| it.call.has_started(&it.last)) {
-                return Ok(true);
-            }
-            if !retries.pause().await? {
-                return Ok(false);
+    pub fn has_started(&self) -> impl Future<Output = Result<bool, JobError>> + use<> {
+        let job = self.duplicate();
+        async move {
+            let (tick, nodes) = job.connect()?;
+            let retry = Retry::doubling(RETRY_DELAY, Duration::MAX, Jitter::None);
+            let mut retries = Retries::new(&tick.resource.core, retry, nodes.node_timeout * 3);
+            loop {
+                let reading = tick.read(&nodes).await;
+                if reading.is_some_and(|it| it.call.has_started(&it.last)) {
+                    return Ok(true);
+                }
+                if !retries.pause().await? {
+                    return Ok(false);
+                }
             }
         }
     }
@@ -372,8 +380,9 @@ impl Job {
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
-    pub async fn is_done(&self) -> Result<bool, JobError> {
-        Ok(self.known_skip().await?.is_some())
+    pub fn is_done(&self) -> impl Future<Output = Result<bool, JobError>> + use<> {
+        let job = self.duplicate();
+        async move { Ok(job.known_skip().await?.is_some()) }
     }
 
     async fn known_skip(&self) -> Result<Option<Skip>, JobError> {
@@ -408,8 +417,12 @@ impl Job {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
-    pub async fn begin(&self, guard: &Guard) -> Result<Option<JobRun>, JobError> {
-        Ok(self.decide(guard).await?.ok())
+    pub fn begin<'g>(
+        &self,
+        guard: &'g Guard,
+    ) -> impl Future<Output = Result<Option<JobRun>, JobError>> + use<'g> {
+        let job = self.duplicate();
+        async move { Ok(job.decide(guard).await?.ok()) }
     }
 
     async fn decide(&self, guard: &Guard) -> Result<Result<JobRun, Skip>, JobError> {
@@ -452,6 +465,15 @@ impl Job {
             nodes,
             mark,
         }))
+    }
+
+    /// A copy for a future to own. `Job` is not `Clone`, because a copy that is kept for later has the old tick.
+    fn duplicate(&self) -> Self {
+        Job {
+            lock: self.lock.clone(),
+            tick: self.tick.clone(),
+            mark_first: self.mark_first,
+        }
     }
 
     fn connect(&self) -> Result<(&Tick, Broadcaster), AcquireError> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::{Either, FutureExt, TryFutureExt, ready};
 use thin_vec::ThinVec;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
@@ -67,15 +68,18 @@ impl Lock {
     /// # }
     /// ```
     #[doc(alias("lock", "write"))]
-    pub async fn acquire(&self) -> Result<Guard, AcquireError> {
-        self.claim(self.effective_wait(), None).await
+    pub fn acquire(&self) -> impl Future<Output = Result<Guard, AcquireError>> + use<> {
+        let lock = self.clone();
+        async move { lock.claim(lock.effective_wait(), None).await }
     }
 
     /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
     ///
     /// If several clients try a free lock or set at the same moment, one of them gets it: they resolve a split
     /// vote within the time limit below. A node or a contender that hangs for that long can still make all of
-    /// them fail.
+    /// them fail. If a refusal means that no host does the work, use [`Lock::acquire_unless_held`].
+    ///
+    /// Keep the guard: `if lock.try_acquire().await.is_ok() { … }` releases the lock before the block runs.
     ///
     /// # Errors
     /// The same errors as [`Lock::acquire`], returned within `node_timeout`. While the client is still connecting, the
@@ -106,17 +110,18 @@ impl Lock {
     /// # }
     /// ```
     #[doc(alias("try_lock"))]
-    pub async fn try_acquire(&self) -> Result<Guard, AcquireError> {
-        self.claim(Wait::For(Duration::ZERO), None).await
+    pub fn try_acquire(&self) -> impl Future<Output = Result<Guard, AcquireError>> + use<> {
+        let lock = self.clone();
+        async move { lock.claim(Wait::For(Duration::ZERO), None).await }
     }
 
     /// Not an `async fn`, whose future would hold two copies of the arguments in every waiting task.
+    #[allow(clippy::manual_async_fn)]
     pub(super) fn claim(
         &self,
         wait: Wait,
         adopts: Option<&Secret>,
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
-        let is_single_try = wait == Wait::For(Duration::ZERO);
         async move {
             self.check_options().map_err(refused)?;
             let span = debug_span!(
@@ -129,52 +134,13 @@ impl Lock {
                 validity = Empty,
             );
             let mut on_cancel = CancelRecorder(Some(&span));
-            let mut dropped = NodeSet::EMPTY;
-            let (mut may_await_votes, mut may_shorten) = (true, true);
-            let outcome = loop {
-                let outcome = match &self.target {
-                    Target::One(part) => 'one: {
-                        let call = match span.in_scope(|| part.send(&self.overrides, wait, adopts))
-                        {
-                            Ok(call) => call,
-                            Err(error) => break 'one Err(error),
-                        };
-                        call.await.map(|acquired| part.guard(acquired, &span))
-                    }
-                    // Boxed, so that the future of a plain lock stays small.
-                    Target::All(parts) => {
-                        Box::pin(
-                            all::acquire(parts, &self.overrides, wait).instrument(span.clone()),
-                        )
-                        .await
-                    }
-                    Target::Any(pool) => {
-                        Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone()))
-                            .await
-                    }
-                    Target::Invalid(error) => Err(error.clone().into()),
+            let outcome = 'outcome: {
+                // The rare steps are boxed, so that they take no room in a waiting task.
+                let rest = match self.claim_once(wait, adopts, &span).await {
+                    Ok(guard) if self.options.is_none() => break 'outcome Ok(guard),
+                    first => Box::pin(self.complete(first, wait, adopts, &span)),
                 };
-                if is_single_try && met_dropped_connection(&outcome, &mut dropped) {
-                    continue;
-                }
-                if let Err(AcquireError::Unavailable(attempt)) = &outcome
-                    && std::mem::take(&mut may_await_votes)
-                    && Box::pin(self.await_votes(attempt)).await
-                {
-                    continue;
-                }
-                if let Err(AcquireError::Rejected(attempt)) = &outcome
-                    && std::mem::take(&mut may_shorten)
-                    && self.learn_session_limit(attempt)
-                {
-                    continue;
-                }
-                break outcome;
-            };
-            let outcome = match (outcome, &self.options) {
-                (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
-                (Err(AcquireError::Invalid(error)), _) => Err(refused(error).into()),
-                (outcome, _) => outcome,
+                rest.await
             };
             // Enter the span once more, because some subscribers take its last exit as its end.
             let _entered = span.enter();
@@ -189,6 +155,68 @@ impl Lock {
                 Err(error) => record_error(&span, error),
             }
             outcome
+        }
+    }
+
+    /// Asks the engine for the lock, or for the locks of a set or a pool.
+    fn claim_once(
+        &self,
+        wait: Wait,
+        adopts: Option<&Secret>,
+        span: &Span,
+    ) -> impl Future<Output = Result<Guard, AcquireError>> {
+        let other = match &self.target {
+            Target::One(part) => match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
+                Ok(call) => {
+                    return Either::Left(call.map_ok(|acquired| part.guard(acquired, span)));
+                }
+                Err(error) => Either::Left(Box::pin(ready(Err(error)))),
+            },
+            Target::Invalid(error) => Either::Left(Box::pin(ready(Err(error.clone().into())))),
+            // Boxed, so that the future of a plain lock stays small.
+            Target::All(parts) => {
+                let all = all::acquire(parts, &self.overrides, wait).instrument(span.clone());
+                Either::Right(Box::pin(all).left_future())
+            }
+            Target::Any(pool) => {
+                let any = any::acquire(pool, &self.overrides, wait).instrument(span.clone());
+                Either::Right(Box::pin(any).right_future())
+            }
+        };
+        Either::Right(other)
+    }
+
+    /// Starts again after a failure that a new start can cure, and applies the lock's options to its guard.
+    async fn complete(
+        &self,
+        mut outcome: Result<Guard, AcquireError>,
+        wait: Wait,
+        adopts: Option<&Secret>,
+        span: &Span,
+    ) -> Result<Guard, AcquireError> {
+        let is_single_try = wait == Wait::For(Duration::ZERO);
+        let mut dropped = NodeSet::EMPTY;
+        let (mut may_await_votes, mut may_shorten) = (true, true);
+        loop {
+            let starts_again = match &outcome {
+                _ if is_single_try && met_dropped_connection(&outcome, &mut dropped) => true,
+                Err(AcquireError::Unavailable(attempt)) => {
+                    std::mem::take(&mut may_await_votes) && self.await_votes(attempt).await
+                }
+                Err(AcquireError::Rejected(attempt)) => {
+                    std::mem::take(&mut may_shorten) && self.learn_session_limit(attempt)
+                }
+                _ => false,
+            };
+            if !starts_again {
+                break;
+            }
+            outcome = self.claim_once(wait, adopts, span).await;
+        }
+        match (outcome, &self.options) {
+            (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
+            (Err(AcquireError::Invalid(error)), _) => Err(refused(error).into()),
+            (outcome, _) => outcome,
         }
     }
 }

@@ -39,7 +39,7 @@ use part::Part;
 
 /// Describes what to lock, and with which settings. **It holds nothing:** keeping a `Lock` in a
 /// variable excludes no one. [`Lock::acquire`] returns the [`Guard`] that holds the lock, and `lock.await` is short for
-/// that call.
+/// that call. No future borrows its `Lock`, so `client.lock(name).acquire()` can be stored, selected or spawned.
 ///
 /// [`Client::lock`](crate::Client::lock) creates a `Lock` for one resource,
 /// [`Client::lock_all`](crate::Client::lock_all) for several at once, and
@@ -188,7 +188,7 @@ impl IntoFuture for Lock {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.acquire().await })
+        Box::pin(self.acquire())
     }
 }
 

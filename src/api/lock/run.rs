@@ -11,9 +11,7 @@ impl Lock {
     ///
     /// `work` receives a [`Held`], and is dropped at its next `await` when the lock is lost. That does not stop tasks
     /// that it has spawned, or blocking code. `work` may return any type. If it returns a `Result`, the call ends in
-    /// `await??`, as with `tokio::time::timeout`: the first `?` is for the lock, the second one for the work. The
-    /// future borrows the `Lock`: to spawn it,
-    /// use [`Lock::run_owned`].
+    /// `await??`, as with `tokio::time::timeout`: the first `?` is for the lock, the second one for the work.
     ///
     /// # Errors
     /// [`RunError::Acquire`] if the lock was not acquired; the work never started.
@@ -48,19 +46,15 @@ impl Lock {
     /// # }
     /// ```
     #[doc(alias("with_lock", "using"))]
-    pub async fn run<T, F, W>(&self, work: F) -> Result<T, RunError>
+    pub fn run<T, F, W>(&self, work: F) -> impl Future<Output = Result<T, RunError>> + use<T, F, W>
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = T>,
     {
-        let span = acquire::run_span(&self.names());
-        let run = async { self.run_with(self.acquire().await?, work).await };
-        let outcome = run.instrument(span.clone()).await;
-        acquire::record_run(&span, outcome.as_ref().err());
-        outcome
+        self.clone().run_owned(work)
     }
 
-    /// As [`Lock::run`], but the future owns the `Lock`, so it can be spawned.
+    /// As [`Lock::run`], but takes the `Lock` instead of cloning it.
     ///
     /// # Errors
     /// As for [`Lock::run`].
@@ -77,12 +71,28 @@ impl Lock {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// ```
     #[doc(alias("spawn"))]
-    pub async fn run_owned<T, F, W>(self, work: F) -> Result<T, RunError>
+    #[allow(
+        clippy::manual_async_fn,
+        reason = "its future would hold two copies of the arguments"
+    )]
+    pub fn run_owned<T, F, W>(
+        self,
+        work: F,
+    ) -> impl Future<Output = Result<T, RunError>> + use<T, F, W>
     where
         F: FnOnce(Held) -> W,
         W: Future<Output = T>,
     {
-        self.run(work).await
+        async move {
+            let span = acquire::run_span(&self.names());
+            let run = async {
+                let guard = self.claim(self.effective_wait(), None).await?;
+                self.run_with(guard, work).await
+            };
+            let outcome = run.instrument(span.clone()).await;
+            acquire::record_run(&span, outcome.as_ref().err());
+            outcome
+        }
     }
 
     /// The part of [`Lock::run`] that follows the acquisition.

@@ -65,7 +65,12 @@ impl Lock {
     /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
     /// # }
     /// ```
-    pub async fn acquire_unless_held(&self) -> Result<Guard, AcquireError> {
+    pub fn acquire_unless_held(&self) -> impl Future<Output = Result<Guard, AcquireError>> + use<> {
+        let lock = self.clone();
+        async move { lock.claim_unless_held().await }
+    }
+
+    pub(crate) async fn claim_unless_held(&self) -> Result<Guard, AcquireError> {
         let mut outcome = self.acquire().await;
         let Some(part) = self.parts().first() else {
             return outcome;
