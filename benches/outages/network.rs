@@ -17,8 +17,19 @@ impl Network {
         network.nft(
             "add table ip bench
              add chain ip bench faults { type filter hook input priority 0; }
-             add chain ip bench counts { type filter hook input priority 1; }",
+             add chain ip bench counts { type filter hook input priority 1; }
+             add set ip bench seen { type ipv4_addr . inet_service . inet_service; flags dynamic; }",
         );
+        // A connection counts at the client's first ACK, which completes the handshake.
+        let id = "ip daddr . tcp sport . tcp dport";
+        for library in Library::ALL {
+            network.nft(&format!(
+                "add counter ip bench {library:?}
+                 add rule ip bench counts ip daddr {} tcp flags & (rst|ack) == ack \
+                     {id} != @seen add @seen {{ {id} }} counter name {library:?}",
+                library.host()
+            ));
+        }
         network
     }
 
@@ -32,17 +43,7 @@ impl Network {
         self.nft("flush chain ip bench faults");
     }
 
-    /// Starts to count the connections that a server or the proxy accepts, by the SYN-ACKs that reach a client.
-    pub fn count_connections(&self) {
-        for library in Library::ALL {
-            self.nft(&format!(
-                "add counter ip bench {library:?}
-                 add rule ip bench counts ip saddr {} tcp flags & (syn|ack) == syn|ack counter name {library:?}",
-                library.host()
-            ));
-        }
-    }
-
+    /// How many connections the library has opened to the servers or the proxy so far.
     pub fn connections(&self, library: Library) -> usize {
         let listing = self.nft(&format!("list counter ip bench {library:?}"));
         let mut words = listing

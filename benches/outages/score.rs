@@ -34,11 +34,10 @@ impl Score {
         // A waiter that polls can be unlucky on healthy nodes too. That is no outage while others get the lock.
         let stuck = slow.filter(|call| {
             let lately = call.end - SLOW..call.end;
-            call.start < fault.end
-                || !history
-                    .holds
-                    .iter()
-                    .any(|hold| lately.contains(&hold.start) && hold.lock == call.lock)
+            !history
+                .holds
+                .iter()
+                .any(|hold| lately.contains(&hold.start) && hold.lock == call.lock)
         });
         Self {
             second_holders: history.second_holders().count(),

@@ -43,7 +43,6 @@ pub fn run(case: &Case) -> Verdict {
             scope.spawn(|| workload::run::<Rslock>(&site, &cues)),
         ];
         cues.connected.wait();
-        site.network.count_connections();
         thread::sleep(Duration::from_secs_f64(case.lead_in));
         let timeline = Timeline::new(case, inject(&site, case));
         let timeline = cues.timeline.get_or_init(|| timeline);
