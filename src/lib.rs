@@ -121,7 +121,7 @@
 //!
 //! | Operations | |
 //! |---|---|
-//! | Diagnosing nodes and settings | [`Client::check`] |
+//! | Diagnosing nodes and settings | [`Client::check`], [`Client::check_drift`] |
 //! | Showing who holds a lock, and keeping it for a minimum time | [`Lock::label`], [`Lock::at_least`] |
 //! | Finding and freeing locks | [`Client::status`], [`Client::list`], [`Client::force_release`] |
 //!
@@ -168,9 +168,9 @@ pub mod admin {
     #[cfg(doc)]
     use crate::Client;
     pub use crate::api::admin::{
-        ClockReading, Finding, ForceReleaseError, ForcedRelease, ForgetError, KeyState, Label,
-        Listed, Listing, LockState, Mark, Marks, NodeKey, NodeReport, OwnerId, Report, Severity,
-        Status,
+        ClockReading, DriftReport, DriftVerdict, Finding, ForceReleaseError, ForcedRelease,
+        ForgetError, KeyState, Label, Listed, Listing, LockState, Mark, Marks, NodeDrift, NodeKey,
+        NodeReport, OwnerId, Report, Severity, Status,
     };
 }
 mod api;

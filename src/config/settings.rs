@@ -10,6 +10,8 @@ use crate::error::{ConfigError, Origin};
 use crate::net::hook::Hooks;
 use crate::proto::topology::CONFIRMED_FOR;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing, TimingError, Wait};
+
+mod drift;
 use crate::store;
 
 /// A lock's timing, and the interval from each grant or extension to the next extension. The interval is `None` if

@@ -20,6 +20,7 @@
 //!               │                   Proposals     which fencing token to propose
 //!               │                   Fence         registers → fencing token
 //!               │                   ClockMonitor  was the client paused, or was a clock set?
+//!               │                   clock_rate    readings → how fast a clock runs
 //!               ▼
 //!  verdicts, deadlines, what to do next
 //! ```
@@ -31,6 +32,7 @@
 pub(crate) mod acquisition;
 pub(crate) mod backoff;
 pub(crate) mod clock_monitor;
+pub(crate) mod clock_rate;
 pub(crate) mod contest;
 pub(crate) mod eligibility;
 pub(crate) mod extension;

@@ -133,6 +133,13 @@ impl Node {
         self.act("", |server, _| server.latency = (latency, latency));
     }
 
+    /// Sets the drift of the node's clock in parts per million. A negative value slows the clock.
+    pub fn run_fast(&self, millionths: i64) {
+        self.act("", |server, now| {
+            server.redis.wall_clock.run_fast(millionths, now)
+        });
+    }
+
     /// Fails commands with `kind` until [`Node::heal`]. Some kinds affect only some commands: for example, a read-only
     /// node fails only writes. A fault that is not an error reply, such as [`FaultKind::ConnectionLost`], closes the
     /// connection instead.

@@ -40,6 +40,7 @@ mod clocks;
 mod close;
 mod common;
 mod deletion;
+mod drift;
 mod duplicate_nodes;
 mod election;
 mod exclusion;

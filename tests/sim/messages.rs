@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::testing::world::World;
 use quorumlock::{AcquireError, FaultKind};
 
-use crate::common::{acquiring, ms, process, restart_delay, run, world};
+use crate::common::{acquiring, finish, ms, process, restart_delay, run, settings, world};
 
 const TTL: Duration = ms(60_000);
 
@@ -82,4 +82,20 @@ fn repair_is_offered_only_if_it_can_beat_the_wait() {
         assert!(text.starts_with("no locks for another"), "{text}");
         assert_eq!(text.contains("start what is down"), is_offered, "{text}");
     }
+}
+
+/// `check` writes nothing, so the wait of an emptied node begins only with the next acquire.
+#[test]
+fn check_advises_to_wait_only_once_the_wait_has_begun() {
+    let world = used();
+    (0..3).for_each(|node| world.server(node).restart_empty());
+    let advice = || {
+        let (process, client) = world.client(settings(&world, TTL)).unwrap();
+        let task = world.spawn(process, async move { client.check().await });
+        finish(&world, &task, ms(10_000)).findings.remove(0).remedy
+    };
+    assert!(advice().contains("has not begun"), "{}", advice());
+    refusal(&world, ms(0));
+    run(&world, ms(25_000));
+    assert!(advice().starts_with("wait for 3"), "{}", advice());
 }

@@ -117,6 +117,10 @@ pub(crate) enum Action {
         /// How long to wait for that
         #[arg(long, value_name = "DURATION", value_parser = duration, requires = "restart")]
         wait: Option<Duration>,
+        /// Measure the nodes' clock rates for 10s or DURATION, and say whether drift.factor covers them
+        #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with_all = ["restart", "wait"])]
+        #[arg(num_args = 0..=1, default_missing_value = "10s")]
+        drift: Option<Duration>,
     },
     /// Print every effective setting, and where it comes from
     Config {

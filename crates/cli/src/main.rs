@@ -18,6 +18,7 @@ compile_error!("the command `quorumlock` needs Unix: process groups, terminals a
 mod args;
 mod causes;
 mod config;
+mod drift;
 mod exit;
 #[cfg(test)]
 mod fuzz;
@@ -123,7 +124,10 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
                 false => runtime()?.block_on(marks::forget(&client, &name, out)),
             }
         }
-        Action::Check { restart, wait } => {
+        Action::Check {
+            drift: Some(span), ..
+        } => runtime()?.block_on(drift::check(settings()?.config, span, out)),
+        Action::Check { restart, wait, .. } => {
             let restart_wait = restart.then(|| wait.unwrap_or_default());
             runtime()?.block_on(inspect::check(settings()?.config, restart_wait, out))
         }

@@ -38,7 +38,9 @@ mod text;
 pub(super) mod verdict;
 
 pub use crate::api::guard::Label;
-pub use check::{ClockReading, Finding, NodeReport, Report, Severity};
+pub use check::{
+    ClockReading, DriftReport, DriftVerdict, Finding, NodeDrift, NodeReport, Report, Severity,
+};
 pub use force::{ForceReleaseError, ForcedRelease};
 pub use list::{Listed, Listing};
 pub use marks::{ForgetError, Mark, Marks};

@@ -135,13 +135,6 @@ impl Server {
         self.act("", |server, _| server.redis.has_replica = has_replica);
     }
 
-    /// Sets the clock's drift in parts per million. A negative value slows the clock.
-    pub fn run_fast(&self, millionths: i64) {
-        self.act("", |server, now| {
-            server.redis.wall_clock.run_fast(millionths, now)
-        });
-    }
-
     /// Steps the server's clock forward.
     pub fn step_forward(&self, by: Duration) {
         self.act("has its clock set forward", |server, _| {

@@ -6,6 +6,7 @@ mod at_least;
 mod blocked_output;
 mod common;
 mod container;
+mod drift;
 mod exits;
 mod flock;
 mod inheritance;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::measure::Measurement;
 use super::report::{ClockReading, Finding, NodeReport, Report, Severity};
-use super::{failover, remedies, restarts, topology, versions};
+use super::{drift, failover, remedies, restarts, topology, versions};
 use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
@@ -25,6 +25,7 @@ pub(super) fn judge(
     grace: Duration,
 ) -> Report {
     let quorum = Quorum::of(measurements.len());
+    let of_drift = drift::findings(settings, &measurements);
     let (mut nodes, clock_spread) = measured(measurements);
     let mut of_stores = Vec::new();
     for node in &mut nodes {
@@ -49,7 +50,7 @@ pub(super) fn judge(
     case.clocks_apart();
     case.node_timeout();
     let all_keep_up = case.findings.len() == found;
-    let mut findings = [case.findings, of_stores].concat();
+    let mut findings = [case.findings, of_stores, of_drift].concat();
     findings.extend(topology::findings(settings, &nodes));
     findings.extend(failover::findings(settings, &nodes, grace));
     findings.extend(restarts::probe_rate(settings));
@@ -163,10 +164,22 @@ impl Case<'_> {
             let measured = format!(
                 "no lock can be had: {votes} of {all} nodes {have} a vote, {needed} needed"
             );
-            let mut waits: Vec<_> = self.nodes.iter().filter_map(|node| node.votes_in).collect();
+            let wait = |node: &NodeReport| {
+                let needs_start = node.no_vote.as_ref().is_some_and(|vote| !vote.has_begun);
+                Some((needs_start, node.votes_in?))
+            };
+            // Waits that have not begun come last, since time alone does not end them.
+            let mut waits: Vec<_> = self.nodes.iter().filter_map(wait).collect();
             waits.sort_unstable();
             let remedy = match waits.get(needed - votes - 1) {
-                Some(&wait) => format!("wait for {}, or fix the nodes named below", short(wait)),
+                Some(&(false, wait)) => {
+                    format!("wait for {}, or fix the nodes named below", short(wait))
+                }
+                Some(&(true, wait)) => format!(
+                    "a wait of {} has not begun: start it by asking for any lock (quorumlock run -n NAME true), \
+                     or fix the nodes named below",
+                    short(wait)
+                ),
                 None => "fix the nodes named below".to_owned(),
             };
             self.findings
@@ -204,7 +217,15 @@ impl Case<'_> {
     /// replica.
     fn fault(&mut self, node: &NodeReport) {
         if let (Some(left), Some(vote)) = (node.votes_in, &node.no_vote) {
-            let measured = format!("no vote for another {}: {}", short(left), vote.why);
+            let measured = if vote.has_begun {
+                format!("no vote for another {}: {}", short(left), vote.why)
+            } else {
+                format!(
+                    "no vote until {} after the next acquire: {}",
+                    short(left),
+                    vote.why
+                )
+            };
             let remedy = match vote.has_begun {
                 true => "wait, and start any missing nodes. A lower max_ttl makes the wait shorter",
                 false => {

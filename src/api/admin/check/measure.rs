@@ -7,6 +7,7 @@ use super::report::NodeReport;
 use crate::api::client::Client;
 use crate::clock::Instant;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, NodeState, key};
+use crate::quorum::clock_rate::{Bounds, Reading};
 
 mod addresses;
 mod tls;
@@ -16,6 +17,8 @@ mod tls;
 pub(super) struct Measurement {
     pub(super) report: NodeReport,
     pub(super) samples: Vec<Sample>,
+    /// The rate of the node's clock against ours.
+    pub(super) rate: Option<Bounds>,
 }
 
 /// One round trip, with a reading of the node's clock that was taken during it.
@@ -95,6 +98,12 @@ impl Client {
                 },
             });
         }
+        let readings = measurement
+            .samples
+            .iter()
+            .filter_map(Sample::reading)
+            .collect();
+        measurement.rate = self.glance_at_clock(node, readings).await;
         Ok(())
     }
 }
@@ -107,11 +116,20 @@ impl Measurement {
                 ..NodeReport::default()
             },
             samples: Vec::new(),
+            rate: None,
         }
     }
 }
 
 impl Sample {
+    fn reading(&self) -> Option<Reading> {
+        Some(Reading {
+            sent: self.sent,
+            received: self.sent.after(self.trip),
+            time: self.time?,
+        })
+    }
+
     /// How many seconds the node's clock is ahead of ours, and the uncertainty of that offset.
     pub(super) fn offset(&self) -> Option<(f64, f64)> {
         let middle = self.sent.after(self.trip / 2);

@@ -12,9 +12,11 @@ use futures::future::join;
 
 use crate::api::client::Client;
 
+pub use drift::{DriftReport, DriftVerdict, NodeDrift};
 pub use report::{ClockReading, Finding, NodeReport, Report, Severity};
 
 mod clients;
+mod drift;
 mod failover;
 mod findings;
 mod gate;
@@ -39,7 +41,8 @@ impl Client {
     /// Dropping the future ends the measurement.
     ///
     /// # Round trips
-    /// 101 to each node, which are stopped after one second. Reading other clients' settings, and sampling leases and the
+    /// 101 to each node, which are stopped after one second, and up to 20 more within 0.4 s, to notice clock drift.
+    /// Reading other clients' settings, and sampling leases and the
     /// done marks of jobs, takes up to another
     /// second.
     ///

@@ -1,6 +1,7 @@
 /* The real-time clock of one process, set by another while it runs: what the clock says is moved by
-   the seconds that stand in a shared file. The system's own calls are made directly, since an
-   allocator may ask for the time before any library is ready. */
+   the seconds that stand in a shared file, and gains TEST_CLOCK_PPM millionths of the time since
+   the process started. The system's own calls are made directly, since an allocator may ask for the
+   time before any library is ready. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
@@ -12,6 +13,19 @@
 #include <unistd.h>
 
 static volatile int64_t *offset;
+static int64_t millionths, started;
+
+static int64_t nanos(const struct timespec *time) {
+    return time->tv_sec * INT64_C(1000000000) + time->tv_nsec;
+}
+
+__attribute__((constructor)) static void read_rate(void) {
+    const char *rate = getenv("TEST_CLOCK_PPM");
+    struct timespec now;
+    syscall(SYS_clock_gettime, CLOCK_REALTIME, &now);
+    started = nanos(&now);
+    millionths = rate ? atoll(rate) : 0;
+}
 
 __attribute__((constructor)) static void open_offset(void) {
     const char *path = getenv("TEST_CLOCK_OFFSET");
@@ -26,9 +40,12 @@ __attribute__((constructor)) static void open_offset(void) {
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int failed = (int)syscall(SYS_clock_gettime, clock, now);
-    if (!failed && offset && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
-        now->tv_sec += *offset;
-    return failed;
+    if (failed || (clock != CLOCK_REALTIME && clock != CLOCK_REALTIME_COARSE))
+        return failed;
+    int64_t shown = nanos(now) + (nanos(now) - started) / 1000 * millionths / 1000;
+    now->tv_sec = shown / 1000000000 + (offset ? *offset : 0);
+    now->tv_nsec = shown % 1000000000;
+    return 0;
 }
 
 int gettimeofday(struct timeval *restrict now, void *restrict zone) {

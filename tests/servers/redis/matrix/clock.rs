@@ -1,4 +1,4 @@
-//! Server clocks that a test can step while the server runs.
+//! Server clocks that drift, or that a test can step while the server runs.
 //!
 //! libfaketime cannot be loaded into a server that uses jemalloc, because jemalloc reads the time before libfaketime is
 //! initialized. `clock.c` is a minimal replacement.
@@ -32,6 +32,12 @@ fn library() -> &'static PathBuf {
         (dir, library)
     });
     library
+}
+
+/// Makes the clock of `server` gain so many parts per million. A negative value slows it.
+pub fn running_fast(server: ServerBuilder, millionths: i32) -> ServerBuilder {
+    let server = server.env("TEST_CLOCK_PPM", millionths.to_string());
+    server.env("LD_PRELOAD", library())
 }
 
 /// The clock of one server.
