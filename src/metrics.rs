@@ -25,6 +25,7 @@
 //! | `quorumlock_node_round_trip_seconds` | histogram | `node` | from the start of a round or an extension to the node's answer: what `node_timeout` is compared with |
 //! | `quorumlock_node_failures_total` | counter | `node`, `kind` | requests that the node did not take, or answered with an error |
 //! | `quorumlock_node_state` | gauge | `node`, `state`: connecting, ready, suspect, restarting, excluded, down | how many clients of the process see the node in this state |
+//! | `quorumlock_node_drift_allowance_used_ratio` | gauge | `node` | the share of the drift allowance that the node's clock certainly uses, by running faster or slower than this machine's. It is the latest estimate of any client of the process, and changes only while locks are used |
 //! | `quorumlock_held_locks` | gauge | | locks that are held |
 //! | `quorumlock_hold_seconds` | histogram | | how long a holder had its lock, when it has released or lost it |
 //! | `quorumlock_handoffs_total` | counter | | locks that were handed over inside the client |
@@ -59,7 +60,7 @@ use self::Kind::{Counter, Gauge, Histogram};
 pub(crate) enum Kind {
     /// A count that only grows.
     Counter,
-    /// A current value, summed over the clients of a process.
+    /// A current value. Counts are summed over the clients of a process.
     Gauge,
     /// A distribution of observed values, counted in buckets.
     Histogram,
@@ -111,6 +112,8 @@ metrics! {
         "Requests that a node did not take or answered with an error, by kind.";
     NODE_STATE: Gauge "quorumlock_node_state" by "state",
         "How many clients of this process see the node in this state.";
+    NODE_DRIFT: Gauge "quorumlock_node_drift_allowance_used_ratio",
+        "The share of the drift allowance that the node's clock certainly uses.";
     HELD_LOCKS: Gauge "quorumlock_held_locks",
         "Locks that are held now.";
     HOLD: Histogram "quorumlock_hold_seconds",

@@ -70,6 +70,15 @@ groups:
           summary: "Node {{ $labels.node }} has no vote since it restarted"
           description: "The restart guard lets it vote when every lease that it may have forgotten is over."
 
+      # By instance too: if one instance reports all nodes, its own clock is the odd one.
+      - alert: QuorumlockClockDrift
+        expr: max by (instance, node) (quorumlock_node_drift_allowance_used_ratio) > 0.5
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.node }} uses {{ $value | humanizePercentage }} of the drift allowance"
+          description: "Run quorumlock check --drift on {{ $labels.instance }}. Repair the time daemon, or raise drift.factor."
+
       - alert: QuorumlockWaitsLong
         expr: histogram_quantile(0.99, sum by (le) (rate(quorumlock_acquire_wait_seconds_bucket[5m]))) > 10
         labels:

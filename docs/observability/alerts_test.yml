@@ -15,6 +15,7 @@ tests:
       - {series: 'quorumlock_node_state{node="c",state="ready"}', values: "1x60"}
       - {series: 'quorumlock_grants_total{margin="0"}', values: "0+1x60"}
       - {series: 'quorumlock_acquires_total{outcome="unavailable"}', values: "0+1x60"}
+      - {series: 'quorumlock_node_drift_allowance_used_ratio{node="c"}', values: "0.7x60"}
       # A single one must be heard of.
       - {series: 'quorumlock_losses_total{cause="expired"}', values: "0x9 1x50"}
       - {series: 'quorumlock_extension_lag_seconds_bucket{le="0.1"}', values: "0x60"}
@@ -33,6 +34,7 @@ tests:
           - {labels: '{alertname="QuorumlockLost"}', value: 1}
           - {labels: '{alertname="QuorumlockExtensionsLate"}', value: 1}
           - {labels: '{alertname="QuorumlockRestarting"}', value: 1}
+          - {labels: '{alertname="QuorumlockClockDrift"}', value: 1}
           - {labels: '{alertname="QuorumlockWaitsLong"}', value: 1}
   - name: faults, scraped every 60 s
     interval: 61s
@@ -44,6 +46,7 @@ tests:
     input_series:
       - {series: 'quorumlock_node_state{node="a",state="ready"}', values: "1x15"}
       - {series: 'quorumlock_node_state{node="a",state="down"}', values: "0x15"}
+      - {series: 'quorumlock_node_drift_allowance_used_ratio{node="a"}', values: "0.4x15"}
       # A node was slow for a moment.
       - {series: 'quorumlock_grants_total{margin="0"}', values: "0x5 1x10"}
       - {series: 'quorumlock_grants_total{margin="2"}', values: "0+9x15"}

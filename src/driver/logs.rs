@@ -82,6 +82,11 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
         LogEvent::ClockSet { node } => {
             warn!(node = %names[node], "the node's clock was set forward, or runs faster than drift.factor allows: no vote for now");
         }
+        LogEvent::Drift { node, at_least } => {
+            let at_least = format!("{:+.2}%", at_least * 100.0);
+            let remedy = "run `quorumlock check --drift` on this machine";
+            warn!(node = %names[node], %at_least, remedy, "clock drift uses over half of drift.factor");
+        }
         LogEvent::AwaitingVotes { node, why, left } => {
             let left = format!("{left:.1?}");
             warn!(%left, node = %names[node], %why, "waiting until enough nodes have a vote");

@@ -85,7 +85,9 @@ fn condense(counted: &mut Vec<Meter>) {
                 waiters: waited,
                 held: had,
             } => (waiters, held) = (waiters + waited, held + had),
-            Meter::NodeState { node, .. } => _ = states.insert(node, meter),
+            Meter::NodeState { node, .. } | Meter::Drift { node, .. } => {
+                states.insert((node, std::mem::discriminant(&meter)), meter);
+            }
             _ => {}
         }
     }
@@ -159,6 +161,14 @@ impl Series {
         }
     }
 
+    /// Overwrites a gauge whose values cannot be summed over clients.
+    fn set(&self, value: f64) {
+        if let Series::Gauge(old, new, _) = self {
+            old.set(value);
+            new.set(value);
+        }
+    }
+
     /// Adds one to a counter, or `amount` to a gauge, or records `amount` in a histogram.
     fn add(&mut self, amount: f64) {
         match self {
@@ -220,13 +230,14 @@ impl AllSeries {
         for loss in Loss::ALL.into_iter().filter(|loss| !loss.is_own()) {
             all.series(&table::LOSSES, None, Value::Loss(loss));
         }
-        let by_node = table::NODE_ROUND_TRIP.name;
-        let single = |it: &&Metric| it.label.is_empty() && it.name != by_node;
+        let by_node = [table::NODE_ROUND_TRIP.name, table::NODE_DRIFT.name];
+        let single = |it: &&Metric| it.label.is_empty() && !by_node.contains(&it.name);
         for metric in table::ALL.iter().filter(single) {
             all.series(metric, None, Value::None);
         }
         for node in 0..nodes {
             all.series(&table::NODE_ROUND_TRIP, Some(node), Value::None);
+            all.series(&table::NODE_DRIFT, Some(node), Value::None);
             for state in NodeState::WORDS {
                 all.series(&table::NODE_STATE, Some(node), Value::Word(state));
             }
@@ -297,6 +308,10 @@ impl AllSeries {
                 }
                 self.add(&table::NODE_STATE, Some(node), Value::Word(state), 1.0);
             }
+            Meter::Drift { node, used } => {
+                self.series(&table::NODE_DRIFT, Some(node), Value::None)
+                    .set(used);
+            }
             Meter::Held => self.one(&table::HELD_LOCKS, Value::None),
             Meter::Released { held, lost } => {
                 self.add(&table::HELD_LOCKS, None, Value::None, -1.0);
@@ -327,12 +342,16 @@ impl AllSeries {
 
 impl Drop for AllSeries {
     fn drop(&mut self) {
-        for series in self.known.values() {
+        for ((name, ..), series) in &self.known {
             if let Series::Gauge(old, new, share) = series {
                 // This drop may be unwinding from a panic of the recorder, and a second panic would abort the process.
                 let give_back = std::panic::AssertUnwindSafe(|| {
                     old.decrement(*share);
                     new.decrement(*share);
+                    // An estimate that no client updates would keep its alert firing.
+                    if *name == table::NODE_DRIFT.name {
+                        series.set(0.0);
+                    }
                 });
                 let _ = std::panic::catch_unwind(give_back);
             }

@@ -16,8 +16,10 @@ pub(crate) enum LogEvent {
     NodeBack { node: usize },
     /// A node has lost its data while its connection stayed open.
     NodeLostData { node: usize },
-    /// A node's clock was set forward, so its grants do not count until the restart delay has passed.
+    /// A node's clock was set forward or runs too fast, so its grants do not count until the restart delay has passed.
     ClockSet { node: usize },
+    /// A node's clock uses over half of the drift allowance. `at_least` is its rate, which is negative if it is slow.
+    Drift { node: usize, at_least: f64 },
     /// Callers wait until enough nodes have a vote. `node` is the one that will complete the quorum.
     AwaitingVotes {
         node: usize,

@@ -37,6 +37,8 @@ pub(crate) enum Meter {
     NodeFailed { node: usize, kind: FaultKind },
     /// A node's [state](crate::NodeState) has changed.
     NodeState { node: usize, state: &'static str },
+    /// A node's clock certainly uses this share of the drift allowance.
+    Drift { node: usize, used: f64 },
     /// A hold has begun.
     Held,
     /// A hold has ended after this time. `lost` is the reason if the holder did not end it.

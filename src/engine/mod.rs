@@ -609,7 +609,8 @@ impl Engine {
     fn on_node_time(&mut self, node: usize, time: Duration, sent: Instant, now: Instant) {
         let received = self.parts.latest(now);
         self.parts.proposals.read(node, time, sent, received);
-        if !self.parts.nodes.is_clock_ahead(node, time, sent, received) {
+        let Parts { nodes, outbox, .. } = &mut self.parts;
+        if !nodes.is_clock_ahead(node, time, sent, received, outbox) {
             return;
         }
         // This process may have been paused. A round that spans the pause cannot know how long the keys that it set

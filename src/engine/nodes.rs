@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::clock_rates::ClockRates;
 use super::id::LockId;
 use super::log_event::LogEvent;
 use super::meters::Meter;
@@ -14,8 +15,11 @@ use crate::error::{NodeVote, Vote};
 use crate::proto::{
     AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, PendingVote, Reply,
 };
+use crate::quorum::clock_rate::Reading;
 use crate::quorum::eligibility::Reason;
 use crate::quorum::{ClockMonitor, NoVote, NodeSet, Quorum, Roster, Standing};
+
+mod clock_rates;
 
 /// If a node goes down again within this time of reconnecting, it is the same outage.
 const FLAP: Duration = Duration::from_secs(2);
@@ -41,6 +45,7 @@ pub(crate) struct Nodes {
     stalled: NodeSet,
     /// Compares the nodes' clocks with ours (P5).
     pace: ClockMonitor,
+    rates: ClockRates,
     /// When the client began to connect, or `None` once the start-up is over.
     starting_since: Option<Instant>,
     /// The time at which the start-up stops waiting for the slower nodes. It is set when a quorum has connected.
@@ -150,6 +155,7 @@ impl Nodes {
                 config.node_timeout,
                 config.restart_delay,
             ),
+            rates: ClockRates::new(config),
             starting_since: Some(now),
             starting_until: None,
             wait_logged_until: now,
@@ -535,7 +541,14 @@ impl Nodes {
         time: Duration,
         sent: Instant,
         received: Instant,
+        outbox: &mut Outbox,
     ) -> bool {
+        let reading = Reading {
+            sent,
+            received,
+            time,
+        };
+        self.rates.add(node, reading, outbox);
         self.roster.heard(node, sent);
         self.pace.is_ahead(node, time, sent, received)
     }

@@ -4,6 +4,7 @@
 
 mod capture;
 mod disagreement;
+mod drift;
 mod outages;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -214,3 +214,23 @@ fn gauges_are_right_after_the_recorder_was_blocked() {
     meters.await_value("quorumlock_waiters", 0.0);
     meters.await_value(&state(1, "ready"), 0.0);
 }
+
+/// Two clients see the same clock, so their estimates must not add up.
+#[tokio::test(start_paused = true)]
+async fn drift_gauge_follows_a_slewing_clock() {
+    let meters = Meters::start();
+    let used = |node: usize| {
+        format!("quorumlock_node_drift_allowance_used_ratio{{node=memory-{node}:6379}}")
+    };
+    let cluster = Cluster::with_tokio_clock(3);
+    cluster.node(0).run_fast(7_000);
+    let _one = cluster.client().lock("one").acquire().await.unwrap();
+    let _other = cluster.client().lock("other").acquire().await.unwrap();
+    meters.await_value("quorumlock_held_locks", 2.0);
+    tokio::time::sleep(20_000 * MS).await;
+    meters.until(|| (0.6..0.7).contains(&meters.value(&used(1))), &used(1));
+    assert_eq!(meters.value(&used(2)), 0.0);
+    cluster.node(0).run_fast(0);
+    tokio::time::sleep(10_000 * MS).await;
+    meters.await_value(&used(1), 0.0);
+}

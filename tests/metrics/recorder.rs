@@ -54,6 +54,23 @@ impl GaugeFn for Series {
     }
 }
 
+/// A gauge that all clients of a process measure alike, so that they may overwrite each other.
+struct Ratio(Arc<Series>);
+
+impl GaugeFn for Ratio {
+    fn increment(&self, value: f64) {
+        self.0.push(value);
+    }
+
+    fn decrement(&self, value: f64) {
+        self.0.push(-value);
+    }
+
+    fn set(&self, value: f64) {
+        *lock(&self.0.0) = vec![value];
+    }
+}
+
 impl HistogramFn for Series {
     fn record(&self, value: f64) {
         self.push(value);
@@ -107,6 +124,9 @@ impl Recorder for TestRecorder {
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        if key.name().ends_with("_ratio") {
+            return Gauge::from_arc(Arc::new(Ratio(TestRecorder::series(key))));
+        }
         Gauge::from_arc(TestRecorder::series(key))
     }
 
@@ -177,7 +197,7 @@ impl Meters {
         self.values(series)
     }
 
-    fn until(&self, mut condition: impl FnMut() -> bool, what: &str) {
+    pub fn until(&self, mut condition: impl FnMut() -> bool, what: &str) {
         let deadline = Instant::now() + Duration::from_secs(10);
         while !condition() {
             let seen = self.values(what);

@@ -1,0 +1,25 @@
+//! A running client warns of a clock that uses over half of the drift allowance.
+
+use std::time::Duration;
+
+use quorumlock::testing::Cluster;
+use support::eventually;
+
+use super::capture::Log;
+
+#[tokio::test(start_paused = true)]
+async fn drift_is_logged_once_and_only_over_half() {
+    let log = Log::start();
+    let cluster = Cluster::with_tokio_clock(3);
+    cluster.node(0).run_fast(4_900);
+    cluster.node(1).run_fast(-7_000);
+    let guard = cluster.client().lock("drifting").acquire().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    // Lines are written in order, so a last warning shows that the earlier ones have arrived.
+    cluster.node(2).run_fast(7_000);
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    let warnings = |node| log.warnings(&["over half of drift.factor", node]);
+    assert!(eventually(Duration::from_secs(10), || warnings("memory-3") == 1));
+    assert_eq!((warnings("memory-1"), warnings("memory-2")), (0, 1));
+    assert!(guard.is_held());
+}
