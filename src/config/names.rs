@@ -120,6 +120,8 @@ mod tests {
             ("tll", "ttl"),
             ("lease_ttl", "ttl"),
             ("retry_cout", "retry.attempts"),
+            ("tries", "retry.attempts"),
+            ("retry.max-attempts", "retry.attempts"),
             ("retry.dely", "retry.delay"),
             ("retyr.dely", "retry.delay"),
             ("retry.ttl", "ttl"),

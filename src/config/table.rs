@@ -140,6 +140,7 @@ settings! {
     ///
     /// This covers the clocks of the holder and of the nodes. A time daemon may adjust a clock faster than the default
     /// allows: chrony slews by up to 8.3 % unless its `maxslewrate` is lowered.
+    /// [`Client::check_drift`](crate::Client::check_drift) measures the rates.
     "drift.factor" drift_factor(f64): f64 = 0.01, OrZero, ["clock_drift_factor"];
 
     /// A constant that is added to the drift allowance. Default: 2 ms.
@@ -184,7 +185,8 @@ settings! {
     /// assert!(config.validate().is_ok());
     /// ```
     "retry.attempts" retry_attempts(u32): Option<u32> = None, OrZero, [
-        "retry_count", "retries", "max_attempts", "max_retries"
+        "retry_count", "retries", "max_attempts", "max_retries", "tries", "max_tries",
+        "retry_tries", "retry_max_attempts", "retry_max_retries"
     ];
 
     /// Whether guards extend their lease by themselves. Default: yes.

@@ -234,14 +234,14 @@ impl Value for u32 {
     }
 }
 
-/// A number, or no limit.
+/// A number of attempts, or no limit. Zero has an error of its own, which values from code get as well.
 impl Value for Option<u32> {
     fn parse(text: &str) -> Result<Self, ConfigError> {
         if is_one_of(text, NO_LIMIT) {
             return Ok(None);
         }
         let remedy = "write one, or \"unlimited\" for no limit";
-        let invalid = |error: ConfigError| ConfigError::new(error.problem(), remedy);
+        let invalid = |_| ConfigError::new("is not a whole number from 1 to 4294967295", remedy);
         u32::parse(text).map(Some).map_err(invalid)
     }
 

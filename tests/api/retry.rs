@@ -309,3 +309,11 @@ async fn computed_durations_are_accepted() {
     let computed = lock.max_hold(third * 2).at_least(third / 2).await.unwrap();
     assert_eq!(computed.remaining(), whole.remaining());
 }
+
+#[cfg(feature = "serde")]
+#[test]
+fn negative_attempts_are_not_offered_zero() {
+    let error =
+        quorumlock::Config::from_toml("nodes = [\"redis://a\"]\nretry.attempts = -1").unwrap_err();
+    assert!(error.to_string().contains("from 1 to"), "{error}");
+}
