@@ -13,7 +13,7 @@ use support::{Cluster, Postgres, eventually, send_signal, spawn_tied};
 ///
 /// `scripts/test` builds all examples in advance and sets `QUORUMLOCK_EXAMPLES_BUILT` to skip this build, which would
 /// take the cores from the tests beside it.
-fn program(name: &str) -> PathBuf {
+pub(super) fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("this program");
     let directory = test
         .parent()

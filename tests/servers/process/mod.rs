@@ -5,6 +5,8 @@ mod close;
 #[cfg(feature = "postgres")]
 mod examples;
 mod fill;
+#[cfg(feature = "postgres")]
+mod first_lock;
 mod forked;
 mod growth;
 mod killed;

@@ -1,0 +1,149 @@
+//! A new user's experiments with the README's program: it soon has its lock, or says why not and until when.
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::{LazyLock, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use quorumlock::Client;
+use support::{Cluster, Reply, Server, eventually, spawn_tied};
+
+static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| super::examples::program("first_lock"));
+
+/// A run of the program, which is killed on drop.
+struct Run(Child, mpsc::Receiver<String>);
+
+impl Run {
+    fn start(nodes: &Cluster) -> Run {
+        let mut command = Command::new(&*PROGRAM);
+        command
+            .env("QUORUMLOCK_NODES", nodes.urls().join(","))
+            .stdout(Stdio::piped());
+        let mut child = spawn_tied(command).unwrap();
+        let output = BufReader::new(child.stdout.take().unwrap());
+        let (sender, lines) = mpsc::channel();
+        thread::spawn(move || {
+            output
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
+        });
+        Run(child, lines)
+    }
+
+    #[track_caller]
+    fn assert_locks(&self) {
+        let line = self.1.recv_timeout(Duration::from_secs(3)).unwrap();
+        assert!(line.starts_with("Locked"), "{line}");
+    }
+
+    #[track_caller]
+    fn assert_explains(&self, cause: &str) {
+        let line = self.1.recv_timeout(Duration::from_secs(2)).unwrap();
+        assert!(line.starts_with("Waiting: no locks for another "), "{line}");
+        assert!(line.contains(cause) && line.len() <= 220, "{line}");
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Five nodes with the persistence of `docker-compose.yml`.
+fn new_nodes() -> Cluster {
+    LazyLock::force(&PROGRAM);
+    Cluster::with(5, |_, server| {
+        server.aof(true).args(["--appendfsync", "everysec"])
+    })
+}
+
+/// Nodes on which the program has run to its end.
+fn used_nodes() -> Cluster {
+    let nodes = new_nodes();
+    let mut first = Run::start(&nodes);
+    first.assert_locks();
+    assert!(first.0.wait().unwrap().success());
+    nodes
+}
+
+#[test]
+fn example_is_the_readmes_program() {
+    let code = |text: &'static str| {
+        let lines = text.lines().skip_while(|line| !line.starts_with("use "));
+        let lines = lines.take_while(|line| *line != "```");
+        lines
+            .filter(|line| !line.contains("let nodes ="))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        code(include_str!("../../../README.md")),
+        code(include_str!("../../../examples/first_lock.rs"))
+    );
+}
+
+/// To the nodes, `docker compose restart` is the same as `down` and `up`.
+#[test]
+fn locks_after_all_nodes_restart() {
+    let nodes = used_nodes();
+    nodes.iter().for_each(Server::stop);
+    nodes.iter().for_each(Server::restart);
+    Run::start(&nodes).assert_locks();
+}
+
+#[test]
+fn locks_after_three_killed_nodes_return() {
+    let nodes = used_nodes();
+    nodes.iter().take(3).for_each(Server::kill);
+    nodes.iter().take(3).for_each(Server::restart);
+    Run::start(&nodes).assert_locks();
+}
+
+#[test]
+fn locks_after_two_return_and_a_third_dies() {
+    let nodes = used_nodes();
+    nodes.iter().take(2).for_each(Server::restart);
+    nodes[2].kill();
+    Run::start(&nodes).assert_locks();
+}
+
+#[tokio::test]
+async fn explains_five_nodes_after_one() {
+    let nodes = new_nodes();
+    let single = Client::open([nodes[0].url()]).unwrap();
+    single.lock("report").run(async |_held| ()).await.unwrap();
+    // Nodes that are first used within ten seconds of each other may count as one new set.
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    Run::start(&nodes).assert_explains("joined late");
+}
+
+#[test]
+fn explains_three_of_five_and_its_remedy_works() {
+    let nodes = new_nodes();
+    nodes.iter().skip(3).for_each(Server::kill);
+    let run = Run::start(&nodes);
+    run.assert_explains("3 of 5 nodes started empty (a new set needs 4)");
+    nodes[3].restart();
+    run.assert_locks();
+}
+
+#[test]
+fn explains_flushall_beside_a_holder() {
+    let nodes = new_nodes();
+    let holder = Run::start(&nodes);
+    holder.assert_locks();
+    for node in nodes.iter() {
+        node.probe().command(&["FLUSHALL"]);
+    }
+    // The holder notices at its next extension, and records the loss on the nodes.
+    let is_recorded =
+        |node: &Server| node.probe().command(&["KEYS", "*since"]) != Reply::Array(Vec::new());
+    assert!(eventually(Duration::from_secs(10), || nodes
+        .iter()
+        .all(is_recorded)));
+    Run::start(&nodes).assert_explains("lost data");
+}
