@@ -316,10 +316,16 @@ impl EtcdStore {
     async fn release(&self, key: &[u8], owner: &OwnerToken) -> Result<Reply, Status> {
         // This transaction only reads, so the revocation is the only write to disk.
         let txn = Txn::new().if_value(key, &owner.hex());
-        let read = self.api.txn(txn.get(key).get(&waiter_key(key))).await?;
+        let txn = txn.get(key).get(&waiter_key(key));
+        let read = self.api.txn(txn.get(&ticket_key(key, None))).await?;
         let lock = read.found(0);
         let lease = lock.map_or(lease_of(owner), |lock| lock.lease);
         self.api.revoke(lease).await?;
+        // Another client with the lock's ticket may have moved it to a new lease since the read. A ticket can lack its
+        // record, so a lock that has moved before, or that moves at each extension, is checked too.
+        if read.found(2).is_some() || lease != lease_of(owner) || self.is_proxy {
+            self.delete_if_moved(key, owner).await?;
+        }
         if lock.is_none() {
             // Other errors are ignored, because a release must succeed even if the store is out of space.
             let _ = unless_fatal(self.fence_late_grant(key).await)?;
@@ -329,6 +335,17 @@ impl EtcdStore {
             // The waiter mark does not say how many clients wait, so report this client and one other.
             listeners: if read.found(1).is_some() { 2 } else { 0 },
         })
+    }
+
+    /// Deletes the lock if `owner` still holds it, in one step that no further move can escape.
+    async fn delete_if_moved(&self, key: &[u8], owner: &OwnerToken) -> Result<(), Status> {
+        let if_ours = || Txn::new().if_value(key, &owner.hex()).get(key);
+        if self.api.txn(if_ours()).await?.succeeded
+            && let Some(lock) = self.api.txn(if_ours().delete(key)).await?.found(0)
+        {
+            self.api.revoke(lock.lease).await?;
+        }
+        Ok(())
     }
 
     /// Raises the stored fencing token to one derived from the current time. This stops a grant that is still in
