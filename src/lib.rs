@@ -215,7 +215,8 @@ pub use api::ticket::LeaseTicket;
 pub use config::{AsConnectionInfo, Config, Effective, Node};
 pub use error::{
     AcquireError, AttachError, Attempt, ConfigError, DetachError, ExtendError, JobError, Loss,
-    NodeVote, Origin, PublishError, ReadyError, ReleaseError, RunError, Vote, WaitLimit,
+    NodeVote, Origin, PublishError, ReadyError, ReleaseError, ReleaseTicketError, RenewTicketError,
+    RunError, Vote, WaitLimit,
 };
 pub use net::hook::{Connected, Credentials};
 pub use net::tls::TlsVerify;

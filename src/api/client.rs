@@ -7,13 +7,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::api::core::{Core, Source};
-use crate::api::guard::Guard;
 use crate::api::lock::Lock;
 use crate::api::refusal::refused;
-use crate::api::ticket::LeaseTicket;
 use crate::config::{Config, Settings};
 use crate::engine::Command;
-use crate::error::{AttachError, ConfigError};
+use crate::error::ConfigError;
 use crate::proto::{NodeState, NodeStatus};
 
 /// A client of a set of nodes. Cheap to clone; all clones are one client.
@@ -205,55 +203,6 @@ impl Client {
     /// ```
     pub fn semaphore(&self, name: impl AsRef<[u8]>, permits: usize) -> Lock {
         Lock::semaphore(&self.core, name.as_ref(), permits)
-    }
-
-    /// Takes over a lease that [`Guard::detach`](crate::Guard::detach) detached, in this or another
-    /// process. The new guard holds it for the ticket's TTL, and extends it unless `auto_extend` is off.
-    ///
-    /// While too few nodes answer, the call tries again as [`Lock::acquire`] does, within the settings `wait` and
-    /// `retry.attempts`. It does not wait for a lease that has ended.
-    ///
-    /// # Errors
-    /// [`AttachError::Lost`] if the lease has ended, or if this client already holds it. [`AttachError::Unavailable`]
-    /// if no quorum confirmed the lease in time; the ticket stays valid then.
-    /// [`AttachError::Other`] with [`AcquireError::Rejected`] if
-    /// the ticket's fencing token differs from the token that the lease had at `detach`.
-    ///
-    /// It is not an error if two clients attach the same ticket. Both guards then hold the same lease, and the release
-    /// of either guard ends the lease.
-    ///
-    /// [`AcquireError::Rejected`]: crate::AcquireError::Rejected
-    ///
-    /// # Cancel safety
-    /// Dropping the future leaves the lease with the ticket's owner.
-    ///
-    /// # Round trips
-    /// Two on Redis: a read of the fencing token that `detach` stored, and an extension that does not restore missing
-    /// keys. If no token is stored, the extension also reads the fencing register, which has the highest token granted.
-    ///
-    /// ```
-    /// # #[cfg(feature = "test-util")] {
-    /// # futures::executor::block_on(async {
-    /// use quorumlock::Client;
-    ///
-    /// let client = Client::in_memory(5);
-    /// let ticket = client.lock("seat/12a").acquire().await?.detach().await?;
-    /// let guard = client.attach(&ticket).await?;
-    /// guard.release().await?;
-    /// assert!(client.attach(&ticket).await.is_err());
-    /// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
-    /// # }
-    /// ```
-    pub async fn attach(&self, ticket: &LeaseTicket) -> Result<Guard, AttachError> {
-        let mut lock = self.lock(&ticket.resource).ttl(ticket.ttl);
-        // The holder that detached the lease was allowed its length.
-        if ticket.ttl > self.core.settings().max_ttl {
-            lock = lock.long_leases(true);
-        }
-        if ticket.secret.owner.is_shared() {
-            lock = lock.shared();
-        }
-        Ok(lock.attach(self.core(), ticket).await?)
     }
 
     /// Returns the last known state of each node, in the order of the configuration: whether the node is connected,

@@ -5,7 +5,7 @@ pub(crate) mod client;
 
 pub(crate) mod lock;
 
-pub(crate) mod ticket;
+mod ticket_calls;
 
 pub(crate) mod ready;
 
@@ -20,4 +20,4 @@ pub(crate) mod guard;
 mod overrides;
 mod refusal;
 mod retries;
-mod ticket_record;
+pub(crate) mod ticket;

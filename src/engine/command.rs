@@ -14,7 +14,7 @@ use super::spec::Spec;
 use super::wake::waking;
 use crate::clock::Instant;
 use crate::error::{AcquireError, ExtendError, Loss, ReleaseError};
-use crate::proto::{AdminOp, Head, NodeStatus, OwnerToken, Reply};
+use crate::proto::{AdminOp, Head, NodeStatus, OwnerId, OwnerToken, Reply};
 use crate::quorum::{FencingToken, Timing, Wait};
 
 /// Identifies one holder of a lease. A lease may have several holders in turn.
@@ -78,6 +78,24 @@ pub(crate) enum Command {
         detach: bool,
         reply: oneshot::Sender<Secret>,
     },
+    /// The holder wants the key on all nodes that answer, because no extension may follow that would restore it.
+    Spread {
+        hold: HoldId,
+        reply: oneshot::Sender<()>,
+    },
+    Renew(Box<Renew>),
+    /// Releases the lease of a ticket, whose TTL is `ttl`.
+    ReleaseTicket {
+        key: Arc<[u8]>,
+        owner: OwnerToken,
+        ttl: Duration,
+        reply: ReleaseReply,
+    },
+    /// This client has released the lease of `owner` by force. If that lease is its own, it is lost.
+    Forced {
+        key: Arc<[u8]>,
+        owner: OwnerId,
+    },
     /// The holder wants to be woken when the lease's remaining validity has fallen to `before`.
     Warn {
         hold: HoldId,
@@ -113,7 +131,11 @@ impl Command {
     pub(crate) fn takes_locks(&self) -> bool {
         matches!(
             self,
-            Command::Acquire(_) | Command::AcquireAll(_) | Command::Prepare
+            Command::Acquire(_)
+                | Command::AcquireAll(_)
+                | Command::Prepare
+                | Command::Renew(_)
+                | Command::ReleaseTicket { .. }
         )
     }
 }
@@ -130,6 +152,13 @@ pub(crate) struct Acquire {
     pub(crate) kind: AcquireKind,
     pub(crate) handle: WeakHandle,
     pub(crate) reply: AcquireReply,
+}
+
+/// One attempt to renew the lease of a ticket. The reply is the new end of its validity.
+pub(crate) struct Renew {
+    pub(crate) spec: Spec,
+    pub(crate) secret: Secret,
+    pub(crate) reply: oneshot::Sender<Result<Instant, AcquireError>>,
 }
 
 /// What a call of `acquire` is for.
@@ -343,6 +372,8 @@ pub(crate) struct Claim {
     /// Whether dropping the claim detaches the lease instead of releasing it. This is set for a lease that was attached
     /// with a ticket until the claim reaches its caller, so that a cancelled call leaves the ticket usable.
     pub(super) detaches: bool,
+    /// Whether the lease came from a ticket, which others may have too.
+    pub(crate) is_attached: bool,
 }
 
 impl Claim {

@@ -17,6 +17,7 @@
 //! | [`scheduler`], [`timers`] | work that waits for capacity at the nodes, and work that waits for a time |
 //! | [`last_chance`] | whether a lease that is about to end needs an attempt to connect |
 //! | [`outbox`] | requests, log events and metrics on their way out |
+//! | [`renewals`] | the rounds that renew a ticket, and have no entry |
 //! | [`watchers`] | callers that follow a key without acquiring it |
 //! | [`announcer`] | the client's entry in the nodes' record of shared settings |
 //! | [`shutdown`] | whether the client is closing, and what that still waits for |
@@ -35,7 +36,7 @@ use crate::error::{AcquireError, Loss};
 use crate::hash::FastMap;
 use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
-    AdminOp, Event, NodeIdentity, NodeState, NodeStatus, Op, Reply, Request, RequestId,
+    AdminOp, Event, NodeIdentity, NodeState, NodeStatus, Op, OwnerToken, Reply, Request, RequestId,
 };
 
 mod alarms;
@@ -53,6 +54,7 @@ mod nodes;
 mod outbox;
 mod parts;
 mod pools;
+mod renewals;
 mod scheduler;
 mod shutdown;
 mod spec;
@@ -66,7 +68,7 @@ mod watchers;
 use alarms::Alarms;
 use announcer::Announcer;
 pub(crate) use command::{
-    Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, WeakClaim, WeakHandle,
+    Acquire, AcquireKind, Acquired, Claim, Command, Handle, Renew, Secret, WeakClaim, WeakHandle,
 };
 use command::{ExtendReply, HoldId};
 use entry::{LockEntry, State};
@@ -83,6 +85,7 @@ use nodes::{Availability, ConnectionState};
 pub(crate) use parts::Random;
 use parts::{Due, Parts};
 pub(crate) use pools::Demand;
+use renewals::Renewals;
 use scheduler::Job;
 pub(crate) use spec::{EngineConfig, Spec, Terms};
 use table::LockTable;
@@ -101,6 +104,7 @@ pub(crate) struct Engine {
     queries: FastMap<RequestId, oneshot::Sender<Reply>>,
     /// The deadlines of callers that have passed and are left for the next steps, earliest first.
     passed_deadlines: VecDeque<(Instant, WaiterId)>,
+    renewals: Renewals,
     alarms: Alarms,
     watchers: Watchers,
     announcer: Option<Announcer>,
@@ -116,6 +120,7 @@ impl Engine {
             table: LockTable::default(),
             queries: FastMap::default(),
             passed_deadlines: VecDeque::new(),
+            renewals: Renewals::default(),
             alarms: Alarms::default(),
             watchers: Watchers::default(),
             announcer: config.shared.clone().map(Announcer::new),
@@ -153,6 +158,23 @@ impl Engine {
             Command::Release { hold, reply } => {
                 self.with_hold(hold, now, |lock| lock.release(reply, now));
             }
+            Command::Spread { hold, reply } => {
+                self.with_hold(hold, now, |lock| lock.spread(reply, now))
+            }
+            Command::Renew(call) => self.renewals.push(*call, now),
+            Command::ReleaseTicket {
+                key,
+                owner,
+                ttl,
+                reply,
+            } => {
+                let id = self.table.find_or_insert(&key);
+                self.with_lock(id, now, |lock| lock.release_ticket(owner, ttl, reply, now));
+                self.end_attached(id, owner, now);
+            }
+            Command::Forced { key, owner } => self.with_key(&key, now, |lock| {
+                lock.on_deleted(|own| own.head() == owner.0, now);
+            }),
             Command::Alarm { at, reply } => self.alarms.set(at, reply),
             Command::Watch(signal) => self.watchers.add(signal, &mut self.parts),
             Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.parts),
@@ -197,6 +219,8 @@ impl Engine {
 
     /// Starts scheduled work, as far as the nodes have capacity. Returns whether there are requests to send.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
+        self.renewals
+            .start(self.awaits_probes, &mut self.parts, now);
         loop {
             let mut capability = self.parts.nodes.capability(now);
             capability.grant &= !self.awaits_probes && !self.awaits_clock(now);
@@ -257,6 +281,7 @@ impl Engine {
                 Due::Lock(_) => {}
             }
         }
+        self.renewals.handle_timeout(&mut self.parts, now);
         self.alarms.fire(now);
         let Parts { nodes, outbox, .. } = &mut self.parts;
         nodes.suspend_jumped_clocks(outbox, now);
@@ -272,6 +297,7 @@ impl Engine {
         let times = [
             self.parts.timers.next(),
             self.passed_deadlines.front().map(|(at, _)| *at),
+            self.renewals.next_timeout(),
             self.alarms.next(),
             self.parts.scheduler.resume_at(),
             self.parts.nodes.next_change(),
@@ -452,6 +478,18 @@ impl Engine {
         self.with_lock(id, now, |lock| lock.start_round(is_duplicate, now))
     }
 
+    /// Tells a guard of this client that the ticket which it has attached is released.
+    fn end_attached(&mut self, main: LockId, owner: OwnerToken, now: Instant) {
+        let entries = if owner.is_shared() {
+            self.table.ids_where(|entry| entry.has_owner(owner))
+        } else {
+            vec![main]
+        };
+        for id in entries {
+            self.with_lock(id, now, |lock| lock.on_deleted(|own| own.is(&owner), now));
+        }
+    }
+
     /// Turns an exclusive holder into a reader (P19). Its entry becomes a reader's entry, and the waiters
     /// move to a new main entry.
     fn downgrade(&mut self, hold: HoldId, reply: ExtendReply, now: Instant) {
@@ -535,6 +573,9 @@ impl Engine {
             });
         } else if let Some(query) = self.queries.remove(&id) {
             answer(query, reply);
+        } else {
+            self.renewals
+                .on_reply(node, id, reply, &mut self.parts, now);
         }
     }
 }
@@ -618,6 +659,7 @@ impl Engine {
         for id in self.table.ids_where(LockEntry::is_acquiring) {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
+        self.renewals.restart(&mut self.parts, now);
         let holds_locks = self.parts.leases > 0;
         if self.parts.nodes.was_paused(node, holds_locks, sent, now) {
             for id in self.table.ids_where(|entry| entry.lease().is_some()) {

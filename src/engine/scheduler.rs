@@ -239,6 +239,13 @@ impl Scheduler {
         Some(lock)
     }
 
+    /// Counts a call that has waited elsewhere as in flight, or returns `false` if there is no capacity for it.
+    pub(super) fn start_call(&mut self, now: Instant) -> bool {
+        let is_admitted = self.admits(JobClass::Calls, MIN_RESERVE, now);
+        self.in_flight[JobClass::Calls as usize] += usize::from(is_admitted);
+        is_admitted
+    }
+
     /// Counts a rollback as in flight. It cannot wait, but it keeps the next call from taking the place of its round.
     pub(super) fn start_rollback(&mut self) {
         self.in_flight[JobClass::Calls as usize] += 1;

@@ -84,3 +84,12 @@ pub(crate) struct EngineConfig {
     /// How long a single try waits for connections to be made.
     pub(crate) patience: Duration,
 }
+
+impl EngineConfig {
+    /// How long the keys of a ticket with this TTL can last. A holder may have extended them by up to `max_ttl`, and
+    /// the ticket of a longer lease has that length as its TTL.
+    pub(super) fn ticket_lifetime(&self, ttl: Duration) -> Duration {
+        let longest = self.max_ttl.max(ttl);
+        longest.saturating_add(self.drift.allowance(longest))
+    }
+}

@@ -12,6 +12,7 @@ mod jobs;
 mod limit;
 mod overload;
 mod ready;
+mod ticket;
 
 pub use attempt::{Attempt, NodeVote, Vote};
 pub(crate) use attempt::{Headline, Printable};
@@ -21,6 +22,7 @@ pub use jobs::{JobError, PublishError};
 pub use limit::WaitLimit;
 pub(crate) use overload::Overload;
 pub use ready::ReadyError;
+pub use ticket::{ReleaseTicketError, RenewTicketError};
 
 /// Why a lock was not acquired.
 ///

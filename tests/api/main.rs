@@ -21,5 +21,6 @@ mod ready;
 mod retry;
 mod shapes;
 mod switching;
+mod tickets;
 mod tokio_clock;
 mod types;

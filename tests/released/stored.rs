@@ -54,6 +54,7 @@ async fn assert_sample_opens(client: &Client, mut stored: impl FnMut() -> (Strin
 
     let ticket: LeaseTicket = TICKET.parse().unwrap();
     assert_eq!(ticket.reveal(), TICKET);
+    client.renew_ticket(&ticket).await.unwrap();
     let guard = client.attach(&ticket).await.unwrap();
     assert_eq!(u64::from(guard.fencing_token()), HIGHEST - 127);
     guard.release().await.unwrap();

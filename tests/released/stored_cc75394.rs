@@ -103,6 +103,7 @@ async fn assert_ticket_is_verified(client: &Client) {
         "{refused:?}"
     );
     let ticket: LeaseTicket = TICKET.parse().unwrap();
+    client.renew_ticket(&ticket).await.unwrap();
     let guard = client.attach(&ticket).await.unwrap();
     guard.release().await.unwrap();
 }

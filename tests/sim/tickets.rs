@@ -154,3 +154,26 @@ fn single_attach_waits_for_a_distant_node() {
         finish(&world, &attach, ms(2_000)).unwrap();
     }
 }
+
+/// A loser's key is on one node when the winner is granted the lock, and is rolled back after the first repair.
+#[test]
+fn fixed_lease_reaches_all_nodes_after_a_contest() {
+    for is_ticket in [true, false] {
+        let world = world(3);
+        let (me, rival) = (process(&world, TTL), process(&world, TTL));
+        (0..2).for_each(|node| world.link(rival.0, node).latency(ms(6), ms(6)));
+        let lost = world.spawn(rival.0, rival.1.lock(JOB).try_acquire());
+        run(&world, ms(1));
+        let lock = me.1.lock(JOB);
+        let won = world.spawn(me.0, async move {
+            if is_ticket {
+                lock.try_acquire().await.unwrap().detach().await.unwrap();
+            } else {
+                drop(lock.at_least(TTL / 2).try_acquire().await.unwrap());
+            }
+        });
+        finish(&world, &won, ms(100));
+        assert!(finish(&world, &lost, ms(100)).is_err());
+        assert_eq!(world.cluster().holders(JOB), [3], "{}", world.log());
+    }
+}

@@ -6,7 +6,9 @@ use super::verdict::{self, NodeKey, faults};
 use super::{KeyState, OwnerId};
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
+use crate::engine::Command;
 use crate::error::{ConfigError, Printable};
+use crate::proto::key::lock_key;
 use crate::proto::record::{Record, RecordWrite, leader_key};
 use crate::proto::{AdminOp, OwnerToken};
 
@@ -66,7 +68,8 @@ impl Client {
     /// ([`Loss::Deleted`](crate::Loss::Deleted)) at its next extension, within `extend_every` and a
     /// node timeout, and until then another client may get the lock. Only a resource that checks [fencing
     /// tokens](crate::FencingToken) is protected meanwhile. If some nodes were unreachable, the holder may restore its
-    /// keys. To be certain, call this again when all nodes answer.
+    /// keys. To be certain, call this again when all nodes answer. An exclusive holder in this client learns of the
+    /// loss at once.
     ///
     /// # Errors
     /// [`ForceReleaseError::Unconfirmed`] if too few nodes answered to be certain: call it again
@@ -107,6 +110,13 @@ impl Client {
         let silent = keys.iter().filter(|key| matches!(key, KeyState::Failed(_)));
         let owners = verdict::owners(&keys);
         let most = owners.first().map_or(0, |(_, most)| *most);
+        // The holder may be this client, whose other callers must not wait for its next extension.
+        if let (Some(&(owner, _)), Some(engine)) = (owners.first(), self.core().running())
+            && most > quorum.spare()
+        {
+            let key = lock_key(&self.core().settings().prefix, resource).into();
+            engine.send(Command::Forced { key, owner });
+        }
         let freed = ForcedRelease {
             resource: resource.to_vec(),
             was_held: most > quorum.spare() && most + silent.count() >= quorum.needed(),

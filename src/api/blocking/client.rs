@@ -1,11 +1,13 @@
 //! The blocking client.
 
+use std::time::Duration;
+
 use super::{Guard, Lock, wait};
 use crate::api::client;
 use crate::api::client::CloseError;
 use crate::api::ticket::LeaseTicket;
 use crate::config::Config;
-use crate::error::{AttachError, ConfigError, ReadyError};
+use crate::error::{AttachError, ConfigError, ReadyError, ReleaseTicketError, RenewTicketError};
 
 /// [`quorumlock::Client`](crate::Client) with blocking calls. It is cheap to clone, and all clones, including async
 /// ones, are the same client.
@@ -157,6 +159,24 @@ impl Client {
     /// ```
     pub fn attach(&self, ticket: &LeaseTicket) -> Result<Guard, AttachError> {
         wait(self.client.attach(ticket)).map(Guard::from)
+    }
+
+    /// Gives the lease of `ticket` a whole TTL again, and returns its validity:
+    /// [`Client::renew_ticket`](crate::Client::renew_ticket).
+    ///
+    /// # Errors
+    /// The lease has ended, or no quorum confirmed it within `wait`.
+    pub fn renew_ticket(&self, ticket: &LeaseTicket) -> Result<Duration, RenewTicketError> {
+        wait(self.client.renew_ticket(ticket))
+    }
+
+    /// Ends the lease of `ticket`, or returns `false` if it had already ended:
+    /// [`Client::release_ticket`](crate::Client::release_ticket).
+    ///
+    /// # Errors
+    /// No quorum confirmed the release, which then continues in the background.
+    pub fn release_ticket(&self, ticket: &LeaseTicket) -> Result<bool, ReleaseTicketError> {
+        wait(self.client.release_ticket(ticket))
     }
 
     /// Whether this client can take locks now: [`Client::ready`](crate::Client::ready).

@@ -109,7 +109,8 @@ impl Guard {
     /// If the future is dropped, the previous minimum still applies. The keys may have been extended.
     ///
     /// # Round trips
-    /// One if `minimum` is longer than [`Guard::remaining`], and otherwise none.
+    /// One if `minimum` is longer than [`Guard::remaining`], and otherwise none. A few more if a node that answers
+    /// lacks the key, as for [`Guard::detach`].
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -138,6 +139,9 @@ impl Guard {
                 break false;
             }
         };
+        if is_secured && !minimum.is_zero() {
+            self.spread().await;
+        }
         *extras.minimum() = Some(Minimum { until, is_secured });
         is_secured.then_some(()).ok_or(ExtendError::Unconfirmed)
     }
@@ -186,6 +190,9 @@ impl Guard {
         // shortens their expiry, so its failure is not an error.
         let is_covered =
             minimum.is_some_and(|it| it.is_secured) || self.cover(until.since(now)).await?;
+        if minimum.is_none() {
+            self.spread().await;
+        }
         self.leave().await.map_err(ExtendError::Lost)?;
         let nodes = label.writer.nodes();
         let left = whole_millis(until.since(nodes.now()));

@@ -4,15 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{Either, join_all, select};
 use once_cell::race::OnceBox;
 use thin_vec::ThinVec;
 use tokio::sync::oneshot;
 
 use crate::api::core::Core;
 use crate::api::refusal::refused;
-use crate::api::ticket::LeaseTicket;
-use crate::api::ticket_record;
+use crate::api::ticket::release::Undelivered;
+use crate::api::ticket::{LeaseTicket, record};
 use crate::config::{show, whole_millis};
 use crate::engine::{Claim, Command, Hold, Secret};
 use crate::error::{ConfigError, DetachError, Loss, Origin, Printable};
@@ -244,11 +244,13 @@ impl Guard {
     /// [`Lock::long_leases`](crate::Lock::long_leases); the locks are then released.
     ///
     /// # Cancel safety
-    /// If the future is dropped before it returns the ticket, the lock is released or expires with its TTL.
+    /// If the future is dropped before it returns the ticket, the lock is released. A lease that was attached stays
+    /// with its ticket instead, once the future has been polled.
     ///
     /// # Round trips
     /// One, which stores the fencing token for `attach` to verify. If the nodes do not answer within
-    /// `node_timeout`, the ticket is returned all the same.
+    /// `node_timeout`, the ticket is returned all the same. Before that, the call briefly waits until the key is on all
+    /// nodes that answer, which can take a few more after a contested acquisition.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -280,11 +282,44 @@ impl Guard {
             extras.take_minimum();
             extras.writer.cover_lease();
         }
+        let mut undelivered = Undelivered {
+            core: &core,
+            ticket: None,
+        };
+        if !self.first.claim.is_attached {
+            self.spread().await;
+            let secret = self.secrets().await?.pop();
+            undelivered.ticket = secret.map(|(_, secret)| LeaseTicket {
+                resource: self.resource().to_vec(),
+                secret,
+                ttl: self.first.ticket_ttl(),
+            });
+        }
         // Detach first, and store the fencing token afterwards. Until the lease is detached it can be handed to the
         // next caller, so only then is its token final.
-        let ticket = self.first.detach().await?;
-        ticket_record::store(&core, &ticket).await;
-        Ok(ticket)
+        let ticket = self.first.detach().await;
+        if let Ok(ticket) = &ticket {
+            record::store(&core, ticket).await;
+        }
+        undelivered.ticket = None;
+        Ok(ticket?)
+    }
+
+    /// Sets the keys on the nodes that answer but lack them, for a lease that may not be extended again. An attached
+    /// lease is left as it is, because another process may be releasing it (P40).
+    async fn spread(&self) {
+        let may_lack_keys =
+            |part: &&HeldPart| !part.claim.is_attached && part.core.source().names.len() > 1;
+        let mut replies = Vec::new();
+        for HeldPart { claim, .. } in self.parts().filter(may_lack_keys) {
+            let (reply, done) = oneshot::channel();
+            claim.send(Command::Spread {
+                hold: claim.id,
+                reply,
+            });
+            replies.push(done);
+        }
+        join_all(replies).await;
     }
 
     /// Runs `work`, and drops it if the lock is lost first.
@@ -326,16 +361,22 @@ impl Guard {
 }
 
 impl HeldPart {
+    /// The next holder assumes that the keys end within `max_ttl` or the ticket's TTL.
+    fn ticket_ttl(&self) -> Duration {
+        let hold = &self.claim.hold;
+        let ttl = hold.spec().terms.timing.ttl();
+        if hold.remaining() > self.core.settings().max_ttl {
+            return ttl.max(whole_millis(hold.remaining()));
+        }
+        ttl
+    }
+
     async fn detach(self) -> Result<LeaseTicket, Loss> {
         let hold = Arc::clone(&self.claim.hold);
         if let Some(loss) = hold.loss() {
             return Err(loss);
         }
-        // The next holder assumes that the keys end within `max_ttl` or the ticket's TTL.
-        let mut ttl = hold.spec().terms.timing.ttl();
-        if hold.remaining() > self.core.settings().max_ttl {
-            ttl = ttl.max(whole_millis(hold.remaining()));
-        }
+        let ttl = self.ticket_ttl();
         let (reply, secret) = oneshot::channel();
         let id = self.claim.id;
         self.claim.end(Command::Secret {

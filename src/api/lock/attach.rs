@@ -1,14 +1,17 @@
-//! Attaches a ticket, and tries again while too few nodes can confirm its lease.
+//! Attaches or renews a ticket, and tries again while too few nodes can confirm its lease.
 
 use std::time::Duration;
+
+use tokio::sync::oneshot;
 
 use super::Lock;
 use crate::api::broadcast::Broadcaster;
 use crate::api::core::Core;
 use crate::api::guard::Guard;
+use crate::api::refusal::refused;
 use crate::api::retries::Retries;
-use crate::api::ticket::LeaseTicket;
-use crate::api::ticket_record;
+use crate::api::ticket::{LeaseTicket, record};
+use crate::engine::{Command, Renew};
 use crate::error::{AcquireError, Vote};
 use crate::proto::Fault;
 use crate::quorum::Wait;
@@ -26,7 +29,7 @@ impl Lock {
         let connecting = Vote::Failed(Fault::not_connected_yet());
         let once = || async {
             let mut secret = ticket.secret;
-            secret.is_verified = ticket_record::verify(core, ticket).await?;
+            secret.is_verified = record::verify(core, ticket).await?;
             self.claim(Wait::For(Duration::ZERO), Some(&secret)).await
         };
         let attempt = || async {
@@ -43,5 +46,31 @@ impl Lock {
         };
         let retries = Retries::new(core, core.settings().retry, self.wait_limit());
         retries.while_unavailable(attempt).await
+    }
+
+    /// Extends the lease of `ticket`, which this lock describes, and returns its validity.
+    pub(crate) async fn renew(
+        &self,
+        core: &Core,
+        ticket: &LeaseTicket,
+    ) -> Result<Duration, AcquireError> {
+        // invariant: the lock of a ticket has one part.
+        let spec = self.parts()[0].spec(&self.overrides).map_err(refused)?;
+        let attempt = || async {
+            if record::verify(core, ticket).await? {
+                record::refresh(core, ticket);
+            }
+            let (reply, outcome) = oneshot::channel();
+            let (spec, secret) = (spec.clone(), ticket.secret);
+            core.engine()?.send(Command::Renew(Box::new(Renew {
+                spec,
+                secret,
+                reply,
+            })));
+            outcome.await.unwrap_or(Err(AcquireError::Closed))
+        };
+        let retries = Retries::new(core, core.settings().retry, self.wait_limit());
+        let deadline = retries.while_unavailable(attempt).await?;
+        Ok(deadline.since(core.source().clock.now()))
     }
 }

@@ -144,6 +144,10 @@ impl PendingExtension {
         self.votes.renewed().len()
     }
 
+    pub(super) fn unanswered(&self) -> NodeSet {
+        self.silent
+    }
+
     pub(super) fn is_decided(&self) -> bool {
         self.decided
     }

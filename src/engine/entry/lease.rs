@@ -30,6 +30,8 @@ use crate::quorum::{
     BLOCK, Cause, FencingToken, NodeSet, Outcome, Presence, Schedule, Step, Timing, block_end,
 };
 
+mod spread;
+
 /// The first extension of a lease is brought forward by a varying time, so that the extensions do not all start at
 /// once. The range grows by an eighth of the interval for each this many leases that the client holds.
 const SPREAD_STEP: usize = 64;
@@ -66,6 +68,7 @@ pub(crate) struct Lease {
     attached: bool,
     extension: Option<Box<PendingExtension>>,
     repair: Repair,
+    spread: Option<Box<spread::Spread>>,
     /// Failed extensions that the late replies of silent nodes can still complete.
     overdue: ThinVec<PendingExtension>,
     /// From when the next extension also goes to the silent nodes.
@@ -132,17 +135,13 @@ impl Lease {
         let voters = parts.nodes.voters_since(started, now);
         let mut presence = Presence::granted(quorum, tally.granted(), voters, deadline);
         let (token, keys_expire) = if round.attaches() {
-            // The previous holder may have reached other nodes, and extended the lease by up to `max_ttl`. The ticket
-            // of a longer lease has that length as its TTL.
+            // The previous holder may have reached other nodes.
             presence.may_be_on(quorum.all());
             if !quorum.reached_by(tally.granted().and(voters)) {
                 presence.inherit(quorum);
             }
-            let longest = parts.config.max_ttl.max(terms.timing.ttl());
-            (
-                token,
-                now.after(longest + parts.config.drift.allowance(longest)),
-            )
+            let lifetime = parts.config.ticket_lifetime(terms.timing.ttl());
+            (token, now.after(lifetime))
         } else {
             presence.may_be_on(tally.rollback_nodes());
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
@@ -166,6 +165,7 @@ impl Lease {
             attached: round.attaches(),
             extension: None,
             repair: Repair::Done,
+            spread: None,
             overdue: ThinVec::new(),
             ask_silent_at: started,
             lacks_quorum: false,
@@ -241,6 +241,7 @@ impl Lease {
             handle,
             spent: false,
             detaches: false,
+            is_attached: self.attached,
         }
     }
 
@@ -261,6 +262,10 @@ impl Lease {
     /// this because that caller's `Detach` command may be queued behind another `Acquire` with the same ticket.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.hold.loss() == Some(Loss::Detached)
+    }
+
+    pub(crate) fn is_attached(&self) -> bool {
+        self.attached
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -296,6 +301,7 @@ impl Lease {
         warning
             .into_iter()
             .chain(silent)
+            .chain(self.spread.as_ref().map(|spread| spread.due()))
             .chain(self.last_chance_due())
             .fold(self.schedule.due(), Instant::min)
     }
@@ -330,6 +336,7 @@ impl Lease {
             }
             Step::Sleep(_) => {}
         }
+        self.poll_spread(parts, now);
         self.extend_without_quorum(parts, now);
         if self.last_chance_due().is_some_and(|due| due <= now) {
             self.last_chance_for = self.deadline();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::clock::Instant;
 use crate::engine::nodes::Nodes;
 use crate::engine::parts::Parts;
+use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Queued, Refused};
 use crate::error::{AcquireError, Attempt, Headline, Overload, Vote};
@@ -100,6 +101,36 @@ impl Refusal {
         overload.filter(|_| unasked.count() >= parts.quorum.needed())
     }
 
+    fn headline(&self, overload: Option<Overload>, parts: &Parts) -> Headline {
+        match self.why {
+            Shortfall::Contended => Headline::Contended,
+            Shortfall::Unavailable if parts.nodes.is_misconfigured() => Headline::Rejected,
+            Shortfall::Unavailable => overload.map_or(Headline::Unavailable, Headline::Overloaded),
+            Shortfall::Rejected => Headline::Rejected,
+            Shortfall::TooSlow => Headline::TooSlow,
+        }
+    }
+
+    /// The error for a call that consists of a single round.
+    pub(crate) fn into_round_error(
+        self,
+        spec: &Spec,
+        started: Instant,
+        parts: &Parts,
+    ) -> AcquireError {
+        Attempt {
+            headline: self.headline(None, parts),
+            resource: spec.resource().into(),
+            votes: parts.nodes.with_names(self.votes),
+            needed: parts.quorum.needed(),
+            rounds: 1,
+            waited: self.at.since(started),
+            held_here: false,
+            limit: None,
+        }
+        .into_error()
+    }
+
     /// The error for `waiter`. `held_here` says that another caller of this client holds the lock.
     pub(crate) fn into_error(
         self,
@@ -108,15 +139,7 @@ impl Refusal {
         parts: &Parts,
         now: Instant,
     ) -> AcquireError {
-        let headline = match self.why {
-            Shortfall::Contended => Headline::Contended,
-            Shortfall::Unavailable if parts.nodes.is_misconfigured() => Headline::Rejected,
-            Shortfall::Unavailable => self
-                .overload(waiter, parts)
-                .map_or(Headline::Unavailable, Headline::Overloaded),
-            Shortfall::Rejected => Headline::Rejected,
-            Shortfall::TooSlow => Headline::TooSlow,
-        };
+        let headline = self.headline(self.overload(waiter, parts), parts);
         Attempt {
             headline,
             resource: waiter.spec.resource().into(),

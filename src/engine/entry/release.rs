@@ -1,6 +1,7 @@
 //! A release that waits to be sent or to be answered (P3, P6).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::PendingRound;
 use crate::clock::Instant;
@@ -10,14 +11,15 @@ use crate::engine::parts::Parts;
 use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::{Loss, ReleaseError};
-use crate::proto::{Op, OwnerToken, Reply, RequestId};
+use crate::proto::record::ticket_key;
+use crate::proto::{AdminOp, Op, OwnerToken, Reply, RequestId};
 use crate::quorum::{NodeSet, Quorum};
 
 pub(crate) struct ReleaseRound {
     /// The request id, or `None` until the release is sent.
     id: Option<RequestId>,
     owner: OwnerToken,
-    ends_lease: bool,
+    subject: Subject,
     targets: NodeSet,
     /// The end of the lease's validity. A key that is missing before then was deleted.
     valid_until: Instant,
@@ -41,11 +43,21 @@ pub(crate) struct ReleaseRound {
     loss: Option<Loss>,
 }
 
+/// Whose keys are released.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Round,
+    Lease,
+    AttachedLease,
+    /// A lease of which the client has only the ticket.
+    Ticket,
+}
+
 impl ReleaseRound {
     fn new(owner: OwnerToken, targets: NodeSet, valid_until: Instant, expired_at: Instant) -> Self {
         ReleaseRound {
             id: None,
-            ends_lease: false,
+            subject: Subject::Round,
             owner,
             targets,
             valid_until,
@@ -74,11 +86,32 @@ impl ReleaseRound {
         let owner = lease.secret().owner;
         ReleaseRound {
             failed: parts.quorum.all().minus(targets),
-            ends_lease: true,
+            subject: if lease.is_attached() {
+                Subject::AttachedLease
+            } else {
+                Subject::Lease
+            },
             job: Some(now),
             reply,
             loss,
             ..Self::new(owner, targets, lease.deadline(), lease.keys_expire())
+        }
+    }
+
+    /// The release of a ticket's lease (P40). The client knows neither where the keys are nor when they expire.
+    pub(crate) fn of_ticket(
+        owner: OwnerToken,
+        ttl: Duration,
+        reply: ReleaseReply,
+        parts: &Parts,
+        now: Instant,
+    ) -> Self {
+        let expired_at = now.after(parts.config.ticket_lifetime(ttl));
+        ReleaseRound {
+            subject: Subject::Ticket,
+            job: Some(now),
+            reply: Some(reply),
+            ..Self::new(owner, parts.quorum.all(), Instant::FAR, expired_at)
         }
     }
 
@@ -102,7 +135,7 @@ impl ReleaseRound {
 
     /// Whether this release ends a lease, as opposed to rolling back a round.
     pub(crate) fn ends_lease(&self) -> bool {
-        self.ends_lease
+        self.subject != Subject::Round
     }
 
     pub(crate) fn id(&self) -> Option<RequestId> {
@@ -113,8 +146,16 @@ impl ReleaseRound {
         // The time spent in the scheduler must not count as latency of the nodes.
         self.job = self.job.map(|_| now);
         let (owner, until) = (self.owner, self.expired_at);
+        // Only Redis, which alone keeps shared settings, has a record for each ticket. Elsewhere there is one for each lock.
+        let has_record = matches!(self.subject, Subject::AttachedLease | Subject::Ticket)
+            && parts.config.shared.is_some();
+        let record = has_record.then(|| ticket_key(&key, Some(&owner)));
         let release = Op::Release { key, owner, until };
         self.id = Some(parts.outbox.request(self.targets, lock, &release));
+        // The record goes second: while the key exists, a renewal may write it again.
+        if let Some(record) = record {
+            parts.broadcast(LockId::NONE, &Op::Admin(AdminOp::DeleteRecord(record)));
+        }
     }
 
     /// Counts a node's reply, and answers the caller as soon as the outcome is certain. `has_vote` says whether the
@@ -135,8 +176,9 @@ impl ReleaseRound {
                 if is_valid && *reply == Reply::Superseded {
                     self.taken.insert(node);
                 }
-                // After the end of validity a missing key has simply expired.
-                if has_vote && is_valid {
+                // After the end of validity a missing key has simply expired. A ticket has no holder that would restore
+                // its key on a node without a vote.
+                if (has_vote || self.subject == Subject::Ticket) && is_valid {
                     self.lost_on.insert(node);
                 }
             }
@@ -160,7 +202,7 @@ impl ReleaseRound {
                 answer(reply, self.outcome(quorum));
             }
             if let Some(started) = self.job.take() {
-                let answered = self.ends_lease && quorum.reached_by(self.confirmed());
+                let answered = self.ends_lease() && quorum.reached_by(self.confirmed());
                 parts.finish_job(JobClass::Calls, started, answered, now);
             }
         }

@@ -5,7 +5,7 @@
 //! any quorum of nodes that have the lease, at least one register has reached it.
 //!
 //! This check is only an upper bound, and is used for tickets whose token is not stored in a ticket record on the
-//! nodes. Where such a record exists, `api/ticket_record.rs` compares the token with it exactly.
+//! nodes. Where such a record exists, `api/ticket/record.rs` compares the token with it exactly.
 
 use crate::proto::Reply;
 use crate::quorum::{NodeSet, Quorum};

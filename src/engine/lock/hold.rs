@@ -20,6 +20,7 @@ use crate::engine::log_event::LogEvent;
 use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::Loss;
+use crate::proto::OwnerToken;
 use crate::quorum::Timing;
 
 impl LockContext<'_> {
@@ -118,6 +119,22 @@ impl LockContext<'_> {
     pub(super) fn on_join_step(&mut self, step: JoinStep, now: Instant) {
         if let JoinStep::Failed = step {
             self.release_keys(Loss::Released, None, now);
+        }
+    }
+
+    /// Ends the lease if this client itself has deleted the keys of its owner. The next extension would notice that too,
+    /// but until then the client's other callers would be refused a free lock.
+    pub(in crate::engine) fn on_deleted(
+        &mut self,
+        is_deleted: impl Fn(OwnerToken) -> bool,
+        now: Instant,
+    ) {
+        if self
+            .entry
+            .lease()
+            .is_some_and(|lease| is_deleted(lease.secret().owner))
+        {
+            self.lose(Loss::Deleted, now);
         }
     }
 

@@ -106,12 +106,14 @@ impl<'a> LockContext<'a> {
             }
             State::Held(lease) => match lease.request(id) {
                 Some(LeaseRequest::Grant) => {
-                    return lease.on_late_vote(node, &reply, self.parts, now);
+                    lease.on_late_vote(node, &reply, self.parts, now);
+                    return lease.poll_spread(self.parts, now);
                 }
                 Some(LeaseRequest::Extension) => {
                     // The reply may have arrived long after the turn began, even after the lease ended.
                     let now = self.parts.latest(now);
                     lease.on_extension_reply(node, &reply, self.parts, now);
+                    lease.poll_spread(self.parts, now);
                     return self.evaluate_extension(now);
                 }
                 Some(LeaseRequest::Join) => {

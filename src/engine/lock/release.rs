@@ -81,7 +81,7 @@ impl LockContext<'_> {
         }
     }
 
-    fn push_release(&mut self, release: ReleaseRound) {
+    pub(super) fn push_release(&mut self, release: ReleaseRound) {
         self.entry.releases.push(release);
         self.parts.shutdown.on_release_queued();
     }

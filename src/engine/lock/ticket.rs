@@ -6,13 +6,15 @@
 //!                              └──────────────────── the caller has left ◄─────────────────────┘
 //! ```
 
+use std::time::Duration;
+
 use tokio::sync::oneshot;
 
 use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
-use crate::engine::command::Secret;
-use crate::engine::entry::{Lease, Refusal, State};
+use crate::engine::command::{ReleaseReply, Secret};
+use crate::engine::entry::{Lease, Refusal, ReleaseRound, State};
 use crate::engine::waiters::{Position, Unqueued};
 use crate::engine::wake::{answer, drop_reply};
 use crate::error::Loss;
@@ -31,8 +33,8 @@ impl LockContext<'_> {
             return broken("only a holder gets a ticket");
         };
         let (secret, is_valid) = (lease.secret(), lease.hold().valid_until().is_some());
-        if detach && (reply.is_closed() || !is_valid) {
-            // The caller has left or the lease has ended, so no ticket will attach it. Release it instead.
+        if detach && (reply.is_closed() && !lease.is_attached() || !is_valid) {
+            // The lease has ended, or nobody will have a ticket for it. Release it instead.
             drop_reply(reply);
             return self.release_keys(Loss::Released, None, now);
         }
@@ -40,6 +42,26 @@ impl LockContext<'_> {
             self.detach(now);
         }
         answer(reply, secret);
+    }
+
+    /// Sets the key on the nodes that answer but lack it, and then wakes the holder.
+    pub(in crate::engine) fn spread(&mut self, reply: oneshot::Sender<()>, now: Instant) {
+        let Some(lease) = self.entry.lease_mut() else {
+            return broken("only a holder spreads its key");
+        };
+        lease.start_spread(reply, self.parts, now);
+    }
+
+    /// Schedules the deletion of a ticket's keys, in whichever state the entry is.
+    pub(in crate::engine) fn release_ticket(
+        &mut self,
+        owner: OwnerToken,
+        ttl: Duration,
+        reply: ReleaseReply,
+        now: Instant,
+    ) {
+        self.push_release(ReleaseRound::of_ticket(owner, ttl, reply, self.parts, now));
+        self.parts.scheduler.push_release(self.id);
     }
 
     /// Ends the lease without deleting its keys.

@@ -4,6 +4,7 @@
 mod protocol;
 pub(crate) mod search;
 mod single_try;
+mod tickets;
 
 use std::time::Duration;
 

@@ -12,6 +12,7 @@ mod jobs;
 mod outages;
 pub mod queues;
 mod sets;
+pub mod tickets;
 
 use fixture::Fixture;
 
@@ -69,6 +70,9 @@ suite! {
         close_releases_all_locks
         status_and_list_show_the_holders
         lock_left_to_expire_stays_held_for_the_given_time;
+    tickets:
+        ticket_is_renewed_and_released
+        release_wins_beside_renewals;
     sets:
         fencing_token_of_a_lock_set_exceeds_earlier_tokens_of_its_locks
         simultaneous_try_acquires_have_exactly_one_winner

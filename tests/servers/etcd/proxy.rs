@@ -46,3 +46,11 @@ fn waiter_misses_no_release() {
         }
     });
 }
+
+/// Each renewal through the proxy moves the lock to a new lease, perhaps just after the release has read the old one.
+#[test]
+fn release_follows_a_moving_ticket() {
+    let etcd = etcd(1, &[]);
+    let proxy = etcd.grpc_proxies(1);
+    crate::contract::tickets::race(&client(&etcd.hosts()), &client(&proxy.hosts()));
+}

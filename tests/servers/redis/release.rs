@@ -106,3 +106,22 @@ async fn releases_are_not_batched_in_cluster_mode() {
         40
     );
 }
+
+#[tokio::test]
+async fn released_tickets_leave_no_records() {
+    let cluster = Cluster::with(1, |_, server| server);
+    let client = client(&cluster, TTL);
+    let mut probe = cluster.iter().next().expect("a server").probe();
+    let mut is_clean = || probe.command(&["KEYS", "*:ticket:*"]) == Reply::Array(Vec::new());
+    for attaches in [false, true] {
+        let ticket = take(&client, "job").await.detach().await.expect("held");
+        client.renew_ticket(&ticket).await.expect("held");
+        assert!(!is_clean());
+        if attaches {
+            drop(client.attach(&ticket).await.expect("held"));
+        } else {
+            client.release_ticket(&ticket).await.expect("confirmed");
+        }
+        assert!(eventually_async(TTL / 4, &mut is_clean).await);
+    }
+}

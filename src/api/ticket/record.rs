@@ -3,7 +3,7 @@
 //! The token is plain text in the ticket. A checksum cannot be added, because published versions of the client would
 //! refuse the longer format. The nodes do not otherwise know a holder's exact token: a fencing register is shared by
 //! many locks, and stores only the end of each block of 128 tokens (P9). So `detach` stores the token in a record
-//! beside the lock, and `attach` compares the ticket with that record.
+//! beside the lock, and `attach` compares the ticket with that record. The engine deletes it with the lease.
 //!
 //! A ticket has no record if version 0.1.0 issued it, or if the nodes did not answer `detach`. In that case the engine
 //! checks only that the token is not above the fencing register.
@@ -13,15 +13,16 @@ use std::sync::Arc;
 
 use futures::future::select;
 
-use super::broadcast::{Broadcaster, NodeReply, Patience};
-use super::core::Core;
-use super::ticket::LeaseTicket;
+use super::LeaseTicket;
+use crate::api::broadcast::{Broadcaster, NodeReply, Patience};
+use crate::api::core::Core;
 use crate::engine::Secret;
 use crate::error::{AcquireError, Attempt, Headline, NodeVote, Vote};
 use crate::proto::key::lock_key;
 use crate::proto::record::{Record, RecordWrite, ticket_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, OwnerToken};
 use crate::quorum::FencingToken;
+use crate::store::StoreKind;
 
 /// One node's result: `Ok(true)` if its record confirms the ticket's token, and `Ok(false)` if it has no record for
 /// this owner. A record with a different token is an `Err`, as is a failed read.
@@ -40,16 +41,32 @@ fn keys(core: &Core, ticket: &LeaseTicket) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Stores the token of a lease that has been detached. Waits for a quorum, but at most for `node_timeout`.
-pub(super) async fn store(core: &Core, ticket: &LeaseTicket) {
-    let Secret { owner, token, .. } = ticket.secret;
-    if token.is_none() {
+pub(crate) async fn store(core: &Core, ticket: &LeaseTicket) {
+    if ticket.secret.token.is_none() {
         return;
     }
     let Ok(nodes) = Broadcaster::start(core) else {
         return;
     };
+    let written = pin!(nodes.write(&write(core, ticket), nodes.quorum().needed()));
+    select(written, pin!(nodes.sleep(nodes.node_timeout))).await;
+}
+
+/// Makes a verified record outlast the renewal that follows. On etcd and ZooKeeper it is tied to the lease anyway.
+pub(crate) fn refresh(core: &Core, ticket: &LeaseTicket) {
+    let expires = core
+        .settings()
+        .store()
+        .is_none_or(|store| store.kind() == StoreKind::Postgres);
+    if expires && let Ok(nodes) = Broadcaster::start(core) {
+        drop(nodes.write(&write(core, ticket), 0));
+    }
+}
+
+fn write(core: &Core, ticket: &LeaseTicket) -> AdminOp {
+    let Secret { owner, token, .. } = ticket.secret;
     let (lock, key) = keys(core, ticket);
-    let write = AdminOp::WriteRecord(Arc::new(RecordWrite {
+    AdminOp::WriteRecord(Arc::new(RecordWrite {
         lock: lock.into(),
         // A node accepts the write only if the lock's key has this value. The key of a shared lock contains a
         // placeholder instead of an owner token.
@@ -64,9 +81,7 @@ pub(super) async fn store(core: &Core, ticket: &LeaseTicket) {
         },
         // A detached lease expires within `max_ttl` or its own TTL unless it is extended, so the record outlasts it.
         lasts: Some(core.settings().max_ttl.max(ticket.ttl) * 2),
-    }));
-    let written = pin!(nodes.write(&write, nodes.quorum().needed()));
-    select(written, pin!(nodes.sleep(nodes.node_timeout))).await;
+    }))
 }
 
 /// Compares the ticket's token with the record on a quorum of nodes. That quorum overlaps the quorum that stored the
@@ -75,7 +90,7 @@ pub(super) async fn store(core: &Core, ticket: &LeaseTicket) {
 /// # Errors
 /// [`AcquireError::Rejected`] if the tokens differ, or if the nodes refuse this client.
 /// [`AcquireError::Unavailable`] if no quorum answered.
-pub(super) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, AcquireError> {
+pub(crate) async fn verify(core: &Core, ticket: &LeaseTicket) -> Result<bool, AcquireError> {
     if !core.settings().fencing {
         return Ok(false);
     }

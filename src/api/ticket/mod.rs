@@ -9,6 +9,9 @@ use crate::error::{ConfigError, Origin};
 use crate::proto::OwnerToken;
 use crate::quorum::FencingToken;
 
+pub(super) mod record;
+pub(super) mod release;
+
 /// A lease that was detached from its guard, for example to keep a seat reserved while its buyer pays.
 ///
 /// A ticket converts to and from text ([`LeaseTicket::reveal`], [`FromStr`], and `serde` with that feature), so that it
@@ -17,6 +20,8 @@ use crate::quorum::FencingToken;
 ///
 /// The ticket proves ownership of the lease, but does not contain its expiry. The expiry depends on the last extension,
 /// and [`Client::attach`](crate::Client::attach) checks it with the nodes.
+/// [`Client::renew_ticket`](crate::Client::renew_ticket) and [`Client::release_ticket`](crate::Client::release_ticket)
+/// need no guard.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {

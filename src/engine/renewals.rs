@@ -1,0 +1,142 @@
+//! Renews leases by their tickets (P40).
+//!
+//! A renewal is the round that would attach the lease, but no holder follows it. So it needs no entry, passes the
+//! callers that wait for the lock, and leaves nothing to undo if its caller has gone.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::mem;
+use std::sync::Arc;
+
+use super::broken;
+use super::command::{AcquireKind, Renew};
+use super::entry::{Decision, PendingRound};
+use super::id::LockId;
+use super::nodes::Availability;
+use super::parts::Parts;
+use super::scheduler::JobClass;
+use super::wake::answer;
+use crate::clock::Instant;
+use crate::hash::FastMap;
+use crate::proto::{NodeState, NodeStatus, Reply, RequestId};
+
+#[derive(Default)]
+pub(super) struct Renewals {
+    /// The calls that wait for connections or for capacity, each with the end of its wait for connections.
+    queued: VecDeque<(Renew, Instant)>,
+    /// That time of the first call, if connections are what it waits for.
+    starts_by: Option<Instant>,
+    rounds: FastMap<RequestId, (Renew, Box<PendingRound>)>,
+    timeouts: BTreeSet<(Instant, RequestId)>,
+}
+
+impl Renewals {
+    pub(super) fn push(&mut self, call: Renew, now: Instant) {
+        let patience = call.spec.terms.timing.node_timeout() * 2;
+        self.queued.push_back((call, now.after(patience)));
+    }
+
+    /// Starts queued renewals, as far as the nodes have capacity.
+    pub(super) fn start(&mut self, awaits_probes: bool, parts: &mut Parts, now: Instant) {
+        while let Some(&(_, starts_by)) = self.queued.front() {
+            let waits = now < starts_by && (awaits_probes || is_connecting(parts, now));
+            self.starts_by = waits.then_some(starts_by);
+            if waits || !parts.scheduler.start_call(now) {
+                return;
+            }
+            match self.queued.pop_front() {
+                Some((call, _)) if !call.reply.is_closed() => self.send(call, parts, now),
+                _ => parts.scheduler.skipped(JobClass::Calls),
+            }
+        }
+    }
+
+    fn send(&mut self, mut call: Renew, parts: &mut Parts, now: Instant) {
+        // No holder gets the fencing token, so the round need not check it against the registers.
+        call.secret.is_verified = true;
+        let request = (
+            call.spec.clone(),
+            AcquireKind::Adopt(Arc::new(call.secret)),
+            true,
+        );
+        let Some(mut round) = PendingRound::new(LockId::NONE, request, parts, now) else {
+            return broken("a ticket brings its owner token");
+        };
+        round.send((false, false), None, parts, now);
+        let id = round.id();
+        self.timeouts.insert((round.expires(), id));
+        self.rounds.insert(id, (call, round));
+        self.evaluate(id, parts, now);
+    }
+
+    /// Counts a reply if it belongs to a renewal.
+    pub(super) fn on_reply(
+        &mut self,
+        node: usize,
+        id: RequestId,
+        reply: Reply,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        if let Some((_, round)) = self.rounds.get_mut(&id) {
+            round.on_vote(node, reply, parts, now);
+            // An expired round is left to its timer, which fires after all replies that have arrived are counted.
+            if now < round.expires() {
+                self.evaluate(id, parts, now);
+            }
+        }
+    }
+
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        let expiry = self.timeouts.first().map(|(at, _)| *at);
+        expiry.into_iter().chain(self.starts_by).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, parts: &mut Parts, now: Instant) {
+        while let Some(&(_, id)) = self.timeouts.first().filter(|(at, _)| *at <= now) {
+            self.timeouts.pop_first();
+            self.evaluate(id, parts, now);
+        }
+    }
+
+    /// Starts all rounds again, because this process may have been paused without its clock noticing (P5).
+    pub(super) fn restart(&mut self, parts: &mut Parts, now: Instant) {
+        for (_, id) in mem::take(&mut self.timeouts) {
+            if let Some((call, _)) = self.rounds.remove(&id) {
+                self.send(call, parts, now);
+            }
+        }
+    }
+
+    fn evaluate(&mut self, id: RequestId, parts: &mut Parts, now: Instant) {
+        let Some((_, round)) = self.rounds.get_mut(&id) else {
+            return broken("only a renewal in flight is evaluated");
+        };
+        let outcome = match round.decide(parts, now) {
+            Decision::Pending => return,
+            Decision::Granted { deadline, .. } => Ok(deadline),
+            Decision::Failed(why) => {
+                let refusal = round.refusal(why, parts, now);
+                Err(refusal.into_round_error(round.spec(), round.started(), parts))
+            }
+        };
+        self.timeouts.remove(&(round.expires(), id));
+        let answered = round.tally().granted().or(round.tally().refused());
+        parts.finish_job(
+            JobClass::Calls,
+            round.started(),
+            parts.quorum.reached_by(answered),
+            now,
+        );
+        if let Some((call, _)) = self.rounds.remove(&id) {
+            answer(call.reply, outcome);
+        }
+    }
+}
+
+/// Whether a connection is worth waiting for. That includes the first one to any node: if short-lived processes always
+/// left out the most distant node, its key would expire, and no renewal would restore it.
+fn is_connecting(parts: &mut Parts, now: Instant) -> bool {
+    let is_new = |node: &NodeStatus| node.state == NodeState::Connecting { why: None };
+    parts.nodes.availability(now) == Availability::Connecting
+        || parts.nodes.statuses(now).iter().any(is_new)
+}
