@@ -242,10 +242,10 @@ async fn renew_by_name_and_cool_down(service: &Service) {
         assert!(locks.lock(&service.here, "job", secs(ttl)).await.unwrap());
         for _ in 0..2 {
             service.work(ttl).await;
-            assert!(locks.renew("job").await);
+            locks.renew("job").await.unwrap();
         }
         locks.unlock("job").await.unwrap();
-        assert!(!locks.renew("job").await);
+        assert!(locks.renew("job").await.is_err());
     }
     let cooldown = service.fixed(service.here.lock("alert").at_least(secs(300)));
     drop(cooldown.try_acquire().await.unwrap());
@@ -297,7 +297,7 @@ async fn token_renews_and_unlocks(service: &Service) {
     assert!(is_locked(&service.here, "job").await.unwrap());
     unlock_by_token(&service.there, &token).await.unwrap();
     assert!(!is_locked(&service.here, "job").await.unwrap());
-    assert!(unlock_by_token(&service.there, &token).await.is_err());
+    assert!(!unlock_by_token(&service.there, &token).await.unwrap());
 }
 
 async fn several_keys_by_request_id(service: &Service) {

@@ -1,6 +1,7 @@
 //! The code of docs/switching.md.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -29,30 +30,32 @@ pub async fn may_send_alert(client: &Client) -> Result<bool> {
 }
 
 #[derive(Default)]
-pub struct NamedLocks(Mutex<HashMap<String, Guard>>);
+pub struct NamedLocks(Mutex<HashMap<String, Arc<Guard>>>);
 
 impl NamedLocks {
     pub async fn lock(&self, client: &Client, name: &str, ttl: Duration) -> Result<bool> {
-        let Some(guard) = try_lock(client.lock(name).ttl(ttl)).await? else {
+        let lock = client.lock(name).ttl(ttl).long_leases(true);
+        let Some(guard) = try_lock(lock.auto_extend(false)).await? else {
             return Ok(false);
         };
-        self.0.lock().await.insert(name.to_owned(), guard);
+        let mut guards = self.0.lock().await;
+        guards.retain(|_, guard| guard.is_held());
+        guards.insert(name.to_owned(), Arc::new(guard));
         Ok(true)
     }
 
-    /// The guard renews itself, so this only tells whether that has succeeded.
-    pub async fn renew(&self, name: &str) -> bool {
-        self.0.lock().await.get(name).is_some_and(Guard::is_held)
+    pub async fn renew(&self, name: &str) -> Result<()> {
+        let guard = self.0.lock().await.get(name).cloned();
+        Ok(guard.context("not locked here")?.extend().await?)
     }
 
     pub async fn unlock(&self, name: &str) -> Result<()> {
-        let guard = self
-            .0
-            .lock()
-            .await
-            .remove(name)
-            .context("not locked here")?;
-        Ok(guard.release().await?)
+        let guard = self.0.lock().await.remove(name);
+        // If a renewal still has the guard, it releases the lock by dropping it.
+        if let Some(guard) = Arc::into_inner(guard.context("not locked here")?) {
+            guard.release().await?;
+        }
+        Ok(())
     }
 }
 
@@ -65,12 +68,13 @@ pub async fn lock_for_token(lock: Lock) -> Result<Option<String>> {
 
 /// Gives the lease a whole TTL again. The token stays valid.
 pub async fn renew_by_token(client: &Client, token: &str) -> Result<()> {
-    client.attach(&token.parse()?).await?.detach().await?;
+    client.renew_ticket(&token.parse()?).await?;
     Ok(())
 }
 
-pub async fn unlock_by_token(client: &Client, token: &str) -> Result<()> {
-    Ok(client.attach(&token.parse()?).await?.release().await?)
+/// Returns `false` if the lease had already ended.
+pub async fn unlock_by_token(client: &Client, token: &str) -> Result<bool> {
+    Ok(client.release_ticket(&token.parse()?).await?)
 }
 
 pub async fn is_locked(client: &Client, name: &str) -> Result<bool> {
