@@ -168,9 +168,9 @@ pub mod admin {
     #[cfg(doc)]
     use crate::Client;
     pub use crate::api::admin::{
-        ClockReading, DriftReport, DriftVerdict, Finding, ForceReleaseError, ForcedRelease,
-        ForgetError, KeyState, Label, Listed, Listing, LockState, Mark, Marks, NodeDrift, NodeKey,
-        NodeReport, OwnerId, Report, Severity, Status,
+        ClientInfo, ClockReading, DriftReport, DriftVerdict, Finding, ForceReleaseError,
+        ForcedRelease, ForgetError, KeyState, Label, Listed, Listing, LockState, Mark, Marks,
+        NodeDrift, NodeKey, NodeReport, OwnerId, Report, Severity, Status,
     };
 }
 mod api;
@@ -201,8 +201,9 @@ pub mod testing;
 // the documentation shows each type once, in `admin`.
 #[doc(hidden)]
 pub use admin::{
-    ClockReading, Finding, ForceReleaseError, ForcedRelease, ForgetError, KeyState, Label, Listed,
-    Listing, LockState, Mark, Marks, NodeKey, NodeReport, OwnerId, Report, Severity, Status,
+    ClientInfo, ClockReading, Finding, ForceReleaseError, ForcedRelease, ForgetError, KeyState,
+    Label, Listed, Listing, LockState, Mark, Marks, NodeKey, NodeReport, OwnerId, Report, Severity,
+    Status,
 };
 pub use api::blocking;
 pub use api::client::{Client, CloseError};

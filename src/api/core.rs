@@ -14,7 +14,7 @@ use crate::clock::Clock;
 use crate::config::{Location, Settings};
 use crate::connection;
 use crate::driver::{self, Peer, Setup};
-use crate::engine::{Command, EngineConfig, Handle, Random, Terms};
+use crate::engine::{Command, EngineConfig, Handle, Random, ReporterConfig, Terms};
 use crate::error::{AcquireError, ConfigError};
 use crate::net::dial::Endpoint;
 use crate::proto::{OwnerToken, key};
@@ -237,6 +237,12 @@ impl Core {
                 names: Arc::clone(&source.names),
                 queue_prefix: settings.has_queue().then(|| Arc::clone(&prefix)),
                 shared: settings.shared(&source.names),
+                reporter: settings.identity().map(|identity| ReporterConfig {
+                    identity,
+                    client: getrandom::u64().unwrap_or(0),
+                    is_redis: !settings.is_store(),
+                    wall_clock: || std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
+                }),
                 guard: settings.restart_guard,
                 restart_delay: settings.vote_delay(),
                 drift: settings.drift,

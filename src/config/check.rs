@@ -32,6 +32,8 @@ impl Config {
         let single_store = nodes.iter().any(NodeAddress::is_store);
         let (restart_guard, restart_delay) = given.restart(&nodes, single_store, drift)?;
         given.check_plain_keys(&nodes)?;
+        super::client_name::check(&given.client_name)
+            .map_err(|error| given.attribute("client_name", error))?;
         let mut settings = Settings {
             nodes,
             hooks: self.hooks.clone(),

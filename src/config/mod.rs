@@ -31,6 +31,7 @@ mod address;
 mod advice;
 mod arguments;
 mod check;
+mod client_name;
 #[cfg(feature = "serde")]
 mod document;
 mod duration;

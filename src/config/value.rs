@@ -171,7 +171,7 @@ impl Value for String {
         Ok(text.to_owned())
     }
 
-    /// The only string setting is the key prefix. It is never trimmed, because trimming would change the keys.
+    /// A string is never trimmed here, because trimming the key prefix would change the keys.
     fn read(text: &str) -> Result<Self, ConfigError> {
         Self::parse(text)
     }

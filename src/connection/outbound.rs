@@ -25,7 +25,11 @@ impl Connection {
         let Request { id, op } = request;
         // Only requests that a caller waits for need early detection of a connection that was dropped while idle. An
         // extension is retried until its deadline anyway.
-        let is_awaited = matches!(op, Op::Grant { .. } | Op::Release { .. } | Op::Admin(_));
+        let is_awaited = match &op {
+            Op::Grant { .. } | Op::Release { .. } => true,
+            Op::Admin(admin_op) => !admin_op.is_report(),
+            _ => false,
+        };
         if !matches!(op, Op::Extend { .. }) {
             self.awaited.insert(id, matches!(op, Op::Release { .. }));
         }

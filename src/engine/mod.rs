@@ -20,6 +20,7 @@
 //! | [`renewals`] | the rounds that renew a ticket, and have no entry |
 //! | [`watchers`] | callers that follow a key without acquiring it |
 //! | [`announcer`] | the client's entry in the nodes' record of shared settings |
+//! | [`reporter`] | what the client publishes about itself for operators |
 //! | [`shutdown`] | whether the client is closing, and what that still waits for |
 //! | [`command`], [`hold`], [`spec`], [`pools`], [`alarms`] | what callers share with the engine |
 //!
@@ -55,6 +56,7 @@ mod outbox;
 mod parts;
 mod pools;
 mod renewals;
+mod reporter;
 mod scheduler;
 mod shutdown;
 mod spec;
@@ -86,6 +88,8 @@ pub(crate) use parts::Random;
 use parts::{Due, Parts};
 pub(crate) use pools::Demand;
 use renewals::Renewals;
+use reporter::Reporter;
+pub(crate) use reporter::ReporterConfig;
 use scheduler::Job;
 pub(crate) use spec::{EngineConfig, Spec, Terms};
 use table::LockTable;
@@ -108,6 +112,7 @@ pub(crate) struct Engine {
     alarms: Alarms,
     watchers: Watchers,
     announcer: Option<Announcer>,
+    reporter: Option<Reporter>,
     /// Whether new rounds wait, because their replies would be held back for probes (P31).
     pub(crate) awaits_probes: bool,
     /// Declared last, so that `close` returns only after everything else has been dropped.
@@ -124,6 +129,7 @@ impl Engine {
             alarms: Alarms::default(),
             watchers: Watchers::default(),
             announcer: config.shared.clone().map(Announcer::new),
+            reporter: config.reporter.clone().map(Reporter::new),
             awaits_probes: false,
             parts: Parts::new(config, clock, random),
         }
@@ -131,6 +137,9 @@ impl Engine {
 
     /// Handles a caller's command.
     pub(crate) fn command(&mut self, command: Command, now: Instant) {
+        if let Some(reporter) = &mut self.reporter {
+            reporter.on_command(&command, &mut self.table, now);
+        }
         match command {
             Command::Acquire(acquire) => self.acquire(acquire, now),
             Command::AcquireAll(all) => all.into_iter().for_each(|it| self.acquire(it, now)),
@@ -173,7 +182,7 @@ impl Engine {
                 self.end_attached(id, owner, now);
             }
             Command::Forced { key, owner } => self.with_key(&key, now, |lock| {
-                lock.on_deleted(|own| own.head() == owner.0, now);
+                lock.on_deleted(|own| own.head() == owner.head, now);
             }),
             Command::Alarm { at, reply } => self.alarms.set(at, reply),
             Command::Watch(signal) => self.watchers.add(signal, &mut self.parts),
@@ -230,6 +239,11 @@ impl Engine {
             self.parts.nodes.record_founders(&mut self.parts.outbox);
             if let Some(announcer) = &mut self.announcer {
                 announcer.on_lock_used(now);
+            }
+            if let Some(reporter) = &mut self.reporter
+                && let Job::Extension(id) = job
+            {
+                reporter.on_extension(id, &mut self.table, now);
             }
             let found = match job {
                 Job::Extension(id) => self.with_lock(id, now, |lock| lock.start_extension(now)),
@@ -289,6 +303,9 @@ impl Engine {
             self.parts.report_node_states(now);
             self.evaluate_rounds(now);
         }
+        if let Some(reporter) = &mut self.reporter {
+            reporter.poll(&mut self.table, &mut self.parts, now);
+        }
         self.prune();
     }
 
@@ -299,6 +316,7 @@ impl Engine {
             self.passed_deadlines.front().map(|(at, _)| *at),
             self.renewals.next_timeout(),
             self.alarms.next(),
+            self.reporter.as_ref().and_then(Reporter::next_timeout),
             self.parts.scheduler.resume_at(),
             self.parts.nodes.next_change(),
         ];
@@ -574,6 +592,9 @@ impl Engine {
         } else if let Some(query) = self.queries.remove(&id) {
             answer(query, reply);
         } else {
+            if let Some(reporter) = &mut self.reporter {
+                reporter.labels.on_reply(id, &reply, &mut self.table, now);
+            }
             self.renewals
                 .on_reply(node, id, reply, &mut self.parts, now);
         }

@@ -205,10 +205,10 @@ impl Nodes {
         self.roster.counted_for(started, now)
     }
 
-    /// The number of nodes that have a vote and serve their requests.
-    pub(super) fn healthy(&mut self, now: Instant) -> usize {
+    /// The nodes that have a vote and serve their requests.
+    pub(super) fn healthy(&mut self, now: Instant) -> NodeSet {
         let serving = self.select(|node| node.error.is_none());
-        self.voters(now).and(self.usable(now)).and(serving).len()
+        self.voters(now).and(self.usable(now)).and(serving)
     }
 
     pub(super) fn availability(&mut self, now: Instant) -> Availability {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use thin_vec::ThinVec;
 
+use super::reporter::ReporterConfig;
 use crate::proto::key::lock_key;
 use crate::proto::shared_settings::SharedSettings;
 use crate::proto::{slot_of, tag};
@@ -74,6 +75,8 @@ pub(crate) struct EngineConfig {
     pub(crate) queue_prefix: Option<Arc<[u8]>>,
     /// The settings to leave on the nodes for other clients to compare, if the store keeps them.
     pub(crate) shared: Option<SharedSettings>,
+    /// `None` if the client publishes nothing about itself.
+    pub(crate) reporter: Option<ReporterConfig>,
     pub(crate) guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) drift: Drift,

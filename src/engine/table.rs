@@ -136,6 +136,10 @@ impl LockTable {
         self.entries.iter_mut().map(|(_, entry)| entry)
     }
 
+    pub(super) fn lease_mut(&mut self, id: LockId) -> Option<&mut Lease> {
+        self.entries.get_mut(id.0 as usize)?.lease_mut()
+    }
+
     pub(super) fn leases_mut(&mut self) -> impl Iterator<Item = &mut Lease> {
         self.entries_mut().filter_map(LockEntry::lease_mut)
     }

@@ -185,6 +185,15 @@ impl Waiters {
         self.0.get_mut(&id).map(|waiter| &mut **waiter)
     }
 
+    /// The first waiter of each queue, in no particular order.
+    pub(super) fn firsts(&self) -> impl Iterator<Item = (WaiterId, &Waiter)> {
+        let firsts = self
+            .0
+            .iter()
+            .filter(|(_, waiter)| waiter.previous.is_none());
+        firsts.map(|(id, waiter)| (*id, &**waiter))
+    }
+
     /// Removes all waiters. The caller must reset every [`WaitQueue`].
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Box<Waiter>> {
         self.0.drain().map(|(_, waiter)| waiter)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::record::{Record, RecordWrite};
+use super::reports::{ClientReport, Topic, is_default_label};
 use super::shared_settings::{Announcement, Entry};
 use super::{KeyState, NodeReport, OwnerToken};
 
@@ -34,8 +35,8 @@ pub(crate) enum AdminOp {
     DeleteRecord(Vec<u8>),
     /// Release the lock regardless of its owner. The reply is [`AdminReply::Keys`], with its former state.
     ForceRelease(Vec<u8>),
-    /// Set the label of each lock that its owner still holds, or remove it if `text` is empty. The reply is
-    /// [`AdminReply::Done`].
+    /// Set the label of each lock that its owner still holds, or remove it if `text` is empty. A default label
+    /// leaves the application's label in place. The reply is [`AdminReply::Done`].
     Label {
         locks: Arc<[(Arc<[u8]>, OwnerToken)]>,
         text: String,
@@ -53,6 +54,12 @@ pub(crate) enum AdminOp {
     /// Read the record of the clients' shared settings, after storing this client's if they are given. The reply is
     /// [`AdminReply::Settings`]. Only Redis nodes keep the record.
     Settings(Option<Arc<Announcement>>),
+    /// Read the clients' reports about `topic`, after storing this client's `line` if it is given. The reply is
+    /// [`AdminReply::Reports`]. Only Redis nodes keep reports.
+    Reports {
+        topic: Topic,
+        line: Option<Arc<Announcement>>,
+    },
     /// Read the server's clock. The reply is [`AdminReply::Time`].
     Time,
 }
@@ -65,6 +72,15 @@ impl AdminOp {
                 locks, leave: true, ..
             } => locks.iter().map(|(key, _)| Arc::clone(key)).collect(),
             _ => Vec::new(),
+        }
+    }
+
+    /// Whether the client sends this by itself to name its process, so that no caller waits for it.
+    pub(crate) fn is_report(&self) -> bool {
+        match self {
+            AdminOp::Reports { line, .. } => line.is_some(),
+            AdminOp::Label { text, leave, .. } => !leave && is_default_label(text),
+            _ => false,
         }
     }
 
@@ -103,6 +119,7 @@ pub(crate) enum AdminReply {
     Record(Option<Record>),
     Server(Box<NodeReport>),
     Settings(Vec<Entry>),
+    Reports(Vec<ClientReport>),
     /// The server's time since the Unix epoch, or `None` if the store does not report its time.
     Time(Option<Duration>),
 }

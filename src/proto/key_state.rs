@@ -1,8 +1,11 @@
 //! The state of a lock's key on one node.
 
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use super::reports::Stamp;
 use super::{Fault, Owner, OwnerToken};
 
 /// The state of a lock's key on one node.
@@ -72,7 +75,10 @@ impl KeyState {
             // A writer intent is stored under a different key. A value in the lock's key that decodes as an intent is
             // therefore a holder's random token, which happens to have the same prefix.
             owner @ (Owner::Holder(_) | Owner::WriterIntent) => KeyState::Lock {
-                owner: OwnerId(owner.contender()),
+                owner: OwnerId {
+                    head: owner.contender(),
+                    stamp: token.stamp(),
+                },
                 left,
                 label,
             },
@@ -96,17 +102,50 @@ impl KeyState {
 
 /// Identifies a holder by the first eight digits of its random owner token, which do not suffice to release the lock.
 /// Each acquisition has a new id, even within one process.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct OwnerId(pub(crate) u32);
+#[derive(Clone, Copy, Eq)]
+pub struct OwnerId {
+    pub(crate) head: u32,
+    /// Leads to the holder's report. Comparisons ignore it, since the locks of a set have one id but their own stamps.
+    pub(crate) stamp: Stamp,
+}
 
 impl OwnerId {
     /// The id that represents all readers of a lock.
-    pub(crate) const SHARED: OwnerId = OwnerId(0);
+    pub(crate) const SHARED: OwnerId = OwnerId::new(0);
+
+    pub(crate) const fn new(head: u32) -> Self {
+        let stamp = Stamp([0; 5]);
+        OwnerId { head, stamp }
+    }
+}
+
+impl PartialEq for OwnerId {
+    fn eq(&self, other: &Self) -> bool {
+        self.head == other.head
+    }
+}
+
+impl Ord for OwnerId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.head.cmp(&other.head)
+    }
+}
+
+impl PartialOrd for OwnerId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for OwnerId {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.head.hash(state);
+    }
 }
 
 impl fmt::Display for OwnerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&format!("{:08x}", self.0))
+        f.pad(&format!("{:08x}", self.head))
     }
 }
 

@@ -32,6 +32,7 @@ mod owner;
 pub(crate) mod queue;
 pub(crate) mod record;
 pub(crate) mod register;
+pub(crate) mod reports;
 pub(crate) mod shared_settings;
 pub(crate) mod side_keys;
 mod status;

@@ -4,9 +4,12 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use super::ContenderId;
+use super::reports::Stamp;
 
-/// 20 random bytes, written as 40 hexadecimal digits. Every round has a fresh token (P1), so that a late message from
+/// 20 bytes, written as 40 hexadecimal digits. Every round has a fresh token (P1), so that a late message from
 /// an old round can never be mistaken for one from the current round.
+///
+/// The first four and the last eight bytes are always random. The others may carry [`WAKES_QUEUE`] and a [`Stamp`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct OwnerToken {
     bytes: [u8; 20],
@@ -107,6 +110,16 @@ impl OwnerToken {
 
     pub(crate) fn wakes_queue(&self) -> bool {
         self.bytes[4..7] == WAKES_QUEUE
+    }
+
+    pub(crate) fn stamped(mut self, stamp: Stamp) -> Self {
+        self.bytes[7..12].copy_from_slice(&stamp.0);
+        self
+    }
+
+    /// The token's stamp, which is random if its client has set none.
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp(std::array::from_fn(|index| self.bytes[7 + index]))
     }
 
     /// Interprets this token as a value that was read from a node.

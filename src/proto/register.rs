@@ -141,7 +141,7 @@ pub(crate) fn epoch_key(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// A key in the same cluster slot as the node's restart marker, so that one script may access both keys.
-fn beside_marker(prefix: &[u8], name: &[u8]) -> Vec<u8> {
+pub(super) fn beside_marker(prefix: &[u8], name: &[u8]) -> Vec<u8> {
     let register = register_key(prefix, &[prefix, b"since"].concat());
     [register.strip_suffix(b"t").unwrap_or(&register), name].concat()
 }

@@ -166,7 +166,8 @@ impl Node {
     }
 
     /// The node's keys, as text. Bookkeeping keys that outlive their locks are omitted: the marker and the founding
-    /// record, which serve to detect restarts, the records of tickets, and the registers that store fencing tokens.
+    /// record, which serve to detect restarts, the records of tickets, the clients' reports, and the registers that
+    /// store fencing tokens.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
         self.act("", |server, now| {
@@ -175,6 +176,7 @@ impl Node {
                     && !key.ends_with(b"since")
                     && !key.ends_with(b"}:founders")
                     && !key.ends_with(b"}:settings")
+                    && !key.windows(10).any(|part| part == b"}:reports:")
                     && !key.windows(9).any(|part| part == b"}:ticket:")
             });
             keys.map(|(key, _)| String::from_utf8_lossy(key).into_owned())

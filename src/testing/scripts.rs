@@ -5,6 +5,8 @@ use super::redis::{Answer, Error, Redis, Session};
 use super::resp::Reply;
 use super::settings_script::settings;
 use crate::proto::record::Record;
+use crate::proto::reports::{is_default_label, may_replace_label};
+use crate::proto::side_keys::label_of;
 use crate::store::redis::Script;
 
 /// The context of a running script: the server, and the connection that called the script.
@@ -299,6 +301,13 @@ fn label(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
     if argv[3] == b"1" {
         script.call(&[b"PEXPIRE", keys[0], argv[2]])?;
         let _ = script.call(&[b"PUBLISH", keys[0], b"1 freed"]);
+    }
+    let new = String::from_utf8_lossy(argv[1]);
+    if is_default_label(&new) {
+        let old = text(script.call(&[b"GETRANGE", keys[1], b"0", b"300"])?);
+        if label_of(argv[0], &old).is_some_and(|old| !may_replace_label(&old, &new)) {
+            return Ok(Reply::Int(1));
+        }
     }
     let label = [argv[0], b" ", argv[1]].concat();
     script.call(&[b"SET", keys[1], &label, b"PX", argv[2]])?;

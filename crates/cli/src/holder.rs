@@ -1,10 +1,10 @@
 //! The description of a lock's holder: how `run` encodes it in the lock's label, and how it is displayed.
 
 use std::fmt;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use humantime::{format_duration, format_rfc3339_seconds, parse_rfc3339};
-use quorumlock::{KeyState, LockState, Status};
+use quorumlock::{ClientInfo, KeyState, LockState, Status};
 use serde::Serialize;
 
 use super::causes::unread_nodes;
@@ -12,12 +12,18 @@ use super::causes::unread_nodes;
 /// Longer `--label` texts are truncated: a label has room for 256 bytes.
 const MAX_LABEL_CHARS: usize = 120;
 
-/// A parsed lock label. For a label that another program wrote, only the `label` field is set.
+/// The label that the library leaves on a lock whose holder has finished before its minimum time.
+const KEPT: &str = "kept by at_least";
+
+/// A parsed lock label, or the process behind a lock without one. For a label that another program wrote,
+/// only the `label` field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Holder {
     /// The text of `--label`.
     pub(crate) label: Option<String>,
     pub(crate) host: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) program: Option<String>,
     pub(crate) process: Option<u32>,
     /// When the lock was acquired, in RFC 3339 format.
     pub(crate) since: Option<String>,
@@ -32,6 +38,7 @@ impl Holder {
         Holder {
             label: label.map(|words| words.chars().take(MAX_LABEL_CHARS).collect()),
             host: Some(host.to_string_lossy().into_owned()),
+            program: None,
             process: Some(std::process::id()),
             since: Some(format_rfc3339_seconds(SystemTime::now()).to_string()),
             until: None,
@@ -58,6 +65,29 @@ impl Holder {
         text
     }
 
+    /// The holder that a status or a listing names by its `label`, or else as a `client`.
+    pub(crate) fn of(label: Option<&str>, client: Option<&ClientInfo>) -> Option<Self> {
+        if let Some(label) = label {
+            return Some(Holder::of_label(label));
+        }
+        let client = client?;
+        let since = UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .saturating_sub(client.elapsed);
+        Some(Holder {
+            host: Some(client.host.clone()),
+            program: Some(client.program.clone()),
+            process: Some(client.process),
+            since: Some(format_rfc3339_seconds(UNIX_EPOCH + since).to_string()),
+            ..Holder::default()
+        })
+    }
+
+    pub(crate) fn of_status(status: &Status) -> Option<Self> {
+        Holder::of(status.label.as_deref(), status.holder.as_ref())
+    }
+
     pub(crate) fn of_label(text: &str) -> Self {
         Self::parse(text).unwrap_or_else(|| Holder {
             label: Some(text.to_owned()),
@@ -80,6 +110,7 @@ impl Holder {
         Some(Holder {
             label,
             host: Some(host.to_owned()),
+            program: None,
             process: Some(process.parse().ok()?),
             since: Some(since.to_owned()),
             until,
@@ -98,7 +129,11 @@ impl Holder {
 /// characters are escaped before they reach the terminal.
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let label = self.label.as_deref().map(str::escape_debug);
+        let label = self
+            .label
+            .as_deref()
+            .or(self.program.as_deref())
+            .map(str::escape_debug);
         let place = self.host.as_deref().zip(self.process);
         let place =
             place.map(|(host, process)| format!("{}, process {process}", host.escape_debug()));
@@ -121,8 +156,11 @@ pub(crate) fn describe_holder(status: &Status) -> String {
         .nodes
         .iter()
         .any(|node| node.state == KeyState::Foreign);
-    match (&status.state, status.label.as_deref()) {
-        (LockState::Held { .. }, Some(label)) => format!("held by {}", Holder::of_label(label)),
+    match (&status.state, Holder::of_status(status)) {
+        (LockState::Held { .. }, _) if status.label.as_deref() == Some(KEPT) => {
+            format!("{KEPT} after its holder finished")
+        }
+        (LockState::Held { .. }, Some(holder)) => format!("held by {holder}"),
         (LockState::Held { owner, .. }, None) => format!("held by owner {owner}…"),
         (LockState::Shared { holders, .. }, _) => match holders {
             Some(1) => "held by 1 reader".to_owned(),

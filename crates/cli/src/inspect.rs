@@ -52,13 +52,12 @@ pub(crate) async fn status(
 
 fn status_json(status: &Status) -> Value {
     let mut value = serde_json::to_value(status).unwrap_or_default();
-    expand_label(&mut value);
+    add_holder(&mut value, Holder::of_status(status));
     value
 }
 
-/// Adds the parts of a label (host, process, times) as separate JSON fields.
-fn expand_label(lock: &mut Value) {
-    let holder = lock["label"].as_str().map(Holder::of_label);
+/// Adds what is known of the holder (host, process, times) as separate JSON fields.
+fn add_holder(lock: &mut Value, holder: Option<Holder>) {
     let fields = serde_json::to_value(holder.unwrap_or_default());
     if let (Some(lock), Ok(Value::Object(fields))) = (lock.as_object_mut(), fields) {
         lock.extend(fields);
@@ -78,7 +77,12 @@ pub(crate) async fn list(client: &Client, prefix: &OsStr, out: Out) -> Result<u8
     }
     let mut value = serde_json::to_value(&listing).unwrap_or_default();
     if let Some(locks) = value["locks"].as_array_mut() {
-        locks.iter_mut().for_each(expand_label);
+        for (json, lock) in locks.iter_mut().zip(&listing.locks) {
+            add_holder(
+                json,
+                Holder::of(lock.label.as_deref(), lock.holder.as_ref()),
+            );
+        }
     }
     out.result(&value, &table::list(&listing), None)?;
     Ok(match listing.complete {

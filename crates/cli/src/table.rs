@@ -24,11 +24,23 @@ pub(crate) fn status(status: &Status) -> String {
             "the lease is longer than max_ttl, which is {max_ttl} here: see `quorumlock check`\n"
         ));
     }
+    text.extend(
+        status
+            .readers
+            .iter()
+            .map(|client| format!("reading: {client}\n")),
+    );
     match status.waiting {
         None | Some(0) => {}
         Some(1) => text.push_str("1 client waits\n"),
         Some(clients) => text.push_str(&format!("{clients} clients wait\n")),
     }
+    text.extend(
+        status
+            .waiters
+            .iter()
+            .map(|client| format!("waiting: {client}\n")),
+    );
     text.extend(status.last_run.as_ref().map(last_run));
     text.push_str(&quorum(status));
     let head = ["node", "key"].map(str::to_owned);
@@ -110,7 +122,7 @@ pub(crate) fn list(listing: &Listing) -> String {
         return text;
     }
     let head = [
-        "resource", "state", "label", "age", "host", "process", "left", "owner",
+        "resource", "state", "label", "age", "host", "process", "left", "owner", "program",
     ]
     .map(str::to_owned);
     let table = unwrapped([head].into_iter().chain(locks.iter().map(wide_row)));
@@ -122,10 +134,10 @@ pub(crate) fn list(listing: &Listing) -> String {
 }
 
 fn holder(lock: &Listed) -> Option<Holder> {
-    lock.label.as_deref().map(Holder::of_label)
+    Holder::of(lock.label.as_deref(), lock.holder.as_ref())
 }
 
-fn wide_row(lock: &Listed) -> [String; 8] {
+fn wide_row(lock: &Listed) -> [String; 9] {
     let holder = holder(lock).unwrap_or_default();
     let plain = |text: Option<&str>| text.map(|text| text.escape_debug().to_string());
     let (state, left) = match &lock.state {
@@ -143,6 +155,7 @@ fn wide_row(lock: &Listed) -> [String; 8] {
         holder.process.map(|process| process.to_string()),
         left,
         lock.state.owner().map(|owner| format!("{owner}…")),
+        plain(holder.program.as_deref()),
     ]
     .map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
 }

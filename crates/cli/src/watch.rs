@@ -1,52 +1,87 @@
-//! `watch`: one line for each change of a lock's leader.
+//! `watch`: one line for each change of a lock's leader, or of a holder without a label.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use humantime::format_rfc3339_millis;
-use quorumlock::{Client, Leadership, LockState};
+use quorumlock::{Client, Leadership, LockState, OwnerId, Status};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::causes::unread_nodes;
 use super::exit::{self, Failure};
 use super::holder::Holder;
 use super::out::Out;
 
+/// The interval between two reads while there is no known leader. A holder without a label sends no notifications.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Prints leader changes until a signal ends the process or standard output is closed.
 pub(crate) async fn watch(client: &Client, resource: &OsStr, out: Out) -> Result<u8, Failure> {
     let mut watcher = client.watch(resource.as_bytes())?;
-    let mut change = watcher.next().await;
-    while let Some(leadership) = change {
-        let time = SystemTime::now();
+    let (mut change, mut shown) = (watcher.next().await, None);
+    while let Some(leadership) = &change {
+        let (time, is_unknown) = (SystemTime::now(), *leadership == Leadership::Unknown);
         // Finding out why the leader is unknown may take a node timeout, so the next change cancels that lookup.
-        let (cause, next) = tokio::select! {
+        let (status, next) = tokio::select! {
             biased;
-            cause = cause(&leadership, client, resource) => (cause, None),
+            () = async {}, if !is_unknown => (None, None),
+            status = client.status(resource.as_bytes()) => (status.ok(), None),
             next = watcher.next() => (None, Some(next)),
         };
-        match writeln!(io::stdout(), "{}", line(&leadership, cause, time, out)) {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
-            written => written?,
+        let holder = status.as_ref().and_then(Sighting::of);
+        if shown.is_none() || holder.is_some() && shown != Some(holder) {
+            shown = Some(holder);
+            match writeln!(
+                io::stdout(),
+                "{}",
+                line(leadership, status.as_ref(), time, out)
+            ) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
+                written => written?,
+            }
         }
         change = match next {
             Some(next) => next,
-            None => watcher.next().await,
+            None => tokio::select! {
+                next = watcher.next() => next,
+                () = sleep(POLL_INTERVAL), if is_unknown => continue,
+            },
         };
+        shown = None;
     }
     Ok(exit::OK)
 }
 
-/// If the leader is unknown, reads the lock's status to find out why. Returns `None` if the leader is known, or if the
-/// status shows no reason.
-async fn cause(leadership: &Leadership, client: &Client, resource: &OsStr) -> Option<String> {
-    if *leadership != Leadership::Unknown {
-        return None;
+/// The part of a status whose change is worth a line while there is no known leader.
+#[derive(Clone, Copy, PartialEq)]
+enum Sighting {
+    Unreadable,
+    Unnamed,
+    Named { owner: OwnerId, process: u32 },
+}
+
+impl Sighting {
+    /// `None` for the states that the watcher is about to report.
+    fn of(status: &Status) -> Option<Self> {
+        match (&status.state, &status.holder) {
+            (LockState::Held { owner, .. }, Some(holder)) => Some(Sighting::Named {
+                owner: *owner,
+                process: holder.process,
+            }),
+            (LockState::Held { .. }, None) => Some(Sighting::Unnamed),
+            (LockState::Unknown, _) => Some(Sighting::Unreadable),
+            _ => None,
+        }
     }
-    let status = client.status(resource.as_bytes()).await.ok()?;
+}
+
+/// Why the leader is unknown, if the status shows a reason.
+fn cause(status: &Status) -> Option<String> {
     match status.state {
-        LockState::Unknown => Some(unread_nodes(&status)),
+        LockState::Unknown => Some(unread_nodes(status)),
         LockState::Held { .. } if status.label.is_none() => {
             Some("its holder has no label".to_owned())
         }
@@ -57,7 +92,7 @@ async fn cause(leadership: &Leadership, client: &Client, resource: &OsStr) -> Op
     }
 }
 
-fn line(leadership: &Leadership, cause: Option<String>, time: SystemTime, out: Out) -> String {
+fn line(leadership: &Leadership, status: Option<&Status>, time: SystemTime, out: Out) -> String {
     let time = format_rfc3339_millis(time).to_string();
     let (mut json, text) = match leadership {
         Leadership::Leader { term, value } => {
@@ -67,11 +102,22 @@ fn line(leadership: &Leadership, cause: Option<String>, time: SystemTime, out: O
         }
         Leadership::Nobody => (json!({"state": "nobody"}), "nobody".to_owned()),
         Leadership::Unknown => {
-            let text = cause
-                .as_deref()
-                .unwrap_or("the state has changed meanwhile");
-            let text = format!("cannot tell: {text}");
-            (json!({"state": "unknown", "cause": cause}), text)
+            let cause = status.and_then(cause);
+            let mut json = json!({"state": "unknown", "cause": cause});
+            let text = if let Some(holder) =
+                status.and_then(|status| Holder::of(None, status.holder.as_ref()))
+            {
+                json["holder"] = json!(holder);
+                format!("held by {holder}")
+            } else {
+                format!(
+                    "cannot tell: {}",
+                    cause
+                        .as_deref()
+                        .unwrap_or("the state has changed meanwhile")
+                )
+            };
+            (json, text)
         }
     };
     if !out.json {

@@ -175,11 +175,12 @@ impl ForcedRelease {
     fn is_certain(&self) -> bool {
         let silent = faults(&self.nodes).len();
         let (owner, most) = self.owners.first().copied().unwrap_or((OwnerId::SHARED, 0));
-        let lost = match owner {
+        let lost = if owner == OwnerId::SHARED {
             // Assume the worst case for a shared holder: it has a key on every node that did not answer, and on only as
             // many of the others as it needs for a quorum.
-            OwnerId::SHARED => most.min(self.needed.saturating_sub(silent)),
-            _ => most,
+            most.min(self.needed.saturating_sub(silent))
+        } else {
+            most
         };
         lost > self.nodes.len() - self.needed || most + silent < self.needed
     }

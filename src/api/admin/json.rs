@@ -1,9 +1,15 @@
 //! Serializers for fields whose JSON form differs from the derived one.
 
+use std::time::Duration;
+
 use serde::Serializer;
 use serde::ser::SerializeMap;
 
 pub(super) use crate::proto::json::millis;
+
+pub(super) fn elapsed<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error> {
+    millis(&Some(*span), to)
+}
 
 /// Writes `{"resource": "é", "resource_hex": "c3a9"}`. The first field is null if the bytes are not UTF-8.
 pub(super) fn resource<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {

@@ -1,10 +1,11 @@
 //! Lists the locks on the nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::KeyState;
 use super::scan::{LISTING, Limits, Scan};
 use super::verdict::{self, LockState};
+use super::{ClientInfo, KeyState};
 use crate::api::client::Client;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 
@@ -56,8 +57,14 @@ pub struct Listed {
     pub state: LockState,
     /// The holder's label.
     pub label: Option<String>,
+    /// See [`Status::holder`](crate::Status::holder).
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub holder: Option<ClientInfo>,
     /// The number of nodes that have a key for this lock, of any owner.
     pub copies: usize,
+    /// The time until the lock ends, or without a quorum until its first key expires.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) left: Option<Duration>,
 }
 
 /// The maximum number of locks that one request reads, and the maximum total size of their names. Requests must be
@@ -79,7 +86,7 @@ impl Client {
     /// Dropping the future ends the search.
     ///
     /// # Round trips
-    /// One per 500 keys of any kind on a node, and one per 128 locks.
+    /// One per 500 keys of any kind on a node, one per 128 locks, and on Redis one per 64 holders.
     ///
     /// # Guarantee
     /// A complete listing has every lock that was held throughout the call. Locks that were acquired or released during
@@ -100,7 +107,8 @@ impl Client {
     /// # }
     /// ```
     pub async fn list(&self, prefix: impl AsRef<[u8]>) -> Listing {
-        self.list_within(prefix.as_ref(), LISTING).await
+        let listing = self.list_within(prefix.as_ref(), LISTING).await;
+        self.name_holders(listing).await
     }
 
     pub(super) async fn list_within(&self, prefix: &[u8], limits: Limits) -> Listing {
@@ -195,6 +203,10 @@ fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
         (!gone).then(|| Listed {
             resource,
             label: verdict::label(&keys),
+            holder: ClientInfo::from_label(&keys),
+            left: state
+                .left()
+                .or_else(|| keys.iter().filter_map(|key| key.owner()?.1).min()),
             state,
             copies,
         })

@@ -22,11 +22,13 @@ use crate::clock::Instant;
 use crate::config::check_resource;
 use crate::error::{AcquireError, ConfigError};
 use crate::proto::record::done_key;
+use crate::proto::reports::is_default_label;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 use crate::quorum::Quorum;
 
 mod check;
 mod force;
+mod holders;
 #[cfg(feature = "serde")]
 mod json;
 mod label;
@@ -42,6 +44,7 @@ pub use check::{
     ClockReading, DriftReport, DriftVerdict, Finding, NodeDrift, NodeReport, Report, Severity,
 };
 pub use force::{ForceReleaseError, ForcedRelease};
+pub use holders::ClientInfo;
 pub use list::{Listed, Listing};
 pub use marks::{ForgetError, Mark, Marks};
 pub use verdict::{LockState, NodeKey, Status};
@@ -68,7 +71,7 @@ impl Client {
     /// Dropping the future has no effect.
     ///
     /// # Round trips
-    /// One.
+    /// One. On Redis, a second one names the clients of a held lock.
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -94,18 +97,22 @@ impl Client {
         let (state, settings) = (verdict::judge(&keys), self.core().settings());
         let limit = settings.lease_limit(false);
         let exceeded_max_ttl = limit.filter(|limit| state.left() > Some(*limit));
-        Ok(Status {
+        let status = Status {
             resource: resource.to_vec(),
             state,
             exceeded_max_ttl,
             label: verdict::label(&keys),
+            holder: ClientInfo::from_label(&keys),
+            readers: Vec::new(),
+            waiters: Vec::new(),
             last_run: last_run(&marks),
             waiting,
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),
             nodes: self.named(keys),
-        })
+        };
+        Ok(self.name_clients(status).await)
     }
 
     /// Returns the number of clients in the lock's queue. Each client normally queues on a quorum of nodes, so the
@@ -180,7 +187,12 @@ impl Client {
         Quorum::of(self.names().len())
     }
 
-    fn named(&self, keys: Vec<KeyState>) -> Vec<NodeKey> {
+    fn named(&self, mut keys: Vec<KeyState>) -> Vec<NodeKey> {
+        for key in &mut keys {
+            if let KeyState::Lock { label, .. } = key {
+                label.take_if(|label| is_default_label(label));
+            }
+        }
         let node = |(name, state): (&Arc<str>, KeyState)| NodeKey {
             node: name.to_string(),
             state,

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use super::ClientInfo;
 use crate::api::jobs::LastRun;
+use crate::proto::reports::is_default_label;
 use crate::proto::{Fault, KeyState, OwnerId};
 use crate::quorum::Quorum;
 
@@ -27,6 +29,17 @@ pub struct Status {
     /// The holder's label: see [`Client::label`](crate::Client::label). It is not authenticated: anyone who may write
     /// keys can write a label.
     pub label: Option<String>,
+    /// The process that holds the lock exclusively, from its first extension on, unless the lock has a label. A detached
+    /// lease may still show an earlier holder.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub holder: Option<ClientInfo>,
+    /// The clients that have extended a shared hold of the lock, with the limits of [`Status::waiters`].
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub readers: Vec<ClientInfo>,
+    /// On Redis, the clients that have waited ten seconds for a held lock, the earliest first. A node keeps eight
+    /// clients for each lock, and a client reports eight locks. A client that has died stays for up to 40 s.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub waiters: Vec<ClientInfo>,
     /// The last successful run of a [`Job`](crate::Job) under this lock, if there has been one.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub last_run: Option<LastRun>,
@@ -236,13 +249,20 @@ pub(in crate::api) fn is_reserved<'a>(keys: impl ExactSizeIterator<Item = &'a Ke
     reservations.count() > spare
 }
 
-/// Returns the label of the owner that has a quorum.
-pub(super) fn label(keys: &[KeyState]) -> Option<String> {
-    let holder = judge(keys).owner()?;
-    keys.iter().find_map(|key| match key {
-        KeyState::Lock { owner, label, .. } if *owner == holder => label.clone(),
+/// Returns each node's label of the owner that has a quorum, including default labels.
+pub(super) fn labels(keys: &[KeyState]) -> impl Iterator<Item = &str> {
+    let holder = judge(keys).owner();
+    keys.iter().filter_map(move |key| match key {
+        KeyState::Lock { owner, label, .. } if Some(*owner) == holder => label.as_deref(),
         _ => None,
     })
+}
+
+/// Returns the label that the application has given the lock.
+pub(super) fn label(keys: &[KeyState]) -> Option<String> {
+    labels(keys)
+        .find(|label| !is_default_label(label))
+        .map(str::to_owned)
 }
 
 #[cfg(test)]

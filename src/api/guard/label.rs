@@ -103,7 +103,7 @@ impl Announcement {
         Some(Announcement {
             term: record.version.0,
             revision: record.version.1,
-            owner: OwnerId(u32::from_str_radix(parts.next()?, 16).ok()?),
+            owner: OwnerId::new(u32::from_str_radix(parts.next()?, 16).ok()?),
             value: parts.next().map(str::to_owned),
         })
     }
@@ -349,7 +349,7 @@ impl LabelWriter {
         let announcement = Announcement {
             term: term.into(),
             revision: state.revision,
-            owner: OwnerId(owner.head()),
+            owner: OwnerId::new(owner.head()),
             value: state.text.clone(),
         };
         let op = AdminOp::WriteRecord(Arc::new(RecordWrite {
@@ -412,7 +412,7 @@ mod tests {
             let sent = Announcement {
                 term: 129,
                 revision: 2,
-                owner: OwnerId(0xab),
+                owner: OwnerId::new(0xab),
                 value: value.map(str::to_owned),
             };
             let record = sent.clone().into_record();

@@ -84,6 +84,10 @@ pub(crate) struct Lease {
     /// Callers to wake when the validity falls to a threshold, sorted by threshold.
     warnings: ThinVec<(Duration, oneshot::Sender<()>)>,
     join: Option<Box<PendingJoin>>,
+    /// Whether the client keeps up its report as a holder for the sake of this lease.
+    pub(crate) is_reported: bool,
+    /// From when an extension is followed by a default label, if the lease needs one.
+    pub(crate) label_due: Instant,
 }
 
 /// The progress of restoring the key on nodes that may have lost it (P7).
@@ -174,6 +178,8 @@ impl Lease {
             requested: None,
             warnings: ThinVec::new(),
             join: None,
+            is_reported: false,
+            label_due: started,
         });
         lease.report_margin(parts, now);
         lease
@@ -216,13 +222,21 @@ impl Lease {
     /// reported for one or two configured nodes, where the quorum needs every node.
     fn report_margin(&self, parts: &mut Parts, now: Instant) {
         if parts.quorum.spare() > 0 && self.silent.is_empty() {
-            let margin = (parts.nodes.healthy(now)).saturating_sub(parts.quorum.needed());
+            let margin = parts
+                .nodes
+                .healthy(now)
+                .len()
+                .saturating_sub(parts.quorum.needed());
             parts.outbox.count(Meter::Margin(margin));
         }
     }
 
     pub(crate) fn hold(&self) -> &Hold {
         &self.hold
+    }
+
+    pub(crate) fn held_since(&self) -> Instant {
+        self.held_since
     }
 
     pub(crate) fn hold_id(&self) -> HoldId {

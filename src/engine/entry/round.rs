@@ -79,6 +79,12 @@ impl PendingRound {
         if parts.inbox.is_some() && kind.adopts().is_none() {
             owner = owner.waking_queue();
         }
+        if let Some(reporter) = &parts.config.reporter
+            && let Some(stamp) = reporter.stamp(now)
+            && kind.adopts().is_none()
+        {
+            owner = owner.stamped(stamp);
+        }
         if spec.shared {
             owner = owner.sharing();
         }

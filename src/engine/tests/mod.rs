@@ -71,6 +71,7 @@ impl Scene {
         let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
         let rules = EngineConfig {
             shared: None,
+            reporter: None,
             names: ["a", "b", "c"].map(Arc::from).into(),
             queue_prefix: None,
             guard: RestartGuard::Off,

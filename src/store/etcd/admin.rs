@@ -10,6 +10,7 @@ use super::format::{queue_prefix, seconds};
 use super::grpc::{Status, unless_fatal};
 use super::locks::MAX_ATTEMPTS;
 use super::txn::{NO_LEASE, Txn};
+use crate::proto::reports::{is_default_label, may_replace_label};
 use crate::proto::side_keys::{label_key, label_of};
 use crate::proto::{AdminOp, AdminReply, FaultKind, KeyState, NodeReport, OwnerToken, printable};
 
@@ -44,6 +45,7 @@ impl EtcdStore {
             }
             AdminOp::Inspect(key) => AdminReply::Server(Box::new(self.inspect(key).await?)),
             AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
+            AdminOp::Reports { .. } => AdminReply::Reports(Vec::new()),
             AdminOp::CountWaiters(key) => {
                 AdminReply::Count(self.api.count(&queue_prefix(key)).await?)
             }
@@ -124,7 +126,20 @@ impl EtcdStore {
         let Some(lock) = self.api.get(key).await? else {
             return Ok(false);
         };
-        let txn = Txn::new().if_value(key, &owner.hex());
+        let mut txn = Txn::new().if_value(key, &owner.hex());
+        if is_default_label(text) {
+            let stored = self.api.get(&label_key(key)).await?;
+            let old = stored
+                .as_ref()
+                .and_then(|stored| label_of(&owner.hex(), &stored.value));
+            if old.is_some_and(|old| !may_replace_label(&old, text)) {
+                return Ok(true);
+            }
+            // It is written only once, so it must not get a lease that an extension has just replaced.
+            txn = txn
+                .if_lease(key, lock.lease)
+                .if_unchanged(&label_key(key), stored.as_ref());
+        }
         let txn = match text {
             "" => txn.delete(&label_key(key)),
             // The label shares the lock's lease, and so is deleted with it.

@@ -61,6 +61,11 @@ static LABEL: Sql = Sql::new(
     &[Type::BYTEA, Type::TEXT, Type::TEXT, Type::FLOAT8],
 );
 
+static DEFAULT_LABEL: Sql = Sql::new(
+    include_str!("sql/default_label.sql"),
+    &[Type::BYTEA, Type::TEXT, Type::TEXT],
+);
+
 /// Makes the holder's release send a notification. A mark that is lost only delays a waiter.
 static REQUEST_NOTIFICATION: Sql = Sql::new(
     "
@@ -120,12 +125,18 @@ impl Session {
                 bytes = locks.iter().map(|(key, _)| &**key).collect();
                 let locks = bytes.iter().zip(locks.iter());
                 locks
-                    .map(|(key, (_, owner))| LABEL.with(&[key, owner, text, &lasts]))
+                    .map(|(key, (_, owner))| {
+                        if admin_op.is_report() {
+                            DEFAULT_LABEL.with(&[key, owner, text])
+                        } else {
+                            LABEL.with(&[key, owner, text, &lasts])
+                        }
+                    })
                     .collect()
             }
             AdminOp::Inspect(_) => vec![INSPECT.with(&[])],
             AdminOp::CountWaiters(key) => vec![QUEUE_COUNT.with(&[key, &self.places.client])],
-            AdminOp::Time | AdminOp::Settings(_) => Vec::new(),
+            AdminOp::Time | AdminOp::Settings(_) | AdminOp::Reports { .. } => Vec::new(),
         };
         let committed = self.run(&queries, LOCK_TIMEOUT).await?;
         let results: Result<Vec<_>, _> = committed.results.into_iter().collect();
@@ -186,6 +197,7 @@ impl Session {
                 AdminReply::Count(usize::try_from(count).unwrap_or(0))
             }
             AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
+            AdminOp::Reports { .. } => AdminReply::Reports(Vec::new()),
             AdminOp::Time => AdminReply::Time(Some(time)),
         })
     }

@@ -12,7 +12,8 @@ use super::{Script, plain};
 use crate::proto::queue::all_clients_channel;
 use crate::proto::record::{DONE, Record};
 use crate::proto::register::{origin_key, settings_key};
-use crate::proto::shared_settings::Entry;
+use crate::proto::reports::ClientReport;
+use crate::proto::shared_settings::{Announcement, Entry};
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, NodeReport, printable};
 
@@ -142,20 +143,29 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             to.write(&[b"ZCARD", &queue_key(key)]);
             1
         }
-        AdminOp::Settings(None) => {
-            to.call(Script::Settings, &[Some(&settings_key(prefix))], &[]);
+        AdminOp::Settings(line) => {
+            exchange_lines(&settings_key(prefix), line.as_deref(), to);
             1
         }
-        AdminOp::Settings(Some(entry)) => {
-            let lifetime = digits(entry.lifetime.as_millis() as u64);
-            let arguments = [entry.id.as_bytes(), entry.text.as_bytes(), &lifetime];
-            to.call(Script::Settings, &[Some(&settings_key(prefix))], &arguments);
+        AdminOp::Reports { topic, line } => {
+            exchange_lines(&topic.key(prefix), line.as_deref(), to);
             1
         }
         AdminOp::Time => {
             to.write(&[b"TIME"]);
             1
         }
+    }
+}
+
+/// Writes the command that stores `line` under `key`, if it is given, and reads all lines.
+fn exchange_lines(key: &[u8], line: Option<&Announcement>, to: &mut Pipeline) {
+    if let Some(line) = line {
+        let lifetime = digits(line.lifetime.as_millis() as u64);
+        let arguments = [line.id.as_bytes(), line.text.as_bytes(), &lifetime];
+        to.call(Script::Settings, &[Some(key)], &arguments);
+    } else {
+        to.call(Script::Settings, &[Some(key)], &[]);
     }
 }
 
@@ -225,6 +235,10 @@ pub(super) fn answer(
         (AdminOp::Settings(_), [reply]) => {
             let (now, record) = parse::<(u64, Vec<u8>)>(reply)?;
             AdminReply::Settings(Entry::decode_all(&record, Duration::from_millis(now)))
+        }
+        (AdminOp::Reports { .. }, [reply]) => {
+            let (now, lines) = parse::<(u64, Vec<u8>)>(reply)?;
+            AdminReply::Reports(ClientReport::decode_all(&lines, Duration::from_millis(now)))
         }
         (AdminOp::Time, _) => AdminReply::Time(read_clock(replies)),
         _ => return Err(FaultKind::Protocol.into()),

@@ -14,6 +14,7 @@ use super::Listed;
 use super::errors::with_patterns;
 use crate::proto::record::RecordWrite;
 use crate::proto::register::tag_of_slot;
+use crate::proto::reports::Topic;
 use crate::proto::{AdminOp, AdminReply, Fault, Locator, Op, Reply};
 
 /// The names of one node's keys.
@@ -143,6 +144,11 @@ impl Keyspace {
                     record: write.record.clone(),
                     ..**write
                 });
+            }
+            Op::Admin(AdminOp::Reports { topic, .. }) => {
+                if let Topic::Readers(key) | Topic::Waiters(key) = topic {
+                    *key = stored(key).into();
+                }
             }
             Op::Admin(AdminOp::Time | AdminOp::Settings(_)) | Op::RecordFounders { .. } => {}
             Op::Grant { key, .. }

@@ -19,5 +19,13 @@ if ARGV[4] == '1' then
   -- Waiters sleep until the expiry that they last saw, so they must look again.
   redis.pcall('PUBLISH', KEYS[1], '1 freed')
 end
+-- A default label does not replace one that the application has written.
+local DEFAULT = ', process %d+, since .* %(unlabelled%)$'
+if ARGV[2]:find(DEFAULT) then
+  local old = redis.call('GETRANGE', KEYS[2], '0', '300')
+  if old:sub(1, #ARGV[1] + 1) == ARGV[1] .. ' ' and not old:find(DEFAULT) then
+    return 1
+  end
+end
 redis.call('SET', KEYS[2], ARGV[1] .. ' ' .. ARGV[2], 'PX', ARGV[3])
 return 1

@@ -1,4 +1,4 @@
--- Reads the record of the clients' shared settings, and stores one client's entry in it.
+-- Reads the record of the clients' shared settings or one of their reports, and stores one client's entry in it.
 --
 -- KEYS[1]  the record: lines of '<id> <first> <last> <expires> <text>', the most recent first
 -- ARGV[1]  the entry's id     ARGV[2]  its text     ARGV[3]  its lifetime in milliseconds

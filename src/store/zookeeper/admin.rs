@@ -9,6 +9,7 @@ use super::format::{Holder, key_of};
 use super::locks::{Change, Locks, retry};
 use super::now;
 use crate::proto::record::{Record, RecordWrite, lock_of_done, lock_of_ticket};
+use crate::proto::reports::may_replace_label;
 use crate::proto::{AdminOp, AdminReply, KeyState, OwnerToken};
 
 pub(super) async fn execute(
@@ -60,6 +61,7 @@ pub(super) async fn execute(
             super::check::inspect(locks, key, default_ttl).await?,
         )),
         AdminOp::Settings(_) => AdminReply::Settings(Vec::new()),
+        AdminOp::Reports { .. } => AdminReply::Reports(Vec::new()),
         AdminOp::CountWaiters(key) => {
             let (_, children) = tokio::try_join!(session.sync(), locks.children(key))?;
             AdminReply::Count(children.entries.len())
@@ -112,6 +114,9 @@ async fn label(
     let Some(mut holder) = seen.held_by(owner).cloned() else {
         return Ok(false);
     };
+    if new_ttl.is_none() && !may_replace_label(&holder.label, text) {
+        return Ok(true);
+    }
     text.clone_into(&mut holder.label);
     let Some(ttl) = new_ttl else {
         let change = Change::Update(holder);

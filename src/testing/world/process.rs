@@ -67,13 +67,20 @@ impl Process {
         if self.frozen_until > now {
             return false;
         }
-        while let Ok((setup, commands)) = self.start_requests.try_recv() {
+        while let Ok((mut setup, commands)) = self.start_requests.try_recv() {
             let settings = setup.nodes.into_iter().map(|(_, mut settings)| {
                 settings.seed = self.rng.draw();
                 settings
             });
             let conns = vec![Vec::new(); self.nodes.len()];
-            let settings = settings.collect();
+            let settings: Vec<_> = settings.collect();
+            // A run must depend on nothing but its seed.
+            if let Some(reporter) = &mut setup.rules.reporter {
+                reporter.client = settings[0].seed;
+                reporter.identity.host = "host".to_owned();
+                reporter.identity.process = 1;
+                reporter.wall_clock = Default::default;
+            }
             let hub = Hub::new(setup.rules, settings, setup.clock, random(&mut self.rng));
             self.running.push(Running {
                 hub,

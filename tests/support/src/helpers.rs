@@ -69,12 +69,13 @@ pub fn key(name: &str) -> String {
 }
 
 /// Whether a key is meant to outlive every lock. These are the marker that detects data loss, the registers of fencing
-/// tokens, and the founding record of a new set.
+/// tokens, the founding record of a new set, and the clients' settings and reports.
 pub fn stays(key: &[u8]) -> bool {
     key == b"quorumlock:since"
         || key.ends_with(b"}:t")
         || key.ends_with(b"}:founders")
         || key.ends_with(b"}:settings")
+        || key.windows(10).any(|part| part == b"}:reports:")
 }
 
 /// Whether `seen` is the SET of a grant, sent directly or by a script. Only grants use `NX` on a lock's key.

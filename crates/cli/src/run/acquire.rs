@@ -141,8 +141,7 @@ pub(super) async fn report_holder(
 ) {
     let status = blocking_lock(plan).await;
     let obstacle = obstacle(plan, status.as_ref()).await;
-    let label = status.and_then(|status| status.label);
-    let more = serde_json::json!({"holder": label.as_deref().map(Holder::of_label)});
+    let more = serde_json::json!({"holder": status.as_ref().and_then(Holder::of_status)});
     out.report_with(kind, text(&obstacle), more);
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::proto::FaultKind;
 
 fn owner(number: u32) -> OwnerId {
-    OwnerId(0xa7a7_a7a0 + number)
+    OwnerId::new(0xa7a7_a7a0 + number)
 }
 
 /// Builds one node's key state per character: `0` is absent, `x` no answer, `f` foreign data, `r` a reservation, and

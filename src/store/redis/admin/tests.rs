@@ -21,7 +21,7 @@ fn state(owner: &str, left: i64, label: &str) -> KeyState {
 #[test]
 fn key_is_classified_as_lock_absent_or_foreign() {
     let lock = |left: Option<u64>| KeyState::Lock {
-        owner: OwnerId(0xa7a7_a7a1),
+        owner: OwnerId::new(0xa7a7_a7a1),
         left: left.map(Duration::from_millis),
         label: None,
     };

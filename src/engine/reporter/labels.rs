@@ -1,0 +1,157 @@
+//! Default labels, for the leases that no stamp leads to this client: attached ones, and all on the other stores.
+//!
+//! One request is in flight at a time, and a pause follows it. So labels take a small share of a store's time, and a
+//! client with thousands of leases labels them gradually.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{MIN_HOLD, ReporterConfig};
+use crate::clock::Instant;
+use crate::engine::command::HoldId;
+use crate::engine::entry::Lease;
+use crate::engine::id::LockId;
+use crate::engine::parts::Parts;
+use crate::engine::table::LockTable;
+use crate::proto::{AdminOp, AdminReply, Op, Reply, RequestId};
+
+/// A lease that finds the queue full tries again at its next extension.
+const MAX_QUEUED: usize = 1024;
+
+/// The most leases in one request. Extensions wait behind it.
+const BATCH: usize = 16;
+
+/// The pause after a request as a multiple of its duration, and the bounds of that pause.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+
+#[derive(Default)]
+pub(in crate::engine) struct Labels {
+    /// Each hold with the earliest time for its label.
+    queue: VecDeque<(HoldId, Instant)>,
+    in_flight: Option<Batch>,
+    paused_until: Option<Instant>,
+}
+
+struct Batch {
+    id: RequestId,
+    sent: Instant,
+    holds: Vec<HoldId>,
+}
+
+impl Labels {
+    pub(super) fn on_extension(&mut self, lease: &mut Lease, now: Instant) {
+        if lease.label_due <= now && self.queue.len() < MAX_QUEUED {
+            lease.label_due = Instant::FAR;
+            let from = now.max(lease.held_since().after(MIN_HOLD));
+            self.queue.push_back((lease.hold_id(), from));
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        let (_, from) = self.queue.front().filter(|_| self.in_flight.is_none())?;
+        self.paused_until.max(Some(*from))
+    }
+
+    pub(super) fn poll(
+        &mut self,
+        config: &ReporterConfig,
+        table: &mut LockTable,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        if self.due().is_none_or(|due| due > now) {
+            return;
+        }
+        let (nodes, wall) = (parts.nodes.usable(now), (config.wall_clock)());
+        let (mut holds, mut locks, mut terms) = (Vec::new(), Vec::new(), None);
+        self.queue.retain(|&(hold, from)| {
+            if from > now || locks.len() == BATCH {
+                return true;
+            }
+            let Some(lease) = lease_of(hold, table) else {
+                return false;
+            };
+            if nodes.is_empty() {
+                lease.label_due = now;
+                return false;
+            }
+            // The leases of a request share their text and its lifetime.
+            let since = wall.saturating_sub(now.since(lease.held_since())).as_secs();
+            let longest = lease
+                .hold()
+                .spec()
+                .terms
+                .timing
+                .ttl()
+                .max(parts.config.max_ttl);
+            if *terms.get_or_insert((since, longest)) != (since, longest) {
+                return true;
+            }
+            // Only on Redis does a label expire apart from its lock.
+            if config.is_redis {
+                lease.label_due = now.after(longest);
+            }
+            holds.push(hold);
+            locks.push((Arc::clone(&lease.hold().spec().key), lease.secret().owner));
+            false
+        });
+        if let Some((since, longest)) = terms {
+            let op = Op::Admin(AdminOp::Label {
+                locks: locks.into(),
+                text: config.identity.to_label(Duration::from_secs(since)),
+                lasts: 2 * longest,
+                leave: false,
+            });
+            let id = parts.outbox.request(nodes, LockId::NONE, &op);
+            self.in_flight = Some(Batch {
+                id,
+                sent: now,
+                holds,
+            });
+        }
+    }
+
+    /// The first reply ends a request. After a failure, each lease tries again at its next extension.
+    pub(in crate::engine) fn on_reply(
+        &mut self,
+        id: RequestId,
+        reply: &Reply,
+        table: &mut LockTable,
+        now: Instant,
+    ) {
+        let Some(batch) = self.in_flight.take_if(|batch| batch.id == id) else {
+            return;
+        };
+        let pause = now.since(batch.sent) * PAUSE_FACTOR;
+        self.paused_until = Some(now.after(pause.clamp(PAUSE.0, PAUSE.1)));
+        if !matches!(reply, Reply::Admin(reply) if **reply == Ok(AdminReply::Done(true))) {
+            for hold in batch.holds {
+                if let Some(lease) = lease_of(hold, table) {
+                    lease.label_due = now;
+                }
+            }
+        }
+    }
+}
+
+/// The lease of `hold`, even if it has since passed to another caller.
+fn lease_of(hold: HoldId, table: &mut LockTable) -> Option<&mut Lease> {
+    table
+        .lease_mut(hold.lock())
+        .filter(|lease| lease.hold_id().grant == hold.grant)
+}
+
+/// If `op` removes the application's label, the next extension brings the default one back.
+pub(super) fn on_query(op: &AdminOp, table: &mut LockTable, now: Instant) {
+    if let AdminOp::Label { locks, text, .. } = op
+        && text.is_empty()
+    {
+        for (key, _) in locks.iter() {
+            if let Some(lease) = table.find(key).and_then(|id| table.lease_mut(id)) {
+                lease.label_due = now;
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The reports beside single locks, whose keys do not lead to this client: that it reads the lock, or waits for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{MIN_HOLD, Writer};
+use crate::clock::Instant;
+use crate::engine::command::HoldId;
+use crate::engine::entry::Lease;
+use crate::engine::id::WaiterId;
+use crate::engine::parts::Parts;
+use crate::engine::table::LockTable;
+use crate::proto::reports::Topic;
+
+/// A wait of this length is reported.
+const LONG_WAIT: Duration = Duration::from_secs(10);
+
+/// The shortest time between two searches for long waits.
+const SEARCH_PAUSE: Duration = Duration::from_secs(2);
+
+/// The most reports at a time. Each costs its own writes.
+const MAX_LISTED: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Listed {
+    lines: Vec<Line>,
+    search_at: Option<Instant>,
+}
+
+struct Line {
+    topic: Topic,
+    caller: Caller,
+    since: Instant,
+    due: Instant,
+    is_written: bool,
+}
+
+enum Caller {
+    Reader(HoldId),
+    Waiter(WaiterId),
+}
+
+impl Listed {
+    pub(super) fn on_read_extended(&mut self, lease: &Lease, now: Instant) {
+        let topic = Topic::Readers(Arc::clone(&lease.hold().spec().key));
+        self.add(
+            topic,
+            Caller::Reader(lease.hold_id()),
+            lease.held_since(),
+            now,
+        );
+    }
+
+    fn add(&mut self, topic: Topic, caller: Caller, since: Instant, now: Instant) {
+        if self.lines.len() < MAX_LISTED && self.lines.iter().all(|line| line.topic != topic) {
+            let due = now.max(since.after(MIN_HOLD));
+            self.lines.push(Line {
+                topic,
+                caller,
+                since,
+                due,
+                is_written: false,
+            });
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.lines
+            .iter()
+            .map(|line| line.due)
+            .chain(self.search_at)
+            .min()
+    }
+
+    pub(super) fn poll(
+        &mut self,
+        writer: &mut Writer,
+        table: &LockTable,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
+        if parts.waiters.len() == 0 {
+            self.search_at = None;
+        } else if *self.search_at.get_or_insert(now.after(LONG_WAIT)) <= now {
+            self.add_long_waits(parts, now);
+        }
+        self.lines.retain_mut(|line| {
+            let goes_on = match line.caller {
+                Caller::Reader(hold) => table
+                    .get(hold.lock())
+                    .is_some_and(|entry| entry.is_held_by(hold)),
+                Caller::Waiter(id) => parts.waiters.get(id).is_some(),
+            };
+            if goes_on && line.due <= now {
+                let elapsed = now.since(line.since).as_millis().to_string();
+                line.due = writer.write(line.topic.clone(), &[elapsed], parts, now);
+                line.is_written = true;
+            } else if !goes_on && line.is_written {
+                writer.write(line.topic.clone(), &[], parts, now);
+            }
+            goes_on
+        });
+    }
+
+    fn add_long_waits(&mut self, parts: &Parts, now: Instant) {
+        let (mut long, mut next) = (Vec::new(), now.after(LONG_WAIT));
+        for (id, waiter) in parts.waiters.firsts() {
+            if now.since(waiter.entered) >= LONG_WAIT {
+                long.push((waiter.entered, &waiter.spec.key, id));
+            } else {
+                next = next.min(waiter.entered.after(LONG_WAIT));
+            }
+        }
+        self.search_at = Some(next.max(now.after(SEARCH_PAUSE)));
+        if long.len() > MAX_LISTED {
+            long.select_nth_unstable(MAX_LISTED);
+            long.truncate(MAX_LISTED);
+        }
+        long.sort_unstable();
+        for (since, key, id) in long {
+            self.add(
+                Topic::Waiters(Arc::clone(key)),
+                Caller::Waiter(id),
+                since,
+                now,
+            );
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The report of the nodes that this client does not count, which stops a rolling restart.
+
+use std::time::Duration;
+
+use super::Writer;
+use crate::clock::Instant;
+use crate::engine::parts::Parts;
+use crate::proto::reports::Topic;
+use crate::quorum::NodeSet;
+
+/// A client counts as active for this long after its last call, which covers one that locks once a minute.
+const ACTIVE_FOR: Duration = Duration::from_secs(120);
+
+/// A change is reported if it lasts about this long. So a reconnect or a short-lived process writes nothing.
+const DELAY: Duration = Duration::from_secs(1);
+
+/// A node that is too slow, or that drops its connections, counts most of the time and still fails calls. It is
+/// reported once it has dropped out `FLAPS` times, each within `FLAP_GAP` of the last.
+const FLAPS: u32 = 3;
+const FLAP_GAP: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct MissingNodes {
+    active_until: Option<Instant>,
+    /// The nodes that counted in the last step.
+    counted: NodeSet,
+    dropouts: Vec<Dropouts>,
+    /// The nodes of the last report.
+    reported: NodeSet,
+    change_at: Option<Instant>,
+    repeat_at: Option<Instant>,
+}
+
+/// The recent times that one node has ceased to count.
+struct Dropouts {
+    node: usize,
+    count: u32,
+    last: Instant,
+    state: String,
+}
+
+impl MissingNodes {
+    pub(super) fn on_lock_used(&mut self, now: Instant) {
+        self.active_until = Some(now.after(ACTIVE_FOR));
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.change_at.into_iter().chain(self.repeat_at).min()
+    }
+
+    pub(super) fn poll(&mut self, writer: &mut Writer, parts: &mut Parts, now: Instant) {
+        // With fewer than three nodes, none may be restarted anyway.
+        if parts.quorum.spare() == 0 {
+            return;
+        }
+        if parts.leases > 0 || parts.waiters.len() > 0 {
+            self.on_lock_used(now);
+        }
+        let mut missing = self.observe(parts, now);
+        if self.active_until <= Some(now) {
+            missing = NodeSet::EMPTY;
+        }
+        if missing == self.reported {
+            self.change_at = None;
+        } else if self.change_at.is_none() {
+            self.change_at = Some(now.after(writer.jittered(DELAY)));
+        }
+        if self.due().is_some_and(|due| due <= now) {
+            let details = self.describe(missing, parts, now);
+            let repeat_at = writer.write(Topic::MissingNodes, &details, parts, now);
+            self.repeat_at = (!missing.is_empty()).then_some(repeat_at);
+            (self.reported, self.change_at) = (missing, None);
+        }
+    }
+
+    /// Returns the nodes that rounds cannot count on.
+    fn observe(&mut self, parts: &mut Parts, now: Instant) -> NodeSet {
+        let counted = parts.nodes.healthy(now);
+        self.dropouts
+            .retain(|dropouts| now.since(dropouts.last) < FLAP_GAP);
+        for node in std::mem::replace(&mut self.counted, counted)
+            .minus(counted)
+            .iter()
+        {
+            let earlier = self
+                .dropouts
+                .extract_if(.., |dropouts| dropouts.node == node)
+                .next();
+            self.dropouts.push(Dropouts {
+                node,
+                count: earlier.map_or(1, |earlier| earlier.count.saturating_add(1)),
+                last: now,
+                state: parts.nodes.statuses(now)[node].state.to_string(),
+            });
+        }
+        let flapping = self
+            .dropouts
+            .iter()
+            .filter(|dropouts| dropouts.count >= FLAPS);
+        parts
+            .quorum
+            .all()
+            .minus(counted)
+            .or(flapping.map(|dropouts| dropouts.node).collect())
+    }
+
+    fn describe(&self, missing: NodeSet, parts: &Parts, now: Instant) -> Vec<String> {
+        let statuses = parts.nodes.statuses(now);
+        let describe = |node: usize| {
+            let state = match self.dropouts.iter().find(|dropouts| dropouts.node == node) {
+                Some(dropouts) if self.counted.contains(node) => {
+                    format!("repeatedly {}", dropouts.state)
+                }
+                _ => statuses[node].state.to_string(),
+            };
+            [statuses[node].name.to_string(), state]
+        };
+        missing.iter().flat_map(describe).collect()
+    }
+}
