@@ -408,7 +408,8 @@ fn gate_waits_for_a_ticket_on_a_bare_quorum() {
 #[test]
 fn gate_waits_for_a_holder_that_misses_a_node() {
     let world = persistent(3);
-    let holder = start(&world, Auto);
+    // Like a released client, it writes no reports.
+    let holder = connected(&world, config(&world, Auto).client_name("off"));
     world.link(holder.0, 0).swallow();
     let _held = acquire(&world, &holder);
     run(&world, 2 * DELAY);
@@ -420,7 +421,7 @@ fn gate_waits_for_a_holder_that_misses_a_node() {
 #[test]
 fn gate_waits_for_clients_with_another_guard() {
     let world = persistent(3);
-    let service = start(&world, Auto);
+    let service = connected(&world, config(&world, Auto).client_name("off"));
     let _held = acquire(&world, &service);
     world.server(0).restart_with_data();
     assert_gate_is_shut(&world, TrustAof, "different restart_guard");

@@ -125,6 +125,10 @@ impl SharedSettings {
 }
 
 impl Entry {
+    pub(crate) fn settings(&self) -> &SharedSettings {
+        &self.settings
+    }
+
     /// The `restart_delay` of this entry's clients, if they may count a restarted node later than a client with `ours`.
     pub(crate) fn wait_beyond(&self, ours: &SharedSettings) -> Option<Duration> {
         let theirs = &self.settings;

@@ -1,4 +1,4 @@
-//! The findings of `check` about other clients of the same nodes: their shared settings, and the length of their leases.
+//! The findings of `check` about other clients of the same nodes: their settings, their leases, and the nodes that they lack.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Client {
             member.set_run_id(node.run_id.as_deref());
         }
         let views = self.all(|node| self.view_of(node, report)).await;
-        let mut findings = Vec::new();
+        let mut findings = self.missing_nodes(report).await.findings(report);
         for found in ours.disagreements(&views) {
             findings.push(if found.is_dangerous {
                 Finding::warning(found.to_string(), REMEDY)

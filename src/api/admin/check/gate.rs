@@ -1,22 +1,23 @@
 //! Answers whether one node may be restarted now, which is the step between two restarts of a rolling restart.
 //!
 //! ```text
-//!   all nodes vote ─► for SETTLE ─► no lease is on a bare quorum ─► yes
-//!         ▲               │ a node fails or restarts   │
-//!         └───────────────┴────────────────────────────┘
+//!   all nodes vote ─► for SETTLE ─► all active clients count them ─► no lease is on a bare quorum ─► yes
+//!         ▲               │ a node fails or restarts                   │
+//!         └───────────────┴────────────────────────────────────────────┘
 //! ```
 
-use std::collections::HashSet;
 use std::time::Duration;
 
+use super::exposure::{Exposure, Leases};
 use super::report::{Finding, Report};
 use super::restarts::are_independent;
-use crate::api::admin::{LockState, OwnerId};
+use crate::api::admin::scan::LISTING;
+use crate::api::admin::text::short;
 use crate::api::broadcast::Broadcaster;
 use crate::api::client::Client;
 use crate::config::show;
 use crate::engine::Command;
-use crate::error::{AcquireError, ConfigError, Printable};
+use crate::error::{AcquireError, ConfigError};
 
 /// The time for other clients to reconnect to a node that has returned, and to restore their keys on it.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -24,15 +25,41 @@ const SETTLE: Duration = Duration::from_secs(5);
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Leases, each as its resource and its exclusive owner.
-type Leases = HashSet<(Vec<u8>, Option<OwnerId>)>;
+/// A reason for the answer no.
+pub(super) struct Obstacle {
+    pub(super) finding: Finding,
+    /// The time after which it ends by itself, if that is known.
+    pub(super) left: Option<Duration>,
+}
+
+impl Obstacle {
+    fn passing(measured: impl Into<String>, left: Duration) -> Self {
+        let finding = Finding::warning(measured, format!("wait {}", short(left.max(PAUSE))));
+        Obstacle {
+            finding,
+            left: Some(left),
+        }
+    }
+}
+
+impl From<Finding> for Obstacle {
+    fn from(finding: Finding) -> Self {
+        Obstacle {
+            finding,
+            left: None,
+        }
+    }
+}
 
 impl Client {
     /// Waits up to `wait` until any one node can be restarted or replaced without a failed call or a lost lock. The
     /// answer is [`Report::may_restart`], and the findings say what stands in the way.
     ///
-    /// The answer is yes once all nodes have served locks for five seconds, and no lease depends on every node that has
-    /// its key. Those seconds are spent even if `wait` is shorter. Unlike [`Client::check`], the call begins the restart
+    /// The answer is yes once all nodes have served locks for five seconds, no active client reports that it does not
+    /// count a node, and no lease depends on every node that has its key. A [long lease](crate::Lock::long_leases) has
+    /// accepted that risk, and only gets a note.
+    ///
+    /// The five seconds are spent even if `wait` is shorter. Unlike [`Client::check`], the call begins the restart
     /// delay of a node that has come back empty.
     ///
     /// # Errors
@@ -53,6 +80,17 @@ impl Client {
     /// # }
     /// ```
     pub async fn check_restart(&self, wait: Duration) -> Result<Report, AcquireError> {
+        self.check_restart_with(wait, |_, _| {}).await
+    }
+
+    /// [`Client::check_restart`] for the command. About once a second, `progress` gets the current obstacle, and the
+    /// time until it ends if that is known.
+    #[doc(hidden)]
+    pub async fn check_restart_with(
+        &self,
+        wait: Duration,
+        mut progress: impl FnMut(&Finding, Option<Duration>),
+    ) -> Result<Report, AcquireError> {
         if !are_independent(self.core().settings()) || self.quorum().spare() == 0 {
             let problem =
                 "a restart can be checked only for three or more independent Redis or Valkey nodes";
@@ -75,75 +113,127 @@ impl Client {
             }
             let steady = self.now().since(steady_since);
             is_final |= steady >= 2 * SETTLE;
-            let obstacle = if report.all_serve && steady >= SETTLE {
-                self.obstacle(&report, steady, &mut exposed).await
+            let verdict = if !report.all_serve || steady < SETTLE {
+                Err(unsettled(&report, steady))
+            } else if let Some(obstacle) = self.client_without_a_node(&report).await {
+                // That client does not ask all nodes for its new leases.
+                exposed = None;
+                Err(obstacle)
             } else {
-                let measured = format!("not all nodes have served locks for {}", show(SETTLE));
-                Some(Finding::warning(
-                    measured,
-                    "wait, or fix the nodes named here",
-                ))
+                self.examine_leases(&report, steady, &mut exposed).await
             };
-            if obstacle.is_none() || is_final && self.now().since(started) >= wait {
-                report.may_restart = Some(obstacle.is_none());
-                report.add(obstacle);
-                return Ok(report);
-            }
-            nodes.sleep(PAUSE).await?;
+            report.may_restart = Some(verdict.is_ok());
+            let mut findings = match verdict {
+                Ok(notes) => notes,
+                Err(obstacle) if is_final && self.now().since(started) >= wait => {
+                    vec![obstacle.finding]
+                }
+                Err(obstacle) => {
+                    progress(&obstacle.finding, obstacle.left);
+                    nodes.sleep(PAUSE).await?;
+                    continue;
+                }
+            };
+            findings.retain(|finding| !report.findings.contains(finding));
+            report.add(findings);
+            return Ok(report);
         }
     }
 
-    /// Why no node may be restarted, although all have served locks for the time `steady`.
+    /// Decides whether the leases can spare any one node, given that all nodes have served locks for
+    /// the time `steady`. Returns the notes that go with a yes.
     ///
     /// `exposed` has the leases that were on a bare quorum in every listing so far. Later leases are left out, since
     /// all nodes were asked for them, and contention would otherwise keep the answer at no.
-    async fn obstacle(
+    async fn examine_leases(
         &self,
         report: &Report,
         steady: Duration,
         exposed: &mut Option<Leases>,
-    ) -> Option<Finding> {
-        let listing = self.list("").await;
+    ) -> Result<Vec<Finding>, Obstacle> {
+        let listing = self.list_within(b"", LISTING).await;
         // A lease may be missing only because a node has failed since the check, and would never be looked for again.
         if !listing.complete && listing.faults.values().any(|why| !why.is_permanent()) {
-            return Some(Finding::warning("the locks could not be listed", "wait"));
+            return Err(unreadable("the locks"));
         }
-        let mut bare = Leases::new();
-        for lock in listing.locks {
-            if let LockState::Held { nodes, .. } | LockState::Shared { nodes, .. } = lock.state
-                && nodes == report.quorum
-            {
-                bare.insert((lock.resource, lock.state.owner()));
-            }
-        }
-        let exposed = exposed.get_or_insert_with(|| bare.clone());
-        exposed.retain(|lease| bare.contains(lease));
-        if let Some(name) = exposed.iter().map(|(name, _)| name).min() {
-            let measured = format!("lock {} needs every node that has its key", Printable(name));
-            let remedy = "wait until it is extended or ends. If it stays so, its holder does not reach all \
-                          nodes, or still uses a replaced server: stop that server";
-            return Some(Finding::warning(measured, remedy));
-        }
+        let Some(ours) = self.core().settings().shared(self.names()) else {
+            return Err(unreadable("the clients' settings"));
+        };
+        let views = self.all(|node| self.view_of(node, report)).await;
+        let entries: Vec<_> = views
+            .iter()
+            .flat_map(|view| view.entries.iter().flatten())
+            .collect();
+        let notes = Exposure::new(&ours, &entries).judge(&listing.locks, exposed)?;
 
         // Leases that were not listed, and the waits of clients with other settings, end with their restart delay.
-        let ours = self.core().settings().shared(self.names())?;
-        let views = self.all(|node| self.view_of(node, report)).await;
-        let entries = views.iter().flat_map(|view| view.entries.iter().flatten());
-        let delays = entries.filter_map(|entry| entry.wait_beyond(&ours));
-        let delay = delays
+        let delays = entries.iter().filter_map(|entry| entry.wait_beyond(&ours));
+        let Some(delay) = delays
             .chain((!listing.complete).then_some(ours.restart_delay))
-            .max()?;
-        let is_young = views
+            .max()
+        else {
+            return Ok(notes);
+        };
+        let youngest = views
             .iter()
-            .any(|view| view.data_age.max(steady) < delay.saturating_add(SETTLE));
+            .map(|view| view.data_age)
+            .min()
+            .unwrap_or_default();
+        let left = delay
+            .saturating_add(SETTLE)
+            .saturating_sub(youngest.max(steady));
+        if left.is_zero() {
+            return Ok(notes);
+        }
         let cause = if listing.complete {
             "another client has a different restart_guard or restart_delay"
         } else {
             "the locks are too many to list, or +scan is missing"
         };
         let measured = format!("{cause}, so each node must be up for over {}", show(delay));
-        is_young.then(|| Finding::warning(measured, "wait"))
+        Err(Obstacle::passing(measured, left))
     }
+
+    async fn client_without_a_node(&self, report: &Report) -> Option<Obstacle> {
+        let reports = self.missing_nodes(report).await;
+        if let Some(finding) = reports.findings(report).into_iter().next() {
+            return Some(finding.into());
+        }
+        if !reports.is_complete(report) {
+            return Some(unreadable("the clients' reports"));
+        }
+        let measured = "many clients lacked a node a moment ago, and some still may";
+        Some(Obstacle::passing(measured, reports.crowded_for()?))
+    }
+}
+
+fn unreadable(what: &str) -> Obstacle {
+    let remedy = "ask again, and repair any node that then has a fault";
+    Finding::warning(
+        format!("{what} could not be read from enough nodes"),
+        remedy,
+    )
+    .into()
+}
+
+/// The obstacle while some node serves no locks, or all have served them only for the time `steady`.
+fn unsettled(report: &Report, steady: Duration) -> Obstacle {
+    if report.all_serve {
+        let measured = format!("not all nodes have served locks for {}", show(SETTLE));
+        return Obstacle::passing(measured, SETTLE.saturating_sub(steady));
+    }
+    let without_vote = report.nodes.iter().filter(|node| !node.votes);
+    let Some(node) = without_vote.max_by_key(|node| node.votes_in.unwrap_or(Duration::MAX)) else {
+        let remedy = "correct what the other findings say about latency or clocks";
+        return Finding::warning("not all nodes keep up", remedy).into();
+    };
+    let name = &node.name;
+    if let Some(left) = node.votes_in {
+        return Obstacle::passing(format!("{name} waits for its vote"), left + SETTLE);
+    }
+    let remedy = "repair that node first, and leave the others running. If it is down for all clients, start it \
+                  without asking, empty if its data is in doubt";
+    Finding::warning(format!("{name} serves no locks"), remedy).into()
 }
 
 #[cfg(all(test, feature = "test-util"))]
@@ -161,12 +251,12 @@ mod tests {
         cluster.node(0).kill();
         let guard = client.lock("job").acquire().await.unwrap();
         let (steady, mut exposed) = (Duration::from_secs(600), None);
-        let first = client.obstacle(&report, steady, &mut exposed).await;
-        assert!(first.is_some());
+        let first = client.examine_leases(&report, steady, &mut exposed).await;
+        assert!(first.is_err());
         cluster.node(1).kill();
         for (mut exposed, kept) in [(exposed, Some(1)), (None, None)] {
-            let obstacle = client.obstacle(&report, steady, &mut exposed).await;
-            assert!(obstacle.is_some());
+            let obstacle = client.examine_leases(&report, steady, &mut exposed).await;
+            assert!(obstacle.is_err());
             assert_eq!(exposed.map(|leases| leases.len()), kept);
         }
         drop(guard);

@@ -17,11 +17,13 @@ pub use report::{ClockReading, Finding, NodeReport, Report, Severity};
 
 mod clients;
 mod drift;
+mod exposure;
 mod failover;
 mod findings;
 mod gate;
 mod marks;
 mod measure;
+mod missing_nodes;
 mod remedies;
 pub(super) mod report;
 mod restarts;
