@@ -9,6 +9,7 @@ mod container;
 mod drift;
 mod exits;
 mod flock;
+mod holders;
 mod inheritance;
 mod killed;
 mod loss;

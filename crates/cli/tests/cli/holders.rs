@@ -1,0 +1,136 @@
+//! The command names a service that holds a lock, or that lacks a node.
+
+use std::fs::File;
+use std::time::Duration;
+
+use quorumlock::Config;
+use quorumlock::blocking::Client;
+use serde_json::Value;
+use support::eventually;
+
+use crate::common::{LIMIT, Running, Site};
+
+/// The first line of the documented permissions.
+const ACCOUNT: &str = "ACL SETUSER locker on >secret resetkeys ~quorumlock:* -@all +eval +evalsha +set +getrange +del \
+                       +pttl +pexpire +time +zadd +zscore";
+
+/// A service with the least permissions, and with an account on only the first `accounts` nodes.
+fn service(site: &Site, accounts: usize) -> Client {
+    assert_eq!(site.run(&["run", "first", "sleep", "0.5"]).code(), 0);
+    for server in site.cluster.iter().take(accounts) {
+        server.probe().command(&Vec::from_iter(ACCOUNT.split(' ')));
+    }
+    let urls = site
+        .cluster
+        .urls()
+        .into_iter()
+        .map(|url| url.replace("://", "://locker:secret@"));
+    Client::with_config(
+        Config::new(urls)
+            .max_ttl(Duration::from_secs(10))
+            .client_name("billing"),
+    )
+    .unwrap()
+}
+
+#[test]
+fn library_holder_and_waiter_are_named() {
+    let site = Site::start(3);
+    let _held = service(&site, 3).lock("job").acquire().unwrap();
+    let mut watch = site.command(&["watch", "job"]);
+    watch.stdout(File::create(site.path("seen")).unwrap());
+    let _running =
+        [watch, site.command(&["run", "--wait", "5m", "job", "true"])].map(Running::start);
+    assert!(
+        eventually(LIMIT, || site.read("seen").contains("held by billing (")),
+        "{}",
+        site.read("seen")
+    );
+
+    let json =
+        |arguments: &[&str]| serde_json::from_str::<Value>(&site.run(arguments).out).unwrap();
+    for lock in [
+        json(&["status", "--json", "job"]),
+        json(&["list", "--json", "job"])["locks"][0].take(),
+    ] {
+        assert_eq!(lock["program"], "billing");
+        assert_eq!(lock["process"], std::process::id());
+        assert!(
+            lock["host"].is_string() && lock["since"].is_string() && lock["label"].is_null(),
+            "{lock}"
+        );
+    }
+    assert!(site.run(&["list"]).out.contains("billing"));
+    assert!(
+        site.run(&["run", "--wait", "0s", "job", "true"])
+            .err
+            .contains("held by billing (")
+    );
+    assert!(eventually(LIMIT, || {
+        std::thread::sleep(Duration::from_millis(500));
+        site.run(&["status", "job"])
+            .out
+            .contains("waiting: quorumlock (")
+    }));
+    assert_eq!(site.read("seen").matches("held by").count(), 1);
+}
+
+#[test]
+fn cooldown_has_no_holder() {
+    let site = Site::start(1);
+    let lock = service(&site, 1)
+        .lock("job")
+        .at_least(Duration::from_secs(60));
+    lock.acquire().unwrap().release().unwrap();
+    let out = site.run(&["status", "job"]).out;
+    assert!(out.starts_with("lock \"job\": kept by at_least"), "{out}");
+}
+
+#[test]
+fn check_names_a_client_that_cannot_log_in() {
+    let site = Site::start(3);
+    let _held = service(&site, 2).lock("job").acquire().unwrap();
+    let words = format!(
+        "does not count 127.0.0.1:{}, which is excluded",
+        site.cluster[2].port()
+    );
+    assert!(eventually(LIMIT, || {
+        let out = site.run(&["check", "--json"]).out;
+        assert!(!out.contains("secret"), "{out}");
+        out.contains(&words)
+    }));
+}
+
+/// A fourth node is being added. The leader has the old list, and writes no reports, like a released client.
+#[test]
+fn gate_judges_a_lease_by_its_holders_node_list() {
+    let site = Site::start(4);
+    assert_eq!(site.run(&["run", "first", "sleep", "0.5"]).code(), 0);
+    let config = Config::new(&site.cluster.urls()[..3]).max_ttl(Duration::from_secs(10));
+    let leader = Client::with_config(config.client_name("off")).unwrap();
+    let _held = leader.lock("job").acquire().unwrap();
+    let done = site.run(&["check", "--restart", "--wait", "25s"]);
+    assert_eq!(done.code(), 0, "{done:?}");
+    site.cluster[0]
+        .probe()
+        .command(&["SET", "quorumlock:{job}", "foreign data"]);
+    let done = site.run(&["check", "--restart"]);
+    assert!(
+        done.code() == 1 && done.out.contains("needs every node"),
+        "{done:?}"
+    );
+}
+
+#[test]
+fn unprintable_client_name_is_refused() {
+    let site = Site::start(1);
+    for name in ["a\x1b[2Jb", &"x".repeat(65)] {
+        let mut command = site.command(&["status", "job"]);
+        command.env("QUORUMLOCK_CLIENT_NAME", name);
+        let done = Running::start(command).finish();
+        assert!(
+            done.code() == 64 && done.err.contains("client_name") && !done.err.contains('\x1b'),
+            "{done:?}"
+        );
+    }
+}
