@@ -90,11 +90,6 @@ impl Hub {
         self.nodes.iter().all(Connection::is_idle)
     }
 
-    /// Whether this client holds a lock.
-    pub(crate) fn holds_a_lock(&self) -> bool {
-        self.engine.holds_a_lock()
-    }
-
     /// The connection to one node. The driver or the simulation uses it to pass bytes to and from the socket.
     pub(crate) fn node(&mut self, index: usize) -> &mut Connection {
         &mut self.nodes[index]

@@ -99,7 +99,7 @@ impl Connection {
                 redis = current.probe(probes.count.is_power_of_two());
             }
         }
-        self.dialler.start(purpose, redis, now);
+        self.dialler.start(purpose, Channel::Redis(redis), now);
     }
 
     pub(super) fn on_identified(&mut self, socket: SocketId, identity: NodeIdentity, now: Instant) {
@@ -218,12 +218,8 @@ impl Connection {
             // The exception: it has reached the same process, which has become a replica.
             return self.reconnect(why, now);
         }
-        // After a timeout the pause that the attempt itself has caused still applies.
-        if why.kind() != FaultKind::Timeout && now < candidate.due {
-            self.dialler
-                .budget
-                .on_failure(&why, candidate.step.is_accepted(), now);
-        } else if !self.is_ready() && !self.dialler.candidates.is_empty() {
+        let has_timed_out = self.dialler.on_failure(candidate, &why, now);
+        if has_timed_out && !self.is_ready() && !self.dialler.candidates.is_empty() {
             // The other candidate may yet succeed.
             return;
         }
@@ -268,6 +264,14 @@ impl Connection {
 
     /// Records that the client needs this node, which keeps the probes going.
     pub(crate) fn on_use(&mut self, now: Instant) {
+        if self
+            .witnesses
+            .as_mut()
+            .is_some_and(|witnesses| witnesses.on_use(now))
+            && self.is_ready()
+        {
+            self.hold_replies(now);
+        }
         if let (State::Ready, Some(session)) = (self.state, &mut self.session)
             && session
                 .probes

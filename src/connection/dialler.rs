@@ -1,4 +1,5 @@
-//! Opens every connection of a node. Each begins as a *candidate*, which does the handshake and carries no request.
+//! Opens every connection to a node or a witness. Each begins as a *candidate*, which does the handshake and carries no
+//! request.
 //!
 //! A slow server needs one patient attempt, and a lost packet needs a new one. So there are up to two candidates: the
 //! older one is kept, and the newer one is replaced as often as the [`Budget`] allows.
@@ -8,19 +9,18 @@ use std::time::Duration;
 use super::budget::Budget;
 use super::channel::Channel;
 use crate::clock::Instant;
-use crate::proto::{DialStep, Fault, NodeIdentity};
-use crate::store::redis::RedisChannel;
+use crate::proto::{DialStep, Fault, FaultKind, NodeIdentity};
 
 /// Names one socket of a node, or one thread of a store. No id is used twice.
 pub(crate) type SocketId = u64;
 
-pub(super) struct Candidate {
+pub(super) struct Candidate<C = Channel> {
     pub(super) socket: SocketId,
     pub(super) purpose: Purpose,
-    pub(super) channel: Channel,
+    pub(super) channel: C,
     pub(super) started: Instant,
     pub(super) step: DialStep,
-    /// The result of a successful handshake.
+    /// The result of a node's successful handshake.
     pub(super) identity: Option<NodeIdentity>,
     /// When the candidate is judged if it has an identity, and otherwise given up.
     pub(super) due: Instant,
@@ -36,23 +36,23 @@ pub(super) enum Purpose {
     RoutineProbe,
 }
 
-pub(super) struct Dialler {
+pub(super) struct Dialler<C = Channel> {
     pub(super) budget: Budget,
     /// Oldest first.
-    pub(super) candidates: Vec<Candidate>,
+    pub(super) candidates: Vec<Candidate<C>>,
     /// How long callers wait for an attempt, from the name lookup to the end of the handshake.
     pub(super) timeout: Duration,
     /// How long a handshake usually takes. A slow one moves the estimate only a little.
     pub(super) handshake: Option<Duration>,
     /// After how many timeouts a candidate that has not reached the server is given up.
     patience: u32,
-    pub(super) last_socket: SocketId,
+    last_socket: SocketId,
 }
 
 /// The bounds of the patience. The lower one outlasts the 5 s that a resolver waits for a lost packet.
 const PATIENCE: (u32, u32) = (4, 16);
 
-impl Dialler {
+impl<C> Dialler<C> {
     pub(super) fn new(node_timeout: Duration, seed: u64) -> Self {
         let timeout = node_timeout.saturating_mul(2).max(Duration::from_secs(2));
         Dialler {
@@ -65,7 +65,7 @@ impl Dialler {
         }
     }
 
-    pub(super) fn start(&mut self, purpose: Purpose, redis: RedisChannel, now: Instant) {
+    pub(super) fn start(&mut self, purpose: Purpose, channel: C, now: Instant) {
         let waited = self
             .candidates
             .first()
@@ -73,12 +73,12 @@ impl Dialler {
         let expected = self.handshake.unwrap_or(self.timeout).saturating_mul(8);
         self.budget
             .on_start(expected.max(waited.unwrap_or_default() / 4), now);
-        self.last_socket += 1;
+        let socket = self.next_socket();
         self.candidates.truncate(1);
         self.candidates.push(Candidate {
-            socket: self.last_socket,
+            socket,
             purpose,
-            channel: Channel::Redis(redis),
+            channel,
             started: now,
             step: DialStep::Connect,
             identity: None,
@@ -86,13 +86,18 @@ impl Dialler {
         });
     }
 
-    pub(super) fn get(&mut self, socket: SocketId) -> Option<&mut Candidate> {
+    pub(super) fn next_socket(&mut self) -> SocketId {
+        self.last_socket += 1;
+        self.last_socket
+    }
+
+    pub(super) fn get(&mut self, socket: SocketId) -> Option<&mut Candidate<C>> {
         self.candidates
             .iter_mut()
             .find(|candidate| candidate.socket == socket)
     }
 
-    pub(super) fn take(&mut self, socket: SocketId) -> Option<Candidate> {
+    pub(super) fn take(&mut self, socket: SocketId) -> Option<Candidate<C>> {
         self.candidates
             .extract_if(.., |candidate| candidate.socket == socket)
             .next()
@@ -126,7 +131,7 @@ impl Dialler {
     }
 
     /// The fault of a candidate that is not ready after `limit`.
-    pub(super) fn timed_out(&self, candidate: &Candidate, limit: Duration) -> Fault {
+    pub(super) fn timed_out(&self, candidate: &Candidate<C>, limit: Duration) -> Fault {
         match candidate.step {
             // An earlier handshake has shown that the port does speak TLS.
             DialStep::Tls if self.handshake.is_some() => DialStep::Login.timed_out(limit),
@@ -135,7 +140,7 @@ impl Dialler {
     }
 
     /// Takes the newest candidate whose time has come.
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<Candidate> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<Candidate<C>> {
         let index = self
             .candidates
             .iter()
@@ -146,8 +151,24 @@ impl Dialler {
         Some(self.candidates.remove(index))
     }
 
+    /// Records a failed attempt. Returns whether it has timed out, in which case the pause that the attempt itself has
+    /// caused still applies.
+    pub(super) fn on_failure(
+        &mut self,
+        candidate: &Candidate<C>,
+        why: &Fault,
+        now: Instant,
+    ) -> bool {
+        let has_timed_out = why.kind() == FaultKind::Timeout || now >= candidate.due;
+        if !has_timed_out {
+            self.budget
+                .on_failure(why, candidate.step.is_accepted(), now);
+        }
+        has_timed_out
+    }
+
     /// Records a successful handshake. Returns whether it was prompt, which shows that the server has time to spare.
-    pub(super) fn on_success(&mut self, candidate: &Candidate, now: Instant) -> bool {
+    pub(super) fn on_success(&mut self, candidate: &Candidate<C>, now: Instant) -> bool {
         // An older candidate could only tell where the address led earlier.
         self.candidates
             .retain(|other| other.socket > candidate.socket);

@@ -35,6 +35,15 @@ impl Connection {
         self.dial(now);
     }
 
+    /// Records when a witness was last dialled, which may end the wait of an idle client's next lock.
+    pub(super) fn on_witness_dialled(&mut self, witness: usize, dialled: Instant, now: Instant) {
+        if let Some(witnesses) = &mut self.witnesses
+            && witnesses.on_dialled(witness, dialled, now)
+        {
+            self.release_replies(now);
+        }
+    }
+
     /// Closes the connection unless a majority of the sentinels or cluster members reports its server as the primary at
     /// `now`.
     ///

@@ -23,6 +23,7 @@
 //! | `candidates`, `probes`, `address` | when a new connection is needed, and whether it is the better one |
 //! | `outbound`, `inbound` | requests and replies |
 //! | `failover`, `witnesses` | the primary that sentinels or cluster members name |
+//! | `witness_connection` | asking one of them |
 //! | `observer` | the inputs of the rule that decides when a server may vote |
 
 use std::collections::{HashSet, VecDeque};
@@ -31,7 +32,6 @@ use std::time::Duration;
 
 use self::address::Address;
 use self::awaited::Awaited;
-pub(crate) use self::budget::Budget;
 use self::channel::Channel;
 use self::dialler::Dialler;
 pub(crate) use self::dialler::SocketId;
@@ -39,7 +39,9 @@ use self::liveness::{Liveness, Verdict};
 use self::pending_releases::PendingReleases;
 pub(crate) use self::probes::ProbeRule;
 use self::probes::{HeldReplies, Probes};
+pub(crate) use self::sockets::RedisSockets;
 use self::subscriptions::Subscriptions;
+pub(crate) use self::witness_connection::WitnessConnection;
 use self::witnesses::Witnesses;
 use crate::clock::Instant;
 use crate::proto::{Event, Fault, NodeIdentity, Notice, Reply, Request, RequestId};
@@ -62,6 +64,7 @@ mod probes;
 mod sockets;
 mod subscriptions;
 mod transitions;
+mod witness_connection;
 mod witnesses;
 
 /// The settings of one node's connection.

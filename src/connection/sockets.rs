@@ -4,6 +4,7 @@
 //! ones. Reports about a socket that is not listed are ignored.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::batched::BatchedChannel;
@@ -13,6 +14,19 @@ use super::{Connection, SocketId};
 use crate::clock::Instant;
 use crate::proto::{Credentials, DialStep, Event, Fault, NodeIdentity};
 use crate::store::redis::{Output, RedisChannel};
+
+/// The part of this interface that carries bytes, which a node and a witness have in common. The methods are described
+/// at those of [`Connection`].
+pub(crate) trait RedisSockets {
+    fn on_step(&mut self, socket: SocketId, step: DialStep, now: Instant);
+    /// Records the IP address and port that an attempt has reached, if they are known.
+    fn on_peer(&mut self, _socket: SocketId, _peer: Option<SocketAddr>) {}
+    fn connected(&mut self, socket: SocketId, credentials: Credentials, now: Instant);
+    fn room(&mut self, socket: SocketId) -> &mut [u8];
+    fn received(&mut self, socket: SocketId, count: usize, now: Instant);
+    fn outgoing(&mut self, socket: SocketId) -> &[u8];
+    fn sent(&mut self, socket: SocketId, count: usize);
+}
 
 impl Connection {
     /// The sockets that should be open: that of the connection, and up to two candidates.
@@ -50,7 +64,8 @@ impl Connection {
     pub(crate) fn on_addresses_changed(&mut self, socket: SocketId, now: Instant) {
         if let Some(Channel::Redis(unopened)) = self.dialler.take(socket).map(|probe| probe.channel)
         {
-            self.dialler.start(Purpose::Probe, unopened, now);
+            self.dialler
+                .start(Purpose::Probe, Channel::Redis(unopened), now);
         }
     }
 
@@ -104,7 +119,8 @@ impl Connection {
                 Ok(redis) => {
                     // A server that hangs up has no handshake left in its queue, so the pause must not grow.
                     self.dialler.budget.on_prompt_answer();
-                    self.dialler.start(candidate.purpose, redis, now);
+                    self.dialler
+                        .start(candidate.purpose, Channel::Redis(redis), now);
                 }
                 Err(why) => self.on_candidate_failed(&candidate, why, now),
             }

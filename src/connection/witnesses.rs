@@ -14,6 +14,13 @@ use crate::proto::topology::{CONFIRMED_FOR, SentinelReport};
 use crate::proto::{Cause, Fault, FaultKind, HostPort, WitnessReply, WitnessState};
 use crate::quorum::eligibility::SentinelReports;
 
+/// Witnesses that were replaced together with their primary still agree with each other. So a client that is in use
+/// dials each again after this time, and up to half as much again.
+pub(super) const REFRESH: Duration = Duration::from_secs(30);
+
+/// An idle client dials none. If it has not for this long, its next lock waits for that, as for a probe (P31).
+const STALE_AFTER: Duration = Duration::from_secs(47);
+
 /// The latest reply of each witness of one node, and the server that the connection uses as a result.
 #[derive(Clone, Debug)]
 pub(super) struct Witnesses {
@@ -29,6 +36,10 @@ pub(super) struct Witnesses {
     marker: Option<Arc<str>>,
     /// The end of the switchover. Until then another client may still count the previous primary.
     switchover_until: Instant,
+    /// When the client last needed the node.
+    pub(super) used_at: Instant,
+    /// When the connections to the witnesses that confirm the primary become stale.
+    stale_at: Instant,
 }
 
 #[derive(Clone, Debug)]
@@ -40,6 +51,8 @@ struct Witness {
     report: Option<SentinelReport>,
     /// Why the witness's last reply reported no primary. Its earlier reply in `named` still counts until it is too old.
     fault: Option<Fault>,
+    /// When the client last tried to find out where the witness's address leads.
+    dialled: Option<Instant>,
 }
 
 impl Witnesses {
@@ -49,6 +62,7 @@ impl Witnesses {
             named: None,
             report: None,
             fault: None,
+            dialled: None,
         };
         Witnesses {
             witnesses: names.iter().map(witness).collect(),
@@ -57,6 +71,8 @@ impl Witnesses {
             switchover,
             marker: None,
             switchover_until: Instant::from_nanos(0),
+            used_at: Instant::from_nanos(0),
+            stale_at: Instant::FAR,
         }
     }
 
@@ -69,6 +85,34 @@ impl Witnesses {
             }
             Err(fault) => witness.fault = Some(fault),
         }
+    }
+
+    /// Records that the client needs the node. Returns `true` once if the connections to the witnesses are stale.
+    pub(super) fn on_use(&mut self, now: Instant) -> bool {
+        std::mem::replace(&mut self.used_at, now) < self.stale_at && self.stale_at <= now
+    }
+
+    /// Records when a witness was last dialled. Returns whether the connections were stale, and no longer are.
+    pub(super) fn on_dialled(&mut self, witness: usize, dialled: Instant, now: Instant) -> bool {
+        self.witnesses[witness].dialled = Some(dialled);
+        let was_stale = self.stale_at <= now;
+        let confirming = self
+            .witnesses
+            .iter()
+            .filter(|witness| self.names_chosen(witness, now));
+        let mut times: Vec<_> = confirming.filter_map(|witness| witness.dialled).collect();
+        times.sort_unstable();
+        if let Some(dialled) = times.iter().nth_back(self.majority() - 1) {
+            self.stale_at = dialled.after(STALE_AFTER);
+        }
+        was_stale && now < self.stale_at
+    }
+
+    /// Whether `witness` has recently reported the chosen server as the primary.
+    fn names_chosen(&self, witness: &Witness, now: Instant) -> bool {
+        witness.named.as_ref().is_some_and(|(server, asked)| {
+            Some(server) == self.chosen() && now < asked.after(CONFIRMED_FOR)
+        })
     }
 
     /// The size of a majority. It is computed from the configured witnesses, never from the reachable ones.
@@ -105,11 +149,7 @@ impl Witnesses {
 
     /// Combines the details from the sentinels that have recently reported the chosen server as the primary (P29).
     pub(super) fn sentinel_reports(&self, now: Instant) -> SentinelReports {
-        let names_chosen = |witness: &&Witness| {
-            (witness.named.as_ref()).is_some_and(|(server, asked)| {
-                Some(server) == self.chosen() && now < asked.after(CONFIRMED_FOR)
-            })
-        };
+        let names_chosen = |witness: &&Witness| self.names_chosen(witness, now);
         let naming = self.witnesses.iter().filter(names_chosen);
         let mut reports: Vec<_> = naming.filter_map(|it| it.report.as_ref()).collect();
         reports.sort_by_key(|report| std::cmp::Reverse(report.tenure));

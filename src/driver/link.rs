@@ -1,4 +1,4 @@
-//! One socket of a node, or one thread of a store: completes the dial, and carries bytes or batches.
+//! One socket of a node or a witness, or one thread of a store: completes the dial, and carries bytes or batches.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
-use crate::connection::{Connection, SocketId};
+use crate::connection::{Connection, RedisSockets, SocketId};
 use crate::net::dial::{Dialling, socket_fault};
 use crate::net::socket::Socket;
 use crate::proto::{Credentials, DialStep, Fault, FaultKind};
@@ -73,18 +73,58 @@ impl Link {
     pub(super) fn receive(
         &mut self,
         node: &mut Connection,
+        now: Instant,
+        context: &mut Context<'_>,
+    ) -> Result<bool, Fault> {
+        let step = match &self.state {
+            State::Socket(..) => return self.receive_bytes(node, now, context),
+            State::Dialling(dialling) => dialling.step(),
+            State::Store(worker) if worker.pending_lookup().is_none() => DialStep::Connect,
+            State::Store(_) | State::Lookup(_) => DialStep::Lookup,
+        };
+        node.on_step(self.id, step, now);
+        if self.slow_at.take_if(|due| *due <= now).is_some() && step == DialStep::Lookup {
+            node.on_slow_lookup();
+        }
+        match &mut self.state {
+            State::Dialling(_) | State::Socket(..) => self.receive_bytes(node, now, context),
+            State::Store(worker) => {
+                receive_from_store(worker, &mut self.has_logged_in, node, self.id, now, context)
+            }
+            State::Lookup(has_changed) => {
+                match Pin::new(has_changed)
+                    .poll(context)
+                    .map_err(thread_ended)??
+                {
+                    Poll::Pending => {}
+                    Poll::Ready(true) => node.on_addresses_changed(self.id, now),
+                    Poll::Ready(false) => node.on_unchanged(self.id, now),
+                }
+                Ok(false)
+            }
+        }
+    }
 
+    /// As [`Link::receive`], for a link to a Redis server.
+    pub(super) fn receive_bytes(
+        &mut self,
+        node: &mut impl RedisSockets,
         now: Instant,
         context: &mut Context<'_>,
     ) -> Result<bool, Fault> {
         let id = self.id;
-        self.advance_dial(node, now, context)?;
-        let (socket, credentials) = match &mut self.state {
-            State::Dialling(_) | State::Lookup(..) => return Ok(false),
-            State::Socket(socket, credentials) => (socket, credentials),
-            State::Store(worker) => {
-                return receive_from_store(worker, &mut self.has_logged_in, node, id, now, context);
+        if let State::Dialling(dialling) = &mut self.state {
+            let result = Pin::new(&mut dialling.result).poll(context);
+            node.on_step(id, dialling.step(), now);
+            if let Poll::Ready(result) = result {
+                let (socket, credentials) = result.map_err(thread_ended)??;
+                self.peer = dialling.peer();
+                node.on_peer(id, self.peer);
+                self.state = State::Socket(socket, Some(credentials));
             }
+        }
+        let State::Socket(socket, credentials) = &mut self.state else {
+            return Ok(false);
         };
         if credentials.is_some() && socket.poll_open(context)?.is_pending() {
             return Ok(false);
@@ -98,14 +138,7 @@ impl Link {
                     let detail = "the server closed the connection";
                     return Err(Fault::new(FaultKind::ConnectionLost, detail));
                 }
-                Poll::Ready(Ok(count)) => {
-                    if node.primary().is_some() {
-                        // Read the clock again: if this thread was paused, these bytes may have arrived long after
-                        // `now`.
-                        node.confirm_primary(Clock::Boot.now());
-                    }
-                    node.received(id, count, now);
-                }
+                Poll::Ready(Ok(count)) => node.received(id, count, now),
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Poll::Ready(Err(error)) => return Err(socket_fault(error)),
                 Poll::Pending => return self.write_fault.take().map_or(Ok(false), Err),
@@ -114,68 +147,34 @@ impl Link {
         Ok(true)
     }
 
-    /// Tells the node how far the attempt has come, and takes over what its thread has made.
-    fn advance_dial(
-        &mut self,
-        node: &mut Connection,
-        now: Instant,
-        context: &mut Context<'_>,
-    ) -> Result<(), Fault> {
-        let panicked = |_| Fault::new(FaultKind::Unreachable, "its thread has ended");
-        let is_slow = self.slow_at.take_if(|due| *due <= now).is_some();
-        let mut report = |step| {
-            node.on_step(self.id, step, now);
-            if is_slow && step == DialStep::Lookup {
-                node.on_slow_lookup();
-            }
-        };
-        match &mut self.state {
-            State::Dialling(dialling) => {
-                let result = Pin::new(&mut dialling.result).poll(context);
-                report(dialling.step());
-                if let Poll::Ready(result) = result {
-                    let (socket, credentials) = result.map_err(panicked)??;
-                    self.peer = dialling.peer();
-                    self.state = State::Socket(socket, Some(credentials));
-                }
-            }
-            State::Lookup(has_changed) => {
-                report(DialStep::Lookup);
-                match Pin::new(has_changed).poll(context).map_err(panicked)?? {
-                    Poll::Pending => {}
-                    Poll::Ready(true) => node.on_addresses_changed(self.id, now),
-                    Poll::Ready(false) => node.on_unchanged(self.id, now),
-                }
-            }
-            State::Store(worker) if worker.pending_lookup().is_some() => report(DialStep::Lookup),
-            State::Store(_) => report(DialStep::Connect),
-            State::Socket(..) => {}
-        }
-        Ok(())
-    }
-
     /// Writes what the node has to send. Returns `true` if another step is needed.
     pub(super) fn send(
         &mut self,
         node: &mut Connection,
-
         now: Instant,
         context: &mut Context<'_>,
     ) -> bool {
-        match &mut self.state {
-            State::Socket(socket, None) if self.write_fault.is_none() => {
-                let written = write(&mut **socket, node, self.id, &mut self.unflushed, context);
-                self.write_fault = written.err().map(socket_fault);
-                return self.write_fault.is_some();
-            }
-            State::Store(worker) if node.socket() == Some(self.id) => {
-                if let Some(batch) = node.next_batch(worker.max_batch(), now) {
-                    worker.send(batch);
-                }
-            }
-            _ => {}
+        if let State::Store(worker) = &self.state
+            && node.socket() == Some(self.id)
+            && let Some(batch) = node.next_batch(worker.max_batch(), now)
+        {
+            worker.send(batch);
         }
-        false
+        self.send_bytes(node, context)
+    }
+
+    /// As [`Link::send`], for a link to a Redis server.
+    pub(super) fn send_bytes(
+        &mut self,
+        node: &mut impl RedisSockets,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let (State::Socket(socket, None), None) = (&mut self.state, &self.write_fault) else {
+            return false;
+        };
+        let written = write(&mut **socket, node, self.id, &mut self.unflushed, context);
+        self.write_fault = written.err().map(socket_fault);
+        self.write_fault.is_some()
     }
 
     /// Closes the socket, and discards what it has not delivered.
@@ -192,6 +191,41 @@ impl Link {
             State::Socket(socket, _) => socket.next_arrival(),
         }
     }
+}
+
+/// This is here and not beside the trait, because it reads the clock.
+impl RedisSockets for Connection {
+    fn on_step(&mut self, socket: SocketId, step: DialStep, now: Instant) {
+        Connection::on_step(self, socket, step, now);
+    }
+
+    fn connected(&mut self, socket: SocketId, credentials: Credentials, now: Instant) {
+        Connection::connected(self, socket, credentials, now);
+    }
+
+    fn room(&mut self, socket: SocketId) -> &mut [u8] {
+        Connection::room(self, socket)
+    }
+
+    fn received(&mut self, socket: SocketId, count: usize, now: Instant) {
+        if self.primary().is_some() {
+            // Read the clock again: if this thread was paused, these bytes may have arrived long after `now`.
+            self.confirm_primary(Clock::Boot.now());
+        }
+        Connection::received(self, socket, count, now);
+    }
+
+    fn outgoing(&mut self, socket: SocketId) -> &[u8] {
+        Connection::outgoing(self, socket)
+    }
+
+    fn sent(&mut self, socket: SocketId, count: usize) {
+        Connection::sent(self, socket, count);
+    }
+}
+
+fn thread_ended(_: oneshot::error::RecvError) -> Fault {
+    Fault::new(FaultKind::Unreachable, "its thread has ended")
 }
 
 /// Passes the events of a store's thread on to its connection. Returns `true` if there may be more.
@@ -230,7 +264,7 @@ fn receive_from_store(
 /// Writes as many of the connection's outgoing bytes as the socket accepts.
 fn write(
     socket: &mut dyn Socket,
-    node: &mut Connection,
+    node: &mut impl RedisSockets,
     id: SocketId,
     unflushed: &mut bool,
     context: &mut Context<'_>,

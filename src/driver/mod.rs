@@ -29,7 +29,7 @@ use self::spin::SpinPolicy;
 use self::survey::Monitor;
 use self::timer::Timer;
 use self::transport::NodeTransport;
-use self::witnesses::Witnesses;
+use self::witnesses::WitnessTransport;
 use crate::clock::{Clock, Instant};
 use crate::connection::Settings;
 use crate::engine::{Command, EngineConfig, Handle, LogEvent, Random};
@@ -41,7 +41,6 @@ mod link;
 mod logs;
 #[cfg(feature = "metrics")]
 mod metrics;
-mod side_connection;
 mod spin;
 mod survey;
 #[cfg(feature = "test-util")]
@@ -112,8 +111,8 @@ struct Driver {
     waiters: Waiters,
     /// Compare the servers behind the addresses of a name, each for the node with this index.
     monitors: Vec<(usize, Monitor)>,
-    /// The tasks that ask sentinels and cluster members for the primaries. `None` if every node has a fixed address.
-    witnesses: Option<Witnesses>,
+    /// The sentinels and cluster members that are asked for the primaries.
+    witnesses: Vec<WitnessTransport>,
     timer: Timer,
     /// The time of the next timeout.
     due: Option<Instant>,
@@ -142,16 +141,7 @@ impl Driver {
         #[cfg(feature = "metrics")]
         let reporter = metrics::Reporter::start(rules.names.clone());
         let logs = Logs::new(rules.names.clone());
-        let discovered = nodes
-            .iter()
-            .enumerate()
-            .filter_map(|(index, node)| match node {
-                (Peer::Discovered(discovery), settings) => {
-                    Some((index, &**discovery, &settings.keyspace))
-                }
-                _ => None,
-            });
-        let witnesses = Witnesses::start(&discovered.collect::<Vec<_>>(), &clock);
+        let witnesses = WitnessTransport::all(&nodes, clock.now());
         let link = |(peer, _): &(Peer, _)| NodeTransport::new(peer.clone(), Default::default());
         let links: Vec<_> = nodes.iter().map(link).collect();
         let monitor = |(index, node): (usize, _)| {
@@ -201,10 +191,10 @@ impl Driver {
         let Some(now) = self.begin_step() else {
             return yield_step(context);
         };
-        if let Some(witnesses) = &mut self.witnesses {
-            witnesses.deliver_replies(&mut self.hub, now, context);
-        }
         let mut more = false;
+        for link in &mut self.witnesses {
+            more |= link.receive(&mut self.hub, now, context);
+        }
         for (index, link) in self.links.iter_mut().enumerate() {
             more |= link.receive(self.hub.node(index), now, context);
             // Handle each node's replies at once, so that a caller whose quorum is complete wakes up while the other
@@ -216,13 +206,15 @@ impl Driver {
             #[cfg(feature = "metrics")]
             self.hub.count_sent(index);
             more |= link.send(self.hub.node(index), now, context);
-            if let Some(witnesses) = self.witnesses.as_ref().filter(|_| link.take_lost_primary()) {
-                witnesses.ask_now();
+            if link.take_lost_primary() {
+                self.witnesses
+                    .iter_mut()
+                    .for_each(|link| link.witness.ask_now());
             }
         }
         self.hub.on_sent();
-        if let Some(witnesses) = &self.witnesses {
-            witnesses.update(&self.hub);
+        for link in &mut self.witnesses {
+            more |= link.send(&mut self.hub, now, context);
         }
         let all_sent = || !self.ended && self.commands.is_empty() && self.hub.releases_sent();
         self.waiters.poll(self.has_handles, all_sent, context);
@@ -241,7 +233,11 @@ impl Driver {
             return self.drain_commands(context);
         }
         let links = self.links.iter().filter_map(NodeTransport::next_timeout);
-        self.due = links.chain(self.hub.next_timeout()).min();
+        let witnesses = self
+            .witnesses
+            .iter()
+            .map(|link| link.witness.next_timeout());
+        self.due = links.chain(witnesses).chain(self.hub.next_timeout()).min();
         if self.timer.poll(self.due, context).is_ready() || more {
             return yield_step(context);
         }
@@ -313,6 +309,7 @@ impl Driver {
         let lookups = |link: NodeTransport| std::sync::Arc::downgrade(&link.lookups());
         let nodes: Vec<_> = self.links.drain(..).map(lookups).collect();
         self.monitors.clear();
+        self.witnesses.clear();
         let start = std::time::Instant::now();
         while nodes.iter().any(|node| node.strong_count() > 0) && start.elapsed() < LIMIT {
             std::thread::sleep(LIMIT / 200);

@@ -27,7 +27,7 @@ mod release_batches;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 const PREFIX: &[u8] = b"q:";
-const MARKER: &str = "1 abc 1000 1000";
+pub(super) const MARKER: &str = "1 abc 1000 1000";
 
 /// What a transport does to follow [`Connection::sockets`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -174,7 +174,7 @@ impl Bench {
 }
 
 /// Parses RESP commands.
-fn commands(mut bytes: &[u8]) -> Vec<Vec<String>> {
+pub(super) fn commands(mut bytes: &[u8]) -> Vec<Vec<String>> {
     let mut commands = Vec::new();
     let line = |bytes: &mut &[u8]| {
         let end = bytes.windows(2).position(|two| two == b"\r\n").unwrap();
@@ -198,14 +198,14 @@ fn commands(mut bytes: &[u8]) -> Vec<Vec<String>> {
     commands
 }
 
-const TIME: &str = "*2\r\n$4\r\n2000\r\n$2\r\n50\r\n";
+pub(super) const TIME: &str = "*2\r\n$4\r\n2000\r\n$2\r\n50\r\n";
 
-fn bulk(text: &str) -> String {
+pub(super) fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
 /// The reply of `observe.lua` for a server that stores `marker` and whose clock shows 2,000 s.
-fn introduction(marker: &str) -> String {
+pub(super) fn introduction(marker: &str) -> String {
     let (marker, none, info) = (bulk(marker), bulk(""), bulk("run_id:abc"));
     format!("*7\r\n:2000000\r\n{marker}{none}{none}{none}:1\r\n{info}")
 }

@@ -7,7 +7,7 @@
 //! | `requests`, `admin`, `script` | the stored format (P13). Each atomic step is a script |
 //! | `script_cache` | whether a call carries its script's text or its digest |
 //! | `batch` | several releases or extensions in one script call |
-//! | `keyspace`, `witness` | the names of keys on a cluster, and the queries that find a primary |
+//! | `keyspace`, `witness`, `witness_channel` | the names of keys on a cluster, and the queries that find a primary |
 //! | `replicas` | the sign of a failover behind one address (P31) |
 //! | `plain` | lock keys that other Redlock libraries share (P39) |
 //! | `restricted`, `wrong_url` | servers that lack commands (P38), or are not what their URL says |
@@ -33,6 +33,7 @@ mod restricted;
 mod script;
 mod script_cache;
 pub(crate) mod witness;
+mod witness_channel;
 mod wrong_url;
 
 pub(crate) use channel::{Output, RedisChannel};
@@ -40,4 +41,5 @@ pub(crate) use identity::Observer;
 pub(crate) use keyspace::Keyspace;
 pub(crate) use replies::Replies;
 pub(crate) use script::Script;
+pub(crate) use witness_channel::{Answer, Answers, WitnessChannel};
 pub(crate) use wrong_url::Listed;

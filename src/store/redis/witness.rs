@@ -1,6 +1,5 @@
-//! The commands of auxiliary connections, which never carry lock requests. They ask a *witness* (a sentinel or a
-//! cluster member) for the primary (P28), or ask which server process listens at an address (P31). They use RESP2, one
-//! command at a time.
+//! The commands that ask a *witness* (a sentinel or a cluster member) for the primary (P28), and their replies in
+//! RESP2.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -42,6 +41,21 @@ pub(crate) fn read_auth(reply: &Value) -> Result<(), Fault> {
         "WRONGPASS" => Err(fault(reply)),
         _ => Ok(()),
     }
+}
+
+/// Checks that `reply` is not one with which a server turns a connection away, whatever it has been sent.
+///
+/// # Errors
+/// The server is in protected mode, or has too many clients.
+pub(super) fn check_admitted(reply: &Value) -> Result<(), Fault> {
+    if code(reply) == "DENIED" || says(reply, "max number of clients") {
+        return Err(fault(reply));
+    }
+    Ok(())
+}
+
+fn says(reply: &Value, words: &str) -> bool {
+    matches!(reply, Value::ServerError(error) if error.details().is_some_and(|text| text.contains(words)))
 }
 
 /// Asks a sentinel for the primary of `service`.
@@ -176,8 +190,7 @@ pub(crate) fn read_slots(reply: &Value, slot: u16, member: &str) -> Result<SlotO
 
 fn not_a_member(reply: &Value) -> Fault {
     let why = fault(reply);
-    let says = |words| matches!(reply, Value::ServerError(it) if it.details().is_some_and(|text| text.contains(words)));
-    if says("cluster support disabled") || says("unknown command") {
+    if says(reply, "cluster support disabled") || says(reply, "unknown command") {
         let detail = "it is not a member of a cluster; write redis:// or redis+sentinel://";
         Fault::new(FaultKind::NotSetUp, detail)
     } else if why.kind() == FaultKind::Permission {

@@ -4,9 +4,6 @@
 //! its cluster or cut off from it, and still answer, while a new connection would reach a healthy server. No single
 //! error identifies such a stale server. So an answer counts as useful only if it names the primary to which the node
 //! is connected. A witness that gives any other answer is dialled again, at growing intervals.
-//!
-//! Witnesses that were replaced together with their primary still agree with each other, so every witness is also
-//! dialled again at a long interval.
 
 use std::time::Duration;
 
@@ -21,15 +18,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(400);
 /// The longest pause between redials. It limits the rate of new connections from all clients while a shard is down.
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 
-/// The interval between redials while all answers are useful.
-const REFRESH: Duration = Duration::from_secs(30);
-
 #[derive(Debug, Default)]
 pub(super) struct Redial {
     /// `None` while all answers are useful.
     streak: Option<Streak>,
-
-    refresh_at: Option<Instant>,
 }
 
 /// Consecutive rounds with the same answers, of which at least one is useless.
@@ -55,9 +47,7 @@ impl Redial {
     ) -> bool {
         if useful == answers.len() {
             self.streak = None;
-            self.refresh_at
-                .get_or_insert(now.after(REFRESH.mul_f64(1.0 + draw / 2.0)));
-            return self.refresh_at.take_if(|due| *due <= now).is_some();
+            return false;
         }
         self.streak.take_if(|streak| streak.answers != answers);
         let streak = self.streak.get_or_insert_with(|| Streak {
@@ -106,12 +96,6 @@ mod tests {
     ) -> Vec<u32> {
         let is_due = |round: &u32| redial.is_due(answers, useful, holds_a_lock, 0.0, at(*round));
         rounds.filter(is_due).collect()
-    }
-
-    #[test]
-    fn useful_witness_is_redialled_twice_a_minute() {
-        let redial = &mut Redial::default();
-        assert_eq!(redials(redial, 0..130, &[named(1)], 1, false), [60, 121]);
     }
 
     #[test]

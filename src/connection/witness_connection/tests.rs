@@ -1,0 +1,229 @@
+//! A witness and its node in virtual time, with scripted servers.
+
+use std::collections::HashMap;
+
+use super::*;
+use crate::connection::tests::{MARKER, TIME, bulk, commands, introduction};
+use crate::connection::{Settings, WitnessSettings};
+use crate::proto::Locator;
+
+/// A server: its reply to a command, or `None` if it is silent.
+type Server = fn(&[String]) -> Option<String>;
+
+const SILENT: Server = |_| None;
+const FULL: Server = |_| Some("-ERR max number of clients reached\r\n".into());
+const NAMES_OLD: Server = |words| Some(sentinel(words, "old"));
+const NAMES_NEW: Server = |words| Some(sentinel(words, "new"));
+
+fn sentinel(words: &[String], primary: &str) -> String {
+    match &*words[1] {
+        "MASTER" => "-NOPERM\r\n".into(),
+        _ => format!("*2\r\n{}{}", bulk(primary), bulk("6379")),
+    }
+}
+
+/// A cluster member that owns slot 0, and has the host `announced` in its slot map.
+fn member(words: &[String], id: &str) -> String {
+    match &*words[0] {
+        "CLUSTER" => format!(
+            "*1\r\n*3\r\n:0\r\n:9\r\n*3\r\n{}:6379\r\n{}",
+            bulk("announced"),
+            bulk(id)
+        ),
+        _ => bulk(""),
+    }
+}
+
+struct Scene {
+    witness: WitnessConnection,
+    node: Connection,
+    /// Where new connections to the URL's address lead, and those to any other.
+    listed: Server,
+    other: Server,
+    /// The server of each socket that was ever dialled.
+    dialled: HashMap<SocketId, Server>,
+    now: Instant,
+}
+
+impl Scene {
+    fn new(locator: Locator, listed: Server, other: Server) -> Self {
+        let now = Instant::from_nanos(1_000_000_000_000);
+        let keyspace = Keyspace::new(b"q:"[..].into(), 0).located_by(locator);
+        let address = HostPort {
+            host: "listed".into(),
+            port: 6379,
+        };
+        let witness = WitnessConnection::new(0, address, [keyspace.clone()].into(), 7, now);
+        let settings = Settings {
+            keyspace,
+            witnesses: Some(WitnessSettings {
+                names: vec!["listed".into()],
+                switchover: TIMEOUT,
+                is_strict: false,
+            }),
+            node_timeout: Duration::from_millis(500),
+            release_grace: Duration::ZERO,
+            probes: None,
+            seed: 7,
+        };
+        let node = Connection::new(settings, now);
+        Scene {
+            witness,
+            node,
+            listed,
+            other,
+            dialled: HashMap::new(),
+            now,
+        }
+    }
+
+    fn with_sentinel() -> Self {
+        let mut scene = Scene::new(Locator::Service("main".into()), NAMES_OLD, SILENT);
+        scene.run(1);
+        assert_eq!(scene.primary(), Some("old"));
+        scene
+    }
+
+    fn primary(&self) -> Option<&str> {
+        self.node.connected_primary().map(|primary| &*primary.host)
+    }
+
+    /// Runs for so many seconds, and wakes the witness only when it asks for that. Servers answer at once.
+    fn run(&mut self, seconds: u64) {
+        let end = self.now.after(Duration::from_secs(seconds));
+        loop {
+            // The longest chain without a timer is a handshake and a verification, of two rounds each.
+            for _ in 0..6 {
+                self.serve_witness();
+                self.witness.deliver(0, &mut self.node, self.now);
+                self.serve_node();
+                self.witness.observe(0, &self.node);
+                self.witness.handle_timeout(self.now);
+            }
+            if self.now == end {
+                return;
+            }
+            assert!(self.witness.next_timeout() > self.now, "a busy loop");
+            self.now = self.witness.next_timeout().min(end);
+        }
+    }
+
+    fn serve_witness(&mut self) {
+        let sockets = self
+            .witness
+            .sockets()
+            .map(|(id, address)| (id, &*address.host == "listed"));
+        for (id, is_listed) in sockets.collect::<Vec<_>>() {
+            let server = self.dialled.entry(id).or_insert_with(|| {
+                self.witness.connected(id, Credentials::default(), self.now);
+                if is_listed { self.listed } else { self.other }
+            });
+            let request = self.witness.outgoing(id).to_vec();
+            let replies: Option<String> = commands(&request)
+                .iter()
+                .map(|words| server(words))
+                .collect();
+            if let Some(replies) = replies {
+                self.witness.sent(id, request.len());
+                self.witness.room(id)[..replies.len()].copy_from_slice(replies.as_bytes());
+                self.witness.received(id, replies.len(), self.now);
+            }
+        }
+    }
+
+    /// Completes the handshake with whichever primary the node dials.
+    fn serve_node(&mut self) {
+        let socket = self.node.sockets().next();
+        if let Some(id) = socket.filter(|_| !self.node.is_ready()) {
+            self.node.connected(id, Credentials::default(), self.now);
+            let count = self.node.outgoing(id).len();
+            self.node.sent(id, count);
+            let replies = format!("%1\r\n+proto\r\n:3\r\n{}{TIME}", introduction(MARKER));
+            self.node.room(id)[..replies.len()].copy_from_slice(replies.as_bytes());
+            self.node.received(id, replies.len(), self.now);
+        }
+    }
+}
+
+#[test]
+fn idle_client_dials_once() {
+    let mut scene = Scene::with_sentinel();
+    scene.run(600);
+    assert_eq!((scene.dialled.len(), scene.primary()), (1, Some("old")));
+}
+
+#[test]
+fn holder_redials_up_to_twice_a_minute_without_waiting() {
+    let mut scene = Scene::with_sentinel();
+    scene.node.set_activity(Activity::Holding);
+    for _ in 0..600 {
+        scene.node.on_use(scene.now);
+        assert!(!scene.node.awaits_probe());
+        scene.run(1);
+    }
+    assert!((14..=21).contains(&scene.dialled.len()));
+}
+
+/// A server that refuses the new connection proves nothing, so the lock then goes to the known primary.
+#[test]
+fn lock_after_idling_waits_for_a_redial() {
+    for (server, primary) in [(NAMES_OLD, "old"), (NAMES_NEW, "new"), (FULL, "old")] {
+        let mut scene = Scene::with_sentinel();
+        scene.listed = server;
+        scene.run(60);
+        scene.node.on_use(scene.now);
+        assert!(scene.node.awaits_probe());
+        scene.run(0);
+        assert!(!scene.node.awaits_probe());
+        assert_eq!((scene.dialled.len(), scene.primary()), (2, Some(primary)));
+    }
+}
+
+#[test]
+fn silent_connection_is_replaced() {
+    let mut scene = Scene::with_sentinel();
+    scene.dialled.insert(1, SILENT);
+    scene.run(3);
+    assert_eq!((scene.dialled.len(), scene.primary()), (2, Some("old")));
+}
+
+#[test]
+fn late_reply_ends_a_stall() {
+    for server in [SILENT, FULL] {
+        let mut scene = Scene::with_sentinel();
+        scene.dialled.insert(1, SILENT);
+        scene.listed = server;
+        scene.run(60);
+        assert_eq!(scene.primary(), None);
+        assert!(scene.dialled.len() < 60, "{}", scene.dialled.len());
+        scene.dialled.insert(1, NAMES_OLD);
+        scene.run(0);
+        assert_eq!(scene.primary(), None, "the late answer is too old to count");
+        scene.run(1);
+        assert_eq!(scene.primary(), Some("old"));
+    }
+}
+
+#[test]
+fn candidate_that_names_no_primary_is_dropped() {
+    let mut scene = Scene::with_sentinel();
+    scene.node.set_activity(Activity::Waiting);
+    scene.listed = |_| Some("-LOADING wait\r\n".into());
+    scene.run(55);
+    assert_eq!((scene.dialled.len(), scene.primary()), (2, Some("old")));
+}
+
+#[test]
+fn announced_address_must_lead_to_the_member() {
+    let asked: Server = |words| Some(member(words, "a"));
+    let stranger: Server = |words| Some(member(words, "b"));
+    for (other, primary) in [
+        (asked, "announced"),
+        (stranger, "listed"),
+        (SILENT, "listed"),
+    ] {
+        let mut scene = Scene::new(Locator::Slot(0), asked, other);
+        scene.run(2);
+        assert_eq!((scene.dialled.len(), scene.primary()), (2, Some(primary)));
+    }
+}
