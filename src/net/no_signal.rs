@@ -4,12 +4,15 @@
 //! The standard library suppresses the signal for plain writes to a TCP socket. But it does not suppress it for
 //! vectored writes, which TLS and HTTP/2 use. Before Rust 1.90, it does not suppress it for Unix sockets either.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+
+use super::socket::{OverTcp, reset_on_drop};
 
 #[cfg(all(unix, not(target_vendor = "apple")))]
 const FLAGS: std::ffi::c_int = libc::MSG_NOSIGNAL;
@@ -18,9 +21,9 @@ const FLAGS: std::ffi::c_int = libc::MSG_NOSIGNAL;
 const FLAGS: std::ffi::c_int = 0;
 
 /// A tokio socket on which a write to a closed connection returns an error without raising SIGPIPE.
-pub(crate) struct NoSignal<S>(pub(crate) S);
+pub(crate) struct NoSignal<S: OverTcp>(pub(crate) S);
 
-impl<S: AsyncRead + Unpin> AsyncRead for NoSignal<S> {
+impl<S: AsyncRead + OverTcp + Unpin> AsyncRead for NoSignal<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -84,10 +87,23 @@ impl_async_write!(tokio::net::TcpStream);
 #[cfg(unix)]
 impl_async_write!(tokio::net::UnixStream);
 
-#[cfg(unix)]
-impl super::socket::OverTcp for NoSignal<tokio::net::UnixStream> {
+impl<S: OverTcp> OverTcp for NoSignal<S> {
     fn tcp(&self) -> Option<&tokio::net::TcpStream> {
-        None
+        self.0.tcp()
+    }
+}
+
+thread_local! {
+    /// Whether the sockets that this thread drops discard what they have not delivered. A store's thread has no other
+    /// way to reach its sockets, which are inside client libraries.
+    pub(crate) static RESETS_SOCKETS: Cell<bool> = const { Cell::new(false) };
+}
+
+impl<S: OverTcp> Drop for NoSignal<S> {
+    fn drop(&mut self) {
+        if RESETS_SOCKETS.get() {
+            reset_on_drop(self);
+        }
     }
 }
 

@@ -57,12 +57,24 @@ impl OverTcp for TcpStream {
     }
 }
 
+#[cfg(unix)]
+impl OverTcp for tokio::net::UnixStream {
+    fn tcp(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
+/// See [`Socket::reset_on_drop`].
+pub(super) fn reset_on_drop(stream: &impl OverTcp) {
+    if let Some(tcp) = stream.tcp() {
+        // Where the option is refused, repeated releases still remove a late grant.
+        let _ = SockRef::from(tcp).set_linger(Some(Duration::ZERO));
+    }
+}
+
 impl<S: AsyncRead + AsyncWrite + OverTcp + Send + Unpin> Socket for S {
     fn reset_on_drop(&self) {
-        if let Some(tcp) = self.tcp() {
-            // Where the option is refused, repeated releases still remove a late grant.
-            let _ = SockRef::from(tcp).set_linger(Some(Duration::ZERO));
-        }
+        reset_on_drop(self);
     }
 
     fn poll_read(

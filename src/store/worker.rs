@@ -16,6 +16,8 @@ use tokio::task::JoinHandle;
 use super::{Notifier, Store, StoreEvent};
 use crate::net::attempts::{DialAttempts, LOOKUPS, Lookups, spawn};
 use crate::net::dial::{Target, socket_fault};
+use crate::net::no_signal::RESETS_SOCKETS;
+use crate::proto::queue::QueueOp;
 use crate::proto::{Fault, FaultKind, Op};
 
 /// How long a connection may take to end cleanly.
@@ -76,7 +78,11 @@ impl Worker {
                         Some(event) = deferred.recv() => notifier.send(event),
                         batch = inbox.recv() => {
                             let batch = batch.ok_or(FaultKind::ConnectionLost)?;
+                            // If the connection ends now, the rollback goes over the next one. The kernel must not
+                            // retransmit the grant after that (P2).
+                            RESETS_SOCKETS.set(batch.iter().any(is_grant));
                             notifier.send(StoreEvent::Replies(store.serve(&batch).await?));
+                            RESETS_SOCKETS.set(false);
                         }
                     }
                 }
@@ -117,6 +123,13 @@ impl Worker {
     }
 }
 
+fn is_grant(op: &Op) -> bool {
+    match op {
+        Op::Queue { op, .. } => matches!(op, QueueOp::Grant { .. }),
+        op => matches!(op, Op::Grant { .. }),
+    }
+}
+
 /// Runs one connection until it ends or the driver abandons it.
 fn run(connection: impl Future<Output = Result<(), Fault>>, notifier: &Notifier) {
     let runtime = match Builder::new_current_thread().enable_all().build() {
@@ -129,7 +142,9 @@ fn run(connection: impl Future<Output = Result<(), Fault>>, notifier: &Notifier)
             () = notifier.events.closed() => {}
             Err(why) = connection => notifier.disconnected(why),
         }
-        let _ = tokio::time::timeout(CLOSE_LIMIT, join_all(SOCKET_TASKS.take())).await;
+        if !RESETS_SOCKETS.get() {
+            let _ = tokio::time::timeout(CLOSE_LIMIT, join_all(SOCKET_TASKS.take())).await;
+        }
     });
     // A hook's blocking task cannot be cancelled. Dropping the runtime waits for it, so that this thread counts as an
     // attempt until the task returns.

@@ -9,6 +9,9 @@ mod addresses;
 pub mod fixture;
 mod hold;
 mod jobs;
+#[cfg(target_os = "linux")]
+#[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
+mod late_grants;
 mod outages;
 pub mod queues;
 mod sets;
