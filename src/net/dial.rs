@@ -179,13 +179,14 @@ impl Dialler {
                 port,
                 options,
             } => {
-                #[cfg_attr(not(unix), allow(irrefutable_let_patterns))]
-                let Stream::Tcp(tcp) = self.open_stream(target, host, *port).await? else {
-                    let detail = "TLS is laid over TCP only, and connect_with gave something else";
-                    return Err(Fault::new(FaultKind::Tls, detail));
-                };
-                self.stage.store(DialStep::Tls as u8, Relaxed);
-                Box::new(tls::handshake(self.register_tcp(tcp)?, host, options, &[]).await?)
+                let offers_tickets = options.cache.offers_tickets();
+                match self.open_tls(target, host, *port, options).await {
+                    // The server has only refused to resume a session, which happens once for each node.
+                    Err(_) if offers_tickets && !options.cache.offers_tickets() => {
+                        self.open_tls(target, host, *port, options).await?
+                    }
+                    opened => opened?,
+                }
             }
             #[cfg(unix)]
             Endpoint::Unix { path } => {
@@ -196,6 +197,23 @@ impl Dialler {
             Endpoint::Unix { .. } => return Err(FaultKind::Unreachable.into()),
         };
         Ok((socket, credentials))
+    }
+
+    async fn open_tls(
+        &self,
+        target: &Target,
+        host: &str,
+        port: u16,
+        options: &TlsOptions,
+    ) -> Result<Box<dyn Socket>, Fault> {
+        #[cfg_attr(not(unix), allow(irrefutable_let_patterns))]
+        let Stream::Tcp(tcp) = self.open_stream(target, host, port).await? else {
+            let detail = "TLS is laid over TCP only, and connect_with gave something else";
+            return Err(Fault::new(FaultKind::Tls, detail));
+        };
+        self.stage.store(DialStep::Tls as u8, Relaxed);
+        let stream = tls::handshake(self.register_tcp(tcp)?, host, options, &[]).await?;
+        Ok(Box::new(stream))
     }
 
     /// Connects to a host, whose name is resolved anew each time.

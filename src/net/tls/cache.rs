@@ -3,7 +3,7 @@
 #![cfg_attr(not(feature = "tls-no-provider"), allow(dead_code))]
 
 use std::fmt;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -30,6 +30,10 @@ pub(crate) struct ConfigCache {
 }
 
 impl ConfigCache {
+    pub(crate) fn offers_tickets(&self) -> bool {
+        !self.refuses_tickets.load(Relaxed)
+    }
+
     pub(super) fn get(&self, inputs: u64) -> Option<Entry> {
         let entry = self.entry.try_lock().ok()?.clone()?;
         (entry.inputs == inputs && entry.built.elapsed() < MAX_AGE).then_some(entry)

@@ -53,7 +53,7 @@ pub(crate) async fn handshake(
         revocation_file: None,
         versions: (2, 3),
         sends_sni: true,
-        resumes: !options.cache.refuses_tickets.load(Relaxed),
+        resumes: options.cache.offers_tickets(),
     };
     handshake.run(stream, host).await
 }

@@ -115,7 +115,12 @@ fn refused_ticket_is_offered_once() {
         let options = ["--tls-session-caching", "no", "--tls-protocols", version];
         let server = Server::builder().tls().args(options).start();
         let setup = Setup::redis(server.public_port());
-        (0..4).for_each(|_| setup.connects_with(&[]));
+        // A connection that has lasted a second is replaced at once, and a single try waits for that.
+        std::thread::sleep(1_200 * MS);
+        setup.proxy.delay(30 * MS);
+        setup.proxy.reset();
+        drop(block_on(setup.client.lock("job").try_acquire()).expect(version));
+        (0..3).for_each(|_| setup.connects_with(&[]));
         let log = server.log();
         assert!(log.matches("Error accepting").count() <= 1, "{log}");
     }
