@@ -68,6 +68,7 @@ pub(crate) struct Setup {
 /// The operating system refuses a thread or an event queue.
 pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
     let (sender, commands) = mpsc::unbounded_channel();
+    let weak = sender.downgrade();
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let (barrier, waiters) = barrier::new();
     let (give, given) = blocking::channel::<Runtime>();
@@ -79,7 +80,7 @@ pub(crate) fn start(setup: Setup) -> io::Result<Handle> {
         // Precompute the fencing registers' names, so that the first round does not spend its time limit on that.
         crate::proto::prepare_registers();
         runtime.block_on(async {
-            let mut driver = Driver::new(setup, commands, waiters);
+            let mut driver = Driver::new(setup, commands, weak, waiters);
             // tokio's cooperative budget is not needed, since each step is bounded.
             unconstrained(poll_fn(|context| driver.poll(context))).await;
             driver.end();
@@ -102,6 +103,7 @@ struct Driver {
     hub: Hub,
     clock: Clock,
     commands: mpsc::UnboundedReceiver<Command>,
+    sender: mpsc::WeakUnboundedSender<Command>,
     /// Whether any handle of the client is left.
     has_handles: bool,
     spin: SpinPolicy,
@@ -131,7 +133,12 @@ const MAX_COMMANDS: usize = 1024;
 const MAX_WORK: Duration = Duration::from_micros(250);
 
 impl Driver {
-    fn new(setup: Setup, commands: mpsc::UnboundedReceiver<Command>, waiters: Waiters) -> Self {
+    fn new(
+        setup: Setup,
+        commands: mpsc::UnboundedReceiver<Command>,
+        sender: mpsc::WeakUnboundedSender<Command>,
+        waiters: Waiters,
+    ) -> Self {
         let Setup {
             clock,
             rules,
@@ -165,6 +172,7 @@ impl Driver {
         Driver {
             hub,
             commands,
+            sender,
             has_handles: true,
             spin: SpinPolicy::new(std::thread::available_parallelism().map_or(1, usize::from)),
             ended: false,
@@ -216,7 +224,12 @@ impl Driver {
         for link in &mut self.witnesses {
             more |= link.send(&mut self.hub, now, context);
         }
-        let all_sent = || !self.ended && self.commands.is_empty() && self.hub.releases_sent();
+        // Before tokio 1.52.3, `is_empty` can underflow while the last sender is dropped, so one is kept for the call.
+        let is_drained = || match self.sender.upgrade() {
+            Some(_kept) => self.commands.is_empty(),
+            None => !self.has_handles,
+        };
+        let all_sent = || !self.ended && is_drained() && self.hub.releases_sent();
         self.waiters.poll(self.has_handles, all_sent, context);
         for (node, monitor) in &mut self.monitors {
             if self.hub.node(*node).is_ready() && monitor.poll(context) {

@@ -19,11 +19,12 @@ use crate::engine::Handle;
 /// or when the runtime shuts down.
 pub(crate) fn spawn(setup: Setup, runtime: &runtime::Handle) -> Handle {
     let (sender, commands) = mpsc::unbounded_channel();
+    let weak = sender.downgrade();
     runtime.spawn(async move {
         // Callers may share this task's thread. So they must not block on the exit barrier, and spinning for their next
         // call would be useless.
         let waiters = Waiters::none();
-        let mut driver = Driver::new(setup, commands, waiters);
+        let mut driver = Driver::new(setup, commands, weak, waiters);
         driver.spin = SpinPolicy::new(1);
         unconstrained(poll_fn(move |context| driver.poll(context))).await;
     });
