@@ -10,11 +10,13 @@ pub(super) fn settings(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) ->
     let (mut lines, mut since, mut latest) = (Vec::new(), now, now);
     for line in stored.split(|&byte| byte == b'\n') {
         let words: Vec<_> = line.splitn(5, |&byte| byte == b' ').collect();
-        let [id, first, _last, expires, _text] = words[..] else {
+        let [id, first, last, expires, _text] = words[..] else {
             continue;
         };
+        let is_number = |word: &[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_digit);
+        let is_valid = !id.is_empty() && [first, last, expires].into_iter().all(is_number);
         let expires = number(expires) as i64;
-        if expires <= now {
+        if !is_valid || expires <= now {
             continue;
         }
         if argv.first() == Some(&id) {

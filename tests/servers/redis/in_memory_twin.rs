@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use support::{Probe, Reply as Real, Server, encode, parse, pick};
 
-use quorumlock::testing::bare::{Bare, Chance};
+use quorumlock::testing::bare::{Bare, Chance, script_text};
 
 const KEYS: [&[u8]; 3] = [
     b"quorumlock:{a}",
@@ -71,8 +71,13 @@ impl Pair {
     /// clock set to just before the real server ran it, and to just after. The real reply must lie between those two
     /// replies.
     fn check(&mut self, words: &[&[u8]]) {
+        self.check_as(words, |reply| reply);
+    }
+
+    /// As [`Pair::check`], but compares what `view` makes of each reply.
+    fn check_as(&mut self, words: &[&[u8]], view: fn(Real) -> Real) {
         let before = self.time();
-        let real = self.real.command(words);
+        let real = view(self.real.command(words));
         let after = self.time();
         // The tolerance is doubled because an expiry may be computed from the result of an earlier command.
         self.slack = self
@@ -83,7 +88,7 @@ impl Pair {
             let out = memory.answer(&bytes, at);
             let (reply, length) = parse(&out).unwrap().unwrap();
             assert_eq!(length, out.len());
-            reply
+            view(reply)
         };
         let mut early = self.memory.clone();
         let (first, second) = (run(&mut early, before), run(&mut self.memory, after));
@@ -372,6 +377,88 @@ fn in_memory_server_replies_like_a_real_one() {
             pair.step();
         }
     }
+}
+
+/// The record starts with up to twelve lines, of which some have expired or are damaged.
+#[test]
+fn settings_script_matches_its_port() {
+    const KEY: &[u8] = b"quorumlock:{3638}:settings";
+    let server = Server::start();
+    let read: [&[u8]; 4] = [b"EVAL", script_text("Settings").as_bytes(), b"1", KEY];
+    for seed in 0..pick(40, 1_000) {
+        let mut pair = Pair::new(&server, seed);
+        let now = pair.time().as_millis();
+        let (past, future) = (now - 60_000, now + 15_000_000);
+        let line = |id| match pair.chance.below(20) {
+            0 | 1 => format!("id{id} {past} {past} {past} expired"),
+            2 => format!("id{id} {past} {past} {future}"),
+            3 => format!("id{id} x {past} {future} text"),
+            4 => format!("id{id} {past} -1 {future} text"),
+            5 => format!(" {past} {past} {future} text"),
+            6 => String::new(),
+            _ => format!("id{id} {past} {past} {future} some text"),
+        };
+        let lines: Vec<_> = (0..seed % 13).map(line).collect();
+        pair.check(&[b"FLUSHALL"]);
+        match seed {
+            0 => {}
+            1 => pair.check(&[b"ZADD", KEY, b"1", b"t"]),
+            _ => pair.check(&[b"SET", KEY, lines.join("\n").as_bytes()]),
+        }
+        for _ in 0..6 {
+            pair.check(&read);
+            let id = format!("id{}", pair.chance.below(12));
+            let lifetime = pair.pick(&[b"10000000", b"20000000"]);
+            pair.check(&[&read[..], &[id.as_bytes(), b"new text", lifetime]].concat());
+            pair.check(&[b"PTTL", KEY]);
+        }
+    }
+}
+
+/// Each key is missing, of the wrong type, short, or longer than the script reads.
+#[test]
+fn observe_script_matches_its_port() {
+    let server = Server::start();
+    let mut pair = Pair::new(&server, 0);
+    let keys: [&[u8]; 4] = [MARKER, b"origin", b"epoch", b"founders"];
+    let call: [&[u8]; 3] = [b"EVAL", script_text("Observe").as_bytes(), b"4"];
+    for case in 0..256 {
+        for (index, key) in keys.into_iter().enumerate() {
+            pair.check(&[b"DEL", key]);
+            match case >> (2 * index) & 3 {
+                0 => {}
+                1 => pair.check(&[b"ZADD", key, b"1", b"t"]),
+                2 => pair.check(&[b"SET", key, key]),
+                _ => pair.check(&[b"SET", key, &key.repeat(1_300)]),
+            }
+        }
+        pair.check_as(&[&call[..], &keys].concat(), with_comparable_info);
+    }
+}
+
+/// Sorts the `INFO` lines in a reply of `observe.lua`, and drops the values that differ between any two servers. Also
+/// drops the lines that say "never replicated", as their absence does.
+fn with_comparable_info(mut reply: Real) -> Real {
+    if let Real::Array(parts) = &mut reply
+        && let Some(Real::Bulk(info)) = parts.last_mut()
+    {
+        let text = String::from_utf8_lossy(info);
+        let lines = text.lines().filter_map(|line| match line.split_once(':') {
+            Some((name @ ("uptime_in_seconds" | "master_replid" | "cmdstat_info"), _)) => {
+                Some(name)
+            }
+            Some(("connected_slaves" | "master_replid2" | "total_net_repl_input_bytes", value))
+                if value.bytes().all(|digit| digit == b'0') =>
+            {
+                None
+            }
+            _ => Some(line),
+        });
+        let mut lines: Vec<_> = lines.collect();
+        lines.sort_unstable();
+        *info = lines.join("\n").into_bytes();
+    }
+    reply
 }
 
 /// Compares, in order, all replies and messages on a connection that subscribes to its own notifications.
