@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::SigSet;
 use quorumlock::ConfigError;
 use serde_json::{Value, json};
 
@@ -152,9 +152,8 @@ fn submit(write: impl FnOnce() + Send + 'static) {
         let write = move || {
             // Block SIGTTOU in this thread. Under `stty tostop`, a write while the child's group is in the foreground
             // would otherwise raise that signal and stop this whole process.
-            let mut set = SigSet::empty();
-            set.add(Signal::SIGTTOU);
-            let _ = set.thread_block();
+            // All other signals are for the main thread, which must have seen them before it starts a child.
+            let _ = SigSet::all().thread_block();
             jobs.into_iter().for_each(|job| job());
         };
         let _ = thread::Builder::new().spawn(write);

@@ -15,7 +15,7 @@ use super::super::out::Out;
 use super::super::progress::{LONG_WAIT, Progress, countdown};
 use super::finish::waive_minimum;
 use super::plan::{MAX_VOTE_WAIT, Plan};
-use super::signals::Signals;
+use super::signals::{Signals, keep_from_new_threads};
 
 /// The pause between two tries while too few nodes are connected. Such a try sends nothing.
 const CONNECT_POLL: Duration = Duration::from_millis(100);
@@ -44,7 +44,7 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
     let outcome = tokio::select! {
         biased;
         signal = signals.next() => return Outcome::Signal(signal),
-        outcome = acquire_and_keep(plan, out) => outcome,
+        outcome = keep_from_new_threads(acquire_and_keep(plan, out)) => outcome,
         never = explain(plan, out) => match never {},
     };
     // Yield once, so that the runtime delivers a signal that arrived together with the grant. The child must not start

@@ -4,11 +4,12 @@
 //! child inherits it as ignored. `exec` would reset a handled signal to its default action.
 
 use std::io;
+use std::pin::pin;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
 use futures::future::poll_fn;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use tokio::signal::unix::{self, SignalKind};
 
 use super::super::signals::{Ignored, take_over};
@@ -25,6 +26,22 @@ const ENDING: [Signal; 6] = [
 
 /// The additional signals that are forwarded once there is a child.
 const CONTROL: [Signal; 3] = [Signal::SIGWINCH, Signal::SIGTSTP, Signal::SIGCONT];
+
+/// Polls `future` with the signals that end the wait blocked, so that the threads which it starts inherit that mask.
+///
+/// The kernel may give a signal to any thread that does not block it. If that thread is preempted inside the handler,
+/// the main thread finds no signal, and starts the child.
+pub(super) async fn keep_from_new_threads<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        let before = SigSet::from_iter(ENDING).thread_swap_mask(SigmaskHow::SIG_BLOCK);
+        let polled = future.as_mut().poll(context);
+        // These calls fail only for an invalid argument.
+        let _ = before.and_then(|mask| mask.thread_set_mask());
+        polled
+    })
+    .await
+}
 
 pub(super) struct Signals {
     sources: Vec<(Signal, unix::Signal)>,

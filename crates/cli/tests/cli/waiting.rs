@@ -147,6 +147,31 @@ fn signal_arriving_with_the_grant_starts_no_child() {
     assert!(met > 0, "no grant was under way in any round");
 }
 
+/// Another thread could take the signal and be preempted in its handler, while the main thread starts the child.
+#[cfg(target_os = "linux")]
+#[test]
+fn only_the_main_thread_takes_sigterm() {
+    let site = Site::start(3);
+    let run = site.spawn_patient(&["run", "-v", "job", "-c", "touch ran; sleep 30"]);
+    site.await_file("ran");
+    let threads = std::fs::read_dir(format!("/proc/{}/task", run.pid())).unwrap();
+    let mut others = 0;
+    for thread in threads
+        .flatten()
+        .filter(|thread| thread.file_name() != *run.pid().to_string())
+    {
+        let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+        if let Some(mask) = status.lines().find_map(|line| line.strip_prefix("SigBlk:")) {
+            let mask = u64::from_str_radix(mask.trim(), 16).unwrap();
+            assert_eq!(mask >> (libc::SIGTERM - 1) & 1, 1, "{status}");
+            others += 1;
+        }
+    }
+    assert!(others >= 2);
+    run.signal(libc::SIGTERM);
+    assert_eq!(run.finish().code(), 128 + libc::SIGTERM);
+}
+
 #[test]
 fn waiter_runs_when_the_lock_is_released() {
     let site = Site::start(3);
