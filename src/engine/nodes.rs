@@ -485,8 +485,11 @@ impl Nodes {
 
     /// Tracks whether a node answers requests with errors. Returns `true` if this reply starts or ends a run of errors.
     pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, now: Instant) -> bool {
-        if let Reply::Granted { .. } | Reply::Renewed | Reply::Held { .. } | Reply::Queued { .. } =
-            reply
+        if let Reply::Granted { .. }
+        | Reply::Renewed
+        | Reply::Restored
+        | Reply::Held { .. }
+        | Reply::Queued { .. } = reply
         {
             self.roster.used(node);
         }

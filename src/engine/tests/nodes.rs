@@ -90,3 +90,26 @@ fn extension_does_not_clear_out_of_memory_state() {
     let why = nodes[0].state().why().map(Fault::kind);
     assert_eq!(why, Some(FaultKind::OutOfMemory), "{nodes:?}");
 }
+
+/// The new server's data is older than the restored key on the old one, so its age says nothing.
+#[test]
+fn restored_key_delays_the_vote_of_a_replacement() {
+    for (reply, votes) in [(Reply::Absent, true), (Reply::Restored, false)] {
+        let mut scene = Scene::unconnected();
+        scene.guard();
+        (0..3).for_each(|node| scene.connect(node));
+        scene.after(ms(60_000));
+        let (sent, time) = (scene.now(), Duration::from_secs(1_060));
+        scene.event(0, Event::Time { sent, time });
+        scene.engine.parts.nodes.on_reply(0, &reply, sent);
+        let replacement = NodeIdentity {
+            run_id: Some("replacement".into()),
+            since: ms(2),
+            data_age: ms(30_000),
+            founded: ms(30_000),
+            ..NodeIdentity::default()
+        };
+        scene.event(0, Event::Ready(replacement.into()));
+        assert_eq!(scene.engine.parts.nodes.voters(sent).contains(0), votes);
+    }
+}
