@@ -8,6 +8,7 @@ mod acquire;
 mod addresses;
 pub mod fixture;
 mod hold;
+mod holders;
 mod jobs;
 #[cfg(target_os = "linux")]
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "zookeeper"))]
@@ -76,6 +77,8 @@ suite! {
     tickets:
         ticket_is_renewed_and_released
         release_wins_beside_renewals;
+    holders:
+        holder_is_named_unless_it_has_a_label;
     sets:
         fencing_token_of_a_lock_set_exceeds_earlier_tokens_of_its_locks
         simultaneous_try_acquires_have_exactly_one_winner

@@ -510,7 +510,7 @@ async fn restarted_member_has_no_vote_despite_repeated_addslots() {
     assert!(primary.patient_probe().command(&again).error().is_some());
     assert!(support::eventually(WAIT, || cluster.is_up()));
     let refused = refusal(&default_client(&cluster.url()), "job").await;
-    assert!(refused.to_string().contains("no vote"), "{refused}");
+    assert!(refused.to_string().contains("no locks"), "{refused}");
 }
 
 /// An aborted migration strands the lock's key on the target, so the slot's primary sees the key as deleted. The other
