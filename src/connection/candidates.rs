@@ -83,7 +83,7 @@ impl Connection {
             return;
         }
         let mut redis = RedisChannel::new(self.settings.keyspace.clone());
-        let (mut purpose, expects_move) = (Purpose::Connect, self.holder_expects_move());
+        let (mut purpose, expects_move) = (Purpose::Connect, self.expects_move());
         if let (State::Ready, Some(session)) = (self.state, &mut self.session)
             && let Some(probes) = &mut session.probes
         {
@@ -196,7 +196,7 @@ impl Connection {
         }
         match finding {
             Finding::Same => {
-                let expects_move = self.holder_expects_move();
+                let expects_move = self.expects_move();
                 self.with_probes(|probes, draw| {
                     probes.schedule(candidate.started, expects_move, draw)
                 });
@@ -249,10 +249,9 @@ impl Connection {
         }
     }
 
-    /// Whether this client holds a lock on a server whose replica has left and not come back.
-    fn holder_expects_move(&self) -> bool {
-        self.activity == Activity::Holding
-            && matches!(&self.channel, Channel::Redis(redis) if redis.misses_replica())
+    /// Whether a replica has left the server, and not come back.
+    fn expects_move(&self) -> bool {
+        matches!(&self.channel, Channel::Redis(redis) if redis.misses_replica())
     }
 
     fn probe_now(&mut self, now: Instant) {

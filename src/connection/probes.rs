@@ -91,7 +91,8 @@ impl Probes {
     /// Sets the timer after a probe that began at `started`.
     ///
     /// Without a restart guard, a lock whose key has expired on a promoted replica is free from the moment at which the
-    /// address moves. So the alert of a holder that `expects_move` does not fade for a while.
+    /// address moves. And any lock can have two holders while clients are on both servers. So the alert does not
+    /// fade for a while if the client `expects_move`.
     pub(super) fn schedule(&mut self, started: Instant, expects_move: bool, draw: f64) {
         let mut since_alert = self.alerted_at.map(|at| started.since(at));
         if expects_move && !self.rule.is_guarded {
