@@ -18,7 +18,7 @@ pub(in crate::api::admin::check) fn findings(
         match rate {
             Some(rate) if rate.at_least() > allowed => {
                 let (middle, error) = (rate.middle() * 100.0, rate.error() * 100.0);
-                beyond.push(format!("{} by {middle:+.1} ± {error:.1} %", report.name));
+                beyond.push(format!("{} by {middle:+.1}±{error:.1}%", report.name));
             }
             Some(rate) if rate.at_most() > allowed.max(GROSS) => unknown += 1,
             _ => {}
@@ -27,7 +27,7 @@ pub(in crate::api::admin::check) fn findings(
     let mut findings = Vec::new();
     if !beyond.is_empty() {
         let measured = format!(
-            "clocks drift from this machine's by more than drift.factor allows ({:.1} %), so a lock can be lost or \
+            "clocks drift from this machine's by more than drift.factor allows ({:.1}%), so a lock can be lost or \
              have two holders: {}",
             allowed * 100.0,
             beyond.join(", ")
