@@ -9,14 +9,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
+use harness::turns::WORK;
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
 
-use super::queues::WORK;
-
 /// The handovers a second among `count` clients, over `time`. The clients are spread over `hosts`.
 pub fn handovers(hosts: &[String], count: usize, time: Duration) -> f64 {
-    support::bench::runtime().block_on(async {
+    harness::runtime().block_on(async {
         let join = |number: usize| Member::join(&hosts[number % hosts.len()], number);
         let mut members = join_all((0..count).map(join)).await;
         members[0].put("ring/0").await;

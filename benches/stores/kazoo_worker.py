@@ -1,8 +1,7 @@
-"""Takes kazoo locks for benches/stores/zookeeper.rs.
+"""Takes kazoo locks for benches/stores/zookeeper.rs, and prints how many it got in a second.
 
-The arguments are the hosts, a variant of `Names`, the number of clients, and the seconds for
-which a lock is held. Each input line is "TASKS PREFIX SECONDS", and its answer has the
-nanoseconds of every acquire and release pair.
+The arguments are the hosts, a variant of `Names`, a prefix for the locks' names, the number of
+tasks, and the duration in seconds.
 """
 
 import sys
@@ -12,50 +11,37 @@ from importlib import import_module
 from typing import Any
 
 
-def repeat(client: Any, path: str, fresh: bool, hold: float, end: float) -> list[int]:
-    """Takes and releases a lock until `end`, and at least once."""
-    latencies: list[int] = []
-    # A Lock that is used again does not check that its parent node exists.
-    lock = client.Lock(path)
-    while not latencies or time.monotonic() < end:
-        begin = time.monotonic_ns()
-        if fresh:
-            lock = client.Lock(f"{path}:{len(latencies)}")
+def repeat(lock: Any, hold: float, end: float) -> int:
+    """Takes and releases a lock until `end`, and at least once. Returns how often."""
+    count = 0
+    while count == 0 or time.monotonic() < end:
         with lock:
             if hold:
                 time.sleep(hold)
-        latencies.append(time.monotonic_ns() - begin)
-    return latencies
+        count += 1
+    return count
 
 
 def main() -> None:
-    """Serves input lines until the input ends."""
-    hosts, names, count, hold = sys.argv[1:]
+    """Runs one measurement."""
+    hosts, names, prefix, tasks, seconds = sys.argv[1:]
+    shared = names == "Shared"
     # kazoo is optional, so the type checker must not need it.
     kazoo = import_module("kazoo.client")
-    clients = [kazoo.KazooClient(hosts) for _ in range(int(count))]
-    for client in clients:
-        client.start()
-    print("ready", flush=True)
-    with ThreadPoolExecutor(max_workers=64) as threads:
-        for line in sys.stdin:
-            tasks, prefix, seconds = line.split()
-            end = time.monotonic() + float(seconds)
-            results = [
-                threads.submit(
-                    repeat,
-                    clients[task % len(clients)],
-                    f"/kazoo/{prefix}:{0 if names == 'Shared' else task}",
-                    names == "Fresh",
-                    float(hold),
-                    end,
-                )
-                for task in range(int(tasks))
-            ]
-            latencies = [each for result in results for each in result.result()]
-            print(" ".join(map(str, latencies)), flush=True)
-    for client in clients:
-        client.stop()
+    clients = [kazoo.KazooClient(hosts) for _ in range(int(tasks) if shared else 1)]
+    locks = [
+        clients[task % len(clients)].Lock(f"/kazoo/{prefix}:{0 if shared else task}")
+        for task in range(int(tasks))
+    ]
+    with ThreadPoolExecutor(max_workers=len(locks)) as threads:
+        list(threads.map(lambda client: client.start(), clients))
+        # A Lock that is used again does not check that its parent node exists.
+        list(threads.map(lambda lock: repeat(lock, 0, 0), locks))
+        begin = time.monotonic()
+        hold, end = 0.001 if shared else 0, begin + float(seconds)
+        count = sum(threads.map(lambda lock: repeat(lock, hold, end), locks))
+        print(count / (time.monotonic() - begin))
+        list(threads.map(lambda client: client.stop(), clients))
 
 
 if __name__ == "__main__":

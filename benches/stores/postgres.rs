@@ -5,32 +5,41 @@
 
 use futures::future::join_all;
 use support::Postgres;
-use support::bench::Contender;
 use tokio_postgres::NoTls;
 
-use super::{Names, SCENARIOS, compare, library, postgres_bare, queues, repeat, sum};
+use crate::compare::{self, Contender, Rate, many, new_prefix, repeat};
+use crate::postgres_bare;
 
-pub fn run() {
-    let server = Postgres::start();
+pub fn run() -> String {
+    let server = Postgres::on_tcp();
     server.psql(quorumlock::POSTGRES_TABLE);
     server.psql(postgres_bare::TABLE);
     server.psql("ALTER SYSTEM SET fsync = on");
+    server.psql("ALTER SYSTEM SET max_connections = 300");
     server.psql("CHECKPOINT");
     server.restart();
-    let url = server.url("postgres");
-    compare("PostgreSQL", |names| {
-        vec![
-            advisory(&url, names),
-            library(std::slice::from_ref(&url), names),
-        ]
-    });
-    let bare = |count, time| postgres_bare::handovers(&url, count, time);
-    let urls = std::slice::from_ref(&url);
-    queues::compare("PostgreSQL", urls, 0.5, &[], Some(&bare));
+    let url = |port| format!("postgres://postgres@127.0.0.1:{port}/postgres");
+    let urls = [url(server.port())];
+    let others = vec![
+        Contender {
+            name: "advisory locks",
+            free: Some(advisory(&urls[0])),
+            handovers: None,
+        },
+        Contender {
+            name: "bare client",
+            free: None,
+            handovers: Some(Box::new(|count, time| {
+                postgres_bare::handovers(&urls[0], count, time)
+            })),
+        },
+    ];
+    compare::beside("PostgreSQL", &urls, others);
+    compare::alone("PostgreSQL", &[server.port()], url)
 }
 
-fn advisory(url: &str, names: Names) -> Contender {
-    let runtime = support::bench::runtime();
+fn advisory(url: &str) -> Rate<'static> {
+    let runtime = harness::runtime();
     let connect = async |_| {
         let (client, connection) = tokio_postgres::connect(url, NoTls).await.expect("a login");
         tokio::spawn(connection);
@@ -44,25 +53,14 @@ fn advisory(url: &str, names: Names) -> Contender {
         ];
         (client, statements)
     };
-    let tasks = SCENARIOS
-        .iter()
-        .filter(|it| it.1 == names)
-        .map(|it| it.2)
-        .max();
-    let sessions = runtime.block_on(join_all((0..tasks.unwrap_or(1)).map(connect)));
-    Contender::whole("advisory locks", move |tasks, prefix, end| {
-        let task = |task: usize| {
+    let sessions = runtime.block_on(join_all((0..many()).map(connect)));
+    Box::new(move |tasks, time| {
+        let prefix = new_prefix();
+        runtime.block_on(repeat(tasks, time, async |task| {
             let (client, [lock, unlock]) = &sessions[task];
-            repeat(end, async move |turn| {
-                let name = names.name(prefix, task, turn);
-                client.execute(lock, &[&name]).await.is_ok()
-                    && client.execute(unlock, &[&name]).await.is_ok()
-            })
-        };
-        // On a thread of its own, because the harness calls this from within its runtime.
-        let work = || runtime.block_on(join_all((0..tasks).map(task)));
-        sum(std::thread::scope(|scope| {
-            scope.spawn(work).join().expect("no panic")
+            let name = format!("{prefix}:{task}");
+            client.execute(lock, &[&name]).await.is_ok()
+                && client.execute(unlock, &[&name]).await.is_ok()
         }))
     })
 }

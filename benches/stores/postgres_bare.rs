@@ -8,17 +8,16 @@ use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use harness::turns::WORK;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout_at;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
-
-use super::queues::WORK;
 
 pub const TABLE: &str = "CREATE TABLE ring (holder int); INSERT INTO ring VALUES (NULL)";
 
 /// The handovers a second among `count` clients, over `time`.
 pub fn handovers(url: &str, count: usize, time: Duration) -> f64 {
-    support::bench::runtime().block_on(async {
+    harness::runtime().block_on(async {
         let members = join_all((0..count).map(|number| listen(url, number))).await;
         let first = members[0].0.batch_execute("NOTIFY ring_0").await;
         first.expect("the first turn");

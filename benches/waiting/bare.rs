@@ -1,4 +1,4 @@
-//! The upper bound for handovers: a minimal client that runs the library's queue scripts over blocking sockets.
+//! The reference for handovers: a minimal client that runs the library's queue scripts over blocking sockets.
 //!
 //! It is not a usable lock. It waits for every node, handles no failure, and relies on a mutex of this process to join
 //! the queues of all nodes in the same order.
@@ -6,9 +6,8 @@
 use std::sync::Mutex;
 use std::time::{Duration, UNIX_EPOCH};
 
+use harness::turns::Contender;
 use redis::{Cmd, Connection, Value};
-
-use crate::handovers::Contender;
 
 /// The rank (the position in the order of waiters) of the last client that joined a queue. Exclusive waiters have even
 /// ranks.
@@ -37,7 +36,8 @@ impl Bare {
         let mut load = |file| {
             // A release reserves the lock for the next waiter. This client cannot recover if its reservation expires,
             // so reservations are lengthened from 100 ms to 60 s.
-            let text = script(file).replace("23), 100", "23), 60000");
+            let text = script(file).replace("STATES_TURN = 100,", "STATES_TURN = 60000,");
+            assert!(text.contains("= 60000,"), "{file} has changed");
             let mut command = redis::cmd("SCRIPT");
             command.arg("LOAD").arg(text);
             let digests = nodes.iter_mut().map(|it| command.query(&mut it.commands));
@@ -61,7 +61,7 @@ impl Bare {
         let mut command = redis::cmd("EVALSHA");
         command.arg(&self.grant_digest).arg(4).arg(&keys);
         command.arg(&self.owner).arg(TTL_MILLIS).arg(1);
-        command.arg(time.as_micros() as u64 / 128 * 128);
+        command.arg(time.as_micros() as u64 / 128 * 128).arg(0);
         command.arg(&self.channel).arg(rank).arg(TTL_MILLIS);
         command
     }
@@ -130,7 +130,7 @@ impl Node {
 
 /// One of the library's scripts, with its includes resolved.
 fn script(file: &str) -> String {
-    let path = format!("{}/src/store/redis/{file}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../src/store/redis/{file}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).expect("a script of the library");
     let resolve = |line: &str| match line.trim().strip_prefix("-- include ") {
         Some(included) => script(included),

@@ -2,21 +2,22 @@
 
 use std::time::{Duration, Instant};
 
+use harness::measure::{cpu_time, peak_resident};
+use harness::table::count;
+use harness::{SECOND, runtime, sized};
 use quorumlock::{Client, Lock};
-use support::bench::{client, cpu_time, is_measured, peak_resident, runtime};
+use support::Cluster;
 use tokio::task::JoinSet;
 
-use crate::row;
+use crate::client;
 
 /// Ten tasks compete for each permit, while the same client holds one unrelated lock and repeatedly takes another.
-pub fn semaphore(urls: &[String]) {
-    let (permits, work) = match is_measured() {
-        true => (1_000, Duration::from_secs(1)),
-        false => (10, Duration::from_millis(20)),
-    };
+pub fn semaphore() {
+    let servers = Cluster::start(5);
+    let (permits, work) = sized((1_000, SECOND), (10, SECOND / 50));
     let tasks = 10 * permits;
     runtime().block_on(async {
-        let client = client(urls);
+        let client = client(&servers.urls());
         let held = client.lock("held").acquire().await.expect("a free lock");
         let started = Instant::now();
         let crowd = tokio::spawn(crowd(vec![client.semaphore("jobs", permits); tasks], work));
@@ -29,13 +30,10 @@ pub fn semaphore(urls: &[String]) {
         }
         let took = started.elapsed().as_secs_f64() / (10 * work).as_secs_f64();
         let lost = crowd.await.expect("no panic") + usize::from(!held.is_held());
-        let what = format!("{tasks} tasks on {permits} permits: time, by that of the work");
-        row(what, format!("{took:.2}"), "at most 1.3");
-        let megabytes = format!("{} MB", peak_resident() / 1_000_000);
-        row("the same: peak memory", megabytes, "under 100 MB");
-        row("the same: locks lost", lost, "0");
-        let slowest = format!("{slowest:.0?}");
-        row("the same: slowest other lock", slowest, "within 50 ms");
+        println!(
+            "| {} tasks on {} permits | {took:.2} times the time of the work, {} MB, {lost} locks lost; other locks served within {} ms |",
+            count(tasks), count(permits), peak_resident() / 1_000_000, slowest.as_millis(),
+        );
     });
 }
 
@@ -43,27 +41,27 @@ pub fn semaphore(urls: &[String]) {
 type Crowd = fn(&Client, usize) -> Vec<Lock>;
 
 /// Compares the CPU time per grant at a usual number of locks or tasks with the time at ten times that number.
-pub fn growth(urls: &[String]) {
+pub fn growth() {
     fn names(size: usize) -> impl Iterator<Item = String> {
         (0..size).map(move |part| format!("{size}/{part}"))
     }
     let crowds: [(&str, Crowd); 4] = [
-        ("`lock_all` of N locks, 20 tasks", |client, size| {
+        ("larger sets", |client, size| {
             vec![client.lock_all(names(size)); 20]
         }),
-        ("`lock_all` of 10 locks, 10 N tasks", |client, size| {
+        ("more tasks on a set", |client, size| {
             vec![client.lock_all(names(10)); 10 * size]
         }),
-        ("`any` of N locks, 10 N tasks", |client, size| {
+        ("`any`", |client, size| {
             vec![Lock::any(names(size).map(|name| client.lock(name))); 10 * size]
         }),
-        ("a shared lock, 10 N tasks", |client, size| {
+        ("readers", |client, size| {
             vec![client.lock("shared").shared(); 10 * size]
         }),
     ];
-    let usual = if is_measured() { 100 } else { 2 };
+    let (servers, usual, mut growth) = (Cluster::start(5), sized(100, 2), Vec::new());
     runtime().block_on(async {
-        let client = client(urls);
+        let client = client(&servers.urls());
         drop(client.lock("warm").acquire().await);
         for (what, locks) in crowds {
             let mut costs = Vec::new();
@@ -74,10 +72,13 @@ pub fn growth(urls: &[String]) {
                 // grant.
                 costs.push((cpu_time() - before).as_secs_f64() / size as f64);
             }
-            let what = format!("{what}: CPU per grant, N = {} by {usual}", 10 * usual);
-            row(what, format!("{:.2}", costs[1] / costs[0]), "about 1");
+            growth.push(format!("{what} {:.1}", costs[1] / costs[0]));
         }
     });
+    println!(
+        "| relative CPU time per grant, at ten times the size | {} |",
+        growth.join(", ")
+    );
 }
 
 /// Starts one task for each lock, which holds that lock for `work`. Returns how many tasks lost their lock.

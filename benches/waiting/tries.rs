@@ -3,16 +3,19 @@
 use std::sync::Barrier;
 
 use futures::executor::block_on;
+use harness::sized;
+use harness::table::count;
 use quorumlock::{Client, Lock};
-use support::bench::{client, setting};
+use support::Cluster;
 
-use crate::row;
+use crate::client;
 
 const CLIENTS: usize = 8;
 
-pub fn run(urls: &[String]) {
-    let races = setting("QUORUMLOCK_BENCH_ROUNDS", 10_000, 20);
-    let clients = [(); CLIENTS].map(|()| client(urls));
+pub fn run() {
+    println!("\n| scenario | result |\n|---|---|");
+    let (servers, races) = (Cluster::start(5), sized(2_500, 20));
+    let clients = [(); CLIENTS].map(|()| client(&servers.urls()));
     race("a lock", &clients, races, |client, race| {
         client.lock(format!("try:{race}"))
     });
@@ -43,9 +46,9 @@ fn race(what: &str, clients: &[Client], races: usize, lock: fn(&Client, usize) -
     });
     let winners = (0..races).map(|race| wins.iter().filter(|wins| wins[race]).count());
     assert!(winners.clone().all(|count| count <= 1), "two holders");
-    row(
-        format!("{CLIENTS} clients try {what} at once, {races} times: races without a winner"),
+    println!(
+        "| {CLIENTS} clients try {what} at the same moment, {} times | {} times no winner, never two |",
+        count(races),
         winners.filter(|&count| count == 0).count(),
-        "0",
     );
 }

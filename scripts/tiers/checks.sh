@@ -2,7 +2,7 @@
 # The checks that run no test.
 
 # The crates outside the workspace, which keeps their dependencies out of its builds.
-SEPARATE=(benches/load benches/peers examples/services tests/fuzz)
+SEPARATE=(benches examples/services tests/fuzz)
 
 # lint_python COMMAND...: runs it on each Python file but the peers' worker, which has no annotations.
 lint_python() {
@@ -16,7 +16,7 @@ lint_python() {
 
 # The checks that compile nothing.
 text_checks() {
-    local crate script scripts=(benches/peers/setup .ci/run)
+    local crate script scripts=(benches/setup .ci/run)
     for script in scripts/* scripts/tiers/*; do [ -d "$script" ] || scripts+=("$script"); done
     step "format" "$CARGO" fmt --all --check
     for crate in "${SEPARATE[@]}"; do
@@ -38,6 +38,7 @@ rust_lints() {
 
 separate_lints() {
     local crate
+    step "last release" benches/setup release
     for crate in "${SEPARATE[@]}"; do
         step "lints of $crate" compile clippy --locked --manifest-path "$crate/Cargo.toml" --all-targets \
             --target-dir target/separate -- -D warnings

@@ -1,5 +1,5 @@
 // The worker of node-redlock, at its defaults. What it is told and what it answers stands in
-// ../src/process.rs.
+// ../process.rs.
 'use strict';
 
 const readline = require('node:readline');
@@ -54,7 +54,7 @@ async function repeatAll({ key, tasks, ms, at }) {
   const sorted = seen.micros.sort((a, b) => a - b);
   const quantile = (share) => sorted[Math.round((sorted.length - 1) * share)];
   const pairs = sorted.length;
-  return { p50: quantile(0.5), p99: quantile(0.99), pairs, failed: seen.failed, wall_us };
+  return { p50: quantile(0.5), pairs, failed: seen.failed, wall_us };
 }
 
 // Takes the one key again and again; `waiting` has those who have asked and not got it.

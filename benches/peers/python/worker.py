@@ -1,6 +1,6 @@
 """The worker of pottery, at its defaults.
 
-What it is told and what it answers stands in ../src/process.rs. A task is a thread here.
+What it is told and what it answers stands in ../process.rs. A task is a thread here.
 """
 
 import json
@@ -74,7 +74,6 @@ class Worker:
         micros.sort()
         return {
             "p50": micros[round((len(micros) - 1) * 0.5)],
-            "p99": micros[round((len(micros) - 1) * 0.99)],
             "pairs": len(micros),
             "failed": len(failures),
             "wall_us": wall,

@@ -8,8 +8,6 @@
 
 #![cfg(unix)]
 
-#[cfg(feature = "bench")]
-pub mod bench;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 pub mod helpers;

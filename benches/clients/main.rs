@@ -1,0 +1,8 @@
+//! What many clients cost their nodes, in health and after a fault.
+
+mod costs;
+mod fleet;
+
+fn main() {
+    harness::run_parts(&[("costs", costs::run), ("fleet", fleet::run)]);
+}

@@ -1,0 +1,23 @@
+//! One busy client: distant nodes, bursts of calls, and many held locks.
+
+mod bursts;
+mod network;
+mod rates;
+
+use network::Network;
+
+fn main() {
+    harness::run_parts(&[
+        ("distant", || on_network(rates::at_a_distance)),
+        ("bursts", || on_network(bursts::compare)),
+        ("slowdown", || on_network(rates::through_a_slowdown)),
+        ("held", || {
+            harness::runtime().block_on(rates::beside_held_locks())
+        }),
+    ]);
+}
+
+fn on_network(part: impl AsyncFnOnce(&Network)) {
+    let network = Network::start();
+    harness::runtime().block_on(part(&network));
+}

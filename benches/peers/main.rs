@@ -1,0 +1,57 @@
+//! Runs the same workloads on quorumlock and on other Redlock libraries, on the same five servers.
+//!
+//! ```text
+//! contenders.rs  the libraries
+//! scenario.rs    the workloads: starts workers, injects a fault, collects their reports
+//! figures.rs     handovers and waits from the workers' measurements
+//! process.rs     a worker as a child process with lines of JSON on its pipes
+//! report.rs      the tables
+//! worker/        the worker of the Rust libraries; those of the others are in node/ and python/
+//! ```
+
+mod contenders;
+mod figures;
+mod process;
+mod report;
+mod scenario;
+mod worker;
+
+use harness::rounds::interleave;
+use support::Cluster;
+
+use report::Report;
+use scenario::{SCENARIOS, version};
+
+fn main() -> Result<(), String> {
+    if let [_, role, name] = &Vec::from_iter(std::env::args())[..]
+        && role == "worker"
+    {
+        return worker::serve(name);
+    }
+    let scenarios = harness::chosen(&SCENARIOS);
+    let (servers, mut present) = (Cluster::start(5), Vec::new());
+    for contender in contenders::ALL {
+        match version(&contender, &servers) {
+            Ok(version) => {
+                eprintln!("measuring {version}");
+                present.push(contender);
+            }
+            Err(why) => eprintln!("{} is not measured: {why}", contender.name),
+        }
+    }
+    let mut report = Report::default();
+    for scenario in scenarios {
+        let rounds = scenario.rounds(&contenders::ALL[0]);
+        let results = interleave(rounds, &present, |contender, round| {
+            (round < scenario.rounds(contender)).then(|| scenario.run(contender, &servers))
+        });
+        for (contender, rounds) in present.iter().zip(results) {
+            let rounds: Result<_, _> = rounds.into_iter().flatten().collect();
+            let rounds =
+                rounds.map_err(|why| format!("{}, {scenario:?}: {why}", contender.name))?;
+            report.add(scenario, contender, rounds);
+        }
+    }
+    report.print(&present);
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! The tables: all libraries for the manual, and the best peer in each case for the README.
+
+use std::collections::HashMap;
+
+use harness::rounds::{median, ratio};
+use harness::table::{header, number};
+
+use crate::contenders::{ALL, Contender, RSLOCK};
+use crate::figures::Figures;
+use crate::scenario::Scenario::{self, Free, Hung, Processes, Slow, Tasks};
+
+/// A scenario, and the key of one of its figures.
+type Case = (Scenario, &'static str);
+
+#[derive(Default)]
+pub struct Report(HashMap<(Scenario, &'static str), Vec<Figures>>);
+
+impl Report {
+    pub fn add(&mut self, scenario: Scenario, contender: &Contender, rounds: Vec<Figures>) {
+        for (key, what) in [("failed", "failed calls"), ("overlaps", "second holders")] {
+            let count: f64 = rounds.iter().filter_map(|figures| figures.get(key)).sum();
+            if count > 0.0 {
+                eprintln!("{}, {scenario:?}: {count} {what}", contender.name);
+            }
+        }
+        self.0.insert((scenario, contender.name), rounds);
+    }
+
+    pub fn print(&self, contenders: &[Contender]) {
+        header(
+            "pairs a second (relative to rslock)",
+            "1 task | 64 tasks | 1,000 tasks",
+        );
+        for Contender { name, .. } in contenders {
+            let cells = [1, 64, 1_000].map(|tasks| {
+                let case = (Free(tasks), "rate");
+                match self.ratio(case, name, RSLOCK) {
+                    ratio if ratio.is_nan() => self.cell(case, name),
+                    ratio => format!("{} ({ratio:.2})", self.cell(case, name)),
+                }
+            });
+            println!("| {name} | {} |", cells.join(" | "));
+        }
+
+        let columns = [
+            ("8 tasks: handovers a second", (Tasks, "handovers")),
+            ("8 processes: handovers a second", (Processes, "handovers")),
+            ("their grants a second", (Processes, "holds")),
+            ("their longest wait", (Processes, "longest")),
+            ("a pair, one node 20 ms late", (Slow, "p50")),
+            ("a pair, one node hung", (Hung, "p50")),
+        ];
+        header("library", &columns.map(|(title, _)| title).join(" | "));
+        for contender in contenders
+            .iter()
+            .filter(|contender| Tasks.rounds(contender) > 0)
+        {
+            let cells = columns.map(|(_, case)| self.cell(case, contender.name));
+            println!("| {} | {} |", contender.name, cells.join(" | "));
+        }
+
+        self.print_best_peers(contenders);
+    }
+
+    fn print_best_peers(&self, contenders: &[Contender]) {
+        header("five local nodes | best peer", "its result | quorumlock");
+        for (title, case) in [
+            (
+                "one lock, 8 processes: handovers a second",
+                (Processes, "handovers"),
+            ),
+            ("the same: longest wait", (Processes, "longest")),
+            (
+                "the same: grants a second, also to the last holder",
+                (Processes, "holds"),
+            ),
+            ("free locks a second, 64 tasks", (Free(64), "rate")),
+            ("free locks a second, 1 task", (Free(1), "rate")),
+            ("acquire and release with one node hung", (Hung, "p50")),
+        ] {
+            let sign = if is_time(case) { -1.0 } else { 1.0 };
+            let peers = contenders.iter().filter(|contender| contender.is_peer());
+            let best = peers
+                .map(|peer| (peer.name, sign * median(self.values(case, peer.name))))
+                .filter(|(_, merit)| !merit.is_nan())
+                .max_by(|(_, one), (_, other)| one.total_cmp(other));
+            if let Some((peer, _)) = best {
+                let [theirs, own] = [peer, ALL[0].name].map(|name| self.cell(case, name));
+                println!("| {title} | {peer} | {theirs} | {own} |");
+            }
+        }
+    }
+
+    fn values(&self, (scenario, key): Case, name: &'static str) -> Vec<f64> {
+        let rounds = self.0.get(&(scenario, name)).into_iter().flatten();
+        rounds.map(|figures| figures[key]).collect()
+    }
+
+    fn ratio(&self, case: Case, own: &'static str, other: &'static str) -> f64 {
+        ratio(&self.values(case, own), &self.values(case, other))
+    }
+
+    fn cell(&self, case: Case, name: &'static str) -> String {
+        let value = median(self.values(case, name));
+        number(value)
+            + if is_time(case) && !value.is_nan() {
+                " ms"
+            } else {
+                ""
+            }
+    }
+}
+
+fn is_time((_, key): Case) -> bool {
+    matches!(key, "p50" | "longest")
+}
