@@ -105,33 +105,14 @@ impl Hub {
         {
             self.nodes.iter_mut().for_each(|node| node.on_resumed(now));
         }
-        // Process replies before commands. An acquire command can make the engine decide a round that has timed out,
-        // and that decision must include the replies that have already arrived.
+        // Replies come first. A command or a timer can make the engine decide a round that has timed out, and that
+        // decision must include the replies that have already arrived.
         self.exchange(now);
-        if self.commands.iter().any(Command::takes_locks) {
-            self.nodes.iter_mut().for_each(|node| node.on_use(now));
-            if !std::mem::replace(&mut self.takes_locks, true) {
-                (self.nodes.iter_mut()).for_each(|node| node.begin_taking_locks(now));
-                self.exchange(now);
-            }
-        }
-        for command in self.commands.drain(..) {
-            self.engine.command(command, now);
-        }
-        self.exchange(now);
-        for index in 0..self.nodes.len() {
-            let node = &self.nodes[index];
-            if node.is_silent() || node.next_timeout().is_some_and(|due| due <= now) {
-                let others = self.nodes.iter().enumerate();
-                let others = others.filter(|(other, _)| *other != index);
-                let peers_heard = others.map(|(_, node)| node.heard()).max();
-                let peers_heard = peers_heard.unwrap_or(Instant::from_nanos(0));
-                self.nodes[index].handle_timeout(now, peers_heard);
-            }
-        }
-        self.exchange(now);
+        self.run_commands(now);
+        self.run_node_timers(now);
         self.engine.handle_timeout(now);
         self.hurry_reconnects(now);
+        // The extensions and retries that have become due go out with this step's write.
         self.exchange(now);
         let activity = if self.engine.holds_a_lock() {
             Activity::Holding
@@ -144,6 +125,44 @@ impl Hub {
             .iter_mut()
             .for_each(|node| node.set_activity(activity));
         !self.engine.is_over() || self.lingers(now)
+    }
+
+    fn run_commands(&mut self, now: Instant) {
+        if self.commands.is_empty() {
+            return;
+        }
+        if self.commands.iter().any(Command::takes_locks) {
+            self.nodes.iter_mut().for_each(|node| node.on_use(now));
+            if !std::mem::replace(&mut self.takes_locks, true) {
+                (self.nodes.iter_mut()).for_each(|node| node.begin_taking_locks(now));
+                // A node may have to be identified again, which the engine must know before it asks for a vote.
+                self.exchange(now);
+            }
+        }
+        for command in self.commands.drain(..) {
+            self.engine.command(command, now);
+        }
+        // A connection's timers depend on the requests that it has, so it gets them before those timers run.
+        self.exchange(now);
+    }
+
+    fn run_node_timers(&mut self, now: Instant) {
+        let mut has_run = false;
+        for index in 0..self.nodes.len() {
+            let node = &self.nodes[index];
+            if node.is_silent() || node.next_timeout().is_some_and(|due| due <= now) {
+                let others = self.nodes.iter().enumerate();
+                let others = others.filter(|(other, _)| *other != index);
+                let peers_heard = others.map(|(_, node)| node.heard()).max();
+                let peers_heard = peers_heard.unwrap_or(Instant::from_nanos(0));
+                self.nodes[index].handle_timeout(now, peers_heard);
+                has_run = true;
+            }
+        }
+        // The engine learns which requests have failed, and why, before its own timers end their rounds.
+        if has_run {
+            self.exchange(now);
+        }
     }
 
     /// Tells the connections how much the client's locks need them.
