@@ -1,9 +1,10 @@
 //! State that the callers of one client share, as when each wants any one lock out of a pool (P22).
 
 use std::any::Any;
-use std::sync::atomic::{AtomicIsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use crate::clock::Instant;
 use crate::hash::FastMap;
 
 /// The number of locks that a group of requests still needs. A caller may be slow to pick up its grant, so the engine
@@ -13,6 +14,8 @@ pub(crate) struct Demand {
     missing: AtomicIsize,
     /// The number of locks that the group asks for.
     choices: u32,
+    /// See [`Demand::may_miss_a_lock`].
+    backed_off_until: AtomicU64,
 }
 
 impl Demand {
@@ -20,11 +23,23 @@ impl Demand {
         Demand {
             missing: AtomicIsize::new(missing),
             choices: u32::try_from(choices).unwrap_or(u32::MAX),
+            backed_off_until: AtomicU64::new(0),
         }
     }
 
     pub(super) fn choices(&self) -> u32 {
         self.choices
+    }
+
+    /// Records that a request's round has timed out, and that its next round may not end before `until`.
+    pub(super) fn on_timeout(&self, until: Instant) {
+        self.backed_off_until
+            .fetch_max(until.as_nanos(), Ordering::SeqCst);
+    }
+
+    /// Whether a request is backing off from slow nodes, and so would not notice that its lock is free.
+    pub(crate) fn may_miss_a_lock(&self, now: Instant) -> bool {
+        now.as_nanos() < self.backed_off_until.load(Ordering::SeqCst)
     }
 
     pub(crate) fn add(&self) {

@@ -9,7 +9,7 @@ use futures::future::select;
 use quorumlock::testing::world::{ProcessId, Task, World};
 use quorumlock::{AcquireError, Client, Guard, Lock, Loss};
 
-use crate::common::{finish, ms, process, run, served, world};
+use crate::common::{connected, finish, ms, process, run, served, world};
 use crate::sets::Book;
 
 const TTL: Duration = ms(2_000);
@@ -296,4 +296,23 @@ fn permit_wait_ends_soon_after_its_deadline() {
     let waiting = world.spawn(me.0, async move { lock.acquire().await });
     // The limit allows for one more round trip after the deadline.
     assert!(finish(&world, &waiting, ms(350)).is_err());
+}
+
+/// A waiter has backed off from a slow server, which recovers shortly before the waiter's deadline. Its last try must
+/// find the one free permit, whichever it asks for first.
+#[test]
+fn backoff_from_a_slow_server_hides_no_permit() {
+    for slow_for in (20_000..28_000).step_by(250) {
+        let world = world(1);
+        let config = world.cluster().config().ttl(ms(10_000)).max_ttl(ms(60_000));
+        let [holder, me] = [(); 2].map(|()| connected(&world, config.clone()));
+        let _held = [(); 3].map(|()| take(&world, &holder, 4).unwrap());
+        let permit = me.1.semaphore(NAME, 4).wait(ms(slow_for + 1_600));
+        world.link(me.0, 0).latency(ms(300), ms(300));
+        let waiter = world.spawn(me.0, async move { permit.acquire().await.map(drop) });
+        run(&world, ms(slow_for));
+        world.link(me.0, 0).latency(ms(2), ms(2));
+        let result = finish(&world, &waiter, ms(1_700));
+        assert!(result.is_ok(), "slow for {slow_for} ms: {result:?}");
+    }
 }

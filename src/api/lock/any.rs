@@ -185,7 +185,8 @@ impl Search {
             granted => return granted,
         }
         let _slot = self.sweep_slots.acquire().await;
-        if refusal.is_retryable() && self.has_waiters() {
+        let queue = lock(&self.queue).upgrade();
+        if queue.is_some_and(|queue| queue.covers_the_pool(limit.now())) && refusal.is_retryable() {
             // Other callers of this client are queued and will get any lock that is free, so a sweep would be useless.
             return Err(refusal.into_error());
         }

@@ -8,13 +8,13 @@
 
 use super::LockContext;
 use crate::clock::Instant;
-use crate::engine::broken;
 use crate::engine::entry::{PendingRound, Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, Refused, Sleep, Step, Waiting};
+use crate::engine::{AcquireKind, broken};
 use crate::error::Vote;
 use crate::quorum::{Failed, Shortfall};
 
@@ -119,6 +119,11 @@ impl LockContext<'_> {
         let standby = waiter.standby(&parts.config, now);
         let decide = |failed: &Failed, jitter| waiter.on_round_failed(failed, jitter, now);
         let step = waiting.on_refused(refused, access, standby, decide, &mut env);
+        if let (AcquireKind::Any(demand), Some(Step::Sleep(sleep))) = (&waiter.kind, step)
+            && !refused.timeout.is_zero()
+        {
+            demand.on_timeout(sleep.until.after(refused.timeout));
+        }
         // If the waiting state was created only for a refused single try, it is not worth keeping.
         if is_new && !waiting.is_needed() {
             *slot = None;

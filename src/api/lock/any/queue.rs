@@ -16,6 +16,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use futures::task::AtomicWaker;
 
 use super::{IndexedCall, Outcome, Request, lock};
+use crate::clock::Instant;
 use crate::engine::{AcquireKind, Acquired, Demand, Handle};
 use crate::error::AcquireError;
 use crate::quorum::Wait;
@@ -63,6 +64,11 @@ impl Queue {
     /// Whether more callers wait than the engine has granted locks for.
     pub(super) fn has_waiters(&self) -> bool {
         !self.demand.is_met()
+    }
+
+    /// Whether callers wait, and will get any lock that is free.
+    pub(super) fn covers_the_pool(&self, now: Instant) -> bool {
+        self.has_waiters() && !self.demand.may_miss_a_lock(now)
     }
 
     pub(super) fn join(self: Arc<Self>) -> Waiting {
