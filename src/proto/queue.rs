@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::OwnerToken;
+use super::{Op, OwnerToken};
 
 /// The length of a turn: how long a released lock stays reserved for the next client, if that client has low latency.
 /// The Redis scripts use the same duration.
@@ -81,7 +81,27 @@ pub(crate) enum QueueOp {
     Leave { client: Option<ClientId> },
     /// Test whether the lock is free, which costs a fraction of a grant. If it is, the reply is
     /// [`Reply::Absent`](super::Reply::Absent). If not, Redis says when it expires.
-    Peek,
+    Peek(Peek),
+}
+
+/// What a peek must find out about a lock that is held.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Peek {
+    Expiry,
+    /// Nothing more, so Redis can test many locks with one command. It then reports [`Duration::MAX`] as their expiry.
+    Presence,
+}
+
+impl Op {
+    pub(crate) fn peek(&self) -> Option<Peek> {
+        match self {
+            Op::Queue {
+                op: QueueOp::Peek(peek),
+                ..
+            } => Some(*peek),
+            _ => None,
+        }
+    }
 }
 
 /// A message from a node to a client that waits for a lock.

@@ -159,6 +159,10 @@ impl Redis {
                 gone.iter().for_each(|key| self.data.put(key, None));
                 Ok(Reply::Int(gone.len() as i64))
             }
+            ("EXISTS", [_, ..]) => {
+                let found = args.iter().filter(|key| self.stored(key).is_some());
+                Ok(Reply::Int(found.count() as i64))
+            }
             ("PTTL", [key]) => Ok(Reply::Int(match self.stored(key) {
                 Some(Entry {
                     expires: Some(expires),

@@ -425,6 +425,78 @@ fn permit_is_taken_within_two_seconds_behind_any_number_of_paused_waiters() {
     assert_served_in_order(&world, guards.pop().unwrap(), &tasks[20..], MAX_IDLE);
 }
 
+/// The count is that of the commands that a client sends. A round is three of them, and about twelve more inside its
+/// script, so the bound leaves no room for more than a few rounds.
+#[test]
+fn semaphore_waiter_costs_as_much_as_a_standby() {
+    for permits in [10, 100] {
+        let [one, two] = [1, 2].map(|count| {
+            let world = world(1);
+            let _waiting = line_up_for_permits(&world, permits, count);
+            run(&world, ms(30_000));
+            let before = served(&world);
+            run(&world, ms(120_000));
+            (served(&world) - before) / 2
+        });
+        assert!(two - one <= 90, "{permits} permits: {one}, {two}");
+    }
+}
+
+#[test]
+fn semaphore_standbys_keep_their_order_and_pass_paused_ones() {
+    let world = world(3);
+    let (mut guards, clients, tasks) = line_up_for_permits(&world, 6, 5);
+    run(&world, ms(400_000));
+    assert_eq!(world.server(0).queued("uploads/0"), 5);
+    clients[..3]
+        .iter()
+        .for_each(|who| world.freeze(who.0, TTL * 100));
+    drop(guards.pop());
+    let guard = finish(&world, &tasks[3], MAX_IDLE);
+    assert_served_in_order(&world, guard, &tasks[4..], HAND_OVER);
+}
+
+#[test]
+fn semaphore_standby_takes_over_when_a_permit_expires() {
+    for phase in [0, 300, 7_700, 15_000] {
+        let world = world(3);
+        let [dying, other, standby] = [(); 3].map(|()| process(&world, TTL));
+        let _guards = [&dying, &other, &other]
+            .into_iter()
+            .enumerate()
+            .map(|(number, who)| {
+                let lock = who.1.lock(format!("uploads/{number}"));
+                let task = world.spawn(who.0, async move { lock.acquire().await.unwrap() });
+                finish(&world, &task, TURN)
+            })
+            .collect::<Vec<_>>();
+        run(&world, ms(450));
+        let permit = standby.1.semaphore("uploads", 3).wait_forever();
+        let task = world.spawn(standby.0, async move { permit.acquire().await.unwrap() });
+        run(&world, ms(60_000 + phase));
+        world.freeze(dying.0, TTL * 100);
+        run(&world, HAND_OVER);
+        let left = world.server(1).time_left("uploads/0").unwrap();
+        drop(finish(&world, &task, left + HAND_OVER));
+    }
+}
+
+/// The clients keep a quorum throughout, so nothing but their checks can repair the queue.
+#[test]
+fn semaphore_waiters_regain_lost_places_within_a_minute() {
+    let world = world(3);
+    let _waiting = line_up_for_permits(&world, 10, 2);
+    run(&world, ms(100_000));
+    world.server(0).kill();
+    run(&world, ms(90_000));
+    world.server(0).restart(Restart::Empty);
+    // The clients need up to 2 s to reconnect.
+    run(&world, ms(63_000));
+    for permit in 0..10 {
+        assert_eq!(world.server(0).queued(&format!("uploads/{permit}")), 2);
+    }
+}
+
 fn distant_client(world: &World, rtt: Duration) -> Who {
     let who = process(world, TTL);
     (0..world.nodes()).for_each(|node| world.link(who.0, node).latency(rtt / 2, rtt / 2));

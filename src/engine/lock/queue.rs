@@ -46,7 +46,9 @@ impl LockContext<'_> {
                 Request::Unsubscribe => self.parts.broadcast(self.id, &Op::Unsubscribe { key }),
                 Request::SetIntent(until) => self.send_writer_intent(until, now),
                 Request::ClearIntent { notify } => self.send_intent_removal(notify),
-                Request::Peek => self.send_queue_op(self.parts.quorum.all(), QueueOp::Peek),
+                Request::Peek(peek) => {
+                    self.send_queue_op(self.parts.quorum.all(), QueueOp::Peek(peek))
+                }
                 Request::Leave(nodes) => {
                     let client = self.parts.inbox.as_ref().and_then(|it| it.client());
                     self.send_queue_op(nodes, QueueOp::Leave { client });
@@ -105,8 +107,10 @@ impl LockContext<'_> {
         let first = parts.waiters.get(first).filter(|it| !it.has_ticket())?;
         let client = parts.inbox.as_ref()?.client()?;
         let kind = (first.is_patient(now), first.spec.shared);
-        let longest_check = first.standby(&parts.config, now).check_interval(u32::MAX);
-        let keep = check_interval(first.spec.terms.timing.ttl()).max(longest_check) * 2;
+        let standby = first.standby(&parts.config, now);
+        let longest_check = standby.check_interval(u32::MAX);
+        let keep = check_interval(first.spec.terms.timing.ttl()).max(longest_check) * 2
+            + standby.max_skip();
         let rtt = parts.rtt.cautious();
         let saw_no_holder = waiting.saw_no_holder();
         Some(Place {

@@ -18,8 +18,9 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use crate::clock::Instant;
-use crate::proto::queue::{PEEK_INTERVAL, QueueMessage};
+use crate::proto::queue::{PEEK_INTERVAL, Peek, QueueMessage};
 use crate::proto::{ContenderId, Notification, RequestId};
+use crate::quorum::backoff::fraction;
 use crate::quorum::{
     Contested, Failed, Hint, Next, NodeSet, Notifications, Quorum, Shortfall, next_check,
 };
@@ -89,7 +90,7 @@ pub(crate) enum Request {
     /// Take the client out of the queue, and pass its turn on.
     Leave(NodeSet),
     /// Test whether the lock is free.
-    Peek,
+    Peek(Peek),
 }
 
 /// The time and randomness that a transition may use, and the requests that it makes.
@@ -262,6 +263,9 @@ impl Waiting {
     /// Records that a round that goes through the nodes' queue was sent to the nodes in `asked`.
     pub(crate) fn on_round_sent(&mut self, round: RequestId, asked: NodeSet) {
         self.queue.on_round_sent(round, asked);
+        if asked != self.quorum.all() {
+            self.queue.doubt();
+        }
     }
 
     /// Records that `node` has answered the request `id`. `is_stray` means that the node queued the client for a round
@@ -373,7 +377,7 @@ impl Waiting {
             }
             _ => until,
         };
-        let sleep = match decide(&failed, (env.jitter)()) {
+        let mut sleep = match decide(&failed, (env.jitter)()) {
             Next::GiveUp => return None,
             // The lock may be released before the client is subscribed or queued, so the caller retries at once.
             Next::Listen => None,
@@ -386,10 +390,21 @@ impl Waiting {
             env.requests.push(Request::SetIntent(sleep.until));
         }
         let is_held = matches!(refused.contest, Some(Contested::Held { .. }));
-        let is_behind = matches!(way, Way::InQueue { ahead: 1.. });
-        let peeks = sleep
-            .filter(|_| is_behind || is_postponed)
-            .map(|sleep| Peeks::new(standby.choices, !is_behind, sleep.until, env.now));
+        let mut peeks = None;
+        if let (Way::InQueue { ahead }, Some(sleep)) = (way, &mut sleep)
+            && (ahead > 0 || is_postponed)
+        {
+            let planned = peeks.insert(Peeks::new(
+                standby.choices,
+                ahead == 0,
+                sleep.until,
+                env.now,
+            ));
+            if is_postponed && standby.peeks_suffice(ahead) && !standby.max_skip().is_zero() {
+                let skip = fraction(standby.max_skip(), (env.jitter)());
+                sleep.until = planned.skip_checks(skip, standby.waited, env.now);
+            }
+        }
         self.queue.on_refused(refused.by_queue, peeks);
         match way {
             Way::InQueue { .. } => {
@@ -561,6 +576,7 @@ impl Waiting {
     /// The connection to `node` has ended, and its subscription with it.
     pub(crate) fn on_disconnect(&mut self, node: usize) {
         self.notifications.cut(node);
+        self.queue.doubt();
     }
 
     /// Called when the client's own channel is subscribed again. A queued client starts a round, because it may have
@@ -649,8 +665,8 @@ impl Waiting {
     /// whole state can be dropped. The state is kept while this client holds the lock and knows of other waiting
     /// clients, so that it yields to them after its release.
     pub(crate) fn on_timer(&mut self, is_held: bool, env: &mut Env<'_>) -> bool {
-        if self.queue.start_peek(env.now) {
-            env.requests.push(Request::Peek);
+        if let Some(peek) = self.queue.start_peek(self.quorum, env.now) {
+            env.requests.push(Request::Peek(peek));
         }
         if env.now < self.expires() {
             return false;

@@ -2,18 +2,22 @@
 //!
 //! A release wakes only the first two clients of the queue. If both have stopped, nothing tells the others. Because
 //! peeks find a free lock, rounds only have to repair a lost place in the queue, and can become rare.
+//!
+//! A client that waits for a pool on Redis is in the queue of each lock, and must not pay for each. Its peeks are due
+//! together, so that one command carries them. It also skips most checks of its places, for as long as every node
+//! finds the lock held at every peek: a node loses a place when it loses its data or the client's connection.
 
 use std::time::Duration;
 
 use crate::clock::Instant;
-use crate::proto::queue::{PEEK_INTERVAL, TURN};
+use crate::proto::queue::{PEEK_INTERVAL, Peek, TURN};
 use crate::quorum::{NodeSet, Quorum};
 
 /// How often a client that is not first in the queue checks its place with a round, at the start of its wait. The Redis
 /// scripts use the same interval.
 pub(super) const BACKUP_CHECK: Duration = Duration::from_secs(2);
 
-/// The longest time between two rounds, and so for which a client can be overtaken after the nodes have lost its place.
+/// The longest time for which a client can be overtaken after the nodes have lost its place.
 const MAX_CHECK: Duration = Duration::from_secs(60);
 
 /// A client peeks at no more locks of one pool than this in each [`PEEK_INTERVAL`], which bounds what an idle waiter
@@ -38,12 +42,27 @@ impl Standby {
             0 | 1 => Duration::ZERO,
             depth => BACKUP_CHECK * depth.min(15),
         };
-        let peeks_suffice = ahead > 0 || self.sees_expiry && self.choices <= MAX_POOL_PEEKS;
-        if peeks_suffice && self.waited > BACKUP_CHECK {
+        if self.peeks_suffice(ahead) {
             self.waited.clamp(in_pool, MAX_CHECK)
         } else {
             in_pool
         }
+    }
+
+    /// The longest time for which the checks of one lock are skipped. The actual time is random, so that a pool of up
+    /// to [`MAX_POOL_PEEKS`] locks needs about two rounds in each [`MAX_CHECK`].
+    pub(crate) fn max_skip(self) -> Duration {
+        if self.sees_expiry {
+            MAX_CHECK * self.choices.min(MAX_POOL_PEEKS).saturating_sub(1)
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Whether peeks show all that the client must know, so that its rounds only check its place.
+    pub(super) fn peeks_suffice(self, ahead: u32) -> bool {
+        self.waited > BACKUP_CHECK
+            && (ahead > 0 || self.sees_expiry && self.choices <= MAX_POOL_PEEKS)
     }
 }
 
@@ -56,6 +75,18 @@ pub(super) struct Peeks {
     free_on: NodeSet,
     /// For the first client of the queue: the nodes on which the lock is free by the next peek, and from when on.
     expiring: Option<(NodeSet, Instant)>,
+    pooled: Option<Pooled>,
+}
+
+/// The state of a lock in a pool, whose checks are being skipped.
+#[derive(Clone, Copy, Hash)]
+struct Pooled {
+    /// When the place is checked if a node may have lost it.
+    check_at: Instant,
+    /// The nodes that have not found the lock held at the latest peek.
+    in_doubt: NodeSet,
+    /// The earliest expiry that a node has reported since the client last asked for it.
+    held_until: Instant,
 }
 
 impl Peeks {
@@ -68,7 +99,37 @@ impl Peeks {
             next_round,
             free_on: NodeSet::EMPTY,
             expiring: is_first.then_some((NodeSet::EMPTY, now)),
+            pooled: None,
         }
+    }
+
+    /// Postpones the next round by `skip`, and returns its new time. The peeks are from now on counted from the start
+    /// of the wait, which all locks of the pool have in common.
+    pub(super) fn skip_checks(
+        &mut self,
+        skip: Duration,
+        waited: Duration,
+        now: Instant,
+    ) -> Instant {
+        self.pooled = Some(Pooled {
+            check_at: self.next_round,
+            in_doubt: NodeSet::EMPTY,
+            held_until: now,
+        });
+        self.next = next_tick(waited, self.interval, now);
+        self.next_round = self.next_round.after(skip);
+        self.next_round
+    }
+
+    /// When the place must be checked if a node may have lost it.
+    pub(super) fn check_at(self) -> Instant {
+        self.pooled.map_or(Instant::FAR, |pooled| pooled.check_at)
+    }
+
+    /// Whether checks are being skipped, and a node has not found the lock held at the latest peek.
+    pub(super) fn is_in_doubt(self) -> bool {
+        self.pooled
+            .is_some_and(|pooled| !pooled.in_doubt.is_empty())
     }
 
     /// The time of the next peek, unless the round comes first or right after it.
@@ -76,14 +137,25 @@ impl Peeks {
         (self.next.after(TURN / 2) < self.next_round).then_some(self.next)
     }
 
-    /// Returns whether a peek must be sent now.
-    pub(super) fn start(&mut self, now: Instant) -> bool {
-        let is_due = self.due().is_some_and(|due| due <= now);
-        if is_due {
-            (self.next, self.free_on) = (now.after(self.interval), NodeSet::EMPTY);
-            self.expiring = self.expiring.map(|_| (NodeSet::EMPTY, now));
+    /// Returns the peek that must be sent now, if one is due.
+    pub(super) fn start(&mut self, quorum: Quorum, now: Instant) -> Option<Peek> {
+        let due = self.due().filter(|due| *due <= now)?;
+        self.next = next_tick(now.since(due), self.interval, now);
+        self.free_on = NodeSet::EMPTY;
+        self.expiring = self.expiring.map(|_| (NodeSet::EMPTY, now));
+        let Some(pooled) = &mut self.pooled else {
+            return Some(Peek::Expiry);
+        };
+        if pooled.check_at <= now {
+            pooled.check_at = next_tick(now.since(pooled.check_at), MAX_CHECK, now);
         }
-        is_due
+        let is_in_doubt = !std::mem::replace(&mut pooled.in_doubt, quorum.all()).is_empty();
+        // The first client asks at the very moment of an expiry, so it reads the expiry again when that draws near.
+        if self.expiring.is_some() && (is_in_doubt || pooled.held_until < self.next.after(TURN)) {
+            pooled.held_until = Instant::FAR;
+            return Some(Peek::Expiry);
+        }
+        Some(Peek::Presence)
     }
 
     /// Records that the key on `node` expires after `left`, or is absent. Returns the time for the next round, if the
@@ -102,7 +174,13 @@ impl Peeks {
             }
         }
         // Keys expire at whole milliseconds.
-        let free_at = now.after(left.unwrap_or_default() + Duration::from_millis(1));
+        let free_at = now
+            .after(left.unwrap_or_default())
+            .after(Duration::from_millis(1));
+        if let Some(pooled) = self.pooled.as_mut().filter(|_| left.is_some()) {
+            pooled.in_doubt.remove(node);
+            pooled.held_until = pooled.held_until.min(free_at);
+        }
         let (nodes, latest) = self
             .expiring
             .as_mut()
@@ -111,4 +189,10 @@ impl Peeks {
         *latest = free_at.max(*latest);
         quorum.reached_by(*nodes).then_some(*latest)
     }
+}
+
+/// The first multiple of `period` after `now`, counted from a moment that was `elapsed` ago.
+fn next_tick(elapsed: Duration, period: Duration, now: Instant) -> Instant {
+    let into_period = Duration::from_nanos((elapsed.as_nanos() % period.as_nanos()) as u64);
+    now.after(period - into_period)
 }

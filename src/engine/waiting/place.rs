@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::peeks::Peeks;
 use crate::clock::Instant;
 use crate::proto::RequestId;
-use crate::proto::queue::{QueueMessage, TURN, rank};
+use crate::proto::queue::{Peek, QueueMessage, TURN, rank};
 use crate::quorum::{NodeSet, Quorum};
 
 #[cfg_attr(test, derive(Clone, Hash))]
@@ -43,6 +43,8 @@ struct Entry {
     wake_at: Instant,
     /// Whether the last round, or a peek since then, found the lock without a holder.
     saw_no_holder: bool,
+    /// Whether a node has missed the last round, or may have lost the place since.
+    is_in_doubt: bool,
     peeks: Option<Peeks>,
 }
 
@@ -108,6 +110,7 @@ impl QueuePlace {
             turns: NodeSet::EMPTY,
             wake_at: Instant::FAR,
             saw_no_holder: false,
+            is_in_doubt: false,
             peeks: None,
         });
         Some(rank(node_micros, rtt, is_reader))
@@ -131,12 +134,26 @@ impl QueuePlace {
         }
     }
 
-    /// Returns whether a peek must be sent now.
-    pub(super) fn start_peek(&mut self, now: Instant) -> bool {
+    /// Returns the peek that must be sent now, if one is due.
+    pub(super) fn start_peek(&mut self, quorum: Quorum, now: Instant) -> Option<Peek> {
         let State::Entered(entry) = &mut self.state else {
-            return false;
+            return None;
         };
-        entry.peeks.as_mut().is_some_and(|peeks| peeks.start(now))
+        let peeks = entry.peeks.as_mut()?;
+        let is_in_doubt = entry.is_in_doubt || peeks.is_in_doubt();
+        let peek = peeks.start(quorum, now)?;
+        if is_in_doubt {
+            // The first reply to this peek shortens the sleep.
+            entry.wake_at = entry.wake_at.min(peeks.check_at());
+        }
+        Some(peek)
+    }
+
+    /// Makes sure that the next check of the place is not skipped, because a node may lack the place.
+    pub(super) fn doubt(&mut self) {
+        if let State::Entered(entry) = &mut self.state {
+            entry.is_in_doubt = true;
+        }
     }
 
     /// Uses the reply to a peek to bring the next round forward.

@@ -165,7 +165,7 @@ impl Session {
                         leaving.extend(client.map(|client| (&key[..], client)));
                         awaited.push(&key[..]);
                     }
-                    QueueOp::Peek => {
+                    QueueOp::Peek(_) => {
                         peeks.places.push(place);
                         peeks.keys.push(key);
                     }

@@ -24,7 +24,7 @@ pub(super) fn read(op: &Op, row: &Row) -> Result<Reply, Fault> {
         Op::Grant { proposal, .. } => grant_reply(*proposal, row)?,
         Op::Queue { op, .. } => match op {
             QueueOp::Grant { proposal, .. } => grant_reply(*proposal, row)?,
-            QueueOp::Peek if flag(0)? => Reply::Absent,
+            QueueOp::Peek(_) if flag(0)? => Reply::Absent,
             _ => Reply::Done,
         },
         Op::Raise { .. } => Reply::Raised(token()?.map(i64::unsigned_abs)),

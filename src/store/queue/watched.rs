@@ -180,7 +180,7 @@ impl Queues {
                 self.grant(store, grant, place).await
             }
             QueueOp::Leave { client: Some(_) } => self.leave(store, key).await,
-            QueueOp::Peek => Ok(match store.read_lock(key).await? {
+            QueueOp::Peek(_) => Ok(match store.read_lock(key).await? {
                 LockValue::Free => Reply::Absent,
                 LockValue::Held(_) | LockValue::Foreign => Reply::Done,
             }),

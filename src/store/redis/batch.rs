@@ -1,4 +1,5 @@
-//! How one connection sends several releases, or several extensions, in one script call.
+//! How one connection sends several releases, or several extensions, in one script call, and several peeks in one
+//! `EXISTS`.
 //!
 //! The overhead of a script call costs the server about as much as the work itself. So consecutive requests of one kind
 //! are collected, and written before the next other request, which preserves the order on the connection (P2).
@@ -13,6 +14,7 @@ use super::errors::code;
 use super::pipeline::{Pipeline, Purpose};
 use super::{Keyspace, Script, plain, requests};
 use crate::clock::Instant;
+use crate::proto::queue::Peek;
 use crate::proto::side_keys::QUEUE_SUFFIX;
 use crate::proto::{Op, Reply, RequestId, Work};
 
@@ -20,14 +22,18 @@ use crate::proto::{Op, Reply, RequestId, Work};
 /// keep the server's other clients waiting.
 const MAX_KEYS: usize = 64;
 
+/// The most keys in one `EXISTS`, which does far less for each.
+const MAX_PEEKS: usize = 256;
+
 /// The requests that can share a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Releases,
     Extensions { ttl_millis: u64 },
+    Peeks,
 }
 
-/// Whether the server runs a script whose keys belong to several locks.
+/// Whether the server runs a command whose keys belong to several locks.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Support {
     #[default]
@@ -44,6 +50,7 @@ pub(super) struct Batch {
     open: Option<(Kind, Instant)>,
     releases: Support,
     extensions: Support,
+    peeks: Support,
     /// The last extension whose key a batch did not find.
     missed: Option<RequestId>,
 }
@@ -67,15 +74,25 @@ impl Batch {
             ) if self.extensions != Support::Refused && !owner.is_shared() => {
                 Some(Kind::Extensions { ttl_millis })
             }
+            Work::Request(_, ref op) if self.peeks != Support::Refused => {
+                (op.peek() == Some(Peek::Presence)).then_some(Kind::Peeks)
+            }
             _ => None,
         }
     }
 
-    /// Writes a release or an extension, or keeps it until [`Batch::flush`].
+    /// Writes a release, an extension or a peek, or keeps it until [`Batch::flush`].
     pub(super) fn add(&mut self, work: Work, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {
         let kind = self.kind_of(&work, keyspace);
-        let keys_each = if kind == Some(Kind::Releases) { 2 } else { 1 };
-        if self.open.map(|(open, _)| open) != kind || keys_each * self.collected.len() >= MAX_KEYS {
+        let open = self.open.map(|(open, _)| open);
+        let capacity = match open {
+            Some(Kind::Releases) => MAX_KEYS / 2,
+            Some(Kind::Peeks) => MAX_PEEKS,
+            _ => MAX_KEYS,
+        };
+        // A peek that goes alone may overtake other peeks, which would otherwise be cut into many small batches.
+        let keeps_open = open == kind || open == Some(Kind::Peeks) && is_peek(&work);
+        if !keeps_open || self.collected.len() >= capacity {
             self.flush(keyspace, to);
         }
         let Some(kind) = kind else {
@@ -119,6 +136,7 @@ impl Batch {
         let (script, suffixes, arguments): (_, &[&[u8]], _) = match kind {
             Kind::Releases => (Script::ReleaseBatch, &[b"", QUEUE_SUFFIX], count),
             Kind::Extensions { .. } => (Script::ExtendBatch, &[b""], count + 1),
+            Kind::Peeks => return self.write_peeks(keyspace, to),
         };
         let mut words = to.begin_call(script, suffixes.len() * count, arguments);
         for suffix in suffixes {
@@ -136,6 +154,16 @@ impl Batch {
         }
     }
 
+    fn write_peeks(&self, keyspace: &Keyspace, to: &mut Pipeline) {
+        let mut words = to.command(1 + self.collected.len()).word(b"EXISTS");
+        for work in &self.collected {
+            if let Work::Request(_, Op::Queue { key, .. }) = work {
+                let (prefix, rest) = keyspace.stored_parts(key);
+                words = words.joined([prefix, rest]);
+            }
+        }
+    }
+
     pub(super) fn on_trial_reply(&mut self, reply: &Value) {
         self.releases = match reply {
             Value::Array(_) => Support::Accepted,
@@ -148,8 +176,9 @@ impl Batch {
         let is_refused = matches!(code(reply), "CROSSSLOT" | "NOPERM" | "ERR");
         match (work, reply) {
             (Work::Release(_), _) if is_refused => self.releases = Support::Refused,
-            (Work::Release(_), _) | (_, Value::Int(1)) => return true,
+            (Work::Release(_), _) | (_, Value::Int(1) | Value::Boolean(true)) => return true,
             (Work::Request(id, _), Value::Int(_)) => self.missed = Some(*id),
+            _ if is_refused && is_peek(work) => self.peeks = Support::Refused,
             _ if is_refused => self.extensions = Support::Refused,
             _ => {}
         }
@@ -171,6 +200,10 @@ impl Batch {
     pub(super) fn collected_at(&self) -> Option<Instant> {
         self.open.map(|(_, at)| at)
     }
+}
+
+fn is_peek(work: &Work) -> bool {
+    matches!(work, Work::Request(_, op) if op.peek().is_some())
 }
 
 fn write_single(work: Work, keyspace: &Keyspace, to: &mut Pipeline, now: Instant) {

@@ -285,7 +285,7 @@ impl RedisChannel {
 
     /// Writes a request. Returns its reply at once if it needs no command.
     pub(crate) fn send_request(&mut self, id: RequestId, op: Op, now: Instant) -> Option<Reply> {
-        if !matches!(op, Op::Extend { .. }) {
+        if !matches!(op, Op::Extend { .. }) && op.peek().is_none() {
             return self.send_alone(id, op, now);
         }
         self.write_checks(&op, now);
@@ -305,7 +305,7 @@ impl RedisChannel {
     /// Writes the checks of the server that are due ahead of `op`, and schedules the marker check behind it.
     fn write_checks(&mut self, op: &Op, now: Instant) {
         // The reply to a peek is only a hint.
-        if matches!(op, Op::Queue { op, .. } if matches!(op, QueueOp::Peek)) {
+        if op.peek().is_some() {
             return;
         }
         if (self.time_asked).is_none_or(|last| now.since(last) >= TIME_EVERY) {

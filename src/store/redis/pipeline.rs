@@ -31,7 +31,7 @@ pub(super) enum Purpose {
     /// A request, release or subscription that the connection has submitted. A subscription is confirmed by a push, and
     /// has a reply only if it fails.
     Work(Work),
-    /// A release or an extension that shares its script call with others.
+    /// A release, an extension or a peek that shares its command with others.
     InBatch(Work),
     /// Tests whether the server accepts several releases in one script call.
     BatchTrial,
@@ -320,9 +320,14 @@ impl Pipeline {
     /// Splits the reply to a batch into one for each entry. An error is the reply to all of them.
     fn unpack(&mut self, reply: Value) -> Result<(), Fault> {
         let first = self.in_flight.front_mut();
+        let is_peek = first.as_ref().is_some_and(|first| matches!(&first.purpose, Purpose::InBatch(Work::Request(_, op)) if op.peek().is_some()));
         let count = first.map_or(0, |first| mem::take(&mut first.batch));
         self.unpacked = match reply {
             Value::Array(replies) if replies.len() == count => replies.into(),
+            // `EXISTS` does not say which of its keys are missing.
+            Value::Int(found) if is_peek => {
+                vec![Value::Boolean(found == count as i64); count].into()
+            }
             Value::ServerError(_) => vec![reply; count].into(),
             other => return Err(fault(&other)),
         };

@@ -145,7 +145,10 @@ impl Pair {
                 let (from, to) = (self.pick(&ends), self.pick(&ends));
                 self.check(&[b"GETRANGE", key, from, to]);
             }
-            10 => self.check(&[b"PTTL", key]),
+            10 => {
+                self.check(&[b"EXISTS", key, other]);
+                self.check(&[b"PTTL", key]);
+            }
             11 => self.check(&[b"PEXPIRE", key, ttl]),
             12 => self.check(&[b"DEL", key, other]),
             13..16 => self.check(&[

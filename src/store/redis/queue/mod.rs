@@ -22,7 +22,7 @@ fn script(op: &QueueOp) -> Script {
         QueueOp::Grant { owner, .. } if owner.is_shared() => Script::QueueShare,
         QueueOp::Grant { .. } => Script::QueueGrant,
         QueueOp::Requeue { .. } => Script::Requeue,
-        QueueOp::Leave { .. } | QueueOp::Peek => Script::Leave,
+        QueueOp::Leave { .. } | QueueOp::Peek(_) => Script::Leave,
     }
 }
 
@@ -72,7 +72,7 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
                 Some(place),
             );
         }
-        QueueOp::Peek => to.write(&[b"PTTL", key]),
+        QueueOp::Peek(_) => to.write(&[b"PTTL", key]),
         QueueOp::Leave { client } => {
             let member = client.map(|client| client_channel(prefix, client));
             call(
@@ -87,10 +87,12 @@ pub(super) fn write(key: &[u8], op: &QueueOp, prefix: &[u8], to: &mut Pipeline) 
 /// Parses the reply to the command that [`write`] has written.
 pub(super) fn read(op: &QueueOp, replies: &[Value]) -> Result<Reply, Fault> {
     match (op, replies) {
-        (QueueOp::Peek, [Value::Int(NO_KEY)]) => return Ok(Reply::Absent),
-        (QueueOp::Peek, [Value::Int(left @ 0..)]) => {
+        (QueueOp::Peek(_), [Value::Int(NO_KEY)]) => return Ok(Reply::Absent),
+        (QueueOp::Peek(_), [Value::Int(left @ 0..)]) => {
             return Ok(Reply::Expires(Duration::from_millis(left.unsigned_abs())));
         }
+        // A batch has found all of its keys.
+        (QueueOp::Peek(_), [Value::Boolean(true)]) => return Ok(Reply::Expires(Duration::MAX)),
         _ => {}
     }
     // The replies to the other operations are ignored. If such an operation fails, waiters are only delayed until their
