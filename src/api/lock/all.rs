@@ -12,8 +12,9 @@
 use std::sync::Arc;
 
 use super::call::{Deadline, send_all, unfinished};
-use super::part::{Overrides, Part};
+use super::part::Part;
 use crate::api::guard::Guard;
+use crate::api::overrides::Overrides;
 use crate::engine::{AcquireKind, Claim, Spec, Terms};
 use crate::error::{AcquireError, ConfigError, Headline};
 use crate::quorum::Wait;

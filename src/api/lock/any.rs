@@ -22,8 +22,8 @@ use thin_vec::ThinVec;
 use tokio::sync::Semaphore;
 
 use super::call::{Call, Deadline, alarm, send_all};
-use super::part::Overrides;
 use crate::api::guard::Guard;
+use crate::api::overrides::Overrides;
 use crate::engine::{AcquireKind, Acquired, Demand, Handle};
 use crate::error::{AcquireError, ConfigError};
 use crate::quorum::Wait;

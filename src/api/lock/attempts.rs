@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use super::part::Attempts;
 use super::{Lock, Target};
+use crate::api::overrides::Attempts;
 use crate::error::{ConfigError, Origin};
 
 impl Lock {

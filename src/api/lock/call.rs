@@ -10,8 +10,9 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::sync::oneshot;
 
-use super::part::{Overrides, Part};
+use super::part::Part;
 use crate::api::guard::HeldPart;
+use crate::api::overrides::Overrides;
 use crate::clock::{Clock, Instant};
 use crate::engine::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Secret, Spec, WaiterId,

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::api::core::Core;
-pub(super) use crate::api::overrides::{Attempts, Overrides};
+use crate::api::overrides::{Attempts, Overrides};
 use crate::config::{check_resource, check_shared};
 use crate::engine::{Spec, Terms};
 use crate::error::{ConfigError, Origin};

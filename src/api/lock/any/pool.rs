@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use rand::Rng;
 
-use crate::api::lock::part::{Overrides, Part};
+use crate::api::lock::part::Part;
+use crate::api::overrides::Overrides;
 use crate::engine::Hold;
 use crate::error::ConfigError;
 
