@@ -87,7 +87,8 @@ impl Lock {
             let span = acquire::run_span(&self.names());
             let run = async {
                 let guard = self.claim(self.effective_wait(), None).await?;
-                self.run_with(guard, work).await
+                // Boxed, so that a waiting task has no room reserved for the work and the release.
+                Box::pin(self.run_with(guard, work)).await
             };
             let outcome = run.instrument(span.clone()).await;
             acquire::record_run(&span, outcome.as_ref().err());
