@@ -150,9 +150,9 @@ fn long_lease_is_noted_and_does_not_block() {
 }
 
 fn inject_fault(world: &World, process: ProcessId) {
-    let node = world.below(world.nodes() as u64) as usize;
+    let node = world.chance(world.nodes() as u64) as usize;
     let (server, link) = (world.server(node), world.link(process, node));
-    match world.below(9) {
+    match world.chance(9) {
         0 => server.restart_with_data(),
         1 => server.restart_empty(),
         2 => server.kill(),
@@ -163,8 +163,8 @@ fn inject_fault(world: &World, process: ProcessId) {
         7 => link.latency(ms(300), ms(400)),
         _ => link.reset(Reset::After),
     }
-    run(world, world.between(ms(0), ms(8_000)));
-    if world.below(4) > 0 {
+    run(world, world.span(ms(0), ms(8_000)));
+    if world.chance(4) > 0 {
         server.heal();
     }
 }
@@ -176,15 +176,15 @@ fn restart_after_faults(world: &World, has_reports: bool) -> Result<Tally, Strin
         world.server(node).latency(ms(5), ms(20));
     });
     let config =
-        settings(world, ms(10_000)).restart_guard([Auto, TrustAof][world.below(2) as usize]);
+        settings(world, ms(10_000)).restart_guard([Auto, TrustAof][world.chance(2) as usize]);
     let config = config.client_name(if has_reports { "auto" } else { "off" });
     let services = [(); 2].map(|()| Service::start(world, &config));
     let leader = connected(world, config.clone());
     let held = acquire(world, &leader);
-    let faults = 1 + world.below(3);
+    let faults = 1 + world.chance(3);
     for _ in 0..faults {
         let processes = [services[0].process, services[1].process, leader.0];
-        inject_fault(world, processes[world.below(3) as usize]);
+        inject_fault(world, processes[world.chance(3) as usize]);
     }
     if ask(world, &config, 20).may_restart != Some(true) {
         heal(world);
@@ -201,7 +201,7 @@ fn restart_after_faults(world: &World, has_reports: bool) -> Result<Tally, Strin
     };
     let before = outcome();
     world
-        .server(world.below(world.nodes() as u64) as usize)
+        .server(world.chance(world.nodes() as u64) as usize)
         .kill();
     run(world, ms(12_000));
     if outcome() != before {
