@@ -74,6 +74,14 @@ pub struct Call {
     pub leftovers: Vec<(usize, Duration)>,
 }
 
+impl Call {
+    pub fn has_begun(&self, hold: &Hold) -> bool {
+        self.outcome == Outcome::Granted
+            && (self.process, self.lock, self.period.end)
+                == (hold.process, hold.lock, hold.period.start)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Outcome {
     /// The process was killed before the call returned.

@@ -30,16 +30,13 @@ impl Judge<'_> {
     }
 
     /// The time in which a caller that waits must notice a change: a round that times out, a backoff, and a new round.
-    fn reaction(&self) -> Duration {
+    pub(super) fn reaction(&self) -> Duration {
         self.settings.node_timeout() + MAX_DELAY + self.settings.round_trip * 4
     }
 
     fn latest_return(&self, call: &Call) -> Duration {
         let (settings, began) = (self.settings, call.period.start);
-        let is_sound = |&node: &usize| {
-            self.is_connected(call.process, node, began)
-                && cause(&self.dialling(call.process, node), &call.period).is_none()
-        };
+        let is_sound = |&node: &usize| self.is_sound(call.process, node, &call.period);
         // settings.md: "`acquire` returns within `wait` plus one `node_timeout`"
         let mut last_round = settings.node_timeout() + ms(1);
         if call.wait.is_zero() && call.period.end > began + last_round || call.ticket.is_some() {
@@ -142,7 +139,13 @@ impl Judge<'_> {
         } else {
             self.recovery()
         };
-        let limit = delays(MAX_DELAY) + round * attempts + self.recovery();
+        let is_sound = |node| self.is_sound(call.process, node, &call.period);
+        let connecting = if (0..settings.nodes).all(is_sound) {
+            ms(0)
+        } else {
+            self.recovery()
+        };
+        let limit = delays(MAX_DELAY) + round * attempts + connecting;
         require(
             call.period.end <= self.has_run(call.process, call.period.start, limit),
             "too many attempts",
@@ -180,7 +183,7 @@ impl Judge<'_> {
         outages.extend(self.without_vote(call.process, node));
         // A waiter finds a dead connection only with its next request.
         // protocol.md: "In case notifications are lost"
-        if self.is_contended(call.lock, call.period.start) {
+        if self.meets_rival(call) {
             let unnoticed = self.settings.extend_every().max(secs(2)) + self.recovery();
             let cuts = self.faults(node).filter(|fault| {
                 fault.effect == Effect::Cut(call.process) && overlap(&fault.period, &call.period)
@@ -221,74 +224,5 @@ impl Judge<'_> {
         } else {
             ms(0)
         }
-    }
-
-    /// When `node` may have had another caller's key. A caller that only waits has none.
-    fn rivals(&self, call: &Call, node: usize) -> Vec<Obstacle> {
-        let settings = self.settings;
-        let expiry = settings.on_slowest_clock(settings.lease()) + settings.round_trip;
-        // guarantees.md: "keys that a dead or disconnected holder left, for up to their `ttl`"
-        let left_behind = |process, used: Period| {
-            let used = used.start..used.end + settings.round_trip;
-            let link = self.link(process, node, ms(0));
-            let met = link.iter().filter(|(outage, _)| overlap(outage, &used));
-            // A request that is held up arrives when the outage ends, unless the process was the obstacle.
-            let arrival = |(outage, cause): &Obstacle| {
-                if *cause == Cause::Paused || outage.end >= NEVER {
-                    used.end
-                } else {
-                    outage.end
-                }
-            };
-            met.map(|obstacle| {
-                obstacle
-                    .0
-                    .start
-                    .max(used.start)
-                    .saturating_sub(settings.node_timeout())
-                    ..arrival(obstacle) + expiry
-            })
-            .collect::<Vec<_>>()
-        };
-        let mut taken = Vec::new();
-        for hold in self
-            .history
-            .holds
-            .iter()
-            .filter(|hold| hold.lock == call.lock)
-        {
-            let Period { start, end } = hold.period;
-            if (hold.process, start) == (call.process, call.period.end)
-                && call.outcome == Outcome::Granted
-            {
-                continue;
-            }
-            let (last_request, lingers) = match hold.end {
-                End::Released { began, .. } if self.is_connected(hold.process, node, began) => {
-                    (began, ms(0))
-                }
-                _ => (end, expiry),
-            };
-            taken.push(start.saturating_sub(settings.node_timeout())..end + lingers);
-            taken.extend(left_behind(hold.process, last_request..end));
-        }
-        for other in self
-            .history
-            .calls
-            .iter()
-            .filter(|other| other.lock == call.lock && !std::ptr::eq(*other, call))
-        {
-            taken.extend(left_behind(other.process, other.period.clone()));
-            // An attachment renews the keys that it finds, even if they are too few.
-            if other.ticket.is_some() && other.outcome != Outcome::Granted {
-                taken.push(other.period.start..other.period.end + expiry);
-            }
-        }
-        // settings.md: "A free lock is taken within 2 s, however many waiters are dead or paused"
-        let handover = (secs(2) + settings.round_trip * 4).saturating_sub(self.reaction());
-        taken
-            .into_iter()
-            .map(|period| (period.start..period.end + handover, Cause::Held))
-            .collect()
     }
 }

@@ -48,8 +48,10 @@ impl Judge<'_> {
                     .unnoticed_move(call.process, node, &(asked..now))
                     .is_none()
         };
+        let can_grant =
+            |node| !is_voteless(node) && !self.is_cut_off(call.process, node, &(asked..now));
         require(
-            call.ticket.is_some() || !self.on_majority(is_voteless) || self.looked_new(now),
+            call.ticket.is_some() || self.on_majority(can_grant) || self.looked_new(now),
             "grant without votes",
         )
     }

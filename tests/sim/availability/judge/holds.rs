@@ -1,20 +1,20 @@
 //! Judges how a hold has ended: by a loss, a release, or with its client.
 
 use std::iter::once;
-use std::time::Duration;
 
 use quorumlock::testing::world::ProcessId;
 use quorumlock::{Loss, ReleaseError};
 
 use super::obstacles::{Obstacle, cause, merge};
 use super::{Cause, Judge, Verdict, require};
-use crate::availability::history::{Close, End, Hold, LockId, Period, overlap};
+use crate::availability::history::{Close, End, Fault, Hold, Period, overlap};
 use crate::availability::operations::STALLS;
 use crate::common::ms;
 
 impl Judge<'_> {
     pub(super) fn hold(&self, hold: &Hold) -> Verdict {
         self.exclusion(hold)?;
+        self.expiry(hold)?;
         match &hold.end {
             End::Abandoned | End::Detached { .. } => Ok(None),
             End::Lost(loss)
@@ -28,7 +28,13 @@ impl Judge<'_> {
                 keys,
             } => {
                 let period = *began..hold.period.end;
-                let is_free = !self.is_majority(*keys) || self.is_contended(hold.lock, period.end);
+                let (holds, calls) = (self.history.holds.iter(), self.history.calls.iter());
+                let of_others = self.count_keys(
+                    period.end,
+                    holds.filter(|other| other.lock == hold.lock && !std::ptr::eq(*other, hold)),
+                    calls.filter(|call| call.lock == hold.lock && !call.has_begun(hold)),
+                );
+                let is_free = !self.is_majority(keys.saturating_sub(of_others));
                 require(
                     result.is_err() || is_free,
                     "confirmed release left the lock",
@@ -40,32 +46,49 @@ impl Judge<'_> {
 
     /// protocol.md: "reports a rollback or release that no quorum has confirmed"
     pub(super) fn close(&self, close: &Close) -> Verdict {
-        let mut holds = self
-            .history
-            .holds
-            .iter()
-            .filter(|hold| hold.lock == close.lock);
-        let is_free = !self.is_majority(close.keys)
-            || self.is_contended(close.lock, close.period.end)
-            || holds.any(|hold| matches!(hold.end, End::Detached { .. }));
+        let (holds, calls) = (self.history.holds.iter(), self.history.calls.iter());
+        // A ticket's keys outlive the client that has detached or renewed them.
+        let stays =
+            |hold: &Hold| hold.process != close.process || matches!(hold.end, End::Detached { .. });
+        let of_others = self.count_keys(
+            close.period.end,
+            holds.filter(|hold| hold.lock == close.lock && stays(hold)),
+            calls.filter(|call| {
+                call.lock == close.lock && (call.process != close.process || call.ticket.is_some())
+            }),
+        );
+        let is_free = !self.is_majority(close.keys.saturating_sub(of_others));
         require(!close.is_ok || is_free, "confirmed close left the lock")?;
         self.confirmation(close.process, &close.period, close.is_ok)
     }
 
-    /// Whether a second caller had asked for `lock` by `at`, so that its keys may be that caller's.
-    pub(super) fn is_contended(&self, lock: LockId, at: Duration) -> bool {
-        let calls = self
-            .history
-            .calls
-            .iter()
-            .filter(|call| call.lock == lock && call.ticket.is_none());
-        calls.filter(|call| call.period.start <= at).count() > 1
+    /// guarantees.md: "is lost if the outage lasts to its deadline"
+    fn expiry(&self, hold: &Hold) -> Result<(), String> {
+        let held_until = match hold.end {
+            End::Released { began, .. } => began,
+            _ => hold.period.end,
+        };
+        let outlasts = |fault: &Fault| {
+            let start = hold
+                .period
+                .start
+                .max(fault.period.start + self.settings.round_trip);
+            let lease = start..start + self.settings.lease();
+            lease.end < held_until
+                && self.on_majority(|node| self.is_cut_off(hold.process, node, &lease))
+                && self.has_run(hold.process, lease.end, ms(1)) < held_until
+        };
+        require(!self.history.faults.iter().any(outlasts), "unreported loss")
     }
 
     /// A release is confirmed if a quorum answers, and otherwise ends when the connections time out.
     fn confirmation(&self, process: ProcessId, period: &Period, is_ok: bool) -> Verdict {
-        // protocol.md: "the client repeats a release or a query once"
-        let limit = self.has_run(process, period.start, self.recovery() * 2);
+        let limit = if (0..self.settings.nodes).all(|node| self.is_sound(process, node, period)) {
+            period.start + self.settings.node_timeout()
+        } else {
+            // protocol.md: "the client repeats a release or a query once"
+            self.has_run(process, period.start, self.recovery() * 2)
+        };
         require(period.end <= limit, "late return")?;
         if is_ok {
             return Ok(None);
@@ -99,6 +122,16 @@ impl Judge<'_> {
         };
         // guarantees.md: "is lost if the outage lasts to its deadline"
         let due = deadline.saturating_sub(settings.notice())..deadline;
+        // The time for a retry is allowed only if the regular extension could fail.
+        let regular = due.start.saturating_sub(settings.extend_every())..due.start;
+        let is_extended = |node| {
+            self.is_sound(hold.process, node, &regular)
+                && cause(&self.uncounted(hold, node), &regular).is_none()
+        };
+        require(
+            !self.on_majority(is_extended),
+            "needless loss, since a quorum could answer the regular extension",
+        )?;
         // guarantees.md: "is lost only if the replies miss its deadline"
         for patience in once(ms(0)).chain(STALLS) {
             // An extension that fails is retried after a pause, and a slow reply may follow that of an earlier request.

@@ -1,13 +1,15 @@
 //! Finds the cause of each failed call and each lost lock in a history, by the rules of the manual.
 //!
-//! `nodes.rs` works out when a process could not use a node. `calls.rs`, `holds.rs` and `exclusion.rs` judge the results
-//! by that. Each excuse quotes the manual, in the form `page.md: "words"`, and a test checks the quotations.
+//! `nodes.rs` works out when a process could not use a node, and `rivals.rs` when another caller was in its way.
+//! `calls.rs`, `holds.rs` and `exclusion.rs` judge the results by that. An allowance applies only if its fault happened.
+//! Each excuse quotes the manual, in the form `page.md: "words"`, and a test checks the quotations.
 
 mod calls;
 mod exclusion;
 mod holds;
 mod nodes;
 mod obstacles;
+mod rivals;
 mod tests;
 
 use super::history::{Effect, History};

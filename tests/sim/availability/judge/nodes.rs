@@ -6,13 +6,16 @@ use std::time::Duration;
 use quorumlock::RestartGuard;
 use quorumlock::testing::world::ProcessId;
 
-use super::obstacles::{Obstacle, Obstacles};
+use super::obstacles::{Obstacle, Obstacles, cause};
 use super::{Cause, Judge};
 use crate::availability::history::{Call, Comeback, Effect, Fault, Hold, NEVER, Period};
 use crate::availability::secs;
 use crate::common::ms;
 
-/// guarantees.md: "A client uses a node again within 2 s and a handshake"
+/// guarantees.md: "A client uses a node again within 2.4 s and a handshake"
+const RECONNECT_AFTER_SILENCE: Duration = ms(2_400);
+
+/// The same without the jitter, which only follows an attempt that was accepted and never answered.
 const RECONNECT: Duration = secs(2);
 
 /// After a restart the judge allows less, or a lock with a TTL of 3 s could be lost in every rolling restart.
@@ -104,7 +107,8 @@ impl Judge<'_> {
             Effect::Cut(other) if other != process => return None,
             Effect::Restart(Comeback::Replaced) => return None,
             Effect::Restart(_) => (Cause::Unreachable, RECONNECT_AFTER_RESTART),
-            Effect::Cut(_) | Effect::NoDial => (Cause::Unreachable, RECONNECT),
+            Effect::Cut(_) => (Cause::Unreachable, RECONNECT),
+            Effect::NoDial => (Cause::Unreachable, RECONNECT_AFTER_SILENCE),
             Effect::Busy(_) => (Cause::Slow, RECONNECT),
         };
         let Period { start, end } = fault.period;
@@ -181,6 +185,26 @@ impl Judge<'_> {
             matches!(fault.effect, Effect::Restart(_)) || fault.effect == Effect::Cut(process)
         };
         self.faults(node).filter(breaks).map(|fault| &fault.period)
+    }
+
+    /// Whether nothing can have passed between `process` and `node` in `period`.
+    pub(super) fn is_cut_off(&self, process: ProcessId, node: usize, period: &Period) -> bool {
+        let cuts = || {
+            self.faults(node)
+                .filter(|fault| fault.effect == Effect::Cut(process))
+        };
+        cuts().any(|cut| {
+            // The end of any cut mends the link.
+            let is_mended =
+                cuts().any(|other| (cut.period.start..=period.end).contains(&other.period.end));
+            cut.period.start + self.settings.round_trip <= period.start && !is_mended
+        })
+    }
+
+    /// Whether `process` had a connection to `node` throughout `period`, and met no fault there.
+    pub(super) fn is_sound(&self, process: ProcessId, node: usize, period: &Period) -> bool {
+        cause(&self.dialling(process, node), period).is_none()
+            && self.is_connected(process, node, period.start)
     }
 
     /// Whether `process` must have a working connection to the present server of `node`.

@@ -309,7 +309,7 @@ fn release_with_the_wrong_result() {
     let released = |result, keys| {
         let mut case = Case::new(3);
         case.hold(0, 90.0..100.0).end = End::Released {
-            began: secs(99),
+            began: ms(99_990),
             result,
             keys,
         };
@@ -351,6 +351,92 @@ fn close_with_the_wrong_result() {
     closed(110.0, true, 0).assert_rejected("late return");
 }
 
+#[test]
+fn grant_by_one_reachable_voter() {
+    let mut case = Case::new(3);
+    case.hold(0, 50.0..51.0);
+    case.fault(1..2, 100.0..101.0, Effect::Restart(Comeback::Empty));
+    case.hold(0, 110.0..111.0);
+    case.assert_allowed();
+    case.fault(0..1, 90.0..200.0, Effect::Cut(0));
+    case.assert_rejected("grant without votes");
+}
+
+#[test]
+fn loss_to_a_cut_after_the_extension() {
+    let cut = |seconds| {
+        let mut case = Case::new(3);
+        case.fault(0..3, seconds, Effect::Cut(0));
+        case.hold(0, 90.0..120.0).end = End::Lost(Loss::Expired);
+        case
+    };
+    cut(115.9..116.1).assert_rejected("needless loss");
+    cut(113.0..120.0).assert_allowed();
+}
+
+#[test]
+fn hold_outlasts_a_long_cut() {
+    let mut case = Case::new(3);
+    case.hold(0, 90.0..210.0);
+    case.fault(0..1, 100.0..200.0, Effect::Cut(0));
+    case.assert_allowed();
+    case.fault(1..2, 150.0..161.0, Effect::Cut(0));
+    case.assert_rejected("unreported loss");
+}
+
+#[test]
+fn old_try_excuses_no_keys() {
+    let tried_at = |at| {
+        let mut case = Case::new(3);
+        case.hold(0, 10.0..100.001).end = End::Released {
+            began: secs(100),
+            result: Ok(()),
+            keys: 3,
+        };
+        case.call(1, at..at + 0.005, Outcome::Contended);
+        case
+    };
+    tried_at(20.0).assert_rejected("confirmed release left the lock");
+    tried_at(100.0).assert_allowed();
+}
+
+#[test]
+fn handover_without_a_waiter() {
+    let mut case = Case::new(3);
+    case.hold(0, 90.0..100.0);
+    case.call(1, 100.9..100.905, Outcome::Contended);
+    case.assert_rejected("needless failure");
+    case.call(2, 95.0..99.0, Outcome::Unanswered);
+    case.freeze(2, 98.0..200.0);
+    case.assert_allowed();
+}
+
+#[test]
+fn slow_release_on_healthy_nodes() {
+    let mut case = Case::new(3);
+    case.hold(0, 90.0..104.0).end = End::Released {
+        began: secs(100),
+        result: Ok(()),
+        keys: 0,
+    };
+    case.assert_rejected("late return");
+    case.fault(0..2, 99.0..103.0, Effect::Cut(0));
+    case.assert_allowed();
+}
+
+#[test]
+fn slow_attempts_on_healthy_nodes() {
+    let mut case = Case::new(3);
+    case.settings.retry_delay = Some(ms(200));
+    case.hold(1, 50.0..51.0);
+    case.hold(0, 90.0..200.0);
+    let call = case.call(1, 100.0..103.5, Outcome::Contended);
+    (call.wait, call.attempts) = (secs(30), Some(3));
+    case.assert_rejected("too many attempts");
+    case.fault(0..3, 99.0..102.0, Effect::Cut(1));
+    case.assert_allowed();
+}
+
 /// An excuse must not outlive the sentence that grants it.
 #[test]
 fn quotations_are_in_the_manual() {
@@ -360,6 +446,7 @@ fn quotations_are_in_the_manual() {
         include_str!("holds.rs"),
         include_str!("nodes.rs"),
         include_str!("obstacles.rs"),
+        include_str!("rivals.rs"),
     ]
     .concat();
     let quotations = sources.lines().filter_map(|line| {
