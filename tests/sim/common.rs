@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumlock::testing::world::{ProcessId, Task, World};
+use quorumlock::testing::world::{Dial, ProcessId, Task, World};
 use quorumlock::{AcquireError, Client, Config, Guard};
 
 pub const fn ms(millis: u64) -> Duration {
@@ -86,6 +86,7 @@ pub fn heal(world: &World) {
     world.note(|| String::from("all is healed"));
     for node in 0..world.nodes() {
         world.server(node).heal();
+        world.server(node).dial(Dial::Works);
         for process in 0..world.processes() {
             world.link(process, node).mend();
             world.link(process, node).clear();

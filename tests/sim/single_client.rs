@@ -5,11 +5,10 @@
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use quorumlock::testing::world::{ProcessId, Reset, World};
+use quorumlock::testing::world::{Dial, ProcessId, Reset, World};
 use quorumlock::{AcquireError, Client, FaultKind, RestartGuard};
 
 use crate::common::{JOB, acquiring, connected, heal, ms, run, settings, world};
@@ -22,33 +21,27 @@ const TTL: Duration = ms(60_000);
 
 const NODE_TIMEOUT: Duration = ms(100);
 
-/// The time within which the client must recover. An attempt that a server has accepted is replaced only after up to four
-/// seconds, so that a fleet cannot flood a slow server. The rest is to reconnect and send the pending releases.
-const SOON: Duration = ms(4_700);
-
-/// The same if the server had stalled shortly before, so that the pause has grown (docs/guarantees.md). That must be rare.
-const AT_LAST: Duration = ms(12_700);
+/// The time within which the client must recover. It is enough to abandon a silent connection attempt after two
+/// seconds, reconnect, and send the pending releases.
+const SOON: Duration = ms(2_700);
 
 #[test]
 fn only_client_never_sees_contention_and_leaves_no_key_under_faults() {
     let test = "single_client::only_client";
     let seeds = count(30, 10_000);
-    let late = AtomicU64::new(0);
     let tally = all_pass(test, seeds, make, |world| {
-        let outcome = drive(world, &late);
+        let outcome = drive(world);
         world.end();
         outcome
     });
     assert!(tally.granted > seeds * 20, "{tally:?}");
-    let late = late.into_inner();
-    assert!(late <= seeds / 500, "{late} late recoveries");
 }
 
 fn make(seed: u64, logged: bool) -> World {
     World::new(seed, [3, 5][seed as usize % 2], logged)
 }
 
-fn drive(world: &World, late: &AtomicU64) -> Result<Tally, String> {
+fn drive(world: &World) -> Result<Tally, String> {
     for node in 0..world.nodes() {
         // A constant latency makes the requests of an old connection arrive before those of the next.
         let latency = world.span(Duration::from_micros(100), ms(5));
@@ -77,16 +70,10 @@ fn drive(world: &World, late: &AtomicU64) -> Result<Tally, String> {
         }
         heal(world);
         calm.set(true);
-        let healed = world.elapsed();
-        let served = world.run_until(&user, AT_LAST);
+        let served = world.run_until(&user, SOON);
         served
             .map_err(|error| format!("nobody else wants it, and it is not to be had: {error}"))?;
-        let took = world.elapsed() - healed;
         world.run_for(SOON)?;
-        if took > SOON || !world.cluster().holders(JOB).is_empty() {
-            late.fetch_add(1, Ordering::Relaxed);
-            world.run_for(AT_LAST - SOON)?;
-        }
         let left = world.cluster().holders(JOB);
         if !left.is_empty() {
             return Err(format!("nobody holds it, and keys are left: {left:?}"));
@@ -101,7 +88,7 @@ fn drive(world: &World, late: &AtomicU64) -> Result<Tally, String> {
 
 /// Injects a fault into one node, or into all of them.
 fn inject_fault(world: &World, process: ProcessId) {
-    let (one, kind) = (world.chance(world.nodes() as u64 * 2), world.chance(16));
+    let (one, kind) = (world.chance(world.nodes() as u64 * 2), world.chance(17));
     for node in 0..world.nodes() {
         if one < world.nodes() as u64 && one != node as u64 {
             continue;
@@ -112,7 +99,8 @@ fn inject_fault(world: &World, process: ProcessId) {
             // These errors make the client reconnect, to reach another server or to authenticate again.
             2 => world.server(node).fail_next(FaultKind::ReadOnly, 1),
             3 => world.server(node).fail_next(FaultKind::Auth, 1),
-            _ => lossless_fault(world, process, node, kind - 4),
+            4 => world.server(node).dial(Dial::Unanswered),
+            _ => lossless_fault(world, process, node, kind - 5),
         }
     }
 }

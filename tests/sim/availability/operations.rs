@@ -145,6 +145,7 @@ async fn bad_lookups(site: &Site, node: usize, span: Duration) {
             Dial::FailedLookup(ms(1)),
             Dial::FailedLookup(lookup),
             Dial::Dropped,
+            Dial::Unanswered,
         ],
     ));
     world.sleep(span).await;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorumlock::testing::world::{Link, ProcessId, Reset, Restart, World};
+use quorumlock::testing::world::{Dial, Link, ProcessId, Reset, Restart, World};
 use quorumlock::{FaultKind, RestartGuard};
 
 use super::Plan;
@@ -55,7 +55,12 @@ impl Nemesis {
                 1 | 2 => self.lose_data(world.chance(self.losable) as usize),
                 3 => {
                     let later = world.span(ms(0), self.ttl);
-                    world.link(process, node).reset(Reset::Later(later));
+                    let link = world.link(process, node);
+                    if world.chance(2) == 0 {
+                        link.reset(Reset::Later(later));
+                    } else {
+                        link.retransmit_late(later);
+                    }
                 }
                 4..=7 => lossless_fault(world, process, node, world.chance(LOSSLESS_FAULTS)),
                 8 => world.server(node).heal(),
@@ -72,7 +77,7 @@ impl Nemesis {
     async fn passing(self: Rc<Self>, process: ProcessId, node: usize, span: Duration) {
         let world = &self.world;
         let (server, link) = (world.server(node), world.link(process, node));
-        match world.chance(6) {
+        match world.chance(7) {
             0 => {
                 server.hang();
                 world.sleep(span).await;
@@ -94,6 +99,12 @@ impl Nemesis {
                 link.clear();
             }
             4 => swizzle(world, process, span / 4).await,
+            5 => {
+                server.dial(Dial::Unanswered);
+                link.reset(Reset::After);
+                world.sleep(span).await;
+                server.dial(Dial::Works);
+            }
             _ => {
                 let nodes = (0..world.nodes()).filter(|_| world.chance(2) > 0);
                 let links: Vec<_> = nodes.map(|node| world.link(process, node)).collect();
