@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::exit::{self, Failure};
 use super::layout::columns;
-use super::out::Out;
+use super::out::{Out, print};
 use super::settings::Loaded;
 
 pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
@@ -48,7 +48,12 @@ pub(crate) fn config(found: &Loaded, out: Out) -> Result<u8, Failure> {
 /// `config --toml`: prints a configuration file that yields the same settings when it is loaded.
 pub(crate) fn toml(found: &Loaded, out: Out) -> Result<u8, Failure> {
     let text = found.config.to_toml()?;
-    out.result(&json!({"toml": text}), &text, None)?;
+    if out.json {
+        out.result(&json!({"toml": text}), &text, None)?;
+    } else {
+        // Wrapped lines would not be valid TOML.
+        print(&text)?;
+    }
     Ok(exit::OK)
 }
 

@@ -1,8 +1,9 @@
-//! Arranges cells in columns. A pipe gets one line for each row, and a terminal gets lines that fit it.
+//! Lays out tables and messages. A pipe gets one line for each row or message, and a terminal gets lines that fit it.
 //!
 //! No cell is shortened, because operators copy names from these tables into other commands.
 
 use std::io;
+use std::os::fd::AsFd;
 
 use terminal_size::terminal_size_of;
 use textwrap::core::display_width;
@@ -16,24 +17,44 @@ const MIN_WRAPPED: usize = 20;
 
 /// Formats a header and its rows for standard output.
 pub(crate) fn columns<const N: usize>(rows: impl Iterator<Item = [String; N]>) -> String {
-    arrange(&Vec::from_iter(rows), line_width())
+    arrange(&Vec::from_iter(rows), line_width(io::stdout()))
 }
 
 /// Like [`columns`], but returns `None` if a row would need more than one line.
 pub(crate) fn unwrapped<const N: usize>(rows: impl Iterator<Item = [String; N]>) -> Option<String> {
     let text = arrange(&Vec::from_iter(rows), usize::MAX);
     let widest = text.lines().map(display_width).max();
-    (widest <= Some(line_width())).then_some(text)
+    (widest <= Some(line_width(io::stdout()))).then_some(text)
 }
 
-fn line_width() -> usize {
-    terminal_size_of(io::stdout()).map_or(usize::MAX, |(width, _)| width.0.into())
+/// Breaks the lines that are too long for `terminal` between words, and indents their continuations.
+pub(crate) fn wrapped(text: &str, terminal: impl AsFd) -> String {
+    let width = line_width(terminal);
+    let options = Options::new(width)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false)
+        .subsequent_indent("  ");
+    let lines = text.split('\n').flat_map(|line| {
+        if display_width(line) > width {
+            wrap(line, &options)
+        } else {
+            vec![line.into()]
+        }
+    });
+    Vec::from_iter(lines).join("\n")
 }
 
-/// The last column is wrapped between words. If that is not enough, the longest cells of the other columns overflow,
-/// and their rows continue on the next line, as in the output of `df`.
+fn line_width(terminal: impl AsFd) -> usize {
+    terminal_size_of(terminal).map_or(usize::MAX, |(width, _)| width.0.into())
+}
+
+/// If the rows do not fit, the last column is wrapped between words, and no other column gets more than a third of
+/// the line. After a longer cell, the row continues on the next line, as in the output of `df`.
 fn arrange<const N: usize>(rows: &[[String; N]], line_width: usize) -> String {
-    let widths = leading_widths(rows, line_width);
+    let mut widths = column_widths(rows, usize::MAX);
+    if widths.iter().sum::<usize>() + GAP * (N - 1) > line_width {
+        widths = column_widths(rows, line_width / 3);
+    }
     let mut text = String::new();
     for (last, cells) in rows.iter().filter_map(|row| row.split_last()) {
         let (mut line, mut indent) = (String::new(), String::new());
@@ -54,33 +75,12 @@ fn arrange<const N: usize>(rows: &[[String; N]], line_width: usize) -> String {
     text
 }
 
-/// The widths of all columns but the last.
-fn leading_widths<const N: usize>(rows: &[[String; N]], line_width: usize) -> Vec<usize> {
-    let cells = |column: usize| rows.iter().map(move |row| display_width(&row[column]));
-    let mut widths: Vec<_> = (0..N).filter_map(|column| cells(column).max()).collect();
-    let words = rows.iter().flat_map(|row| row[N - 1].split(' '));
-    let longest_word = words.map(display_width).max().unwrap_or(0);
-    let wrapped = longest_word.min(line_width / 2).max(MIN_WRAPPED);
-    let last = widths.pop().unwrap_or(0).min(wrapped);
-    while widths.iter().map(|width| width + GAP).sum::<usize>() + last > line_width {
-        // The column of the widest cell shrinks to its next widest cell.
-        let narrower = widths.iter().enumerate().filter_map(|(column, &width)| {
-            let next = cells(column).filter(|cell| *cell < width).max()?;
-            Some((column, next))
-        });
-        let Some((column, next)) = narrower.max_by_key(|&(column, _)| {
-            // A long name gives way before a column of timestamps does.
-            if widths[column] > MIN_WRAPPED {
-                widths[column]
-            } else {
-                N - column
-            }
-        }) else {
-            break;
-        };
-        widths[column] = next;
-    }
-    widths
+/// The width of each column's widest cell, apart from cells that exceed `limit`.
+fn column_widths<const N: usize>(rows: &[[String; N]], limit: usize) -> [usize; N] {
+    std::array::from_fn(|column| {
+        let cells = rows.iter().map(|row| display_width(&row[column]));
+        cells.filter(|width| *width <= limit).max().unwrap_or(0)
+    })
 }
 
 #[cfg(test)]

@@ -101,18 +101,22 @@ fn table(marks: &[Mark]) -> String {
         ]
     };
     let head = ["job", "tick", "last run finished", "expires", "note"].map(str::to_owned);
-    // A narrow terminal has no room for three times and a note, so the expiry becomes part of the note.
+    // A narrow terminal has no room for three times and a note, so two of the times become part of the note.
     let narrow_row = |mark: &Mark| {
         let [job, tick, finished, expires, note] = row(mark);
-        let note = match mark.expires {
-            Some(_) if note.is_empty() => format!("expires {expires}"),
-            Some(_) => format!("{note}; expires {expires}"),
-            None => note,
-        };
-        [job, tick, finished, note]
+        let notes = [
+            (!note.is_empty()).then_some(note),
+            mark.last_run.map(|_| format!("finished {finished}")),
+            mark.expires.map(|_| format!("expires {expires}")),
+        ];
+        [
+            job,
+            tick,
+            Vec::from_iter(notes.into_iter().flatten()).join("\n"),
+        ]
     };
     unwrapped([head].into_iter().chain(marks.iter().map(row))).unwrap_or_else(|| {
-        let head = ["job", "tick", "last run finished", "note"].map(str::to_owned);
+        let head = ["job", "tick", "note"].map(str::to_owned);
         columns([head].into_iter().chain(marks.iter().map(narrow_row)))
     })
 }

@@ -18,6 +18,8 @@ use nix::sys::signal::SigSet;
 use quorumlock::ConfigError;
 use serde_json::{Value, json};
 
+use super::layout::wrapped;
+
 /// The output format: text or JSON.
 #[derive(Clone, Copy)]
 pub(crate) struct Out {
@@ -39,12 +41,9 @@ impl Out {
         let style = colour.map_or(Style::new(), |colour| colour.on_default());
         let text = match self.json {
             true => format!("{value:#}\n"),
-            false => format!("{style}{head}{style:#}\n{rest}"),
+            false => wrapped(&format!("{style}{head}{style:#}\n{rest}"), io::stdout()),
         };
-        match write(anstream::stdout(), &text) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-            _ => Ok(()),
-        }
+        print(&text)
     }
 
     /// Prints an error or a notice to standard error. `kind` is the `event` field in JSON output.
@@ -60,7 +59,8 @@ impl Out {
             return queue(format!("{more}\n"));
         }
         let red = AnsiColor::Red.on_default();
-        queue(format!("{red}quorumlock:{red:#} {text}\n"));
+        let line = format!("{red}quorumlock:{red:#} {text}\n");
+        submit(move || overwrite_line(&wrapped(&line, io::stderr())));
     }
 
     /// Returns a callback that prints configuration warnings.
@@ -74,6 +74,17 @@ impl Out {
             let subscriber = tracing_subscriber::fmt().with_writer(|| Lines);
             subscriber.with_ansi(false).with_target(false).init();
         }
+    }
+}
+
+/// Prints `text` to standard output as it is.
+///
+/// # Errors
+/// The write fails. A closed pipe is not an error.
+pub(crate) fn print(text: &str) -> io::Result<()> {
+    match write(anstream::stdout(), text) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -40,6 +40,8 @@ fn tables_fit_and_keep_names_whole() {
         ("marks", name),
         ("marks", "expires"),
         ("status other", "refused"),
+        (&format!("status {name}"), "scheduler"),
+        ("release other", "--force"),
         ("check", "refused"),
         ("config", "restart_guard"),
     ] {
