@@ -98,9 +98,22 @@ async fn progress_line(plan: &Plan<'_>, waited: Duration) -> String {
     } else {
         plan.wait
     };
-    let left = limit.and_then(|limit| limit.checked_sub(waited));
+    let mut left = limit.and_then(|limit| limit.checked_sub(waited));
+    let obstacle = match plan.client.ready().await {
+        Ok(()) => obstacle(plan, blocking_lock(plan).await.as_ref()).await,
+        Err(outage) => {
+            // The wait for votes may outlast `wait`, and its message has a countdown of its own.
+            if plan.waits_for_votes
+                && outage
+                    .retry_after()
+                    .is_some_and(|time| time <= MAX_VOTE_WAIT)
+            {
+                left = None;
+            }
+            outage.to_string()
+        }
+    };
     let left = left.map(|left| format!(" ({} left)", countdown(left)));
-    let obstacle = obstacle(plan, blocking_lock(plan).await.as_ref()).await;
     format!(
         "waiting for lock {}{}: {obstacle}",
         plan.name(),

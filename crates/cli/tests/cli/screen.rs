@@ -107,3 +107,15 @@ fn forget_says_whom_it_waits_for() {
     site.occupy("job", 2 * LIMIT);
     on_terminal(&site, "forget job").sees("waiting for lock \"job\": held by owner");
 }
+
+#[test]
+fn wait_for_votes_shows_their_countdown() {
+    let site = Site::start(3);
+    let settings = format!(
+        "nodes = {:?}\nrestart_guard = 'strict'",
+        site.cluster.urls()
+    );
+    std::fs::write(site.path("quorumlock.toml"), settings).unwrap();
+    on_terminal(&site, "run --if-held skip job true")
+        .sees("waiting for lock \"job\": no locks for another");
+}
