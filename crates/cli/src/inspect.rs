@@ -13,7 +13,7 @@ use super::grace::Grace;
 use super::holder::Holder;
 use super::out::Out;
 use super::settings::effective;
-use super::{permits, table};
+use super::{permits, progress, table};
 
 pub(crate) async fn status(
     client: &Client,
@@ -105,7 +105,11 @@ pub(crate) async fn check(
     let grace = notice.map(|notice| Grace::new(notice, max_hold));
     let grace = grace.map_or(Duration::ZERO, |it| it.default + it.kill_margin);
     let report = match restart_wait {
-        Some(wait) => client.check_restart(wait).await?,
+        Some(wait) => {
+            client
+                .check_restart_with(wait, progress::of_restart_check(wait, out))
+                .await?
+        }
         None => client.check_with_grace(grace).await,
     };
     // The findings are sorted by severity, worst first.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use humantime::format_duration;
 use nix::unistd::{getpgrp, tcgetpgrp};
+use quorumlock::Finding;
 use terminal_size::terminal_size_of;
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter, wrap};
@@ -40,7 +41,7 @@ impl Progress {
         })
     }
 
-    pub(crate) fn show(&mut self, text: &str) {
+    fn show(&mut self, text: &str) {
         // After Ctrl-Z and `bg`, the line belongs to the shell's prompt.
         if is_in_foreground() {
             let size = terminal_size_of(io::stderr());
@@ -84,6 +85,28 @@ pub(crate) async fn during<T>(
     tokio::select! {
         result = work => result,
         never = follow => match never {},
+    }
+}
+
+/// Returns a callback that shows each obstacle of `check --restart`, with the time until it ends. Without a terminal,
+/// a check with a `wait` prints a line whenever the obstacle changes, for the log of a deployment.
+pub(crate) fn of_restart_check(wait: Duration, out: Out) -> impl FnMut(&Finding, Option<Duration>) {
+    let (mut progress, mut last_cause) = (Progress::start(out), String::new());
+    move |obstacle, left| {
+        let cause = match &obstacle.node {
+            Some(node) => format!("{node}: {}", obstacle.measured),
+            None => obstacle.measured.clone(),
+        };
+        let text = match left {
+            Some(left) => format!("waiting {}: {cause}", countdown(left)),
+            None => format!("waiting: {cause}; {}", obstacle.remedy),
+        };
+        if let Some(progress) = &mut progress {
+            progress.show(&text);
+        } else if !out.json && !wait.is_zero() && cause != last_cause {
+            out.report("waiting", text);
+        }
+        last_cause = cause;
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::causes::unread_nodes;
 use super::exit::{self, Failure};
 use super::holder::Holder;
+use super::layout::wrapped;
 use super::out::Out;
 
 /// The interval between two reads while there is no known leader. A holder without a label sends no notifications.
@@ -121,7 +122,7 @@ fn line(leadership: &Leadership, status: Option<&Status>, time: SystemTime, out:
         }
     };
     if !out.json {
-        return format!("{time} {text}");
+        return wrapped(&format!("{time} {text}"), io::stdout());
     }
     json["time"] = time.into();
     json.to_string()

@@ -1,5 +1,7 @@
 //! What the command shows on a terminal of 80 columns: tables that fit, and the progress of long waits.
 
+use std::time::Duration;
+
 use support::eventually;
 
 use crate::common::{LIMIT, Site, program};
@@ -118,4 +120,27 @@ fn wait_for_votes_shows_their_countdown() {
     std::fs::write(site.path("quorumlock.toml"), settings).unwrap();
     on_terminal(&site, "run --if-held skip job true")
         .sees("waiting for lock \"job\": no locks for another");
+}
+
+#[test]
+fn restart_check_says_what_it_waits_for() {
+    let site = Site::with(3, Duration::from_secs(10));
+    assert_eq!(site.run(&["run", "first", "sleep", "1"]).code(), 0);
+    site.cluster[2].kill();
+    let cause = format!(
+        "waiting: 127.0.0.1:{} serves no locks",
+        site.cluster[2].port()
+    );
+    let piped = site.spawn(&["check", "--restart", "--wait=5s"]);
+    let json = site.spawn(&["check", "--restart", "--wait=5s", "--json"]);
+    let shown = output(&site, "check --restart --wait=5s");
+    let (progress, answer) = shown.rsplit_once(ERASE).unwrap();
+    assert!(
+        progress.contains(&cause) && !progress.contains('\n'),
+        "{shown:?}"
+    );
+    assert!(answer.starts_with("no:"), "{shown:?}");
+    let piped = piped.finish();
+    assert_eq!(piped.err.matches(&cause).count(), 1, "{piped:?}");
+    assert_eq!(json.finish().err, "");
 }

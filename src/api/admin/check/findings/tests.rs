@@ -440,7 +440,7 @@ fn table_fits_the_terminal_with_long_names() {
     });
     let text = report.to_string();
     for line in text.lines() {
-        assert!(line.chars().count() <= 100, "{line}\n{text}");
+        assert!(line.chars().count() <= 80, "{line}\n{text}");
     }
     assert!(text.contains("org:12345"), "{text}");
 }
