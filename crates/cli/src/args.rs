@@ -10,6 +10,9 @@ use quorumlock::Config;
 
 use super::help;
 
+/// Lists the global options after those of a subcommand. By default clap interleaves them.
+const LAST: usize = 100;
+
 /// Runs commands under a distributed lock, and shows who holds it. Locks live on Redis or Valkey
 /// nodes, in PostgreSQL, etcd or ZooKeeper.
 #[derive(Parser)]
@@ -24,17 +27,17 @@ pub(crate) struct Cli {
 #[derive(Args)]
 pub(crate) struct Common {
     /// The configuration file
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, display_order = LAST, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Read only this table of the file, such as locks in a service's own settings
-    #[arg(long, global = true, value_name = "TABLE")]
+    #[arg(long, global = true, display_order = LAST, value_name = "TABLE")]
     pub(crate) section: Option<String>,
     /// A node's URL, instead of the configured ones. Repeat it for each node, all before or all
     /// after the subcommand. Passwords are refused, since other users can read the command line
-    #[arg(long, global = true, value_name = "URL")]
+    #[arg(long, global = true, display_order = LAST, value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// Print JSON
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = LAST)]
     pub(crate) json: bool,
 }
 
@@ -114,7 +117,7 @@ pub(crate) enum Action {
         /// End with 0 only if any one node may be restarted or replaced now. A yes takes five seconds
         #[arg(long)]
         restart: bool,
-        /// How long to wait for that
+        /// How long --restart waits for a yes
         #[arg(long, value_name = "DURATION", value_parser = duration, requires = "restart")]
         wait: Option<Duration>,
         /// Measure the nodes' clock rates for 10s or DURATION, and say whether drift.factor covers them
