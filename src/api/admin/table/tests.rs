@@ -13,6 +13,9 @@ fn each_lock_state_is_shown_in_one_line() {
         nodes: Vec::new(),
         needed: 3,
         label: None,
+        holder: None,
+        readers: Vec::new(),
+        waiters: Vec::new(),
         last_run: None,
         waiting: None,
         exceeded_max_ttl: None,
@@ -25,6 +28,8 @@ fn each_lock_state_is_shown_in_one_line() {
         resource: resource.to_vec(),
         state,
         copies: 3,
+        holder: None,
+        left: None,
         label: None,
     };
     let listing = Listing {
