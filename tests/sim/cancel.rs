@@ -150,7 +150,13 @@ fn drop_after(steps: usize, trouble: Trouble, body: Body, span: &Span) -> bool {
     let guard = world.run_until(&once, ms(1_000)).unwrap();
     assert!(guard.is_ok(), "{when}: {guard:?}\n{}", world.log());
     drop(guard);
-    run(&world, ms(100));
+    // The release of a grant that a closed connection left unanswered is repeated for 10 s, in case it arrives (P2).
+    let repeats = if matches!(trouble, Trouble::None) {
+        0
+    } else {
+        10_000
+    };
+    run(&world, ms(100 + repeats));
     let before = served(&world);
     run(&world, TTL * 2);
     assert_eq!(

@@ -96,6 +96,10 @@ fn drive(world: &World) -> Result<Tally, String> {
             return Err(format!("left on node {node}: {keys:?}"));
         }
     }
+    if !calm {
+        // The release of a grant that a closed connection left unanswered is repeated, in case it arrives (P2).
+        world.run_for(ms(20_000))?;
+    }
     let before = served(world);
     world.run_for(TTL * 2)?;
     match served(world) - before {
