@@ -38,8 +38,3 @@ fn plots_of_waiting_are_current() {
 fn plot_of_node_timeout_is_current() {
     is_as_committed("node_timeout", &figures::node_timeout());
 }
-
-#[test]
-fn plot_of_validity_is_current() {
-    is_as_committed("validity", &figures::validity());
-}

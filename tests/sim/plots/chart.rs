@@ -87,9 +87,11 @@ impl Chart {
         }
         let _ = writeln!(
             out,
-            "<text x=\"{LEFT}\" y=\"{}\">{}</text>\n<text x=\"16\" y=\"38\" opacity=\"0.7\">{}</text>",
+            "<text x=\"{LEFT}\" y=\"{}\">{}</text>\n\
+             <text transform=\"translate(17 {}) rotate(-90)\" text-anchor=\"middle\">{}</text>",
             BOTTOM + 42.0,
             self.x,
+            f64::midpoint(TOP, BOTTOM),
             self.y
         );
         let mut names = self.names(y);

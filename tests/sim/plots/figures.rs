@@ -25,7 +25,7 @@ fn world(seed: u64, nodes: usize) -> World {
 /// Two charts: the time from a release until a waiter has the lock, and the load that the waiters put on the nodes.
 pub fn waiting() -> [Chart; 2] {
     let ways = [
-        ("notes", None),
+        ("notifications", None),
         ("polling, 20 ms", Some(ms(20))),
         ("polling, 100 ms", Some(ms(100))),
         ("polling, 500 ms", Some(ms(500))),
@@ -165,44 +165,4 @@ fn failed(nodes: usize, dead: usize, percent: u32) -> f64 {
     let failed = finish(&world, &tries, LONG);
     world.end();
     f64::from(failed) * 100.0 / f64::from(TRIES)
-}
-
-/// The share of the TTL that remains at the grant.
-pub fn validity() -> Chart {
-    let line = |ttl: Duration| Line {
-        name: format!("ttl {} ms", ttl.as_millis()),
-        points: (0..=10)
-            .map(|percent| (f64::from(percent), granted(ttl, f64::from(percent) / 100.0)))
-            .collect(),
-    };
-    Chart {
-        title: "Validity at the grant, with round trips of 5 to 15 ms and a drift.margin of 2 ms",
-        x: "drift.factor, %",
-        y: "% of the ttl",
-        lines: [10_000, 1_000, 200, 100]
-            .map(ms)
-            .into_iter()
-            .map(line)
-            .collect(),
-    }
-}
-
-fn granted(ttl: Duration, factor: f64) -> f64 {
-    let world = world(3, 5);
-    let config = world.cluster().config().ttl(ttl).drift_factor(factor);
-    let config = config.auto_extend(false).node_timeout(ms(20));
-    let (process, client) = world.client(config).expect("good settings");
-    let lock = client.lock(JOB);
-    let first = lock.clone();
-    // A first try establishes the connections, so that the measured try does not include them.
-    let warm = world.spawn(process, async move { drop(first.try_acquire().await) });
-    finish(&world, &warm, LONG);
-    let pause = world.clone();
-    let task = world.spawn(process, async move {
-        pause.sleep(ms(500)).await;
-        lock.try_acquire().await.expect("a free lock").remaining()
-    });
-    let left = finish(&world, &task, LONG);
-    world.end();
-    left.as_secs_f64() * 100.0 / ttl.as_secs_f64()
 }
