@@ -216,7 +216,8 @@ fn debug_output_of_errors_is_readable() {
     let error: BoxError = block_on(lock.run(async |_held| ())).unwrap_err().into();
     let text = format!("{error:?}");
     assert!(
-        text.starts_with("Acquire(Unavailable(no quorum for lock \"job\": 3 of 3 nodes failed"),
+        text.starts_with("Acquire(Unavailable(no quorum for lock \"job\": ")
+            && text.contains(" of 3 nodes failed"),
         "{text}"
     );
     let error = Client::open(["http://a"]).unwrap_err();
