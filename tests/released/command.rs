@@ -11,13 +11,14 @@ use std::time::Duration;
 use serde_json::Value;
 use support::Cluster;
 
-use crate::side_by_side::{V0_1_3, released_command};
+use crate::side_by_side::{V0_1_4, released_command};
 
-const RECORDS: [&str; 4] = [
+const RECORDS: [&str; 5] = [
     include_str!("samples/command_24c49e4.txt"),
     include_str!("samples/command_cc75394.txt"),
     include_str!("samples/command_011e7c9.txt"),
     include_str!("samples/command_ad8f649.txt"),
+    include_str!("samples/command_4d60406.txt"),
 ];
 
 /// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
@@ -123,6 +124,13 @@ const SCENARIOS: &[&str] = &[
     "$Q run --schedule '0/5 * * * *' --time-zone UTC steps -c 'exit 7'",
     "$Q --json run -v --once-per 1d hourly false 2>&1 | grep other_schedule",
     "QUORUMLOCK_RETRY_ATTEMPTS=2 $Q --json run held true 2>&1 | tail -n 1",
+    // The following scenarios need version 0.1.4 or later.
+    "$Q run --ttl 1h shortened -c 'exit 7'",
+    "$Q --json run --at-least 1h long true",
+    "$Q run --long-leases --at-least 1h --label words long true",
+    "QUORUMLOCK_LONG_LEASES=true $Q run -n --at-least 1h long true",
+    "$Q --json status long",
+    "$Q --json --node $DOWN --node ${DOWN}2 --node ${DOWN}3 check --restart --wait 1s",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
@@ -241,8 +249,8 @@ fn regenerate_cli_snapshot_of_the_last_release() {
             format!("{text}    {fact}\n")
         })
     };
-    let observed = observe(&released_command(V0_1_3));
+    let observed = observe(&released_command(V0_1_4));
     let sections: Vec<String> = observed.into_iter().map(section).collect();
-    let path = format!("../../tests/released/samples/command_{V0_1_3}.txt");
+    let path = format!("../../tests/released/samples/command_{V0_1_4}.txt");
     std::fs::write(path, sections.join("\n")).unwrap();
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorumlock::Config;
 
 /// Each released setting: its name, its default, and another value that it accepts.
-const SETTINGS: [(&str, &str, &str); 22] = [
+const SETTINGS: [(&str, &str, &str); 23] = [
     ("prefix", "quorumlock:", "shop:"),
     ("ttl", "10s", "20s"),
     ("max_ttl", "60s", "90s"),
@@ -28,6 +28,7 @@ const SETTINGS: [(&str, &str, &str); 22] = [
     ("fencing", "true", "false"),
     ("queue", "true", "false"),
     ("plain_keys", "false", "true"),
+    ("long_leases", "false", "true"),
 ];
 
 fn three_nodes() -> Config {
@@ -70,6 +71,7 @@ fn released_example_files_load_without_warnings() {
         include_str!("samples/config_cc75394.toml"),
         include_str!("samples/config_011e7c9.toml"),
         include_str!("samples/config_ad8f649.toml"),
+        include_str!("samples/config_4d60406.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();
         config.validate().unwrap();
@@ -232,7 +234,8 @@ fn every_feature_still_exists() {
     let manifest = include_str!("../../Cargo.toml");
     let table = manifest.split("\n[features]\n").nth(1).unwrap();
     let table = table.split("\n[").next().unwrap();
-    let features = "serde tls fence-redis postgres etcd zookeeper metrics test-util";
+    let features =
+        "serde tls tls-no-provider fence-redis postgres etcd zookeeper metrics test-util";
     for feature in features.split(' ') {
         assert!(table.contains(&format!("\n{feature} = [")), "{feature}");
     }

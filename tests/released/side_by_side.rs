@@ -20,6 +20,7 @@ pub const V0_1_0: &str = "24c49e4";
 pub const V0_1_1: &str = "cc75394";
 pub const V0_1_2: &str = "011e7c9";
 pub const V0_1_3: &str = "ad8f649";
+pub const V0_1_4: &str = "4d60406";
 
 /// How often each process takes the lock.
 const RUNS: usize = 10;
@@ -220,7 +221,7 @@ impl Fleet {
 #[test]
 fn old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
-    let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2, V0_1_3], &nodes.urls());
+    let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4], &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
     let markers = || nodes.iter().map(marker).collect::<Vec<_>>();
     fleet.assert_runs(&fleet.programs[0], &["run", "job", "sleep", "1"]);
@@ -238,7 +239,11 @@ fn old_and_new_versions_interoperate_on_redis() {
 fn old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
-    Fleet::new(&[V0_1_0, V0_1_1, V0_1_2, V0_1_3], &[server.url("postgres")]).assert_compatible();
+    Fleet::new(
+        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4],
+        &[server.url("postgres")],
+    )
+    .assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
@@ -246,7 +251,7 @@ fn old_and_new_versions_interoperate_on_postgres() {
 fn old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
     Fleet::new(
-        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3],
+        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4],
         &urls("etcd", &etcd.hosts()),
     )
     .assert_compatible();
@@ -257,7 +262,7 @@ fn old_and_new_versions_interoperate_on_etcd() {
 fn old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
     Fleet::new(
-        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3],
+        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4],
         &urls("zookeeper", &zookeeper.hosts()),
     )
     .assert_compatible();
@@ -267,7 +272,7 @@ fn old_and_new_versions_interoperate_on_zookeeper() {
 #[test]
 fn versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
-    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3], &[service.url()]);
+    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3, V0_1_4], &[service.url()]);
     fleet.assert_compatible();
     service.fail_over();
     fleet.assert_mutual_exclusion();
@@ -278,7 +283,7 @@ fn versions_interoperate_across_sentinel_failover() {
 #[test]
 fn versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
-    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3], &[cluster.url()]);
+    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3, V0_1_4], &[cluster.url()]);
     fleet.assert_compatible();
     cluster.fail_over(ShardedCluster::SLOTS[0]);
     fleet.assert_mutual_exclusion();

@@ -14,9 +14,9 @@ use crate::stores::{ZkSession, etcd_call, etcd_get, etcd_put, start_etcd, urls};
 
 pub const RESOURCE: &str = "nightly/{eu}";
 pub const KEY: &str = "quorumlock:{nightly/%7Beu%7D}";
-const LABEL_KEY: &str = "quorumlock:{nightly/%7Beu%7D}:label";
+pub const LABEL_KEY: &str = "quorumlock:{nightly/%7Beu%7D}:label";
 pub const REGISTER: &str = "quorumlock:{16238}:t";
-const OWNER: &str = "dca79c3cb7a80feb32652ea117e63a3f7f3ed341";
+pub const OWNER: &str = "dca79c3cb7a80feb32652ea117e63a3f7f3ed341";
 pub const LABEL: &str = "web-3, process 7978, since 2026-12-25T23:10:35Z: by cron";
 /// The sample value of the fencing register, which stores the highest token granted. As a time it lies in the year
 /// 2106, so a larger token proves that the client read the register and did not just use the clock.

@@ -36,3 +36,8 @@ mod v0_1_2 {
 mod v0_1_3 {
     include!("ad8f649.rs");
 }
+
+/// What this release added.
+mod v0_1_4 {
+    include!("4d60406.rs");
+}
