@@ -13,6 +13,7 @@ mod report;
 mod rules;
 mod score;
 mod site;
+mod starvation;
 mod trial;
 mod workload;
 
@@ -44,7 +45,7 @@ struct Options {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// How many cases run side by side
-    #[arg(long, default_value = "8")]
+    #[arg(long, default_value = "6")]
     jobs: NonZeroUsize,
     /// Print the cases and their lengths, and run none
     #[arg(long)]

@@ -14,7 +14,11 @@ use crate::peer::Rslock;
 use crate::rules::{Breaches, PROMPT, SURVIVABLE, Timeline, judge};
 use crate::score::Score;
 use crate::site::Site;
+use crate::starvation;
 use crate::workload::{self, Cues};
+
+/// A server that waits for a CPU for longer than `node_timeout` is a fault that the case did not ask for.
+const STARVED: f64 = 0.5;
 
 #[derive(Deserialize, Serialize)]
 pub struct Verdict {
@@ -36,19 +40,27 @@ pub fn run(case: &Case) -> Verdict {
         connected: Barrier::new(Library::ALL.len() + 1),
         timeline: OnceLock::new(),
     };
-    let (timeline, histories) = thread::scope(|scope| {
+    let (timeline, histories, starved) = thread::scope(|scope| {
         let threads = [
             scope.spawn(|| workload::run::<Today>(&site, &cues)),
             scope.spawn(|| workload::run::<Released>(&site, &cues)),
             scope.spawn(|| workload::run::<Rslock>(&site, &cues)),
         ];
         cues.connected.wait();
+        let servers = site.servers.iter().chain(&site.replica);
+        let watchers: Vec<_> = servers
+            .map(|server| scope.spawn(|| starvation::watch(|| server.pid(), &cues.timeline)))
+            .collect();
         thread::sleep(Duration::from_secs_f64(case.lead_in));
         let timeline = Timeline::new(case, inject(&site, case));
         let timeline = cues.timeline.get_or_init(|| timeline);
         (
             timeline,
             threads.map(|thread| thread.join().expect("a panic ends the process")),
+            watchers
+                .into_iter()
+                .flat_map(|watcher| watcher.join())
+                .fold(0.0, f64::max),
         )
     });
     let scores = Library::ALL.map(|library| {
@@ -73,6 +85,8 @@ pub fn run(case: &Case) -> Verdict {
         .fold(0.0, f64::max);
     let disturbance = if lag > PROMPT {
         Some(format!("a timer was {lag:.2} s late"))
+    } else if starved > STARVED && !breaches.is_empty() {
+        Some(format!("a server waited {starved:.2} s for a CPU"))
     } else if case.seconds <= SURVIVABLE && timeline.length() > SURVIVABLE {
         Some("the repair came too late to test rule 2".to_owned())
     } else {
