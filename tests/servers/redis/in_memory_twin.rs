@@ -252,7 +252,11 @@ impl Pair {
     fn operate(&mut self) {
         let (force, label, ttl) = (bare(FORCE), bare(LABEL), b"20000000");
         let (force, label) = (force.as_bytes(), label.as_bytes());
-        let (owner, text) = (self.pick(&OWNERS), self.pick(&[&b""[..], b"by me"]));
+        let default = b"web-3, process 7, since 2026-01-01T00:00:00Z: shop (unlabelled)";
+        let (owner, text) = (
+            self.pick(&OWNERS),
+            self.pick(&[&b""[..], b"by me", default]),
+        );
         let leaves: &[u8] = self.pick(&[b"0", b"1"]);
         match self.chance.below(4) {
             3 => {
@@ -275,6 +279,7 @@ impl Pair {
             _ => {
                 let start: [&[u8]; 5] = [b"EVAL", label, b"2", KEYS[0], KEYS[2]];
                 self.check(&[&start[..], &[owner, text, ttl, leaves]].concat());
+                self.check(&[b"GETRANGE", KEYS[2], b"0", b"300"]);
             }
         }
     }
