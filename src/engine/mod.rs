@@ -202,6 +202,9 @@ impl Engine {
     /// Handles an event from a node.
     pub(crate) fn event(&mut self, node: usize, event: Event, now: Instant) {
         self.watchers.on_event(node, &event);
+        if let Some(reporter) = &mut self.reporter {
+            reporter.on_event(node, &event, &mut self.table, &self.parts, now);
+        }
         if let Some(announcer) = &mut self.announcer {
             announcer.on_event(node, &event, &mut self.parts, now);
         }
@@ -592,9 +595,6 @@ impl Engine {
         } else if let Some(query) = self.queries.remove(&id) {
             answer(query, reply);
         } else {
-            if let Some(reporter) = &mut self.reporter {
-                reporter.labels.on_reply(id, &reply, &mut self.table, now);
-            }
             self.renewals
                 .on_reply(node, id, reply, &mut self.parts, now);
         }

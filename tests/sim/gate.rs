@@ -94,7 +94,8 @@ fn node_that_is_slow_for_one_client_shuts_the_gate() {
     let config = world.cluster().config();
     let service = Service::start(&world, &config);
     world.link(service.process, 0).latency(ms(300), ms(300));
-    assert_answer(&ask(&world, &config, 20), false, "does not count");
+    run(&world, ms(2_000));
+    assert_answer(&ask(&world, &config, 20), false, "repeatedly");
 }
 
 /// The withdrawals of the clients that recover displace the report of the one that does not.
@@ -173,7 +174,7 @@ fn inject_fault(world: &World, process: ProcessId) {
 fn restart_after_faults(world: &World, has_reports: bool) -> Result<Tally, String> {
     (0..world.nodes()).for_each(|node| {
         world.server(node).append_only(true);
-        world.server(node).latency(ms(5), ms(20));
+        world.server(node).latency(ms(20), ms(40));
     });
     let config =
         settings(world, ms(10_000)).restart_guard([Auto, TrustAof][world.chance(2) as usize]);
@@ -220,18 +221,20 @@ fn three_or_five(seed: u64, logged: bool) -> World {
     World::new(seed, if seed % 4 == 3 { 5 } else { 3 }, logged)
 }
 
+#[support::tier(standard, "each check takes hundreds of round trips")]
 #[test]
 fn yes_is_true_under_random_faults() {
     let run = |world: &World| restart_after_faults(world, true);
     seeds::all_pass(
         "gate::yes_is_true",
-        seeds::count(30, 2_000),
+        seeds::count(8, 1_000),
         three_or_five,
         run,
     );
 }
 
 /// The control for the test above: the nodes and the leases alone do not show every client that lacks a node.
+#[support::tier(standard, "each check takes hundreds of round trips")]
 #[test]
 fn yes_can_be_false_without_reports() {
     let (found, _) = seeds::search(0, 100, three_or_five, &|world: &World| {

@@ -27,7 +27,7 @@ const PAUSE_FACTOR: u32 = 20;
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
 #[derive(Default)]
-pub(in crate::engine) struct Labels {
+pub(super) struct Labels {
     /// Each hold with the earliest time for its label.
     queue: VecDeque<(HoldId, Instant)>,
     in_flight: Option<Batch>,
@@ -114,7 +114,7 @@ impl Labels {
     }
 
     /// The first reply ends a request. After a failure, each lease tries again at its next extension.
-    pub(in crate::engine) fn on_reply(
+    pub(super) fn on_reply(
         &mut self,
         id: RequestId,
         reply: &Reply,

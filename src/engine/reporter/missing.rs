@@ -44,6 +44,32 @@ impl MissingNodes {
         self.active_until = Some(now.after(ACTIVE_FOR));
     }
 
+    /// A node that answers steadily is never silent, even if each reply is too late for its round. The replies that one
+    /// stall has delayed count once.
+    pub(super) fn on_late_reply(&mut self, node: usize, sent: Instant, now: Instant) {
+        if self
+            .dropouts
+            .iter()
+            .all(|dropouts| dropouts.node != node || dropouts.last < sent)
+        {
+            self.count_dropout(node, "slower than node_timeout".to_owned(), now);
+        }
+    }
+
+    fn count_dropout(&mut self, node: usize, state: String, now: Instant) {
+        let earlier = self
+            .dropouts
+            .extract_if(.., |dropouts| dropouts.node == node)
+            .next();
+        let count = earlier.map_or(1, |earlier| earlier.count.saturating_add(1));
+        self.dropouts.push(Dropouts {
+            node,
+            count,
+            last: now,
+            state,
+        });
+    }
+
     pub(super) fn due(&self) -> Option<Instant> {
         self.change_at.into_iter().chain(self.repeat_at).min()
     }
@@ -82,16 +108,7 @@ impl MissingNodes {
             .minus(counted)
             .iter()
         {
-            let earlier = self
-                .dropouts
-                .extract_if(.., |dropouts| dropouts.node == node)
-                .next();
-            self.dropouts.push(Dropouts {
-                node,
-                count: earlier.map_or(1, |earlier| earlier.count.saturating_add(1)),
-                last: now,
-                state: parts.nodes.statuses(now)[node].state.to_string(),
-            });
+            self.count_dropout(node, parts.nodes.statuses(now)[node].state.to_string(), now);
         }
         let flapping = self
             .dropouts

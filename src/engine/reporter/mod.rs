@@ -22,7 +22,7 @@ use super::table::LockTable;
 use crate::clock::Instant;
 use crate::proto::reports::{ClientReport, Identity, Stamp, Topic};
 use crate::proto::shared_settings::Announcement;
-use crate::proto::{AdminOp, Op};
+use crate::proto::{AdminOp, Event, Op};
 
 mod holds;
 mod labels;
@@ -53,7 +53,7 @@ impl ReporterConfig {
 pub(super) struct Reporter {
     writer: Writer,
     holds: holds::Holds,
-    pub(super) labels: labels::Labels,
+    labels: labels::Labels,
     listed: listed::Listed,
     missing: missing::MissingNodes,
 }
@@ -76,6 +76,24 @@ impl Reporter {
             // The check for a restart prepares its client, and must not report itself.
             Command::Prepare => {}
             _ if command.takes_locks() => self.missing.on_lock_used(now),
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_event(
+        &mut self,
+        node: usize,
+        event: &Event,
+        table: &mut LockTable,
+        parts: &Parts,
+        now: Instant,
+    ) {
+        match event {
+            Event::Reply { id, reply } => self.labels.on_reply(*id, reply, table, now),
+            // Clock readings travel with the requests for locks, so they show how long those take.
+            Event::Time { sent, .. } if now.since(*sent) > parts.config.node_timeout => {
+                self.missing.on_late_reply(node, *sent, now);
+            }
             _ => {}
         }
     }
