@@ -427,6 +427,7 @@ fn permit_is_taken_within_two_seconds_behind_any_number_of_paused_waiters() {
 
 /// The count is that of the commands that a client sends. A round is three of them, and about twelve more inside its
 /// script, so the bound leaves no room for more than a few rounds.
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn semaphore_waiter_costs_as_much_as_a_standby() {
     for permits in [10, 100] {

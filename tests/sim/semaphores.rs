@@ -300,6 +300,7 @@ fn permit_wait_ends_soon_after_its_deadline() {
 
 /// A waiter has backed off from a slow server, which recovers shortly before the waiter's deadline. Its last try must
 /// find the one free permit, whichever it asks for first.
+#[support::tier(standard, "takes a large sample")]
 #[test]
 fn backoff_from_a_slow_server_hides_no_permit() {
     for slow_for in (20_000..28_000).step_by(250) {

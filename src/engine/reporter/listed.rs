@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::{MIN_HOLD, Writer};
 use crate::clock::Instant;
-use crate::engine::command::HoldId;
+use crate::engine::command::{AcquireKind, HoldId};
 use crate::engine::entry::Lease;
 use crate::engine::id::WaiterId;
 use crate::engine::parts::Parts;
 use crate::engine::table::LockTable;
+use crate::hash::FastMap;
 use crate::proto::reports::Topic;
 
 /// A wait of this length is reported.
@@ -104,13 +105,22 @@ impl Listed {
 
     fn add_long_waits(&mut self, parts: &Parts, now: Instant) {
         let (mut long, mut next) = (Vec::new(), now.after(LONG_WAIT));
+        // A wait for a pool is reported beside one lock only, that with the lowest key.
+        let mut pools = FastMap::default();
         for (id, waiter) in parts.waiters.firsts() {
-            if now.since(waiter.entered) >= LONG_WAIT {
-                long.push((waiter.entered, &waiter.spec.key, id));
-            } else {
+            let wait = (waiter.entered, &waiter.spec.key, id);
+            if now.since(waiter.entered) < LONG_WAIT {
                 next = next.min(waiter.entered.after(LONG_WAIT));
+            } else if let AcquireKind::Any(demand) = &waiter.kind {
+                let lowest = pools.entry(Arc::as_ptr(demand)).or_insert(wait);
+                if wait.1 < lowest.1 {
+                    *lowest = wait;
+                }
+            } else {
+                long.push(wait);
             }
         }
+        long.extend(pools.into_values());
         self.search_at = Some(next.max(now.after(SEARCH_PAUSE)));
         if long.len() > MAX_LISTED {
             long.select_nth_unstable(MAX_LISTED);
