@@ -443,6 +443,7 @@ fn semaphore_waiter_costs_as_much_as_a_standby() {
     }
 }
 
+#[support::tier(standard, "simulates many minutes")]
 #[test]
 fn semaphore_standbys_keep_their_order_and_pass_paused_ones() {
     let world = world(3);
