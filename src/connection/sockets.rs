@@ -3,8 +3,8 @@
 //! After each step the transport closes the sockets that [`Connection::sockets`] no longer lists, and dials the new
 //! ones. Reports about a socket that is not listed are ignored.
 
+use core::net::SocketAddr;
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::batched::BatchedChannel;

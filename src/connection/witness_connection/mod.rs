@@ -9,8 +9,8 @@
 //! | gives useless answers | as [`Redial`] says | unless it names fewer primaries |
 //! | gives useful answers | after [`REFRESH`], if the client is in use | the same |
 
+use core::net::SocketAddr;
 use std::mem;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //! are, in order, the entry's address, the address that the connection has reached, and the URL's address. Only one
 //! address is reported, so that no witness counts towards two different majorities.
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 use std::time::Duration;
 
 use crate::clock::Instant;

@@ -1,7 +1,7 @@
 //! One connection to a witness, as bytes: the login, and rounds of questions about the primaries of some nodes (P28).
 
+use core::net::SocketAddr;
 use std::mem;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use redis::Value;
