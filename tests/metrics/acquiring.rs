@@ -23,7 +23,7 @@ const WAITERS: &str = "quorumlock_waiters";
 #[test]
 fn each_outcome_of_an_acquisition_is_counted_once() {
     let meters = Meters::start();
-    let (_, cluster) = manual_cluster();
+    let (clock, cluster) = manual_cluster();
     let one = client(&cluster, |config| config);
     let lock = one.lock("job");
     let guard = block_on(lock.acquire()).unwrap();
@@ -42,6 +42,8 @@ fn each_outcome_of_an_acquisition_is_counted_once() {
     let outage = block_on(lock.try_acquire()).unwrap_err();
     assert!(matches!(outage, AcquireError::Unavailable(_)), "{outage}");
     (0..3).for_each(|node| cluster.node(node).heal());
+    // The nodes may have refused a rollback too. Until its key has expired, `close` would wait on the stopped clock.
+    clock.advance(2 * crate::TTL);
 
     let guard = block_on(lock.acquire()).unwrap();
     let mut waiting = Box::pin(lock.acquire());

@@ -137,7 +137,7 @@ fn partitioned_leader_stops_and_leads_again() {
     run(&world, ms(100));
     assert_eq!((terms(&log), Rc::strong_count(&at_work)), (1, 2));
 
-    (0..3).for_each(|node| world.link(leader.0, node).silence());
+    (0..3).for_each(|node| world.link(leader.0, node).swallow());
     run(&world, TTL + ms(50));
     assert_eq!(Rc::strong_count(&at_work), 1);
     assert_eq!(last(&log), Leadership::Nobody);

@@ -98,7 +98,8 @@ fn drive(world: &World) -> Result<Tally, String> {
     }
     if !calm {
         // The release of a grant that a closed connection left unanswered is repeated, in case it arrives (P2).
-        world.run_for(ms(20_000))?;
+        // And a client reports a node that has failed its last request for up to two minutes.
+        world.run_for(ms(125_000))?;
     }
     let before = served(world);
     world.run_for(TTL * 2)?;

@@ -87,6 +87,7 @@ fn cheap_attempts_do_not_back_off() {
 fn client_without_quorum_hurries_four_times() {
     let mut bench = Bench::ready();
     bench.hang_up();
+    bench.node.dialler.budget.is_costly = true;
     bench.node.set_lacks_quorum(true, bench.now);
     let pauses = pauses(&mut bench, accept);
     assert_within(&pauses[..4], 2.0, 2.4);

@@ -73,7 +73,12 @@ fn disconnect_fails_requests_and_keeps_releases() {
     let mut bench = Bench::ready();
     bench.keep_busy(Duration::from_secs(1));
     let until = bench.now.after(10 * TIMEOUT);
-    bench.ask(1, grant());
+    // The releases are for another owner, or they would be repeated in case this grant arrives late.
+    let mut unrelated = grant();
+    if let Op::Grant { owner: token, .. } = &mut unrelated {
+        *token = owner(2);
+    }
+    bench.ask(1, unrelated);
     bench.ask(2, release(until));
     bench.ask(3, release_of("expired", bench.now.after(MS)));
     bench.commands();

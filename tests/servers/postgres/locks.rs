@@ -54,6 +54,7 @@ fn missing_permissions_are_named() {
         let refused = client.lock("job").acquire().await.unwrap_err();
         assert_eq!(kind(&refused), Some(FaultKind::Permission), "{refused}");
         let report = client.check().await.to_string();
+        let report = Vec::from_iter(report.split_whitespace()).join(" ");
         assert!(
             report.contains("needed: SELECT, INSERT and UPDATE"),
             "{report}"

@@ -66,6 +66,7 @@ async fn denied_key_pattern_names_the_prefix() {
     let client = client(Config::default().node(node).prefix("billing:"));
     let error = client.lock("job").await.expect_err("another prefix");
     for text in [error.to_string(), client.check().await.to_string()] {
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
         assert!(
             text.contains("~billing:* &billing:* (or set prefix"),
             "{text}"
