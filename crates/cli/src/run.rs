@@ -115,7 +115,13 @@ async fn under_lock(
         loss = finish::record(*run, &guard, out).await;
     }
     if let Some(loss) = loss {
-        let text = format!("lock {resource} was lost: {loss}");
+        let text = if loss == quorumlock::Loss::Expired && guard.is_held() {
+            format!(
+                "lock {resource} was lost: it was not extended before the child's --grace began"
+            )
+        } else {
+            format!("lock {resource} was lost: {loss}")
+        };
         out.report("lost", explained(text, &plan.client).await);
         finish::close(&plan.client, guard, &run_label).await;
         return Ok(exit::LOST);
