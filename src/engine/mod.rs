@@ -170,7 +170,12 @@ impl Engine {
             Command::Spread { hold, reply } => {
                 self.with_hold(hold, now, |lock| lock.spread(reply, now))
             }
-            Command::Renew(call) => self.renewals.push(*call, now),
+            Command::Renew(call) => {
+                if let Some(announcer) = &mut self.announcer {
+                    announcer.on_lock_used(now);
+                }
+                self.renewals.push(*call, now);
+            }
             Command::ReleaseTicket {
                 key,
                 owner,
@@ -231,9 +236,9 @@ impl Engine {
 
     /// Starts scheduled work, as far as the nodes have capacity. Returns whether there are requests to send.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
-        self.renewals
-            .start(self.awaits_probes, &mut self.parts, now);
         loop {
+            self.renewals
+                .start(self.awaits_probes, &mut self.parts, now);
             let mut capability = self.parts.nodes.capability(now);
             capability.grant &= !self.awaits_probes && !self.awaits_clock(now);
             let Some(job) = self.parts.scheduler.next(capability, now) else {

@@ -240,8 +240,9 @@ impl Scheduler {
     }
 
     /// Counts a call that has waited elsewhere as in flight, or returns `false` if there is no capacity for it.
+    /// Queued releases go first, as they do before rounds.
     pub(super) fn start_call(&mut self, now: Instant) -> bool {
-        let is_admitted = self.admits(JobClass::Calls, MIN_RESERVE, now);
+        let is_admitted = !self.has_releases() && self.admits(JobClass::Calls, MIN_RESERVE, now);
         self.in_flight[JobClass::Calls as usize] += usize::from(is_admitted);
         is_admitted
     }

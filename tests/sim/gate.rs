@@ -243,3 +243,14 @@ fn yes_can_be_false_without_reports() {
     let (_, error) = found.expect("a failing seed");
     assert!(error.starts_with("after a yes"), "{error}");
 }
+
+#[test]
+fn short_lived_client_reports_a_refused_login() {
+    let world = world(3);
+    let config = world.cluster().config().client_name("nightly");
+    world.server(0).fail_with(quorumlock::FaultKind::Auth);
+    let (job, _client) = connected(&world, config.clone());
+    world.freeze(job, ms(600_000));
+    world.server(0).heal();
+    assert_answer(&ask(&world, &config, 8), false, "nightly");
+}

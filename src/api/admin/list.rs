@@ -62,6 +62,9 @@ pub struct Listed {
     pub holder: Option<ClientInfo>,
     /// The number of nodes that have a key for this lock, of any owner.
     pub copies: usize,
+    /// The largest number of those keys that have one owner.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) most_copies: usize,
     /// The time until the lock ends, or without a quorum until its first key expires.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(super) left: Option<Duration>,
@@ -196,7 +199,9 @@ fn batches(mut names: &[Vec<u8>]) -> impl Iterator<Item = &[Vec<u8>]> {
 fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
     let listed = |(place, resource): (usize, Vec<u8>)| {
         let keys: Vec<_> = nodes.iter().map(|keys| keys[place].clone()).collect();
-        let copies = keys.iter().filter_map(KeyState::owner).count();
+        let owners = || keys.iter().filter_map(|key| Some(key.owner()?.0));
+        let copies_of = |owner| owners().filter(|other| *other == owner).count();
+        let copies = owners().count();
         let state = verdict::judge(&keys);
         // Omit a lock whose key has expired since the scan, or contains data that is not a lock.
         let gone = state == LockState::Free || (state == LockState::Split && copies == 0);
@@ -209,6 +214,7 @@ fn judge(names: Vec<Vec<u8>>, nodes: Vec<Vec<KeyState>>) -> Vec<Listed> {
                 .or_else(|| keys.iter().filter_map(|key| key.owner()?.1).min()),
             state,
             copies,
+            most_copies: owners().map(copies_of).max().unwrap_or(0),
         })
     };
     names.into_iter().enumerate().filter_map(listed).collect()

@@ -11,7 +11,7 @@ use crate::quorum::NodeSet;
 /// A client counts as active for this long after its last call, which covers one that locks once a minute.
 const ACTIVE_FOR: Duration = Duration::from_secs(120);
 
-/// A change is reported if it lasts about this long. So a reconnect or a short-lived process writes nothing.
+/// A change is reported if it lasts about this long. So a reconnect writes nothing.
 const DELAY: Duration = Duration::from_secs(1);
 
 /// A node that is too slow, or that drops its connections, counts most of the time and still fails calls. It is
@@ -88,6 +88,8 @@ impl MissingNodes {
         }
         if missing == self.reported {
             self.change_at = None;
+        } else if self.is_newly_rejected(missing, parts, now) {
+            self.change_at = Some(now);
         } else if self.change_at.is_none() {
             self.change_at = Some(now.after(writer.jittered(DELAY)));
         }
@@ -97,6 +99,18 @@ impl MissingNodes {
             self.repeat_at = (!missing.is_empty()).then_some(repeat_at);
             (self.reported, self.change_at) = (missing, None);
         }
+    }
+
+    /// Whether a node has begun to reject this client, as for a wrong password, while the others serve it. That does not
+    /// pass by itself, and a short-lived process would end before the usual delay.
+    fn is_newly_rejected(&self, missing: NodeSet, parts: &Parts, now: Instant) -> bool {
+        let rejects = |node| {
+            parts
+                .nodes
+                .skip_reason(node, now)
+                .is_some_and(|why| why.is_permanent())
+        };
+        parts.quorum.reached_by(self.counted) && missing.minus(self.reported).iter().any(rejects)
     }
 
     /// Returns the nodes that rounds cannot count on.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::gate::Obstacle;
 use super::report::Finding;
 use crate::api::admin::text::short;
-use crate::api::admin::{Listed, LockState, OwnerId};
+use crate::api::admin::{Listed, OwnerId};
 use crate::error::Printable;
 use crate::proto::shared_settings::{Entry, SharedSettings};
 use crate::quorum::Quorum;
@@ -48,12 +48,8 @@ impl Exposure {
 
     /// Whether the lock's keys are a bare quorum of a list that its holder may have.
     fn is_bare(&self, lock: &Listed) -> bool {
-        let copies = match lock.state {
-            LockState::Held { nodes, .. } | LockState::Shared { nodes, .. } => nodes,
-            // Too few keys for our quorum may be enough for that of a shorter list.
-            _ if lock.copies < Quorum::of(self.nodes).needed() => lock.copies,
-            _ => return false,
-        };
+        // Too few keys for our quorum may be enough for that of a shorter list.
+        let copies = lock.most_copies;
         let is_quorum_of = |list: &usize| copies == Quorum::of(*list).needed();
         let mut lists = self.lists.range(copies..).peekable();
         if lists.peek().is_none() {

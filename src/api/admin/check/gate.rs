@@ -219,7 +219,7 @@ fn unreadable(what: &str) -> Obstacle {
 /// The obstacle while some node serves no locks, or all have served them only for the time `steady`.
 fn unsettled(report: &Report, steady: Duration) -> Obstacle {
     if report.all_serve {
-        let measured = format!("not all nodes have served locks for {}", show(SETTLE));
+        let measured = format!("confirming that all nodes stay up for {}", show(SETTLE));
         return Obstacle::passing(measured, SETTLE.saturating_sub(steady));
     }
     let without_vote = report.nodes.iter().filter(|node| !node.votes);

@@ -84,7 +84,7 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
             format!(
                 "a restart costs no vote, unless the node comes back empty: then it waits for {delay}"
             ),
-            "after a crash, or with a stale or restored file, keep the node down for that long",
+            "after a crash, or with a stale or restored file, start the node empty or keep it down for that long",
         ),
         (RestartGuard::Auto, true) => (
             waits,

@@ -28,6 +28,7 @@ fn each_lock_state_is_shown_in_one_line() {
         resource: resource.to_vec(),
         state,
         copies: 3,
+        most_copies: 3,
         holder: None,
         left: None,
         label: None,
