@@ -167,8 +167,10 @@ impl PendingReleases {
     /// Drops releases whose keys have expired, so that a node which never returns costs no memory. Leases differ
     /// in length, so an expired release may be anywhere in the queue.
     pub(super) fn expire(&mut self, now: Instant) {
-        self.by_key
-            .retain(|_, (_, releases)| releases.iter().any(|release| release.until > now));
+        self.by_key.retain(|_, (_, releases)| {
+            releases.retain(|release| release.until > now);
+            !releases.is_empty()
+        });
         if self.queue.len() > self.by_key.len() {
             self.queue.retain(|_, key| self.by_key.contains_key(key));
         }
@@ -202,5 +204,28 @@ fn owner_of_new_key(work: &Work) -> Option<OwnerToken> {
         } => Some(*owner),
         Op::Extend { owner, restore, .. } => restore.then_some(*owner),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn busy_key_keeps_only_its_live_releases() {
+        let (mut pending, mut now) = (PendingReleases::default(), Instant::from_nanos(0));
+        for byte in 0..100 {
+            now = now.after(Duration::from_secs(1));
+            let release = PendingRelease {
+                id: None,
+                key: b"job".as_slice().into(),
+                owner: OwnerToken::new([byte; 20]),
+                until: now.after(Duration::from_secs(10)),
+                is_confirmed: false,
+            };
+            pending.push(release, now);
+            pending.expire(now);
+        }
+        assert_eq!(pending.of(b"job").count(), 10);
     }
 }

@@ -7,13 +7,16 @@
 use std::mem;
 use std::time::Duration;
 
+use super::spec::Terms;
 use crate::clock::Instant;
 
 #[derive(Default)]
 pub(super) struct LastChance {
     is_due: bool,
-    /// The time of the latest attempt, and the TTL of its lease.
-    latest: Option<(Instant, Duration)>,
+    /// The time of the latest attempt for a lease that is extended automatically, and its TTL.
+    automatic: Option<(Instant, Duration)>,
+    /// The same for other leases. One of those may end early in an outage, when an attempt is of no use to the rest.
+    manual: Option<(Instant, Duration)>,
 }
 
 /// The round trips of a connection with TLS and a login, and of one extension.
@@ -27,10 +30,16 @@ impl LastChance {
 
     /// Asks for the attempt. The leases of one outage end within an extension period of each other, and share the
     /// attempt of the first, so that a client with many costs the servers no more.
-    pub(super) fn request(&mut self, ttl: Duration, now: Instant) {
+    pub(super) fn request(&mut self, terms: &Terms, now: Instant) {
+        let ttl = terms.timing.ttl();
+        let latest = if terms.extend_every.is_some() {
+            &mut self.automatic
+        } else {
+            &mut self.manual
+        };
         let is_shared = |(at, other)| ttl <= other && now.since(at) < ttl / 3;
-        if !self.latest.is_some_and(is_shared) {
-            (self.is_due, self.latest) = (true, Some((now, ttl)));
+        if !latest.is_some_and(is_shared) {
+            (self.is_due, *latest) = (true, Some((now, ttl)));
         }
     }
 

@@ -47,6 +47,22 @@ fn holder_survives_a_silent_proxy() {
 }
 
 #[test]
+fn expiring_manual_lease_leaves_the_last_attempt() {
+    let (world, holder) = one_node(TLS, TTL);
+    let manual = holder.1.lock("manual").auto_extend(false).acquire();
+    let _manual = finish(&world, &world.spawn(holder.0, manual), TTL).unwrap();
+    run(&world, ms(2_500));
+    let guard = acquire(&world, &holder);
+    run(&world, ms(3_200));
+    world.server(0).dial(Dial::Unanswered);
+    world.link(holder.0, 0).silence();
+    run(&world, ms(5_500));
+    world.server(0).dial(Dial::Works);
+    run(&world, TTL);
+    assert!(guard.is_held());
+}
+
+#[test]
 fn many_leases_share_their_last_attempt() {
     let dials = [1, 30].map(|leases| {
         let (world, (id, client)) = one_node(TLS, TTL);

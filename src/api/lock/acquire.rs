@@ -76,7 +76,7 @@ impl Lock {
     /// Tries once, regardless of the setting `wait`, and returns the guard if the lock was free.
     ///
     /// If several clients try a free lock or set at the same moment, one of them gets it: they resolve a split
-    /// vote within the time limit below. A node or a contender that hangs for that long can still make all of
+    /// vote within the time limit below. A contender that hangs for that long can still make all of
     /// them fail. If a refusal means that no host does the work, use [`Lock::acquire_unless_held`].
     ///
     /// Keep the guard: `if lock.try_acquire().await.is_ok() { … }` releases the lock before the block runs.
@@ -84,7 +84,8 @@ impl Lock {
     /// # Errors
     /// The same errors as [`Lock::acquire`], returned within `node_timeout`. While the client is still connecting, the
     /// limit is 2 s or twice `node_timeout`, whichever is longer. If the connections were idle and do not answer, a
-    /// proxy may have dropped them, so the try is repeated over new connections, at most once for each node.
+    /// proxy may have dropped them, so the try is repeated over new connections, at most once for each node. It is also
+    /// repeated if it has split the votes with a rival, and waited in vain for a node that has just hung.
     ///
     /// # Cancel safety
     /// As for [`Lock::acquire`].

@@ -355,8 +355,7 @@ impl Lease {
         if self.last_chance_due().is_some_and(|due| due <= now) {
             self.last_chance_for = self.deadline();
             if !parts.nodes.quorum_answers() {
-                let ttl = self.hold.spec().terms.timing.ttl();
-                parts.last_chance.request(ttl, now);
+                parts.last_chance.request(&self.hold.spec().terms, now);
             }
         }
         None
