@@ -237,7 +237,7 @@ fn yes_is_true_under_random_faults() {
 #[support::tier(standard, "each check takes hundreds of round trips")]
 #[test]
 fn yes_can_be_false_without_reports() {
-    let (found, _) = seeds::search(0, 100, three_or_five, &|world: &World| {
+    let (found, _) = seeds::search(0, 100, three_or_five, |world: &World| {
         restart_after_faults(world, false)
     });
     let (_, error) = found.expect("a failing seed");
