@@ -19,8 +19,10 @@ text_checks() {
     local crate script scripts=(benches/setup .ci/run)
     for script in scripts/* scripts/tiers/*; do [ -d "$script" ] || scripts+=("$script"); done
     step "format" "$CARGO" fmt --all --check
+    # Cargo cannot read the benchmarks' manifest before the last release is unpacked.
     for crate in "${SEPARATE[@]}"; do
-        step "format of $crate" "$CARGO" fmt --check --manifest-path "$crate/Cargo.toml"
+        step "format of $crate" find "$crate" -name target -prune -o -name '*.rs' \
+            -exec rustfmt --check --edition 2024 {} +
     done
     # People may go without a linter, and CI may not.
     find_linters shellcheck ruff mypy || [ -z "${CI:-}" ] || die "shellcheck, ruff and mypy must be installed"
