@@ -107,8 +107,10 @@ pub(crate) fn sustained(readings: &[Reading]) -> Option<Bounds> {
     let half_time = first.after(last.since(first) / 2);
     let middle = readings
         .iter()
-        .rposition(|reading| reading.sent <= half_time)?;
-    Some(most_precise(&readings[..=middle])?.hull(most_precise(&readings[middle..])?))
+        .rposition(|reading| reading.sent <= half_time)?
+        // A slow first reply can take up half of the time, and each half needs two readings.
+        .max(1);
+    Some(most_precise(readings.get(..=middle)?)?.hull(most_precise(&readings[middle..])?))
 }
 
 fn most_precise(readings: &[Reading]) -> Option<Bounds> {

@@ -65,6 +65,16 @@ proptest! {
 }
 
 #[test]
+fn one_slow_reply_leaves_a_rate() {
+    for slow in 0..10 {
+        let mut trips = [(10, 10); 10];
+        trips[slow] = (900_000, 900_000);
+        let found = analyse(&read(&trips, |now| now * 1.08)).unwrap();
+        assert!(contains(found.rate, 0.08), "{slow}: {found:?}");
+    }
+}
+
+#[test]
 fn step_is_found_between_any_two_readings() {
     for after in 1..100 {
         let at = f64::from(after) * 0.1002 + 0.05;
