@@ -1,7 +1,8 @@
 //! A fleet with default settings on three small TLS nodes: a common start, a stall, and a restart of each node.
 //!
-//! Each node has a tenth of a core, so 200 clients stand for 2,000 on whole cores. Each version has its own nodes. The
-//! versions meet each event one after the other, so that the handshakes of one do not take the cores from the other.
+//! The nodes' CPU is limited, so that 200 clients stand for thousands on whole cores. The limit follows from what a
+//! healthy fleet of the last release needs on this machine, and is the same for both versions. Each version has its own
+//! nodes. They meet each event one after the other, so that the handshakes of one do not take the cores from the other.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,9 +22,12 @@ const VERSIONS: [Library; 2] = [Library::Today, Library::Released];
 /// The default `restart_delay`, and the time for the restart itself.
 const BETWEEN_RESTARTS: Duration = Duration::from_secs(68);
 
-/// A node's CPU limit, as in a container: a share of a core, of which it may save up this many seconds.
-const CPU_SHARE: f64 = 0.1;
-const CPU_BURST: f64 = 0.01;
+/// The part of a node's CPU limit that the healthy fleet needs: usually, and on nodes that are too small.
+const LOAD: f64 = 0.31;
+const HIGH_LOADS: [f64; 2] = [0.4, 0.5];
+
+/// A node may save up its share of this many seconds, as in a container.
+const CPU_PERIOD: f64 = 0.1;
 
 pub fn run() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -34,6 +38,13 @@ pub fn run() {
         .current_dir(&dir)
         .output();
     assert!(made.expect("openssl").status.success(), "no certificate");
+    let start = |version, ramp, share| Fleet::start(version, dir.path(), ramp, share);
+    let ramp = SECOND * sized(15, 1);
+    let fleets = VERSIONS.map(|version| start(version, ramp, 1.0));
+    sleep(ramp + 2 * SECOND);
+    let need = fleets[1].busiest_node(SECOND * sized(30, 1));
+    println!("\nEach node has {:.2} cores.", need / LOAD);
+
     let last = Library::Released;
     header(
         "event",
@@ -41,19 +52,13 @@ pub fn run() {
             "locks lost | failed tries | the last one after | busiest node afterwards | the same four, {last}"
         ),
     );
-    let start = |version, ramp| Fleet::start(version, dir.path(), ramp);
-    row(
-        "all clients start at once",
-        VERSIONS.map(|version| start(version, Duration::ZERO).watch()),
-    );
-
-    let ramp = SECOND * sized(15, 1);
-    let fleets = VERSIONS.map(|version| start(version, ramp));
-    sleep(ramp + 2 * SECOND);
-    row(
-        "two nodes stall for 3 s",
-        fleets.each_ref().map(Fleet::stall),
-    );
+    for load in [LOAD].into_iter().chain(HIGH_LOADS) {
+        row(
+            &format!("two nodes stall for 3 s, at {:.0} % load", 100.0 * load),
+            fleets.each_ref().map(|fleet| fleet.stall(need / load)),
+        );
+    }
+    fleets.iter().for_each(|fleet| fleet.limit(need / LOAD));
     let mut due = Instant::now();
     for node in 0..sized(3, 1) {
         sleep(due - Instant::now());
@@ -63,6 +68,11 @@ pub fn run() {
             fleets.each_ref().map(|fleet| fleet.restart(node)),
         );
     }
+    drop(fleets);
+    row(
+        "all clients start at once",
+        VERSIONS.map(|version| start(version, Duration::ZERO, need / LOAD).watch()),
+    );
 }
 
 fn clients() -> u64 {
@@ -82,11 +92,13 @@ fn row(event: &str, [today, released]: [Cells; 2]) {
 /// A server with a CPU limit.
 struct Node {
     server: Server,
+    /// In cores.
+    share: Mutex<f64>,
     is_stalled: AtomicBool,
 }
 
 impl Node {
-    fn start(certificates: &Path) -> Arc<Self> {
+    fn start(certificates: &Path, share: f64) -> Arc<Self> {
         let [certificate, key] =
             ["cert.pem", "key.pem"].map(|name| certificates.join(name).display().to_string());
         let options = [
@@ -100,6 +112,7 @@ impl Node {
         let server = Server::builder().tls().args(options).start();
         let node = Arc::new(Node {
             server,
+            share: Mutex::new(share),
             is_stalled: AtomicBool::new(false),
         });
         let limited = Arc::downgrade(&node);
@@ -110,8 +123,9 @@ impl Node {
                 let (Some(pid), Some(total)) = (node.server.pid(), node.cpu_seconds()) else {
                     continue;
                 };
-                credit = CPU_BURST
-                    .min(credit + time.elapsed().as_secs_f64() * CPU_SHARE - (total - used));
+                let share = node.share();
+                credit = (CPU_PERIOD * share)
+                    .min(credit + time.elapsed().as_secs_f64() * share - (total - used));
                 (time, used) = (Instant::now(), total);
                 let runs = credit >= 0.0 && !node.is_stalled.load(Relaxed);
                 // The process may just have been killed.
@@ -119,6 +133,10 @@ impl Node {
             }
         });
         node
+    }
+
+    fn share(&self) -> f64 {
+        *self.share.lock().expect("no panic")
     }
 
     fn cpu_seconds(&self) -> Option<f64> {
@@ -136,6 +154,14 @@ struct Outcomes {
     failures: Mutex<Vec<Instant>>,
 }
 
+impl Outcomes {
+    /// The number of lost locks, and the times of the failed tries.
+    fn take(&self) -> (u64, Vec<Instant>) {
+        let failures = std::mem::take(&mut *self.failures.lock().expect("no panic"));
+        (self.lost.swap(0, Relaxed), failures)
+    }
+}
+
 struct Fleet {
     /// Dropping it ends the clients.
     _runtime: tokio::runtime::Runtime,
@@ -145,8 +171,8 @@ struct Fleet {
 
 impl Fleet {
     /// Starts new nodes, and then the clients, spread evenly over `ramp`.
-    fn start(version: Library, certificates: &Path, ramp: Duration) -> Self {
-        let nodes = [(); 3].map(|()| Node::start(certificates));
+    fn start(version: Library, certificates: &Path, ramp: Duration, share: f64) -> Self {
+        let nodes = [(); 3].map(|()| Node::start(certificates, share));
         let ca = certificates.join("cert.pem");
         let urls = nodes.each_ref().map(|node| {
             format!(
@@ -174,7 +200,16 @@ impl Fleet {
         }
     }
 
-    fn stall(&self) -> Cells {
+    fn limit(&self, share: f64) {
+        for node in &self.nodes {
+            *node.share.lock().expect("no panic") = share;
+        }
+    }
+
+    /// Stalls two nodes that have `share` of a core. Afterwards the fleet recovers without a limit, so that the next
+    /// event does not inherit an overload.
+    fn stall(&self, share: f64) -> Cells {
+        self.limit(share);
         let set = |is_stalled| {
             for node in &self.nodes[..2] {
                 node.is_stalled.store(is_stalled, Relaxed);
@@ -183,7 +218,14 @@ impl Fleet {
         set(true);
         sleep(3 * SECOND);
         set(false);
-        self.watch()
+        let cells = self.watch();
+        self.limit(1.0);
+        let is_healthy = || {
+            sleep(SECOND);
+            self.outcomes.take() == (0, Vec::new()) && self.outcomes.held.load(Relaxed) == clients()
+        };
+        assert!(support::eventually(60 * SECOND, is_healthy), "no recovery");
+        cells
     }
 
     fn restart(&self, node: usize) -> Cells {
@@ -193,26 +235,28 @@ impl Fleet {
         self.watch()
     }
 
+    /// Waits for `time`, and returns the cores that the busiest node has used meanwhile.
+    fn busiest_node(&self, time: Duration) -> f64 {
+        let used = |node: &Arc<Node>| node.cpu_seconds().expect("Linux's /proc");
+        let before = self.nodes.each_ref().map(used);
+        sleep(time);
+        let nodes = self.nodes.iter().zip(before);
+        nodes
+            .map(|(node, before)| used(node) - before)
+            .fold(0.0, f64::max)
+            / time.as_secs_f64()
+    }
+
     /// Watches the 20 s after an event. The counts cover all the time since the last call, and the nodes' load covers
     /// the last 10 s.
     fn watch(&self) -> Cells {
         let (start, half) = (Instant::now(), SECOND * sized(10, 1));
-        let [before, after] = [(); 2].map(|()| {
-            sleep(half);
-            self.nodes
-                .each_ref()
-                .map(|node| node.cpu_seconds().expect("Linux's /proc"))
-        });
-        let used = after
-            .iter()
-            .zip(before)
-            .map(|(after, before)| after - before)
-            .fold(0.0, f64::max);
-        let failures = std::mem::take(&mut *self.outcomes.failures.lock().expect("no panic"));
+        sleep(half);
+        let load = self.busiest_node(half) / self.nodes[0].share();
+        let (lost, failures) = self.outcomes.take();
         let last = failures
             .last()
             .map(|time| format!("{:.1} s", (*time - start).as_secs_f64()));
-        let lost = self.outcomes.lost.swap(0, Relaxed);
         [
             match clients() - self.outcomes.held.load(Relaxed) {
                 0 => lost.to_string(),
@@ -220,7 +264,7 @@ impl Fleet {
             },
             failures.len().to_string(),
             last.unwrap_or("–".to_owned()),
-            format!("{:.0} %", 100.0 * used / half.as_secs_f64() / CPU_SHARE),
+            format!("{:.0} %", 100.0 * load),
         ]
     }
 }
