@@ -99,30 +99,16 @@ fn run_all(mut cases: Vec<Case>, options: &Options) -> ExitCode {
     );
     let length = |case: &Case| case.seconds + case.wait_for_votes();
     cases.sort_by(|a, b| length(b).total_cmp(&length(a)));
-    let (cases, next) = (&cases, &AtomicUsize::new(0));
-    let mut results = Vec::new();
-    thread::scope(|scope| {
-        let (sender, finished) = mpsc::channel();
-        for sender in std::iter::repeat_n(sender, options.jobs.get().min(cases.len())) {
-            scope.spawn(move || {
-                while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let _ = sender.send((case, run_child(case, options.seed)));
-                }
-            });
-            thread::sleep(STAGGER);
-        }
-        for (case, result) in finished {
-            match result {
-                Ok(verdict) => {
-                    report::print_case(case, &verdict, options.verbose);
-                    if verdict.disturbance.is_none() {
-                        results.push((case, verdict));
-                    }
-                }
-                Err(error) => println!("NO VERDICT {}: {error}", case.name),
-            }
-        }
-    });
+    let mut results = run_cases(&Vec::from_iter(&cases), options.jobs.get(), options);
+    // A busy machine adds a fault that the case did not ask for, whether or not a rule was broken.
+    let disturbed = results.extract_if(.., |(_, verdict)| verdict.disturbance.is_some());
+    let disturbed = Vec::from_iter(disturbed.map(|(case, _)| case));
+    if !disturbed.is_empty() {
+        println!(
+            "\nThe cases that met a busy machine run again alone. These verdicts are final.\n"
+        );
+        results.extend(run_cases(&disturbed, 1, options));
+    }
     report::print_summary(&results);
     let missing = cases.len() - results.len();
     if missing > 0 {
@@ -138,6 +124,33 @@ fn run_all(mut cases: Vec<Case>, options: &Options) -> ExitCode {
     } else {
         ExitCode::SUCCESS
     }
+}
+
+/// Runs `jobs` cases at a time, and prints each verdict. A case whose process fails has none.
+fn run_cases<'a>(cases: &[&'a Case], jobs: usize, options: &Options) -> Vec<(&'a Case, Verdict)> {
+    let next = &AtomicUsize::new(0);
+    let mut results = Vec::new();
+    thread::scope(|scope| {
+        let (sender, finished) = mpsc::channel();
+        for sender in std::iter::repeat_n(sender, jobs.min(cases.len())) {
+            scope.spawn(move || {
+                while let Some(&case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let _ = sender.send((case, run_child(case, options.seed)));
+                }
+            });
+            thread::sleep(STAGGER);
+        }
+        for (case, result) in finished {
+            match result {
+                Ok(verdict) => {
+                    report::print_case(case, &verdict, options.verbose);
+                    results.push((case, verdict));
+                }
+                Err(error) => println!("NO VERDICT {}: {error}", case.name),
+            }
+        }
+    });
+    results
 }
 
 fn run_child(case: &Case, seed: u64) -> Result<Verdict, Box<dyn Error + Send + Sync>> {

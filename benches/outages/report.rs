@@ -36,10 +36,10 @@ fn cells(scores: [Score; 3]) -> [String; 6] {
 }
 
 pub fn print_case(case: &Case, verdict: &Verdict, verbose: bool) {
-    let status = match &verdict.disturbance {
-        Some(reason) => format!("NO VERDICT ({reason})"),
-        None if verdict.breaches.is_empty() => "ok".to_owned(),
-        None => "FAILED".to_owned(),
+    let status = if verdict.breaches.is_empty() {
+        "ok"
+    } else {
+        "FAILED"
     };
     println!(
         "{status} {}: repaired at {:.2} s",
@@ -50,6 +50,9 @@ pub fn print_case(case: &Case, verdict: &Verdict, verbose: bool) {
         .zip(cells(verdict.scores))
         .map(|(name, cell)| format!("{name} {cell}"));
     println!("  {}", Vec::from_iter(figures).join("; "));
+    if let Some(sign) = &verdict.disturbance {
+        println!("  the machine was busy: {sign}");
+    }
     if case.wait_for_votes() > 0.0 {
         println!(
             "  a majority has votes at {:.2} s",

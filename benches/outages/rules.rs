@@ -100,7 +100,7 @@ impl Judge<'_> {
     }
 
     fn losses(&mut self) {
-        let is_survivable = self.timeline.length() <= SURVIVABLE && !self.case.fault.loses_data();
+        let is_survivable = self.case.seconds <= SURVIVABLE && !self.case.fault.loses_data();
         for hold in self.history.losses() {
             if !self.case.hits_majority() || hold.end < self.timeline.fault.start - PROMPT {
                 self.report_hold("rule 1, a lost lock", hold, hold.end);

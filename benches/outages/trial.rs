@@ -11,7 +11,7 @@ use crate::inject::inject;
 use crate::library::{Library, Released, Today};
 use crate::network::Network;
 use crate::peer::Rslock;
-use crate::rules::{Breaches, PROMPT, SURVIVABLE, Timeline, judge};
+use crate::rules::{Breaches, PROMPT, Timeline, judge};
 use crate::score::Score;
 use crate::site::Site;
 use crate::starvation;
@@ -28,7 +28,7 @@ pub struct Verdict {
     pub scores: [Score; 3],
     pub breaches: Breaches,
     pub released_breaches: Breaches,
-    /// Why the run proves nothing, if the machine was too busy.
+    /// The sign that the machine was too busy, if there is one.
     pub disturbance: Option<String>,
     /// Every call of this checkout.
     pub calls: Vec<String>,
@@ -85,10 +85,10 @@ pub fn run(case: &Case) -> Verdict {
         .fold(0.0, f64::max);
     let disturbance = if lag > PROMPT {
         Some(format!("a timer was {lag:.2} s late"))
-    } else if starved > STARVED && !breaches.is_empty() {
+    } else if starved > STARVED {
         Some(format!("a server waited {starved:.2} s for a CPU"))
-    } else if case.seconds <= SURVIVABLE && timeline.length() > SURVIVABLE {
-        Some("the repair came too late to test rule 2".to_owned())
+    } else if timeline.length() > case.seconds + PROMPT {
+        Some("the repair came late".to_owned())
     } else {
         None
     };
