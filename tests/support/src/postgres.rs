@@ -78,7 +78,7 @@ impl Postgres {
         let ssl = tls.map_or("off", |_| "on");
         fs::write(
             settings,
-            format!("fsync = off\nsynchronous_commit = off\nssl = {ssl}\n"),
+            format!("fsync = off\nsynchronous_commit = off\nssl = {ssl}\nmax_connections = 100\n"),
         )
         .expect("the server's settings");
         for (file, name) in tls.into_iter().flatten().zip(["server.crt", "server.key"]) {
@@ -96,7 +96,6 @@ impl Postgres {
         for setting in [
             "listen_addresses=",
             "full_page_writes=off",
-            "max_connections=100",
             // With these two settings, the server leaves nothing behind outside its directory.
             "dynamic_shared_memory_type=mmap",
             "shared_buffers=16MB",
