@@ -205,15 +205,16 @@ impl Fleet {
         self.assert_mutual_exclusion();
         self.assert_every_node_votes();
         // Scheduled jobs came with 0.1.1, and queues on every store with 0.1.2.
-        let [.., v0_1_1, v0_1_2, v0_1_3, today] = &self.programs[..] else {
+        let [.., v0_1_1, v0_1_2, v0_1_3, v0_1_4, today] = &self.programs[..] else {
             panic!("too few releases");
         };
-        for released in [v0_1_1, v0_1_2, v0_1_3] {
+        for released in [v0_1_1, v0_1_2, v0_1_3, v0_1_4] {
             self.assert_jobs_run_once(released, today);
             self.assert_longer_marks_are_understood(released, today);
         }
-        self.assert_queue_is_shared(v0_1_2, today);
-        self.assert_queue_is_shared(v0_1_3, today);
+        for released in [v0_1_2, v0_1_3, v0_1_4] {
+            self.assert_queue_is_shared(released, today);
+        }
     }
 }
 
