@@ -9,10 +9,24 @@ pub(crate) async fn missing_quorum(client: &Client) -> Option<String> {
     let is_failing = |node: &&NodeStatus| {
         node.state().why().is_some() || matches!(node.state(), NodeState::Restarting { .. })
     };
-    let failing: Vec<_> = (nodes.iter().filter(is_failing))
-        .map(NodeStatus::to_string)
-        .collect();
-    (nodes.len() - failing.len() <= nodes.len() / 2).then(|| failing.join("; "))
+    let failing: Vec<_> = nodes.iter().filter(is_failing).collect();
+    (nodes.len() - failing.len() <= nodes.len() / 2).then(|| by_cause(failing))
+}
+
+/// Describes the first node with each fault, and only names the others.
+fn by_cause(mut nodes: Vec<&NodeStatus>) -> String {
+    let mut groups = Vec::new();
+    while !nodes.is_empty() {
+        let first = nodes.remove(0);
+        groups.push(first.to_string());
+        let fault = first.state().why();
+        let alike = nodes.extract_if(.., |node| fault.is_some() && node.state().why() == fault);
+        let names: Vec<_> = alike.map(NodeStatus::name).collect();
+        if !names.is_empty() {
+            groups.push(format!("likewise {}", names.join(", ")));
+        }
+    }
+    groups.join("; ")
 }
 
 /// Appends [`missing_quorum`] to a message.

@@ -127,6 +127,14 @@ fn subcommands_report_refused_connections() {
 }
 
 #[test]
+fn common_fault_is_described_once() {
+    let site = site();
+    site.cluster.iter().for_each(Server::kill);
+    let line = first_line(&site, WAIT);
+    assert_eq!(line.matches("connection refused").count(), 1, "{line}");
+}
+
+#[test]
 fn subcommands_report_hung_nodes_as_timed_out() {
     let site = site();
     site.cluster.iter().take(2).for_each(Server::pause);
