@@ -419,6 +419,22 @@ fn gate_waits_for_a_holder_that_misses_a_node() {
 }
 
 #[test]
+fn gate_knows_the_guard_of_a_client_that_only_renews() {
+    let world = persistent(3);
+    let issuer = connected(&world, config(&world, TrustAof));
+    let detach = world.spawn(issuer.0, acquire(&world, &issuer).detach());
+    let ticket = finish(&world, &detach, secs(1)).unwrap();
+    let (process, client) = world
+        .client(config(&world, Auto).client_name("off"))
+        .unwrap();
+    let renewal = world.spawn(process, async move { client.renew_ticket(&ticket).await });
+    finish(&world, &renewal, secs(1)).unwrap();
+    run(&world, secs(1));
+    world.server(0).restart_with_data();
+    assert_gate_is_shut(&world, TrustAof, "different restart_guard");
+}
+
+#[test]
 fn gate_waits_for_clients_with_another_guard() {
     let world = persistent(3);
     let service = connected(&world, config(&world, Auto).client_name("off"));

@@ -111,14 +111,17 @@ fn gate_judges_a_lease_by_its_holders_node_list() {
     let _held = leader.lock("job").acquire().unwrap();
     let done = site.run(&["check", "--restart", "--wait", "25s"]);
     assert_eq!(done.code(), 0, "{done:?}");
-    site.cluster[0]
-        .probe()
-        .command(&["SET", "quorumlock:{job}", "foreign data"]);
-    let done = site.run(&["check", "--restart"]);
-    assert!(
-        done.code() == 1 && done.out.contains("needs every node"),
-        "{done:?}"
-    );
+    // Another owner's key must not count as a third copy either.
+    for value in ["foreign data", &"f".repeat(40)] {
+        site.cluster[0]
+            .probe()
+            .command(&["SET", "quorumlock:{job}", value]);
+        let done = site.run(&["check", "--restart"]);
+        assert!(
+            done.code() == 1 && done.out.contains("needs every node"),
+            "{value}: {done:?}"
+        );
+    }
 }
 
 #[test]
