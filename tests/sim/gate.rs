@@ -98,6 +98,22 @@ fn node_that_is_slow_for_one_client_shuts_the_gate() {
     assert_answer(&ask(&world, &config, 20), false, "repeatedly");
 }
 
+#[test]
+fn node_that_is_slow_for_a_rare_caller_shuts_the_gate() {
+    let world = world(3);
+    let config = world.cluster().config();
+    let caller = connected(&world, config.clone());
+    world.link(caller.0, 0).latency(ms(300), ms(300));
+    for _ in 0..3 {
+        drop(acquire(&world, &caller));
+        run(&world, ms(30_000));
+    }
+    assert_answer(&ask(&world, &config, 10), false, "repeatedly");
+    heal(&world);
+    drop(acquire(&world, &caller));
+    assert_answer(&ask(&world, &config, 20), true, "");
+}
+
 /// The withdrawals of the clients that recover displace the report of the one that does not.
 #[test]
 fn recovering_fleet_hides_no_client() {

@@ -15,7 +15,7 @@ const ACTIVE_FOR: Duration = Duration::from_secs(120);
 const DELAY: Duration = Duration::from_secs(1);
 
 /// A node that is too slow, or that drops its connections, counts most of the time and still fails calls. It is
-/// reported once it has dropped out `FLAPS` times, each within `FLAP_GAP` of the last.
+/// reported once it has dropped out `FLAPS` times, each within `FLAP_GAP` of the last or with no timely reply between.
 const FLAPS: u32 = 3;
 const FLAP_GAP: Duration = Duration::from_secs(5);
 
@@ -25,6 +25,8 @@ pub(super) struct MissingNodes {
     /// The nodes that counted in the last step.
     counted: NodeSet,
     dropouts: Vec<Dropouts>,
+    /// The nodes whose latest reply was too late.
+    late: NodeSet,
     /// The nodes of the last report.
     reported: NodeSet,
     change_at: Option<Instant>,
@@ -47,6 +49,7 @@ impl MissingNodes {
     /// A node that answers steadily is never silent, even if each reply is too late for its round. The replies that one
     /// stall has delayed count once.
     pub(super) fn on_late_reply(&mut self, node: usize, sent: Instant, now: Instant) {
+        self.late.insert(node);
         if self
             .dropouts
             .iter()
@@ -54,6 +57,10 @@ impl MissingNodes {
         {
             self.count_dropout(node, "slower than node_timeout".to_owned(), now);
         }
+    }
+
+    pub(super) fn on_timely_reply(&mut self, node: usize) {
+        self.late.remove(node);
     }
 
     fn count_dropout(&mut self, node: usize, state: String, now: Instant) {
@@ -116,8 +123,9 @@ impl MissingNodes {
     /// Returns the nodes that rounds cannot count on.
     fn observe(&mut self, parts: &mut Parts, now: Instant) -> NodeSet {
         let counted = parts.nodes.healthy(now);
-        self.dropouts
-            .retain(|dropouts| now.since(dropouts.last) < FLAP_GAP);
+        self.dropouts.retain(|dropouts| {
+            now.since(dropouts.last) < FLAP_GAP || self.late.contains(dropouts.node)
+        });
         for node in std::mem::replace(&mut self.counted, counted)
             .minus(counted)
             .iter()

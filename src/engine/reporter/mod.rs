@@ -94,6 +94,7 @@ impl Reporter {
             Event::Time { sent, .. } if now.since(*sent) > parts.config.node_timeout => {
                 self.missing.on_late_reply(node, *sent, now);
             }
+            Event::Time { .. } => self.missing.on_timely_reply(node),
             _ => {}
         }
     }
