@@ -237,10 +237,10 @@ impl Engine {
     /// Starts scheduled work, as far as the nodes have capacity. Returns whether there are requests to send.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
         loop {
-            self.renewals
-                .start(self.awaits_probes, &mut self.parts, now);
             let mut capability = self.parts.nodes.capability(now);
             capability.grant &= !self.awaits_probes && !self.awaits_clock(now);
+            self.renewals
+                .start(capability, self.awaits_probes, &mut self.parts, now);
             let Some(job) = self.parts.scheduler.next(capability, now) else {
                 break;
             };

@@ -11,7 +11,7 @@ use super::broken;
 use super::command::{AcquireKind, Renew};
 use super::entry::{Decision, PendingRound};
 use super::id::LockId;
-use super::nodes::Availability;
+use super::nodes::{Availability, Capability};
 use super::parts::Parts;
 use super::scheduler::JobClass;
 use super::wake::answer;
@@ -36,11 +36,17 @@ impl Renewals {
     }
 
     /// Starts queued renewals, as far as the nodes have capacity.
-    pub(super) fn start(&mut self, awaits_probes: bool, parts: &mut Parts, now: Instant) {
+    pub(super) fn start(
+        &mut self,
+        can: Capability,
+        awaits_probes: bool,
+        parts: &mut Parts,
+        now: Instant,
+    ) {
         while let Some(&(_, starts_by)) = self.queued.front() {
             let waits = now < starts_by && (awaits_probes || is_connecting(parts, now));
             self.starts_by = waits.then_some(starts_by);
-            if waits || !parts.scheduler.start_call(now) {
+            if waits || !parts.scheduler.start_renewal(can, now) {
                 return;
             }
             match self.queued.pop_front() {

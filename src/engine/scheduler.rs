@@ -69,6 +69,8 @@ pub(crate) struct Scheduler {
     attachments: VecDeque<LockId>,
     /// The number of jobs in flight in each class.
     in_flight: [usize; 2],
+    /// Whether a ticket's renewal has started since the last round.
+    renewal_was_last: bool,
     window: Window,
     pacer: Pacer,
     /// When the pacer lets the extension start that it has just held back.
@@ -110,6 +112,7 @@ impl Scheduler {
             rounds: VecDeque::new(),
             attachments: VecDeque::new(),
             in_flight: [0; 2],
+            renewal_was_last: false,
             // A single node may be a database, which works on one batch at a time.
             window: Window::new(node_timeout, nodes > 1),
             pacer: Pacer::new(node_timeout / QUANTA_PER_TIMEOUT),
@@ -158,6 +161,7 @@ impl Scheduler {
 
     /// Takes the next round, if the nodes can decide it.
     fn next_round(&mut self, can: Capability) -> Option<LockId> {
+        self.renewal_was_last = false;
         if can.grant {
             self.attachments.clear();
             return self.rounds.pop_front();
@@ -205,9 +209,14 @@ impl Scheduler {
             .map(|Reverse(first)| Job::Extension(first.lock))
     }
 
-    fn next_call(&mut self, can: Capability, now: Instant) -> Option<Job> {
+    /// Whether an extension that could be sent is overdue.
+    fn is_behind(&self, can: Capability, now: Instant) -> bool {
         let first = self.extensions.peek().filter(|_| can.extend);
-        let is_behind = first.is_some_and(|Reverse(first)| first.overdue_at <= now);
+        first.is_some_and(|Reverse(first)| first.overdue_at <= now)
+    }
+
+    fn next_call(&mut self, can: Capability, now: Instant) -> Option<Job> {
+        let is_behind = self.is_behind(can, now);
         if is_behind {
             self.overdue_at = Some(now);
         }
@@ -239,10 +248,15 @@ impl Scheduler {
         Some(lock)
     }
 
-    /// Counts a call that has waited elsewhere as in flight, or returns `false` if there is no capacity for it.
-    /// Queued releases go first, as they do before rounds.
-    pub(super) fn start_call(&mut self, now: Instant) -> bool {
-        let is_admitted = !self.has_releases() && self.admits(JobClass::Calls, MIN_RESERVE, now);
+    /// Counts the renewal of a ticket as in flight, or returns `false` if it has to wait. Queued releases go first, and
+    /// renewals alternate with rounds, so that neither can starve the other.
+    pub(super) fn start_renewal(&mut self, can: Capability, now: Instant) -> bool {
+        let is_round_next =
+            self.renewal_was_last && self.has_round(can) && !self.is_behind(can, now);
+        let is_admitted = !self.has_releases()
+            && !is_round_next
+            && self.admits(JobClass::Calls, MIN_RESERVE, now);
+        self.renewal_was_last |= is_admitted;
         self.in_flight[JobClass::Calls as usize] += usize::from(is_admitted);
         is_admitted
     }

@@ -177,3 +177,24 @@ fn fixed_lease_reaches_all_nodes_after_a_contest() {
         assert_eq!(world.cluster().holders(JOB), [3], "{}", world.log());
     }
 }
+
+/// Many more renewals are waiting than the nodes have room for, and each is followed by another.
+#[test]
+fn renewals_starve_no_acquire_or_release() {
+    let world = world(3);
+    let (ticket, me) = (detached(&world), process(&world, TTL));
+    (0..3).for_each(|node| world.server(node).slow(ms(2)));
+    let renew = |_| {
+        let (client, ticket) = (me.1.clone(), ticket.clone());
+        world.spawn(me.0, async move {
+            loop {
+                client.renew_ticket(&ticket).await.unwrap();
+            }
+        })
+    };
+    let _renewals: Vec<_> = (0..500).map(renew).collect();
+    run(&world, ms(500));
+    let attempt = me.1.lock("other").try_acquire();
+    let pair = world.spawn(me.0, async { attempt.await.unwrap().release().await });
+    finish(&world, &pair, ms(1_000)).unwrap();
+}
