@@ -16,7 +16,7 @@ use super::nodes::{NodeSet, Quorum};
 pub(crate) type ContenderId = u32;
 
 /// How many times the contender with the most grants repeats its request to the nodes that refused it.
-pub(super) const MAX_RETRIES: u32 = 4;
+pub(crate) const MAX_RETRIES: u32 = 4;
 
 /// How many times a single try repeats its request to the nodes that refused it. The round's time limit usually ends
 /// the try first. This limit bounds the cost on a fast network when the rivals never roll back their keys, and it ends

@@ -53,7 +53,7 @@ pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, check_interval, ne
 pub use backoff::Jitter;
 pub(crate) use backoff::Retry;
 pub(crate) use clock_monitor::ClockMonitor;
-pub(crate) use contest::{Contest, Contested};
+pub(crate) use contest::{Contest, Contested, MAX_RETRIES};
 pub(crate) use extension::{Extension, Outcome, Renewal};
 pub use fence::FencingToken;
 pub(crate) use fence::{Agreement, BLOCK, Fence, SECOND, block_end};

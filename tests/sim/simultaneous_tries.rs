@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumlock::testing::world::World;
+use quorumlock::testing::world::{Reset, World};
 use quorumlock::{AcquireError, Client, Lock};
 use support::pick;
 
@@ -44,7 +44,7 @@ fn races(nodes: usize, down: usize, lock: fn(&Client, usize) -> Lock) {
     }
 }
 
-/// Lets clients at uneven distances race just after `fault` has hit a minority of the nodes.
+/// Lets clients at uneven distances race just after `fault` has been called for a minority of the nodes.
 fn races_after(fault: fn(&World, usize)) {
     for seed in 0..pick(60, 3_000) {
         let nodes = [3, 5][seed as usize % 2];
@@ -90,6 +90,29 @@ fn tries_have_a_winner_after_a_restart() {
 #[test]
 fn tries_have_a_winner_just_after_a_hang() {
     races_after(|world, node| world.server(node).hang());
+}
+
+/// The first client does not wait for the hung nodes, and so is still contending when the others run out of time.
+#[test]
+fn tries_have_a_winner_if_one_knows_of_the_hang() {
+    races_after(|world, node| {
+        world.server(node).hang();
+        world.link(0, node).reset(Reset::Before);
+        run(world, ms(100));
+    });
+}
+
+/// One round trip fits into the node timeout, but a split vote needs two or three.
+#[test]
+fn tries_have_a_winner_on_slow_links() {
+    races_after(|world, _| {
+        for process in 0..world.processes() {
+            for node in 0..world.nodes() {
+                let latency = world.span(ms(90), ms(200));
+                world.link(process, node).latency(latency, latency);
+            }
+        }
+    });
 }
 
 #[test]
@@ -156,6 +179,26 @@ fn try_ends_in_time_if_holder_has_keys_on_a_minority() {
         assert!(matches!(error, AcquireError::Contended(_)), "{error}");
     }
     assert!(served(&world) - before < 1_000);
+}
+
+/// Slow links earn the same try further rounds, which must not change its answer.
+#[test]
+fn holder_on_a_minority_reads_as_contended_on_slow_links() {
+    let world = world(3);
+    let (holder, me) = (process(&world, TTL), process(&world, TTL));
+    let _held = acquire(&world, &holder);
+    run(&world, ms(10));
+    world.link(holder.0, 0).swallow();
+    world.server(0).delete("job");
+    world.link(me.0, 1).swallow();
+    for node in [0, 2] {
+        world.link(me.0, node).latency(ms(100), ms(100));
+    }
+    for _ in 0..20 {
+        let attempt = world.spawn(me.0, me.1.lock("job").try_acquire());
+        let error = finish(&world, &attempt, ms(2_001)).unwrap_err();
+        assert!(error.is_contended(), "{error}");
+    }
 }
 
 /// One node has a dead client's key, and a second node is down. The lock cannot be granted, but it has no holder.

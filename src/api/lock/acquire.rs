@@ -85,7 +85,7 @@ impl Lock {
     /// The same errors as [`Lock::acquire`], returned within `node_timeout`. While the client is still connecting, the
     /// limit is 2 s or twice `node_timeout`, whichever is longer. If the connections were idle and do not answer, a
     /// proxy may have dropped them, so the try is repeated over new connections, at most once for each node. It is also
-    /// repeated if it has split the votes with a rival, and waited in vain for a node that has just hung.
+    /// repeated, within that longer limit, if hung or slow nodes have left the votes split with a rival.
     ///
     /// # Cancel safety
     /// As for [`Lock::acquire`].

@@ -20,8 +20,8 @@ use crate::error::Vote;
 use crate::proto::queue::Place;
 use crate::proto::{ContenderId, Fault, FaultKind, Op, Owner, OwnerToken, Reply, RequestId};
 use crate::quorum::{
-    Agreement, Ballot, Contest, Contested, Fence, NodeSet, Quorum, Round, SECOND, Shortfall,
-    Verdict,
+    Agreement, Ballot, Contest, Contested, Fence, MAX_RETRIES, NodeSet, Quorum, Round, SECOND,
+    Shortfall, Verdict,
 };
 
 pub(crate) struct PendingRound {
@@ -425,18 +425,19 @@ impl PendingRound {
         asked
     }
 
-    /// The nodes for which a single try has waited in vain, if it has run out of time in a split vote. Its rivals have
-    /// waited for the same nodes, so none of them may have won (P34).
-    pub(crate) fn split_held_up_by(&self, parts: &Parts, now: Instant) -> NodeSet {
+    /// Returns `Some` if a single try has run out of time in a split vote, because nodes were too slow for the usual
+    /// retries or did not answer. Its rivals have yielded or fared alike, so none may have won (P34). The set has the
+    /// nodes that did not answer.
+    pub(crate) fn split_held_up_by(&self, parts: &Parts, now: Instant) -> Option<NodeSet> {
         let granted = self.tally.granted();
-        let is_split =
-            |bid: &Bid| bid.is_try && matches!(bid.standing(granted), Contested::Split { .. });
-        if now < self.expires() || !self.bid().is_some_and(is_split) {
-            return NodeSet::EMPTY;
-        }
+        let is_split = |bid: &&Bid| matches!(bid.standing(granted), Contested::Split { .. });
+        let bid = self
+            .bid()
+            .filter(|bid| bid.is_try && now >= self.expires())
+            .filter(is_split)?;
         // A node that was asked again just before the end has had no time to answer.
         let halfway = now.before(now.since(self.started()) / 2);
-        let retried_early = self.bid().is_some_and(|bid| bid.first_retry < halfway);
+        let retried_early = bid.first_retry < halfway;
         let is_silent = |&node: &usize| match &self.reported[node] {
             Some(vote) => matches!(vote, Vote::Failed(fault) if fault.is_silence()),
             None if self.tally.retrying().contains(node) => {
@@ -444,11 +445,13 @@ impl PendingRound {
             }
             None => true,
         };
-        self.tally
+        let silent: NodeSet = self
+            .tally
             .rollback_nodes()
             .iter()
             .filter(is_silent)
-            .collect()
+            .collect();
+        (!silent.is_empty() || bid.retries <= MAX_RETRIES).then_some(silent)
     }
 
     /// Explains a failed round, node by node.

@@ -41,24 +41,28 @@ impl LockContext<'_> {
         // lock since the round began.
         let is_stale = contended && self.reader_admitted_after(round.started());
         let retries = |first: &Waiter| first.has_ticket() || is_stale && first.is_patient(now);
-        if self.first_is(retries) || contended && self.repeats_split_try(&round, now) {
+        if self.first_is(retries) {
             return self.schedule_round(now);
+        }
+        if contended && let Some(start) = self.repeat_split_try(&round, now) {
+            // This is the caller's answer if its time ends during that round.
+            self.entry.refusal = Some(Box::new(refusal));
+            return self.sleep_until(start);
         }
         self.on_refused(refusal, now);
     }
 
-    /// Whether a single try gets another round, without the silent nodes that have kept its split vote open (P34).
-    fn repeats_split_try(&mut self, round: &PendingRound, now: Instant) -> bool {
-        let silent = round.split_held_up_by(self.parts, now);
-        let first = self.entry.queue.first();
-        let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) else {
-            return false;
-        };
-        let repeats = !silent.is_empty() && now < first.answer_by;
-        if repeats {
+    /// Gives a single try another round if silent or slow nodes have kept its split vote open (P34), and returns that
+    /// round's start. It follows a pause, or it could yield to a rival that is just running out of time too.
+    fn repeat_split_try(&mut self, round: &PendingRound, now: Instant) -> Option<Instant> {
+        let silent = round.split_held_up_by(self.parts, now)?;
+        let first = self.parts.waiters.get_mut(self.entry.queue.first()?)?;
+        let timeout = round.spec().terms.timing.node_timeout();
+        let start = now.after(timeout / 4);
+        (start.after(timeout / 2) < first.answer_by).then(|| {
             first.leaves_out = silent;
-        }
-        repeats
+            start
+        })
     }
 
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to
