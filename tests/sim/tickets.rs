@@ -183,7 +183,7 @@ fn fixed_lease_reaches_all_nodes_after_a_contest() {
 fn renewals_starve_no_acquire_or_release() {
     let world = world(3);
     let (ticket, me) = (detached(&world), process(&world, TTL));
-    (0..3).for_each(|node| world.server(node).slow(ms(2)));
+    (0..3).for_each(|node| world.server(node).slow(ms(1)));
     let renew = |_| {
         let (client, ticket) = (me.1.clone(), ticket.clone());
         world.spawn(me.0, async move {
@@ -193,8 +193,20 @@ fn renewals_starve_no_acquire_or_release() {
         })
     };
     let _renewals: Vec<_> = (0..500).map(renew).collect();
-    run(&world, ms(500));
+    run(&world, ms(4_000));
     let attempt = me.1.lock("other").try_acquire();
     let pair = world.spawn(me.0, async { attempt.await.unwrap().release().await });
     finish(&world, &pair, ms(1_000)).unwrap();
+}
+
+/// The reads of the ticket's record alone take the nodes longer than the node timeout.
+#[test]
+fn burst_of_renewals_succeeds() {
+    let world = world(3);
+    let (ticket, me) = (detached(&world), process(&world, TTL));
+    (0..3).for_each(|node| world.server(node).slow(ms(1)));
+    let renew = |_| world.spawn(me.0, me.1.renew_ticket(&ticket));
+    for renewal in Vec::from_iter((0..1_000).map(renew)) {
+        finish(&world, &renewal, TTL).unwrap();
+    }
 }

@@ -1,8 +1,11 @@
 //! Attaches or renews a ticket, and tries again while too few nodes can confirm its lease.
+//!
+//! The ticket's record is read only until a quorum has answered. Those reads are outside the engine's flow control, so
+//! if each attempt repeated them, a burst of calls would keep the nodes too busy for any round.
 
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 
 use super::Lock;
 use crate::api::broadcast::Broadcaster;
@@ -27,9 +30,12 @@ impl Lock {
         let nodes = Broadcaster::start(core)?;
         let connected_by = nodes.now().after(nodes.node_timeout * 2);
         let connecting = Vote::Failed(Fault::not_connected_yet());
+        let verified = OnceCell::new();
         let once = || async {
             let mut secret = ticket.secret;
-            secret.is_verified = record::verify(core, ticket).await?;
+            secret.is_verified = *verified
+                .get_or_try_init(|| record::verify(core, ticket))
+                .await?;
             self.claim(Wait::For(Duration::ZERO), Some(&secret)).await
         };
         let attempt = || async {
@@ -56,10 +62,15 @@ impl Lock {
     ) -> Result<Duration, AcquireError> {
         // invariant: the lock of a ticket has one part.
         let spec = self.parts()[0].spec(&self.overrides).map_err(refused)?;
-        let attempt = || async {
+        let checked = OnceCell::new();
+        let check = || async {
             if record::verify(core, ticket).await? {
                 record::refresh(core, ticket);
             }
+            Ok::<_, AcquireError>(())
+        };
+        let attempt = || async {
+            checked.get_or_try_init(check).await?;
             let (reply, outcome) = oneshot::channel();
             let (spec, secret) = (spec.clone(), ticket.secret);
             core.engine()?.send(Command::Renew(Box::new(Renew {
