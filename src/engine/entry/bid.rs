@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use crate::clock::Instant;
 use crate::engine::spec::Spec;
 use crate::engine::waiting::Queued;
 use crate::proto::queue::{Place, QueueOp};
@@ -13,9 +12,10 @@ use crate::quorum::{Contest, Contested, Fence, NodeSet};
 pub(super) struct Bid {
     /// The other contenders that the nodes have named in their refusals.
     contest: Contest,
-    /// How often the round has asked the nodes again that refused it, and when it first did.
+    /// How often the round has asked the nodes again that refused it.
     pub(super) retries: u32,
-    pub(super) first_retry: Instant,
+    /// The nodes that were asked again in the second half of the round, and so may have had no time to answer.
+    pub(super) asked_late: NodeSet,
     /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote (P34).
     pub(super) is_try: bool,
     /// The state of the agreement on a fencing token. `None` without fencing.
@@ -38,7 +38,7 @@ impl Bid {
         Bid {
             contest,
             retries: 0,
-            first_retry: Instant::FAR,
+            asked_late: NodeSet::EMPTY,
             is_try,
             fence,
             yields: false,

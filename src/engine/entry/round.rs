@@ -410,38 +410,48 @@ impl PendingRound {
         if !self.bid().is_some_and(|bid| bid.persists(granted)) {
             return false;
         }
-        let mut asked = false;
+        let mut asked = NodeSet::EMPTY;
         for node in self.tally.refused().iter() {
             if self.request_again(node, parts, now) {
                 self.tally.ask_again(node);
                 self.reported[node] = None;
-                asked = true;
+                asked.insert(node);
             }
         }
+        let is_late = now.since(self.started()) >= self.expires().since(now);
         if let Goal::Grant(bid) = &mut self.goal {
-            bid.retries += u32::from(asked);
-            bid.first_retry = bid.first_retry.min(now);
+            bid.retries += u32::from(!asked.is_empty());
+            if is_late {
+                bid.asked_late = bid.asked_late.or(asked);
+            }
         }
-        asked
+        !asked.is_empty()
     }
 
     /// Returns `Some` if a single try has run out of time in a split vote, because nodes were too slow for the usual
     /// retries or did not answer. Its rivals have yielded or fared alike, so none may have won (P34). The set has the
     /// nodes that did not answer.
-    pub(crate) fn split_held_up_by(&self, parts: &Parts, now: Instant) -> Option<NodeSet> {
+    pub(crate) fn split_held_up_by(
+        &self,
+        why: Shortfall,
+        parts: &Parts,
+        now: Instant,
+    ) -> Option<NodeSet> {
         let granted = self.tally.granted();
+        // A connection can time out a little before the round does, too late for a rollback to help a rival.
+        let last_moments = self
+            .expires()
+            .before(self.spec.terms.timing.node_timeout() / 8);
         let is_split = |bid: &&Bid| matches!(bid.standing(granted), Contested::Split { .. });
         let bid = self
             .bid()
-            .filter(|bid| bid.is_try && now >= self.expires())
+            .filter(|bid| bid.is_try && now >= last_moments)
             .filter(is_split)?;
-        // A node that was asked again just before the end has had no time to answer.
         let halfway = now.before(now.since(self.started()) / 2);
-        let retried_early = bid.first_retry < halfway;
         let is_silent = |&node: &usize| match &self.reported[node] {
             Some(vote) => matches!(vote, Vote::Failed(fault) if fault.is_silence()),
             None if self.tally.retrying().contains(node) => {
-                retried_early && !parts.nodes.has_served_since(node, halfway)
+                !bid.asked_late.contains(node) && !parts.nodes.has_served_since(node, halfway)
             }
             None => true,
         };
@@ -451,7 +461,13 @@ impl PendingRound {
             .iter()
             .filter(is_silent)
             .collect();
-        (!silent.is_empty() || bid.retries <= MAX_RETRIES).then_some(silent)
+        let was_held_up = if why == Shortfall::Contended {
+            !silent.is_empty() || bid.retries <= MAX_RETRIES
+        } else {
+            // The rivals may have yielded too late for the agreement on a fencing token.
+            bid.retries > 0
+        };
+        was_held_up.then_some(silent)
     }
 
     /// Explains a failed round, node by node.

@@ -44,7 +44,7 @@ impl LockContext<'_> {
         if self.first_is(retries) {
             return self.schedule_round(now);
         }
-        if contended && let Some(start) = self.repeat_split_try(&round, now) {
+        if let Some(start) = self.repeat_split_try(&round, why, now) {
             // This is the caller's answer if its time ends during that round.
             self.entry.refusal = Some(Box::new(refusal));
             return self.sleep_until(start);
@@ -54,8 +54,13 @@ impl LockContext<'_> {
 
     /// Gives a single try another round if silent or slow nodes have kept its split vote open (P34), and returns that
     /// round's start. It follows a pause, or it could yield to a rival that is just running out of time too.
-    fn repeat_split_try(&mut self, round: &PendingRound, now: Instant) -> Option<Instant> {
-        let silent = round.split_held_up_by(self.parts, now)?;
+    fn repeat_split_try(
+        &mut self,
+        round: &PendingRound,
+        why: Shortfall,
+        now: Instant,
+    ) -> Option<Instant> {
+        let silent = round.split_held_up_by(why, self.parts, now)?;
         let first = self.parts.waiters.get_mut(self.entry.queue.first()?)?;
         let timeout = round.spec().terms.timing.node_timeout();
         let start = now.after(timeout / 4);
