@@ -169,10 +169,10 @@ impl Hub {
     fn hurry_reconnects(&mut self, now: Instant) {
         let lacks_quorum =
             !self.nodes.iter().all(Connection::is_ready) && self.engine.lacks_quorum(now);
-        let is_last_chance = self.engine.take_last_chance();
+        let last_chance = self.engine.take_last_chance();
         for node in &mut self.nodes {
-            if is_last_chance {
-                node.on_last_chance(now);
+            if let Some(recently) = last_chance {
+                node.on_last_chance(recently, now);
             }
             node.set_lacks_quorum(lacks_quorum, now);
         }

@@ -63,8 +63,12 @@ impl Connection {
         }
     }
 
-    /// A lease is about to end for lack of a quorum. Unless this node answers, it gets an attempt whatever the pause.
-    pub(crate) fn on_last_chance(&mut self, now: Instant) {
+    /// A lease is about to end for lack of a quorum. Unless the connection has answered since `recently`, this node gets
+    /// an attempt whatever the pause.
+    pub(crate) fn on_last_chance(&mut self, recently: Instant, now: Instant) {
+        if self.is_connected() && self.heard() > recently {
+            return;
+        }
         if self.is_ready() && self.is_silent() {
             self.begin_stall(now);
         }

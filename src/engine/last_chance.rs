@@ -4,7 +4,6 @@
 //! a quorum gets one more attempt on each missing node, as late as possible: every outage that the lease can survive
 //! is over by then.
 
-use std::mem;
 use std::time::Duration;
 
 use super::spec::Terms;
@@ -12,7 +11,8 @@ use crate::clock::Instant;
 
 #[derive(Default)]
 pub(super) struct LastChance {
-    is_due: bool,
+    /// The result of the next [`LastChance::take`].
+    due: Option<Instant>,
     /// The time of the latest attempt for a lease that is extended automatically, and its TTL.
     automatic: Option<(Instant, Duration)>,
     /// The same for other leases. One of those may end early in an outage, when an attempt is of no use to the rest.
@@ -39,11 +39,13 @@ impl LastChance {
         };
         let is_shared = |(at, other)| ttl <= other && now.since(at) < ttl / 3;
         if !latest.is_some_and(is_shared) {
-            (self.is_due, *latest) = (true, Some((now, ttl)));
+            (self.due, *latest) = (Some(now.before(ttl / 3)), Some((now, ttl)));
         }
     }
 
-    pub(super) fn take(&mut self) -> bool {
-        mem::take(&mut self.is_due)
+    /// Returns `Some` once for each attempt. A connection that has answered since the returned time is left alone: it
+    /// leads to a server that is only slow, and the handshakes of all its holders would make that worse.
+    pub(super) fn take(&mut self) -> Option<Instant> {
+        self.due.take()
     }
 }

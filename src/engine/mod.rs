@@ -368,8 +368,8 @@ impl Engine {
             .reached_by(voters.and(self.parts.nodes.usable(now)))
     }
 
-    /// Whether the missing nodes must be dialled now to save a lease. Returns `true` once for each attempt.
-    pub(crate) fn take_last_chance(&mut self) -> bool {
+    /// Whether the missing nodes must be dialled now to save a lease. See [`LastChance::take`](last_chance::LastChance::take).
+    pub(crate) fn take_last_chance(&mut self) -> Option<Instant> {
         self.parts.last_chance.take()
     }
 

@@ -105,8 +105,8 @@ fn node_that_is_slow_for_a_rare_caller_shuts_the_gate() {
     let caller = connected(&world, config.clone());
     world.link(caller.0, 0).latency(ms(300), ms(300));
     for _ in 0..3 {
-        drop(acquire(&world, &caller));
         run(&world, ms(30_000));
+        drop(acquire(&world, &caller));
     }
     assert_answer(&ask(&world, &config, 10), false, "repeatedly");
     heal(&world);
@@ -269,4 +269,21 @@ fn short_lived_client_reports_a_refused_login() {
     world.freeze(job, ms(600_000));
     world.server(0).heal();
     assert_answer(&ask(&world, &config, 8), false, "nightly");
+}
+
+/// The node is away for two seconds in every four, as an overloaded one may be.
+#[test]
+fn flapping_node_is_spared_the_reports() {
+    let [without, with] = ["off", "auto"].map(|name| {
+        let world = world(3);
+        let _service = Service::start(&world, &world.cluster().config().client_name(name));
+        for _ in 0..15 {
+            world.server(0).hang();
+            run(&world, ms(2_000));
+            world.server(0).resume();
+            run(&world, ms(2_000));
+        }
+        world.server(0).served()
+    });
+    assert!(with <= without + 3, "{with} against {without}");
 }

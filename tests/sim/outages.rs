@@ -80,6 +80,23 @@ fn many_leases_share_their_last_attempt() {
     assert!(dials[1] <= dials[0] + 1, "{dials:?}");
 }
 
+/// The node answers for most of the outage, and has stalled only just before the last attempt is due.
+#[test]
+fn slow_server_gets_no_last_attempt() {
+    let world = world(3);
+    world.server(0).slow_handshakes(TLS);
+    let holder = process(&world, TTL);
+    let guard = acquire(&world, &holder);
+    (1..3).for_each(|node| world.server(node).hang());
+    run(&world, ms(7_000));
+    world.server(0).hang();
+    run(&world, ms(2_300));
+    let before = world.server(0).dials();
+    run(&world, ms(500));
+    assert!(guard.is_held());
+    assert_eq!(world.server(0).dials(), before);
+}
+
 /// This proxy never hangs up, so with TLS only a short outage can be told from a server that queues its handshakes.
 #[test]
 fn calls_recover_behind_a_silent_proxy() {

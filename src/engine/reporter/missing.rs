@@ -1,4 +1,7 @@
 //! The report of the nodes that this client does not count, which stops a rolling restart.
+//!
+//! All clients miss an overloaded node at once, and it comes and goes every second. Their reports must not keep it
+//! overloaded. So they go to the other nodes, and only the first is prompt: any report stops a restart.
 
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ use crate::quorum::NodeSet;
 /// A client counts as active for this long after its last call, which covers one that locks once a minute.
 const ACTIVE_FOR: Duration = Duration::from_secs(120);
 
-/// A change is reported if it lasts about this long. So a reconnect writes nothing.
+/// A node is reported if it is missing for about this long. So a reconnect writes nothing.
 const DELAY: Duration = Duration::from_secs(1);
 
 /// A node that is too slow, or that drops its connections, counts most of the time and still fails calls. It is
@@ -27,10 +30,9 @@ pub(super) struct MissingNodes {
     dropouts: Vec<Dropouts>,
     /// The nodes whose latest reply was too late.
     late: NodeSet,
-    /// The nodes of the last report.
-    reported: NodeSet,
-    change_at: Option<Instant>,
-    repeat_at: Option<Instant>,
+    /// Whether the last report has named any node.
+    has_reported: bool,
+    due: Option<Instant>,
 }
 
 /// The recent times that one node has ceased to count.
@@ -78,7 +80,7 @@ impl MissingNodes {
     }
 
     pub(super) fn due(&self) -> Option<Instant> {
-        self.change_at.into_iter().chain(self.repeat_at).min()
+        self.due
     }
 
     pub(super) fn poll(&mut self, writer: &mut Writer, parts: &mut Parts, now: Instant) {
@@ -93,31 +95,35 @@ impl MissingNodes {
         if self.active_until <= Some(now) {
             missing = NodeSet::EMPTY;
         }
-        if missing == self.reported {
-            self.change_at = None;
-        } else if self.is_newly_rejected(missing, parts, now) {
-            self.change_at = Some(now);
-        } else if self.change_at.is_none() {
-            self.change_at = Some(now.after(writer.jittered(DELAY)));
+        if !self.has_reported {
+            if missing.is_empty() {
+                self.due = None;
+            } else if self.is_rejected(missing, parts, now) {
+                self.due = Some(now);
+            } else if self.due.is_none() {
+                self.due = Some(now.after(writer.jittered(DELAY)));
+            }
         }
-        if self.due().is_some_and(|due| due <= now) {
-            let details = self.describe(missing, parts, now);
-            let repeat_at = writer.write(Topic::MissingNodes, &details, parts, now);
-            self.repeat_at = (!missing.is_empty()).then_some(repeat_at);
-            (self.reported, self.change_at) = (missing, None);
+        if self.due.is_some_and(|due| due <= now) {
+            let (details, usable) = (self.describe(missing, parts, now), parts.nodes.usable(now));
+            let others = usable.minus(missing);
+            let nodes = if others.is_empty() { usable } else { others };
+            let repeat_at = writer.write_to(nodes, Topic::MissingNodes, &details, parts, now);
+            self.has_reported = !missing.is_empty();
+            self.due = self.has_reported.then_some(repeat_at);
         }
     }
 
-    /// Whether a node has begun to reject this client, as for a wrong password, while the others serve it. That does not
+    /// Whether a node rejects this client, as for a wrong password, while the others serve it. That does not
     /// pass by itself, and a short-lived process would end before the usual delay.
-    fn is_newly_rejected(&self, missing: NodeSet, parts: &Parts, now: Instant) -> bool {
+    fn is_rejected(&self, missing: NodeSet, parts: &Parts, now: Instant) -> bool {
         let rejects = |node| {
             parts
                 .nodes
                 .skip_reason(node, now)
                 .is_some_and(|why| why.is_permanent())
         };
-        parts.quorum.reached_by(self.counted) && missing.minus(self.reported).iter().any(rejects)
+        parts.quorum.reached_by(self.counted) && missing.iter().any(rejects)
     }
 
     /// Returns the nodes that rounds cannot count on.

@@ -23,6 +23,7 @@ use crate::clock::Instant;
 use crate::proto::reports::{ClientReport, Identity, Stamp, Topic};
 use crate::proto::shared_settings::Announcement;
 use crate::proto::{AdminOp, Event, Op};
+use crate::quorum::NodeSet;
 
 mod holds;
 mod labels;
@@ -148,6 +149,17 @@ impl Writer {
         parts: &mut Parts,
         now: Instant,
     ) -> Instant {
+        self.write_to(parts.nodes.usable(now), topic, details, parts, now)
+    }
+
+    fn write_to(
+        &mut self,
+        nodes: NodeSet,
+        topic: Topic,
+        details: &[String],
+        parts: &mut Parts,
+        now: Instant,
+    ) -> Instant {
         let repeat_at = now.after(self.jittered(topic.interval()));
         let line = Some(Arc::new(Announcement {
             id: format!("{:x}", self.config.client),
@@ -155,9 +167,7 @@ impl Writer {
             lifetime: topic.lifetime(),
         }));
         let op = Op::Admin(AdminOp::Reports { topic, line });
-        parts
-            .outbox
-            .request(parts.nodes.usable(now), LockId::NONE, &op);
+        parts.outbox.request(nodes, LockId::NONE, &op);
         repeat_at
     }
 
