@@ -76,6 +76,25 @@ pub fn cpu_time() -> Duration {
         .sum()
 }
 
+/// The CPU time of a process's threads in microseconds, and how often they were switched in. Both are zero without
+/// Linux's scheduler statistics.
+pub fn scheduler_totals(pid: u32) -> [f64; 2] {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let texts = Vec::from_iter(
+        threads.flat_map(|thread| fs::read_to_string(thread.path().join("schedstat"))),
+    );
+    let total = |column: usize| -> f64 {
+        texts
+            .iter()
+            .filter_map(|text| text.split_whitespace().nth(column)?.parse::<f64>().ok())
+            .sum()
+    };
+    [total(0) / 1e3, total(2)]
+}
+
 /// The resident set size of this process, in bytes.
 pub fn resident() -> u64 {
     let text = fs::read_to_string("/proc/self/statm").unwrap_or_default();

@@ -139,6 +139,10 @@ impl Worker {
         })
     }
 
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     pub fn tell(&mut self, order: &Order) -> Result<(), String> {
         let mut line = serde_json::to_string(order).map_err(|error| error.to_string())?;
         line.push('\n');

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
-use harness::rounds::{median, ratio};
+use harness::rounds::{median, quantile};
 use harness::table::{header, number};
 
-use crate::contenders::{ALL, Contender, RSLOCK};
+use crate::contenders::{ALL, Contender, Language, RSLOCK};
 use crate::figures::Figures;
 use crate::scenario::Scenario::{self, Free, Hung, Processes, Slow, Tasks};
 
@@ -28,19 +28,23 @@ impl Report {
 
     pub fn print(&self, contenders: &[Contender]) {
         header(
-            "pairs a second (relative to rslock)",
+            "pairs a second (relative to rslock; its quartiles)",
             "1 task | 64 tasks | 1,000 tasks",
         );
         for Contender { name, .. } in contenders {
             let cells = [1, 64, 1_000].map(|tasks| {
                 let case = (Free(tasks), "rate");
-                match self.ratio(case, name, RSLOCK) {
-                    ratio if ratio.is_nan() => self.cell(case, name),
-                    ratio => format!("{} ({ratio:.2})", self.cell(case, name)),
+                match self.ratios(case, name, RSLOCK) {
+                    [_, ratio, _] if ratio.is_nan() || *name == RSLOCK => self.cell(case, name),
+                    [low, ratio, high] => {
+                        format!("{} ({ratio:.2}; {low:.2}–{high:.2})", self.cell(case, name))
+                    }
                 }
             });
             println!("| {name} | {} |", cells.join(" | "));
         }
+
+        self.print_profile(contenders);
 
         let columns = [
             ("8 tasks: handovers a second", (Tasks, "handovers")),
@@ -60,6 +64,21 @@ impl Report {
         }
 
         self.print_best_peers(contenders);
+    }
+
+    fn print_profile(&self, contenders: &[Contender]) {
+        header(
+            "one pair of a lone task",
+            "the client's CPU, µs | its context switches | the five nodes' CPU, µs",
+        );
+        // The threads of other languages' workers may have ended before their time is read.
+        for Contender { name, .. } in contenders
+            .iter()
+            .filter(|contender| contender.language == Language::Rust)
+        {
+            let cells = ["client", "switches", "nodes"].map(|key| self.cell((Free(1), key), name));
+            println!("| {name} | {} |", cells.join(" | "));
+        }
     }
 
     fn print_best_peers(&self, contenders: &[Contender]) {
@@ -96,8 +115,14 @@ impl Report {
         rounds.map(|figures| figures[key]).collect()
     }
 
-    fn ratio(&self, case: Case, own: &'static str, other: &'static str) -> f64 {
-        ratio(&self.values(case, own), &self.values(case, other))
+    /// The quartiles of the ratios within each round.
+    fn ratios(&self, case: Case, own: &'static str, other: &'static str) -> [f64; 3] {
+        let rounds = self
+            .values(case, own)
+            .into_iter()
+            .zip(self.values(case, other));
+        let ratios = rounds.map(|(own, other)| own / other);
+        [0.25, 0.5, 0.75].map(|share| quantile(ratios.clone(), share))
     }
 
     fn cell(&self, case: Case, name: &'static str) -> String {

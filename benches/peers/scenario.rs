@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use harness::library::new_name;
-use harness::measure::NodeWork;
+use harness::measure::{NodeWork, scheduler_totals};
 use harness::sized;
 use support::{Cluster, Proxy};
 
@@ -56,7 +56,7 @@ impl Scenario {
             // Its tasks are threads.
             Self::Free(1_000) if is_python => 0,
             // Here the libraries differ by less than the noise between two rounds.
-            Self::Free(1 | 64) if !is_python => 13,
+            Self::Free(1 | 64) if !is_python => 21,
             Self::Free(_) => 3,
             _ if [PLAIN, BARE].contains(&contender.name) => 0,
             _ => 3,
@@ -68,7 +68,7 @@ impl Scenario {
         await_quiet(servers);
         let mut urls = servers.urls();
         match self {
-            Self::Free(tasks) => pairs(start(contender, &urls, tasks)?.0, tasks),
+            Self::Free(tasks) => pairs(start(contender, &urls, tasks)?.0, tasks, servers),
             Self::Tasks => compete(contender, &urls, 1),
             Self::Processes => compete(contender, &urls, RIVALS),
             Self::Slow => {
@@ -76,12 +76,12 @@ impl Scenario {
                 urls[WORST] = proxy.url();
                 let (worker, _) = start(contender, &urls, 1)?;
                 proxy.delay(Duration::from_millis(10));
-                pairs(worker, 1)
+                pairs(worker, 1, servers)
             }
             Self::Hung => {
                 let (worker, _) = start(contender, &urls, 1)?;
                 servers[WORST].pause();
-                let figures = pairs(worker, 1);
+                let figures = pairs(worker, 1, servers);
                 servers[WORST].resume();
                 figures
             }
@@ -134,7 +134,18 @@ fn await_ready(worker: &mut Worker) -> Result<String, String> {
     }
 }
 
-fn pairs(mut worker: Worker, tasks: usize) -> Result<Figures, String> {
+fn pairs(mut worker: Worker, tasks: usize, servers: &Cluster) -> Result<Figures, String> {
+    let pid = worker.pid();
+    let totals = || {
+        let [client, switches] = scheduler_totals(pid);
+        let nodes = servers.iter().filter_map(|server| server.pid());
+        [
+            client,
+            switches,
+            nodes.map(|pid| scheduler_totals(pid)[0]).sum(),
+        ]
+    };
+    let before = totals();
     worker.tell(&Order::Run(Job {
         key: new_name(),
         tasks,
@@ -144,7 +155,9 @@ fn pairs(mut worker: Worker, tasks: usize) -> Result<Figures, String> {
         shared: false,
         section_us: 0,
     }))?;
-    match worker.answer(LIMIT)? {
+    let (answer, after) = (worker.answer(LIMIT)?, totals());
+    let used = |index: usize| after[index] - before[index];
+    match answer {
         Answer::Pairs {
             p50,
             pairs,
@@ -154,6 +167,9 @@ fn pairs(mut worker: Worker, tasks: usize) -> Result<Figures, String> {
             ("p50", p50 / 1e3),
             ("rate", (pairs - failed) as f64 * 1e6 / wall_us),
             ("failed", failed as f64),
+            ("client", used(0) / pairs as f64),
+            ("switches", used(1) / pairs as f64),
+            ("nodes", used(2) / pairs as f64),
         ])),
         other => Err(format!("unexpected: {other:?}")),
     }
