@@ -224,6 +224,7 @@ impl Core {
             let settings = connection::Settings {
                 keyspace,
                 probes: witnesses.is_none().then(|| probe_rule(settings)),
+                is_redundant: source.peers.len() > 2,
                 witnesses,
                 node_timeout,
                 release_grace,

@@ -31,6 +31,9 @@ const MAX_LOGIN_PAUSE: Duration = Duration::from_secs(30);
 /// usually hangs up, which shows that the server has queued none of them.
 const HURRIED_ATTEMPTS: u32 = 4;
 
+/// The pauses after consecutive unanswered costly attempts, in timeouts. The last one repeats.
+const ACCEPTED_PAUSES: [u32; 3] = [2, 4, 6];
+
 pub(crate) struct Budget {
     jitter: StdRng,
     /// The time within which an attempt should succeed.
@@ -57,8 +60,9 @@ struct Pauses {
     rejected: Option<(FaultKind, Instant)>,
     failures: u32,
     refused_logins: u32,
-    /// How many attempts the server has accepted since it was last known to have time for them.
-    accepted: u32,
+    /// How many attempts the server has accepted since it was last known to have time for them, as an index of
+    /// [`ACCEPTED_PAUSES`].
+    accepted: usize,
 }
 
 impl Budget {
@@ -109,9 +113,16 @@ impl Budget {
         }
         self.pauses.hurried_until = soon.filter(|_| self.hurried_left > 0);
         self.hurried_left = self.hurried_left.saturating_sub(1);
-        let first = self.timeout.saturating_mul(2);
-        let pause = doubling((first, first.saturating_mul(3)), &mut self.pauses.accepted);
+        let pause = self
+            .timeout
+            .saturating_mul(ACCEPTED_PAUSES[self.pauses.accepted]);
+        self.pauses.accepted = (self.pauses.accepted + 1).min(ACCEPTED_PAUSES.len() - 1);
         self.pauses.until = self.after(now, pause);
+    }
+
+    /// Gives the next unanswered costly attempt the longest pause, unless the client hurries.
+    pub(super) fn use_longest_pause(&mut self) {
+        self.pauses.accepted = ACCEPTED_PAUSES.len() - 1;
     }
 
     /// Haste would not help: the server has answered late, or the outage has outlasted a lease.

@@ -77,6 +77,8 @@ pub(crate) struct Settings {
     pub(crate) release_grace: Duration,
     /// How to check where the node's address leads. `None` if witnesses name the server.
     pub(crate) probes: Option<ProbeRule>,
+    /// Whether the other nodes are enough for a quorum.
+    pub(crate) is_redundant: bool,
     /// The seed for the jitter of reconnects.
     pub(crate) seed: u64,
     /// `None` for a node at a fixed address.

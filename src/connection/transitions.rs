@@ -147,6 +147,11 @@ impl Connection {
                 self.reply(id, Reply::NotSent(why.clone()));
             }
         }
+        // If the first attempt stalls too, an early second one helps only after a failover. Locks do not wait for that
+        // of a redundant node, and a whole fleet's second handshakes would double its backlog.
+        if self.settings.is_redundant {
+            self.dialler.budget.use_longest_pause();
+        }
         self.state = State::Stalled(outage);
         self.fail_awaited(&why);
         self.last_fault = why.clone();

@@ -45,6 +45,7 @@ fn heard(bytes: &[u8], piece: usize) -> Vec<Event> {
         node_timeout: Duration::from_secs(1),
         release_grace: Duration::ZERO,
         probes: None,
+        is_redundant: false,
         seed: 1,
     };
     let mut node = Connection::new(settings, now);

@@ -187,6 +187,31 @@ fn short_stall_costs_no_lock() {
     }
 }
 
+/// The fleet needs almost half of the servers' time, so a second handshake of each client would keep them overloaded.
+#[support::tier(standard, "hundreds of clients")]
+#[test]
+fn small_servers_recover_from_a_stall() {
+    let fleet = Fleet::start(ms(15_000));
+    run(&fleet.world, ms(20_000));
+    for server in servers(&fleet.world) {
+        server.slow(COMMAND * 1_700 / fleet.clients);
+        server.slow_handshakes(HANDSHAKE * 1_700 / fleet.clients);
+    }
+    servers(&fleet.world)
+        .take(2)
+        .for_each(|server| server.hang());
+    run(&fleet.world, ms(3_000));
+    servers(&fleet.world).for_each(|server| server.resume());
+    run(&fleet.world, ms(15_000));
+    fleet.outcomes.borrow_mut().last_failure = None;
+    run(&fleet.world, ms(5_000));
+    let outcomes = fleet.outcomes.borrow();
+    assert!(
+        outcomes.lost == 0 && outcomes.last_failure.is_none(),
+        "{outcomes:?}"
+    );
+}
+
 /// All leases run out, and the servers resume to every handshake that was begun in the meantime.
 #[support::tier(full, "hundreds of clients")]
 #[test]

@@ -56,6 +56,7 @@ impl Bench {
             node_timeout: TIMEOUT,
             release_grace: Duration::ZERO,
             probes: None,
+            is_redundant: false,
             seed: 7,
         };
         Bench {

@@ -56,6 +56,7 @@ impl Live {
             node_timeout: Duration::from_secs(5),
             release_grace: Duration::ZERO,
             probes: None,
+            is_redundant: false,
             seed: 7,
         };
         let mut node = Connection::new(settings, Clock::Boot.now());

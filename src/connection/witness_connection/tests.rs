@@ -64,6 +64,7 @@ impl Scene {
             node_timeout: Duration::from_millis(500),
             release_grace: Duration::ZERO,
             probes: None,
+            is_redundant: false,
             seed: 7,
         };
         let node = Connection::new(settings, now);
