@@ -113,10 +113,21 @@ impl Contest {
         let Contested::Split { first, .. } = self.standing(granted) else {
             return false;
         };
-        let refusals = self.refusals_outside(granted);
-        let outranks_all = refusals.iter().all(|refusal| refusal.contender < self.me);
-        let rivals_yield = outranks_all || self.quorum.reached_by(granted);
+        let rivals_yield = self.outranks_all(granted) || self.quorum.reached_by(granted);
         first && retries < MAX_RETRIES || is_try && rivals_yield && retries < MAX_TRY_RETRIES
+    }
+
+    /// Whether a try stops retrying in favour of a rival with a larger id. A rival that cannot reach all nodes may not
+    /// see that this try has its keys on a quorum, and then never yields. So the try concedes while that rival still has
+    /// time and retries left. `is_late` says that half of the round has passed.
+    pub(crate) fn concedes(&self, granted: NodeSet, retries: u32, is_late: bool) -> bool {
+        let has_waited = is_late && retries > 1 || retries >= MAX_TRY_RETRIES * 3 / 4;
+        has_waited && !self.outranks_all(granted)
+    }
+
+    fn outranks_all(&self, granted: NodeSet) -> bool {
+        let refusals = self.refusals_outside(granted);
+        refusals.iter().all(|refusal| refusal.contender < self.me)
     }
 
     /// The time until this client could have a quorum, given that it has `ours` nodes already and that the rivals' keys

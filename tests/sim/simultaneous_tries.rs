@@ -87,6 +87,21 @@ fn tries_have_a_winner_after_a_restart() {
     });
 }
 
+/// A rival with keys on a majority expects the first client to yield, but that client sees only some of those keys.
+#[test]
+fn tries_have_a_winner_if_one_misses_a_restarted_node() {
+    races_after(|world, node| {
+        world.link(0, node).reset(Reset::Before);
+        world.link(0, node).swallow();
+        world.server(node).restart_empty();
+        run(world, ms(3_000));
+        // Each client is nearest to another node, so that the vote is split.
+        for (process, distant) in [(0, world.nodes() - 1), (1, world.nodes() - 2)] {
+            world.link(process, distant).latency(ms(20), ms(20));
+        }
+    });
+}
+
 #[test]
 fn tries_have_a_winner_just_after_a_hang() {
     races_after(|world, node| world.server(node).hang());

@@ -111,8 +111,9 @@ impl Bid {
     }
 
     /// Whether the round keeps the grants of a split vote, and asks the other nodes again.
-    pub(super) fn persists(&self, granted: NodeSet) -> bool {
+    pub(super) fn persists(&self, granted: NodeSet, is_late: bool) -> bool {
         self.contest.persists(granted, self.retries, self.is_try)
+            && !(self.is_try && self.contest.concedes(granted, self.retries, is_late))
     }
 
     pub(super) fn queued(&self) -> Queued {

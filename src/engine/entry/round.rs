@@ -407,7 +407,8 @@ impl PendingRound {
     /// it, while the other contenders roll back. Returns whether this round has repeated any request.
     fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
         let granted = self.tally.granted();
-        if !self.bid().is_some_and(|bid| bid.persists(granted)) {
+        let is_late = now.since(self.started()) >= self.expires().since(now);
+        if !self.bid().is_some_and(|bid| bid.persists(granted, is_late)) {
             return false;
         }
         let mut asked = NodeSet::EMPTY;
@@ -418,7 +419,6 @@ impl PendingRound {
                 asked.insert(node);
             }
         }
-        let is_late = now.since(self.started()) >= self.expires().since(now);
         if let Goal::Grant(bid) = &mut self.goal {
             bid.retries += u32::from(!asked.is_empty());
             if is_late {
