@@ -91,7 +91,8 @@ fn tries_have_a_winner_after_a_restart() {
 #[test]
 fn tries_have_a_winner_if_one_misses_a_restarted_node() {
     races_after(|world, node| {
-        world.link(0, node).reset(Reset::Before);
+        world.server(node).kill();
+        run(world, ms(100));
         world.link(0, node).swallow();
         world.server(node).restart_empty();
         run(world, ms(3_000));
