@@ -464,13 +464,17 @@ impl Roster {
 
     /// Withdraws votes that nodes got as members of a new set, if the first reply of `node` shows that they were not
     /// new. That is the case if `node` is older than those nodes, or if its founding record lists other markers than
-    /// theirs.
+    /// theirs. A loss of data on `node` counts too while the set has no record, as if that reply had come first.
     fn withdraw_disproved_votes(&mut self, node: usize, now: Instant) {
         let Some(late) = &self.entries[node] else {
             return;
         };
-        let disproved =
-            |entry: &Entry| self.predates(late, entry, now) || self.is_excluded_by_record(entry);
+        let was_used = self.unrecorded && late.reason == Reason::LostData;
+        let disproved = |entry: &Entry| {
+            self.predates(late, entry, now)
+                || self.is_excluded_by_record(entry)
+                || was_used && !self.is_listed(entry)
+        };
         for node in self.select(disproved).iter() {
             if let Some(entry) = &mut self.entries[node] {
                 entry.new_from = None;

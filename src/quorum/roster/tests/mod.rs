@@ -112,6 +112,25 @@ fn suspended_node_waits_for_the_restart_delay() {
     assert_eq!(counted(&mut roster, at(67)), [0, 1, 2]);
 }
 
+/// Four of five nodes are enough to accept a new set, so the fifth reply must be able to undo that.
+#[test]
+fn witnessed_loss_disproves_a_new_set_in_any_order() {
+    for witness in 0..5 {
+        let mut roster = Roster::new(Quorum::of(5), RestartGuard::Auto, DELAY);
+        for node in 0..5 {
+            let mut found = reading(&node.to_string(), 20);
+            found.reason = if node == witness {
+                Reason::LostData
+            } else {
+                Reason::NoData
+            };
+            roster.read(node, found, at(100));
+        }
+        assert_eq!(counted(&mut roster, at(100)), [0usize; 0], "{witness}");
+        assert!(roster.take_record().is_none(), "{witness}");
+    }
+}
+
 #[test]
 fn new_client_gives_no_vote_to_an_emptied_node() {
     let mut roster = roster(RestartGuard::Auto);
