@@ -65,7 +65,10 @@ impl LockContext<'_> {
         let timeout = round.spec().terms.timing.node_timeout();
         let start = now.after(timeout / 4);
         (start.after(timeout / 2) < first.answer_by).then(|| {
-            first.leaves_out = silent;
+            // A round without a quorum of nodes could only fail, although they may have reconnected by then.
+            if silent.len() <= self.parts.quorum.spare() {
+                first.leaves_out = silent;
+            }
             start
         })
     }
