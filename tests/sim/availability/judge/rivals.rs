@@ -41,7 +41,9 @@ impl Judge<'_> {
     fn may_miss_turn(&self, call: &Call) -> bool {
         let is_hindered =
             |node| cause(&self.link(call.process, node, ms(0)), &call.period).is_some();
-        !call.wait.is_zero() && (0..self.settings.nodes).any(is_hindered)
+        // The call of a killed process ends just before its freeze begins.
+        let is_dead = call.outcome == Outcome::Unanswered;
+        !call.wait.is_zero() && (is_dead || (0..self.settings.nodes).any(is_hindered))
     }
 
     /// On how many nodes these holds and calls may have had a key at the time `at`.
