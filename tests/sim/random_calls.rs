@@ -90,8 +90,8 @@ fn drive(world: &World) -> Result<Tally, String> {
     for node in 0..world.nodes() {
         let mut keys = world.server(node).keys();
         // A waiting writer's intent key may be left behind after a fault. The key is harmless and expires by itself
-        // (P20).
-        keys.retain(|key| calm || !key.ends_with(":wish"));
+        // (P20). So does the default label of an attached lease, whose removal is not retried.
+        keys.retain(|key| calm || !(key.ends_with(":wish") || key.ends_with(":label")));
         if !keys.is_empty() {
             return Err(format!("left on node {node}: {keys:?}"));
         }

@@ -210,3 +210,21 @@ fn burst_of_renewals_succeeds() {
         finish(&world, &renewal, TTL).unwrap();
     }
 }
+
+#[test]
+fn release_removes_the_default_label_of_an_attached_lease() {
+    let world = world(3);
+    let (ticket, me) = (detached(&world), process(&world, TTL));
+    let guard = finish(&world, &world.spawn(me.0, me.1.attach(&ticket)), TTL).unwrap();
+    run(&world, TTL);
+    assert!(
+        world
+            .server(0)
+            .keys()
+            .iter()
+            .any(|key| key.ends_with(":label"))
+    );
+    drop(guard);
+    run(&world, ms(100));
+    assert_eq!(world.server(0).keys(), [""; 0]);
+}

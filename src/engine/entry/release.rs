@@ -149,12 +149,24 @@ impl ReleaseRound {
         // Only Redis, which alone keeps shared settings, has a record for each ticket. Elsewhere there is one for each lock.
         let has_record = matches!(self.subject, Subject::AttachedLease | Subject::Ticket)
             && parts.config.shared.is_some();
-        let record = has_record.then(|| ticket_key(&key, Some(&owner)));
-        let release = Op::Release { key, owner, until };
+        let release = Op::Release {
+            key: Arc::clone(&key),
+            owner,
+            until,
+        };
         self.id = Some(parts.outbox.request(self.targets, lock, &release));
         // The record goes second: while the key exists, a renewal may write it again.
-        if let Some(record) = record {
+        if has_record {
+            let record = ticket_key(&key, Some(&owner));
             parts.broadcast(LockId::NONE, &Op::Admin(AdminOp::DeleteRecord(record)));
+            // Any client that has attached the lease may have given it a default label.
+            let no_label = AdminOp::Label {
+                locks: [(key, owner)].into(),
+                text: Default::default(),
+                lasts: Duration::ZERO,
+                leave: false,
+            };
+            parts.broadcast(LockId::NONE, &Op::Admin(no_label));
         }
     }
 
