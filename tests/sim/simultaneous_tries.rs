@@ -217,6 +217,49 @@ fn holder_on_a_minority_reads_as_contended_on_slow_links() {
     }
 }
 
+/// Of three nodes, gives the first the key of a rival that every try outranks but that never yields, and kills the second.
+fn block_two_nodes(world: &World) {
+    let guard = acquire(world, &process(world, TTL));
+    run(world, ms(10));
+    world.server(0).overwrite("job", &"0".repeat(40), TTL);
+    drop(guard);
+    world.server(1).kill();
+    run(world, ms(100));
+}
+
+/// Each of `retry.attempts` is a try. The round that repeats it must not keep the caller beyond its time limit.
+#[test]
+fn repeated_attempt_ends_within_the_wait_and_one_timeout() {
+    for seed in 0..60 {
+        let world = World::new(seed, 3, false);
+        let me = process(&world, TTL);
+        block_two_nodes(&world);
+        for node in [0, 2] {
+            world.link(me.0, node).latency(ms(100), ms(100));
+        }
+        let wait = ms(2_000 + seed * 20);
+        let lock = me.1.lock("job").retry_attempts(100).wait(wait);
+        let attempt = world.spawn(me.0, lock.acquire());
+        let error = finish(&world, &attempt, wait + NODE_TIMEOUT + ms(1)).unwrap_err();
+        assert!(error.is_contended(), "seed {seed}: {error}");
+    }
+}
+
+/// No answer of the only healthy node can decide the round, so the try must not keep asking it.
+#[test]
+fn try_does_not_poll_a_minority() {
+    let world = world(3);
+    let me = process(&world, TTL);
+    block_two_nodes(&world);
+    world.server(2).hang();
+    let before = served(&world);
+    let attempt = world.spawn(me.0, me.1.lock("job").try_acquire());
+    let error = finish(&world, &attempt, TTL).unwrap_err();
+    assert!(matches!(error, AcquireError::Unavailable(_)), "{error}");
+    let commands = served(&world) - before;
+    assert!(commands < 60, "{commands}");
+}
+
 /// One node has a dead client's key, and a second node is down. The lock cannot be granted, but it has no holder.
 /// `acquire_unless_held` must get the lock if the key expires soon, and otherwise report `Unavailable`, never
 /// `Contended`.

@@ -404,12 +404,17 @@ impl PendingRound {
     }
 
     /// Tries to resolve a split vote. One contender keeps its grants and repeats its request to the nodes that refused
-    /// it, while the other contenders roll back. Returns whether this round has repeated any request.
+    /// it, while the other contenders roll back. Returns whether the round goes on.
     fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
         let granted = self.tally.granted();
         let is_late = now.since(self.started()) >= self.expires().since(now);
-        if !self.bid().is_some_and(|bid| bid.persists(granted, is_late)) {
+        let Some(bid) = self.bid().filter(|bid| bid.persists(granted, is_late)) else {
             return false;
+        };
+        // A minority cannot grant the lock, so it is not polled while the round waits for another node's first reply.
+        let responsive = granted.or(self.tally.refused()).or(self.tally.retrying());
+        if bid.retries >= MAX_RETRIES && !parts.quorum.reached_by(responsive) {
+            return now < self.expires();
         }
         let mut asked = NodeSet::EMPTY;
         for node in self.tally.refused().iter() {

@@ -42,11 +42,13 @@ impl LockContext<'_> {
         let is_stale = contended && self.reader_admitted_after(round.started());
         let retries = |first: &Waiter| first.has_ticket() || is_stale && first.is_patient(now);
         if self.first_is(retries) {
+            self.set_overdue_timers();
             return self.schedule_round(now);
         }
         if let Some(start) = self.repeat_split_try(&round, why, now) {
             // This is the caller's answer if its time ends during that round.
             self.entry.refusal = Some(Box::new(refusal));
+            self.set_overdue_timers();
             return self.sleep_until(start);
         }
         self.on_refused(refusal, now);
@@ -225,6 +227,15 @@ impl LockContext<'_> {
             _ => {
                 self.give_up(id, now);
                 self.end_unwanted_round(now);
+            }
+        }
+    }
+
+    /// Keeps the time limits of overdue callers, if the round that was to answer them is followed by another.
+    fn set_overdue_timers(&mut self) {
+        for &id in &self.entry.overdue {
+            if let Some(waiter) = self.parts.waiters.get(id) {
+                self.parts.timers.set(waiter.answer_by, Due::Waiter(id));
             }
         }
     }
