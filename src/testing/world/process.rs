@@ -78,6 +78,10 @@ impl Process {
             if let Some(reporter) = &mut setup.rules.reporter {
                 reporter.client = settings[0].seed;
                 reporter.identity.host = "host".to_owned();
+                let program = &mut reporter.identity.program;
+                if std::env::current_exe().is_ok_and(|path| path.ends_with(program.as_str())) {
+                    *program = "simulated-executable".to_owned();
+                }
                 reporter.identity.process = 1;
                 reporter.wall_clock = Default::default;
             }
