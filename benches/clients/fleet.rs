@@ -19,9 +19,6 @@ use support::helpers::Dice;
 
 const VERSIONS: [Library; 2] = [Library::Today, Library::Released];
 
-/// The default `restart_delay`, and the time for the restart itself.
-const BETWEEN_RESTARTS: Duration = Duration::from_secs(68);
-
 /// The part of a node's CPU limit that the healthy fleet needs: usually, and on nodes that are too small.
 const LOAD: f64 = 0.31;
 const HIGH_LOADS: [f64; 2] = [0.4, 0.5];
@@ -59,10 +56,7 @@ pub fn run() {
         );
     }
     fleets.iter().for_each(|fleet| fleet.limit(need / LOAD));
-    let mut due = Instant::now();
     for node in 0..sized(3, 1) {
-        sleep(due - Instant::now());
-        due = Instant::now() + BETWEEN_RESTARTS;
         row(
             &format!("node {} restarts", node + 1),
             fleets.each_ref().map(|fleet| fleet.restart(node)),
@@ -164,7 +158,8 @@ impl Outcomes {
 
 struct Fleet {
     /// Dropping it ends the clients.
-    _runtime: tokio::runtime::Runtime,
+    runtime: tokio::runtime::Runtime,
+    urls: [String; 3],
     nodes: [Arc<Node>; 3],
     outcomes: Arc<Outcomes>,
 }
@@ -194,7 +189,8 @@ impl Fleet {
             });
         }
         Fleet {
-            _runtime: runtime,
+            runtime,
+            urls,
             nodes,
             outcomes,
         }
@@ -228,7 +224,15 @@ impl Fleet {
         cells
     }
 
+    /// Follows the manual's procedure. A fixed pause could be too short, since a node's restart delay begins only when a
+    /// client has marked it, which the fleet's handshakes can hold up.
     fn restart(&self, node: usize) -> Cells {
+        let operator = quorumlock::Client::with_config(quorumlock::Config::new(&self.urls))
+            .expect("valid settings");
+        let check = operator.check_restart(120 * SECOND);
+        let report = self.runtime.block_on(check).expect("a report");
+        assert_eq!(report.may_restart, Some(true), "{report}");
+        drop(operator);
         self.nodes[node].server.kill();
         sleep(SECOND);
         self.nodes[node].server.restart_empty();
