@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use harness::library::{Client, Library, TIMEOUT};
 use harness::table::header;
 use harness::{SECOND, runtime, sized};
-use support::Server;
 use support::helpers::Dice;
+use support::{Reply, Server};
 
 const VERSIONS: [Library; 2] = [Library::Today, Library::Released];
 
@@ -102,6 +102,8 @@ impl Node {
             &key,
             "--tls-auth-clients",
             "no",
+            "--tls-port",
+            "0",
         ];
         let server = Server::builder().tls().args(options).start();
         let node = Arc::new(Node {
@@ -126,7 +128,17 @@ impl Node {
                 let _ = support::send_signal(pid, if runs { libc::SIGCONT } else { libc::SIGSTOP });
             }
         });
+        node.admit_clients();
         node
+    }
+
+    /// Opens the TLS port. The CPU limit does not apply while a server starts, so a port that was open from the start
+    /// would sometimes serve all handshakes at full speed.
+    fn admit_clients(&self) {
+        let port = self.server.public_port().to_string();
+        let mut probe = self.server.patient_probe();
+        let reply = probe.command(&["CONFIG", "SET", "tls-port", &port]);
+        assert_eq!(reply, Reply::Simple("OK".into()));
     }
 
     fn share(&self) -> f64 {
@@ -236,6 +248,7 @@ impl Fleet {
         self.nodes[node].server.kill();
         sleep(SECOND);
         self.nodes[node].server.restart_empty();
+        self.nodes[node].admit_clients();
         self.watch()
     }
 
