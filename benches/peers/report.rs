@@ -12,6 +12,9 @@ use crate::scenario::Scenario::{self, Free, Hung, Processes, Slow, Tasks};
 /// A scenario, and the key of one of its figures.
 type Case = (Scenario, &'static str);
 
+/// With fewer rounds, a quartile coincides with the median, and the ratio looks more certain than it is.
+const ROUNDS_FOR_QUARTILES: usize = 5;
+
 #[derive(Default)]
 pub struct Report(HashMap<(Scenario, &'static str), Vec<Figures>>);
 
@@ -36,6 +39,9 @@ impl Report {
                 let case = (Free(tasks), "rate");
                 match self.ratios(case, name, RSLOCK) {
                     [_, ratio, _] if ratio.is_nan() || *name == RSLOCK => self.cell(case, name),
+                    [_, ratio, _] if self.values(case, name).len() < ROUNDS_FOR_QUARTILES => {
+                        format!("{} ({ratio:.2})", self.cell(case, name))
+                    }
                     [low, ratio, high] => {
                         format!("{} ({ratio:.2}; {low:.2}–{high:.2})", self.cell(case, name))
                     }
