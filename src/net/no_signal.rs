@@ -4,7 +4,6 @@
 //! The standard library suppresses the signal for plain writes to a TCP socket. But it does not suppress it for
 //! vectored writes, which TLS and HTTP/2 use. Before Rust 1.90, it does not suppress it for Unix sockets either.
 
-use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
-use super::socket::{OverTcp, reset_on_drop};
+use super::socket::{OverTcp, RESETS_SOCKETS, reset_on_drop};
 
 #[cfg(all(unix, not(target_vendor = "apple")))]
 const FLAGS: std::ffi::c_int = libc::MSG_NOSIGNAL;
@@ -91,12 +90,6 @@ impl<S: OverTcp> OverTcp for NoSignal<S> {
     fn tcp(&self) -> Option<&tokio::net::TcpStream> {
         self.0.tcp()
     }
-}
-
-thread_local! {
-    /// Whether the sockets that this thread drops discard what they have not delivered. A store's thread has no other
-    /// way to reach its sockets, which are inside client libraries.
-    pub(crate) static RESETS_SOCKETS: Cell<bool> = const { Cell::new(false) };
 }
 
 impl<S: OverTcp> Drop for NoSignal<S> {

@@ -1,5 +1,6 @@
 //! A connection to one server, over any transport.
 
+use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -62,6 +63,12 @@ impl OverTcp for tokio::net::UnixStream {
     fn tcp(&self) -> Option<&TcpStream> {
         None
     }
+}
+
+thread_local! {
+    /// Whether the sockets that this thread drops discard what they have not delivered. A store's thread has no other
+    /// way to reach its sockets, which are inside client libraries.
+    pub(crate) static RESETS_SOCKETS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// See [`Socket::reset_on_drop`].

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use super::{Notifier, Store, StoreEvent};
 use crate::net::attempts::{DialAttempts, LOOKUPS, Lookups, spawn};
 use crate::net::dial::{Target, socket_fault};
-use crate::net::no_signal::RESETS_SOCKETS;
+use crate::net::socket::RESETS_SOCKETS;
 use crate::proto::queue::QueueOp;
 use crate::proto::{Fault, FaultKind, Op};
 
