@@ -130,7 +130,7 @@ impl Site {
     }
 }
 
-/// Builds the command to run in `dir`, without the `QUORUMLOCK_*` variables or the home directory of the test.
+/// Builds the command to run in `dir`, without the `QUORUMLOCK_*` variables, terminal or home directory of the test.
 pub fn command(dir: &std::path::Path, args: &[&str]) -> Command {
     program(env!("CARGO_BIN_EXE_quorumlock"), dir, args)
 }
@@ -143,7 +143,10 @@ pub fn program(name: &str, dir: &std::path::Path, args: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    command.env_remove("XDG_CONFIG_HOME").env("HOME", dir);
+    for name in ["NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE", "XDG_CONFIG_HOME"] {
+        command.env_remove(name);
+    }
+    command.env("HOME", dir).env("TERM", "xterm");
     command.current_dir(dir).args(args).stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     hear_signals(&mut command);
