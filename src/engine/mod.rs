@@ -656,7 +656,7 @@ impl Engine {
         let Parts { nodes, outbox, .. } = &mut self.parts;
         if nodes.on_connected(node, identity, outbox, now, received) {
             (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.parts));
-            self.parts.proposals.forget(node);
+            self.parts.proposals.clocks.forget(node);
         }
         self.evaluate_rounds(now);
     }
@@ -675,7 +675,7 @@ impl Engine {
     /// Compares a node's clock with ours, to detect a pause that our own clock did not count (P5).
     fn on_node_time(&mut self, node: usize, time: Duration, sent: Instant, now: Instant) {
         let received = self.parts.latest(now);
-        self.parts.proposals.read(node, time, sent, received);
+        self.parts.proposals.clocks.read(node, time, sent, received);
         let Parts { nodes, outbox, .. } = &mut self.parts;
         if !nodes.is_clock_ahead(node, time, sent, received, outbox) {
             return;

@@ -1,9 +1,11 @@
-//! What the refusals of a round reveal about the other contenders (P12).
+//! What a round does after other contenders' keys have kept it from a quorum (P12, P34).
 //!
 //! ```text
-//!   refused(node, rival, left)* ─► standing(granted) ─► Held   a rival has a quorum: wait
-//!                                                    └► Split  nobody has: the plurality keeps its
-//!                                                              grants and asks again, the rest yield
+//!      ┌────────────────────────────── asked ◄─┐
+//!      ▼                                       │
+//!   refused(node, rival)* ─► next_move ─┬─► Ask    keep the grants, and repeat the refused requests
+//!                                       ├─► Wait   keep the grants
+//!                                       └─► Yield  roll back. A try that ran out of time may get a `rematch`
 //! ```
 
 use std::time::Duration;
@@ -11,12 +13,14 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::nodes::{NodeSet, Quorum};
+use super::round::{Round, Shortfall};
+use crate::clock::Instant;
 
 /// Identifies a contender by the first four bytes of its owner token.
 pub(crate) type ContenderId = u32;
 
 /// How many times the contender with the most grants repeats its request to the nodes that refused it.
-pub(crate) const MAX_RETRIES: u32 = 4;
+pub(super) const MAX_RETRIES: u32 = 4;
 
 /// How many times a single try repeats its request to the nodes that refused it. The round's time limit usually ends
 /// the try first. This limit bounds the cost on a fast network when the rivals never roll back their keys, and it ends
@@ -33,13 +37,36 @@ pub(crate) enum Contested {
     Split { rivals: u32, first: bool },
 }
 
-/// The refusals of one round.
+/// The next step of a round that lacks a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Move {
+    Ask,
+    Wait,
+    Yield,
+}
+
+/// Another round for a single try.
+pub(crate) struct Rematch {
+    pub(crate) start: Instant,
+    /// The round is worth starting only if the caller can wait beyond this moment.
+    pub(crate) needs_until: Instant,
+    /// The silent nodes, for which the round does not wait again.
+    pub(crate) leaves_out: NodeSet,
+}
+
+/// The refusals of one round, and its repeated requests.
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Contest {
     quorum: Quorum,
     me: ContenderId,
     refusals: SmallVec<[Option<Refusal>; 5]>,
+    /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote.
+    is_try: bool,
+    /// How often the round has asked the nodes again that refused it.
+    pub(super) retries: u32,
+    /// The nodes that were asked again in the second half of the round, and so may have had no time to answer.
+    asked_late: NodeSet,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,11 +78,14 @@ struct Refusal {
 
 impl Contest {
     /// A contest without any refusals yet.
-    pub(crate) fn new(quorum: Quorum, me: ContenderId) -> Self {
+    pub(crate) fn new(quorum: Quorum, me: ContenderId, is_try: bool) -> Self {
         Contest {
             quorum,
             me,
             refusals: SmallVec::from_elem(None, quorum.nodes()),
+            is_try,
+            retries: 0,
+            asked_late: NodeSet::EMPTY,
         }
     }
 
@@ -99,8 +129,78 @@ impl Contest {
             .min()
     }
 
-    /// Whether a round that has failed `retries` times keeps its grants and repeats its request to the nodes that
-    /// refused.
+    /// Decides how `round` goes on, after its verdict was [`Shortfall::Contended`].
+    pub(crate) fn next_move(&mut self, round: &Round, now: Instant) -> Move {
+        let granted = round.granted();
+        if now >= round.expires() || !self.persists(granted) || self.concedes(round, now) {
+            return Move::Yield;
+        }
+        // A minority cannot grant the lock, so it is not polled while the round waits for another node's first reply.
+        let responsive = granted.or(round.refused()).or(round.retrying());
+        if self.retries >= MAX_RETRIES && !self.quorum.reached_by(responsive) {
+            return Move::Wait;
+        }
+        Move::Ask
+    }
+
+    /// Records that the request was repeated to `nodes`.
+    pub(crate) fn asked(&mut self, nodes: NodeSet, round: &Round, now: Instant) {
+        self.retries += 1;
+        if is_late(round, now) {
+            self.asked_late = self.asked_late.or(nodes);
+        }
+    }
+
+    pub(crate) fn has_retried(&self) -> bool {
+        self.retries > 0
+    }
+
+    /// Gives a single try another round if slow or silent nodes have kept its vote split until the end. Its rivals have
+    /// yielded or fared alike, so none may have won.
+    ///
+    /// The connections to the nodes in `timed_out` have reported silence. `has_served` says whether a node has answered
+    /// any request since a given moment.
+    pub(crate) fn rematch(
+        &self,
+        round: &Round,
+        why: Shortfall,
+        timed_out: NodeSet,
+        has_served: impl Fn(usize, Instant) -> bool,
+        now: Instant,
+    ) -> Option<Rematch> {
+        let timeout = round.expires().since(round.started());
+        // A connection can time out a little before the round does, too late for a rollback to help a rival.
+        if !self.is_try || now < round.expires().before(timeout / 8) {
+            return None;
+        }
+        let halfway = now.before(now.since(round.started()) / 2);
+        let is_responsive =
+            |&node: &usize| self.asked_late.contains(node) || has_served(node, halfway);
+        let responsive: NodeSet = round.retrying().iter().filter(is_responsive).collect();
+        let heard = round.answered().or(responsive).minus(timed_out);
+        let silent = round.rollback_nodes().minus(heard);
+        let was_held_up = if why == Shortfall::Contended {
+            !silent.is_empty() || self.retries <= MAX_RETRIES
+        } else {
+            // The rivals may have yielded too late for the agreement on a fencing token.
+            self.has_retried()
+        };
+        // Without a pause, the try could yield to a rival that is just running out of time too.
+        let start = now.after(timeout / 4);
+        // A round without a quorum of nodes could only fail, although they may have reconnected by then.
+        let leaves_quorum = silent.len() <= self.quorum.spare();
+        was_held_up.then_some(Rematch {
+            start,
+            needs_until: start.after(timeout / 2),
+            leaves_out: if leaves_quorum {
+                silent
+            } else {
+                NodeSet::EMPTY
+            },
+        })
+    }
+
+    /// Whether the round keeps its grants and repeats its request to the nodes that refused.
     ///
     /// After a split vote, the contender with the most nodes retries a few times (P12). The retries may end without a
     /// winner, which only delays a caller that can wait for another round. A single try has no next round, so it also
@@ -109,20 +209,22 @@ impl Contest {
     ///
     /// That contender has not won yet if some of its nodes lack a vote. But its rivals cannot tell it from a holder,
     /// whose keys count there too, and so they all yield. It therefore retries whatever its id.
-    pub(crate) fn persists(&self, granted: NodeSet, retries: u32, is_try: bool) -> bool {
+    fn persists(&self, granted: NodeSet) -> bool {
         let Contested::Split { first, .. } = self.standing(granted) else {
             return false;
         };
         let rivals_yield = self.outranks_all(granted) || self.quorum.reached_by(granted);
-        first && retries < MAX_RETRIES || is_try && rivals_yield && retries < MAX_TRY_RETRIES
+        first && self.retries < MAX_RETRIES
+            || self.is_try && rivals_yield && self.retries < MAX_TRY_RETRIES
     }
 
     /// Whether a try stops retrying in favour of a rival with a larger id. A rival that cannot reach all nodes may not
     /// see that this try has its keys on a quorum, and then never yields. So the try concedes while that rival still has
-    /// time and retries left. `is_late` says that half of the round has passed.
-    pub(crate) fn concedes(&self, granted: NodeSet, retries: u32, is_late: bool) -> bool {
-        let has_waited = is_late && retries > 1 || retries >= MAX_TRY_RETRIES * 3 / 4;
-        has_waited && !self.outranks_all(granted)
+    /// time and retries left.
+    fn concedes(&self, round: &Round, now: Instant) -> bool {
+        let has_waited =
+            is_late(round, now) && self.retries > 1 || self.retries >= MAX_TRY_RETRIES * 3 / 4;
+        self.is_try && has_waited && !self.outranks_all(round.granted())
     }
 
     fn outranks_all(&self, granted: NodeSet) -> bool {
@@ -140,103 +242,10 @@ impl Contest {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::quorum::tests::ms;
-
-    const ME: ContenderId = 50;
-
-    fn set(nodes: &[usize]) -> NodeSet {
-        let mut set = NodeSet::EMPTY;
-        nodes.iter().for_each(|&node| set.insert(node));
-        set
-    }
-
-    /// The result for contender `ME` on five nodes, with its keys on `ours` and rivals' keys on `others`.
-    fn standing(ours: &[usize], others: &[(usize, ContenderId)]) -> Contested {
-        let mut contest = Contest::new(Quorum::of(5), ME);
-        for &(node, contender) in others {
-            contest.refused(node, contender, Some(ms(100 * node as u64)));
-        }
-        contest.standing(set(ours))
-    }
-
-    #[test]
-    fn held_lock_is_free_once_a_quorum_of_keys_expires() {
-        let all = [(0, 7), (1, 7), (2, 7), (3, 7), (4, 7)];
-        assert_eq!(
-            standing(&[], &all),
-            Contested::Held {
-                free: Some(ms(200))
-            }
-        );
-        // Two nodes are ours already, so the first rival key that expires completes a quorum.
-        let free = Some(ms(200));
-        assert_eq!(standing(&[0, 1], &all[2..]), Contested::Held { free });
-        // Two nodes have not replied, so they cannot be assumed to be free.
-        let free = Some(ms(300));
-        assert_eq!(standing(&[], &all[1..4]), Contested::Held { free });
-    }
-
-    #[test]
-    fn held_lock_has_no_expiry_if_a_needed_key_ttl_is_unknown() {
-        let mut contest = Contest::new(Quorum::of(3), ME);
-        contest.refused(0, 7, None);
-        contest.refused(1, 7, Some(ms(5)));
-        assert_eq!(
-            contest.standing(NodeSet::EMPTY),
-            Contested::Held { free: None }
-        );
-    }
-
-    #[test]
-    fn client_with_most_grants_leads_a_split_vote_and_larger_id_breaks_ties() {
-        let split = |rivals, first| Contested::Split { rivals, first };
-        assert_eq!(standing(&[0, 1], &[(2, 7), (3, 8), (4, 9)]), split(3, true));
-        assert_eq!(standing(&[0, 1], &[(2, 7), (3, 7), (4, 9)]), split(2, true));
-        assert_eq!(
-            standing(&[0, 1], &[(2, 70), (3, 70), (4, 9)]),
-            split(2, false)
-        );
-        assert_eq!(standing(&[0], &[(2, 7), (3, 7), (4, 9)]), split(2, false));
-        assert_eq!(standing(&[], &[(2, 7), (3, 8)]), split(2, false));
-        // If two contenders tie and have the same id, neither counts as first, so that they do not both keep their
-        // grants.
-        assert_eq!(standing(&[0, 1], &[(2, ME), (3, ME)]), split(1, false));
-    }
-
-    #[test]
-    fn every_split_vote_has_exactly_one_leading_contender() {
-        // Enumerate every way to divide five nodes among three contenders, and skip those in which a contender has a
-        // quorum.
-        for code in 0..3u32.pow(5) {
-            let owner = |node: u32| code / 3u32.pow(node) % 3;
-            let nodes = |of: u32| (0..5).filter(|&node| owner(node) == of).count();
-            if (0..3).any(|of| nodes(of) >= 3) {
-                continue;
-            }
-            let first = (0..3).filter(|&me| {
-                let mut contest = Contest::new(Quorum::of(5), me);
-                let mut ours = NodeSet::EMPTY;
-                for node in 0..5 {
-                    match owner(node) {
-                        of if of == me => ours.insert(node as usize),
-                        of => contest.refused(node as usize, of, None),
-                    }
-                }
-                matches!(contest.standing(ours), Contested::Split { first: true, .. })
-            });
-            assert_eq!(first.count(), 1, "{code}");
-        }
-    }
-
-    #[test]
-    fn later_grant_overrides_earlier_refusal() {
-        let split = Contested::Split {
-            rivals: 1,
-            first: true,
-        };
-        assert_eq!(standing(&[0, 1], &[(0, 7), (1, 7), (2, 7)]), split);
-    }
+/// Whether half of the round's time has passed.
+fn is_late(round: &Round, now: Instant) -> bool {
+    now.since(round.started()) >= round.expires().since(now)
 }
+
+#[cfg(test)]
+mod tests;

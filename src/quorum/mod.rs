@@ -9,7 +9,7 @@
 //!               ▼
 //!   ┌───────────────────────────┐   Acquisition   what follows a round that has failed
 //!   │          quorum           │   Round         votes → verdict, early both ways
-//!   │ no clock, socket, random  │   Contest       refusals → held by one, or split
+//!   │ no clock, socket, random  │   Contest       refusals → ask again, wait or yield
 //!   │                           │   Notifications releases and grants → hints for waiters
 //!   │                           │   Timing        TTL, drift allowance, validity
 //!   └───────────────────────────┘   Schedule      when to extend a lease, when it is lost
@@ -17,6 +17,7 @@
 //!               │                   Presence      where the key of a lease is
 //!               │                   eligibility   facts of a server → since when it knows every lease
 //!               │                   Roster        whose vote counts (restart, twins)
+//!               │                   NodeClocks    readings → the nodes' time
 //!               │                   Proposals     which fencing token to propose
 //!               │                   Fence         registers → fencing token
 //!               │                   ClockMonitor  was the client paused, or was a clock set?
@@ -37,6 +38,7 @@ pub(crate) mod contest;
 pub(crate) mod eligibility;
 pub(crate) mod extension;
 pub(crate) mod fence;
+pub(crate) mod node_clocks;
 pub(crate) mod nodes;
 pub(crate) mod notifications;
 pub(crate) mod presence;
@@ -53,7 +55,7 @@ pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, check_interval, ne
 pub use backoff::Jitter;
 pub(crate) use backoff::Retry;
 pub(crate) use clock_monitor::ClockMonitor;
-pub(crate) use contest::{Contest, Contested, MAX_RETRIES};
+pub(crate) use contest::{Contest, Contested, Move, Rematch};
 pub(crate) use extension::{Extension, Outcome, Renewal};
 pub use fence::FencingToken;
 pub(crate) use fence::{Agreement, BLOCK, Fence, SECOND, block_end};

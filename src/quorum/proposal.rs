@@ -1,38 +1,21 @@
 //! Chooses the number to propose as the next fencing token (P9), which is the time on the nodes' clocks.
 //!
-//! ```text
-//!   read(node, time, sent, received) ─► bounds of each node's clock ─► their median ─► next(register)
-//! ```
-//!
 //! The client's wall clock plays no part. A bad estimate of the nodes' time costs round trips but never breaks the
 //! order of tokens, because the nodes refuse a proposal that is too low.
 
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
-use super::Quorum;
 use super::fence::{BLOCK, LARGEST, SECOND};
+use super::node_clocks::NodeClocks;
 use crate::clock::Instant;
 
 /// The number of fencing registers on a node: one for each slot of a Redis Cluster.
 pub(crate) const REGISTERS: usize = 16_384;
 
-/// Bounds on the offset of a node's clock: node time minus boot time, in nanoseconds.
-#[derive(Clone, Copy, Debug)]
-struct Offset {
-    low: i64,
-    high: i64,
-    read: Instant,
-}
-
-/// The drift that is assumed while a reading ages: one part in 5,000.
-const ASSUMED_DRIFT: u64 = 5_000;
-
 /// Chooses the fencing tokens that one client proposes, from its estimates of the nodes' clocks.
 #[derive(Debug)]
 pub(crate) struct Proposals {
-    offsets: Vec<Option<Offset>>,
+    pub(crate) clocks: NodeClocks,
     /// How far a proposal may be ahead of the clock of the node that it is sent to.
     max_ahead: Duration,
     /// The largest value known for each register.
@@ -44,45 +27,16 @@ pub(crate) struct Proposals {
 impl Proposals {
     pub(crate) fn new(nodes: usize, max_ttl: Duration) -> Self {
         Proposals {
-            offsets: vec![None; nodes],
+            clocks: NodeClocks::new(nodes),
             max_ahead: max_ttl / 2,
             known: vec![0; REGISTERS],
             seen: 0,
         }
     }
 
-    /// Records that the clock of `node` showed `time` at some moment between `sent` and `received`.
-    pub(crate) fn read(&mut self, node: usize, time: Duration, sent: Instant, received: Instant) {
-        let time = signed(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
-        let mut new = Offset {
-            low: time - signed(received.as_nanos()),
-            high: time - signed(sent.as_nanos()) + 1_000,
-            read: received,
-        };
-        let Some(slot) = self.offsets.get_mut(node) else {
-            return;
-        };
-        if let Some(old) = slot {
-            let (low, high) = old.bounds(received);
-            // If the old and new bounds do not overlap, the clock was set, and the new reading replaces the old.
-            if low <= new.high && new.low <= high {
-                new.low = new.low.max(low);
-                new.high = new.high.min(high);
-            }
-        }
-        *slot = Some(new);
-    }
-
-    /// Forgets the readings of `node`, because its server or its clock has changed.
-    pub(crate) fn forget(&mut self, node: usize) {
-        if let Some(slot) = self.offsets.get_mut(node) {
-            *slot = None;
-        }
-    }
-
     /// The next proposal for a register. Returns zero, meaning no proposal, before any node has reported its time.
     pub(crate) fn next(&mut self, register: u16, now: Instant) -> u64 {
-        let Some(time) = self.node_nanos(now).map(number) else {
+        let Some(time) = self.clocks.median(now).map(number) else {
             return 0;
         };
         let known = &mut self.known[usize::from(register) % REGISTERS];
@@ -94,41 +48,10 @@ impl Proposals {
         next
     }
 
-    /// The time since 1970 at the moment `at`, by the median of the nodes' clocks.
-    fn node_nanos(&self, at: Instant) -> Option<i64> {
-        let offsets = self.sorted_offsets();
-        let median = offsets.get(offsets.len() / 2)?;
-        Some(signed(at.as_nanos()).saturating_add(*median))
-    }
-
-    fn sorted_offsets(&self) -> SmallVec<[i64; 5]> {
-        let mut offsets: SmallVec<[i64; 5]> =
-            self.offsets.iter().flatten().map(Offset::middle).collect();
-        offsets.sort_unstable();
-        offsets
-    }
-
     /// Whether the nodes whose clocks are still unknown could move the median by more than `max_ahead`. If so, the
     /// current median may come from a minority of wrong clocks.
     pub(crate) fn is_disputed(&self) -> bool {
-        if !self.offsets.iter().any(Option::is_none) {
-            return false;
-        }
-        let (offsets, needed) = (
-            self.sorted_offsets(),
-            Quorum::of(self.offsets.len()).needed(),
-        );
-        offsets.len().checked_sub(needed).is_some_and(|low| {
-            u128::from(offsets[needed - 1].abs_diff(offsets[low])) > self.max_ahead.as_nanos()
-        })
-    }
-
-    /// The nodes' median time in microseconds, which orders the waiting clients (P32). `None` before any node has
-    /// reported its time.
-    pub(crate) fn node_micros(&self, at: Instant) -> Option<u64> {
-        // The queue stores twice this value as a sorted-set score. The cap keeps that score exact even if a clock is
-        // past the year 2112.
-        Some((self.node_nanos(at)?.max(0) as u64 / 1_000).min(LARGEST / 2 - 1))
+        self.clocks.is_disputed(self.max_ahead)
     }
 
     /// Records that some node has reported the value `number` for a register.
@@ -156,31 +79,10 @@ impl Proposals {
 
     /// The largest number that `node` may store; `None` while its clock is unknown.
     pub(crate) fn limit(&self, node: usize, now: Instant) -> Option<u64> {
-        let offset = self.offsets.get(node).copied().flatten()?;
-        let most = signed(u64::try_from(self.max_ahead.as_nanos()).unwrap_or(u64::MAX));
-        let time = signed(now.as_nanos()).saturating_add(offset.middle());
-        Some(number(time.saturating_add(most)))
+        self.clocks
+            .time_of(node, now.after(self.max_ahead))
+            .map(number)
     }
-}
-
-impl Offset {
-    /// The bounds at `now`, which widen as the reading ages.
-    fn bounds(&self, now: Instant) -> (i64, i64) {
-        let aged = signed(now.since(self.read).as_nanos() as u64 / ASSUMED_DRIFT);
-        (
-            self.low.saturating_sub(aged),
-            self.high.saturating_add(aged),
-        )
-    }
-
-    fn middle(&self) -> i64 {
-        self.low + (self.high - self.low) / 2
-    }
-}
-
-/// Converts to signed nanoseconds, saturating. An `i64` holds times up to the year 2262.
-fn signed(nanos: u64) -> i64 {
-    i64::try_from(nanos).unwrap_or(i64::MAX)
 }
 
 /// Converts a time since 1970 to a token value, rounded down to a whole block.
@@ -213,7 +115,9 @@ mod tests {
     fn proposed_fencing_token_is_the_rounded_median_of_node_clocks() {
         let mut proposals = proposals();
         for (node, seconds) in [1_000, 5_000, 2_000].into_iter().enumerate() {
-            proposals.read(node, Duration::from_secs(seconds), at(0), at(0));
+            proposals
+                .clocks
+                .read(node, Duration::from_secs(seconds), at(0), at(0));
         }
         let proposal = proposals.next(0, at(1_000_000));
         assert_eq!(proposal % BLOCK, 0);
@@ -223,7 +127,9 @@ mod tests {
     #[test]
     fn proposed_fencing_token_exceeds_the_last_known_counter_value() {
         let mut proposals = proposals();
-        proposals.read(0, Duration::from_secs(1_000), at(0), at(0));
+        proposals
+            .clocks
+            .read(0, Duration::from_secs(1_000), at(0), at(0));
         let first = proposals.next(7, at(10));
         assert_eq!(proposals.next(7, at(10)), first + BLOCK);
         assert_eq!(proposals.next(8, at(10)), first, "of another register");
@@ -234,27 +140,19 @@ mod tests {
     #[test]
     fn no_fencing_token_is_proposed_when_the_counter_is_at_its_maximum() {
         let mut proposals = proposals();
-        proposals.read(0, Duration::from_secs(1_000), at(0), at(0));
+        proposals
+            .clocks
+            .read(0, Duration::from_secs(1_000), at(0), at(0));
         proposals.saw(7, u64::MAX);
         assert_eq!(proposals.next(7, at(10)), 0);
     }
 
     #[test]
-    fn most_precise_clock_reading_is_kept_until_the_clock_jumps() {
-        let mut proposals = proposals();
-        let middle = |proposals: &Proposals| proposals.offsets[0].unwrap().middle();
-        proposals.read(0, ms(1_000), at(0), at(0));
-        let tight = middle(&proposals);
-        proposals.read(0, ms(1_001), at(1_000), at(9_000));
-        assert!(middle(&proposals).abs_diff(tight) < 2_000);
-        proposals.read(0, ms(9_000), at(10_000), at(10_000));
-        assert!(middle(&proposals).abs_diff(tight) > 7_000_000_000);
-    }
-
-    #[test]
     fn fencing_token_far_ahead_of_a_nodes_clock_is_not_sent_to_that_node() {
         let mut proposals = proposals();
-        proposals.read(0, Duration::from_secs(1_000), at(0), at(0));
+        proposals
+            .clocks
+            .read(0, Duration::from_secs(1_000), at(0), at(0));
         assert!(proposals.may_send(0, 1_029 * SECOND, at(0)));
         assert!(!proposals.may_send(0, 1_031 * SECOND, at(0)));
         assert!(

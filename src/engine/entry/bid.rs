@@ -11,13 +11,7 @@ use crate::quorum::{Contest, Contested, Fence, NodeSet};
 
 pub(super) struct Bid {
     /// The other contenders that the nodes have named in their refusals.
-    contest: Contest,
-    /// How often the round has asked the nodes again that refused it.
-    pub(super) retries: u32,
-    /// The nodes that were asked again in the second half of the round, and so may have had no time to answer.
-    pub(super) asked_late: NodeSet,
-    /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote (P34).
-    pub(super) is_try: bool,
+    pub(super) contest: Contest,
     /// The state of the agreement on a fencing token. `None` without fencing.
     pub(super) fence: Option<Fence>,
     /// Whether the store should refuse this round while other clients wait in its queue. It applies only if `place` is
@@ -34,12 +28,9 @@ pub(super) struct Bid {
 }
 
 impl Bid {
-    pub(super) fn new(contest: Contest, fence: Option<Fence>, is_try: bool) -> Self {
+    pub(super) fn new(contest: Contest, fence: Option<Fence>) -> Self {
         Bid {
             contest,
-            retries: 0,
-            asked_late: NodeSet::EMPTY,
-            is_try,
             fence,
             yields: false,
             place: None,
@@ -108,12 +99,6 @@ impl Bid {
             }
             _ => {}
         }
-    }
-
-    /// Whether the round keeps the grants of a split vote, and asks the other nodes again.
-    pub(super) fn persists(&self, granted: NodeSet, is_late: bool) -> bool {
-        self.contest.persists(granted, self.retries, self.is_try)
-            && !(self.is_try && self.contest.concedes(granted, self.retries, is_late))
     }
 
     pub(super) fn queued(&self) -> Queued {

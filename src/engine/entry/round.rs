@@ -20,7 +20,7 @@ use crate::error::Vote;
 use crate::proto::queue::Place;
 use crate::proto::{ContenderId, Fault, FaultKind, Op, Owner, OwnerToken, Reply, RequestId};
 use crate::quorum::{
-    Agreement, Ballot, Contest, Contested, Fence, MAX_RETRIES, NodeSet, Quorum, Round, SECOND,
+    Agreement, Ballot, Contest, Contested, Fence, Move, NodeSet, Quorum, Rematch, Round, SECOND,
     Shortfall, Verdict,
 };
 
@@ -97,11 +97,8 @@ impl PendingRound {
             let proposal = fencing.then(|| parts.proposals.next(spec.register, now));
             let reach = parts.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
             let fence = proposal.map(|proposal| Fence::new(quorum, proposal, reach));
-            let contest = Contest::new(quorum, contender_id(owner, &spec));
-            (
-                proposal.unwrap_or(0),
-                Goal::Grant(Bid::new(contest, fence, is_try)),
-            )
+            let contest = Contest::new(quorum, contender_id(owner, &spec), is_try);
+            (proposal.unwrap_or(0), Goal::Grant(Bid::new(contest, fence)))
         };
         Some(Box::new(PendingRound {
             id,
@@ -406,15 +403,13 @@ impl PendingRound {
     /// Tries to resolve a split vote. One contender keeps its grants and repeats its request to the nodes that refused
     /// it, while the other contenders roll back. Returns whether the round goes on.
     fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
-        let granted = self.tally.granted();
-        let is_late = now.since(self.started()) >= self.expires().since(now);
-        let Some(bid) = self.bid().filter(|bid| bid.persists(granted, is_late)) else {
+        let Goal::Grant(bid) = &mut self.goal else {
             return false;
         };
-        // A minority cannot grant the lock, so it is not polled while the round waits for another node's first reply.
-        let responsive = granted.or(self.tally.refused()).or(self.tally.retrying());
-        if bid.retries >= MAX_RETRIES && !parts.quorum.reached_by(responsive) {
-            return now < self.expires();
+        match bid.contest.next_move(&self.tally, now) {
+            Move::Yield => return false,
+            Move::Wait => return true,
+            Move::Ask => {}
         }
         let mut asked = NodeSet::EMPTY;
         for node in self.tally.refused().iter() {
@@ -424,55 +419,25 @@ impl PendingRound {
                 asked.insert(node);
             }
         }
-        if let Goal::Grant(bid) = &mut self.goal {
-            bid.retries += u32::from(!asked.is_empty());
-            if is_late {
-                bid.asked_late = bid.asked_late.or(asked);
-            }
+        if let Goal::Grant(bid) = &mut self.goal
+            && !asked.is_empty()
+        {
+            bid.contest.asked(asked, &self.tally, now);
         }
         !asked.is_empty()
     }
 
-    /// Returns `Some` if a single try has run out of time in a split vote, because nodes were too slow for the usual
-    /// retries or did not answer. Its rivals have yielded or fared alike, so none may have won (P34). The set has the
-    /// nodes that did not answer.
-    pub(crate) fn split_held_up_by(
-        &self,
-        why: Shortfall,
-        parts: &Parts,
-        now: Instant,
-    ) -> Option<NodeSet> {
-        let granted = self.tally.granted();
-        // A connection can time out a little before the round does, too late for a rollback to help a rival.
-        let last_moments = self
-            .expires()
-            .before(self.spec.terms.timing.node_timeout() / 8);
-        let is_split = |bid: &&Bid| matches!(bid.standing(granted), Contested::Split { .. });
-        let bid = self
-            .bid()
-            .filter(|bid| bid.is_try && now >= last_moments)
-            .filter(is_split)?;
-        let halfway = now.before(now.since(self.started()) / 2);
-        let is_silent = |&node: &usize| match &self.reported[node] {
-            Some(vote) => matches!(vote, Vote::Failed(fault) if fault.is_silence()),
-            None if self.tally.retrying().contains(node) => {
-                !bid.asked_late.contains(node) && !parts.nodes.has_served_since(node, halfway)
-            }
-            None => true,
+    /// The next round of a single try, if this one has failed in a split vote that nobody may have won (P34).
+    pub(crate) fn rematch(&self, why: Shortfall, parts: &Parts, now: Instant) -> Option<Rematch> {
+        let bid = self.bid()?;
+        let Contested::Split { .. } = bid.standing(self.tally.granted()) else {
+            return None;
         };
-        let silent: NodeSet = self
-            .tally
-            .rollback_nodes()
-            .iter()
-            .filter(is_silent)
-            .collect();
-        let was_held_up = if why == Shortfall::Contended {
-            !silent.is_empty() || bid.retries <= MAX_RETRIES
-        } else {
-            // The rivals may have yielded too late for the agreement on a fencing token.
-            bid.retries > 0
-        };
-        was_held_up.then_some(silent)
+        let is_silent = |&node: &usize| matches!(&self.reported[node], Some(Vote::Failed(fault)) if fault.is_silence());
+        let timed_out = parts.quorum.all().iter().filter(is_silent).collect();
+        let has_served = |node, since| parts.nodes.has_served_since(node, since);
+        bid.contest
+            .rematch(&self.tally, why, timed_out, has_served, now)
     }
 
     /// Explains a failed round, node by node.
@@ -525,7 +490,7 @@ impl PendingRound {
     /// network latency.
     pub(crate) fn rtt_sample(&self, now: Instant) -> Option<Duration> {
         let elapsed = now.since(self.started());
-        let is_one_trip = self.bid().is_none_or(|bid| bid.retries == 0);
+        let is_one_trip = self.bid().is_none_or(|bid| !bid.contest.has_retried());
         is_one_trip.then(|| elapsed.min(self.spec.terms.timing.node_timeout()))
     }
 

@@ -158,7 +158,7 @@ impl LockContext<'_> {
 /// the queue itself, so the result is 0 for such a store.
 fn rank_time(parts: &Parts, at: Instant) -> Option<u64> {
     let unordered = (parts.quorum.nodes() == 1).then_some(0);
-    parts.proposals.node_micros(at).or(unordered)
+    parts.proposals.clocks.median_micros(at).or(unordered)
 }
 
 /// Messages from the nodes, which are always handled in the lock's main entry.

@@ -8,7 +8,7 @@
 
 use super::LockContext;
 use crate::clock::Instant;
-use crate::engine::entry::{PendingRound, Refusal, State};
+use crate::engine::entry::{Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
@@ -45,34 +45,18 @@ impl LockContext<'_> {
             self.set_overdue_timers();
             return self.schedule_round(now);
         }
-        if let Some(start) = self.repeat_split_try(&round, why, now) {
+        if let Some(rematch) = round.rematch(why, self.parts, now)
+            && let Some(first) = self.entry.queue.first()
+            && let Some(first) = self.parts.waiters.get_mut(first)
+            && rematch.needs_until < first.answer_by
+        {
+            first.leaves_out = rematch.leaves_out;
             // This is the caller's answer if its time ends during that round.
             self.entry.refusal = Some(Box::new(refusal));
             self.set_overdue_timers();
-            return self.sleep_until(start);
+            return self.sleep_until(rematch.start);
         }
         self.on_refused(refusal, now);
-    }
-
-    /// Gives a single try another round if silent or slow nodes have kept its split vote open (P34), and returns that
-    /// round's start. It follows a pause, or it could yield to a rival that is just running out of time too.
-    fn repeat_split_try(
-        &mut self,
-        round: &PendingRound,
-        why: Shortfall,
-        now: Instant,
-    ) -> Option<Instant> {
-        let silent = round.split_held_up_by(why, self.parts, now)?;
-        let first = self.parts.waiters.get_mut(self.entry.queue.first()?)?;
-        let timeout = round.spec().terms.timing.node_timeout();
-        let start = now.after(timeout / 4);
-        (start.after(timeout / 2) < first.answer_by).then(|| {
-            // A round without a quorum of nodes could only fail, although they may have reconnected by then.
-            if silent.len() <= self.parts.quorum.spare() {
-                first.leaves_out = silent;
-            }
-            start
-        })
     }
 
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::search::{self, Found, full, search};
 use crate::clock::Instant;
 use crate::quorum::contest::MAX_RETRIES;
-use crate::quorum::{Ballot, Contest, Drift, Quorum, Round, Timing, Verdict};
+use crate::quorum::{Ballot, Contest, Drift, Move, Quorum, Round, Timing, Verdict};
 
 const NOW: Instant = Instant::from_nanos(0);
 
@@ -40,11 +40,7 @@ enum Exchange {
     reason = "a model has two or three of these"
 )]
 enum Try {
-    Open {
-        round: Round,
-        contest: Contest,
-        retries: u32,
-    },
+    Open { round: Round, contest: Contest },
     Won,
     Lost,
 }
@@ -70,12 +66,7 @@ impl World {
             &mut self.tries[usize::from(client)],
             &mut self.links[usize::from(client)],
         );
-        let Try::Open {
-            round,
-            contest,
-            retries,
-        } = state
-        else {
+        let Try::Open { round, contest } = state else {
             return;
         };
         round.vote(node, holder.map_or(Ballot::Granted, |_| Ballot::Refused));
@@ -85,9 +76,10 @@ impl World {
         match round.verdict(NOW, (0..scenario.voters).collect()) {
             Verdict::Open => {}
             Verdict::Granted { .. } => *state = Try::Won,
-            Verdict::Failed(_) if contest.persists(round.granted(), *retries, scenario.by_rank) => {
+            Verdict::Failed(_) if contest.next_move(round, NOW) == Move::Wait => {}
+            Verdict::Failed(_) if contest.next_move(round, NOW) == Move::Ask => {
                 // Cap the count at `MAX_RETRIES` to keep the number of states finite.
-                *retries = MAX_RETRIES.min(*retries + 1);
+                contest.retries = MAX_RETRIES.min(contest.retries + 1);
                 for node in round.refused().iter() {
                     round.ask_again(node);
                     links[node] = Exchange::Request;
@@ -114,11 +106,14 @@ impl search::World for World {
         let timing = Timing::new(10 * second, drift, second, Duration::ZERO).unwrap();
         let mut round = Round::begin(NOW, quorum, timing);
         quorum.all().iter().for_each(|node| round.sent(node));
-        let open = |client: u8| Try::Open {
-            round: round.clone(),
-            contest: Contest::new(quorum, client.into()),
+        let open = |client: u8| {
+            let mut contest = Contest::new(quorum, client.into(), scenario.by_rank);
             // One retry of the contender with the most nodes is enough, since further retries add no behaviour.
-            retries: MAX_RETRIES - 1,
+            contest.retries = MAX_RETRIES - 1;
+            Try::Open {
+                round: round.clone(),
+                contest,
+            }
         };
         World {
             keys: vec![None; scenario.nodes],

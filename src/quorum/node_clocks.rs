@@ -1,0 +1,147 @@
+//! Estimates the time on the nodes' clocks, for fencing tokens (P9) and for the order of waiters (P32).
+//!
+//! ```text
+//!   read(node, time, sent, received) ─► bounds of each node's clock ─► their median
+//! ```
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::Quorum;
+use super::fence::LARGEST;
+use crate::clock::Instant;
+
+/// Bounds on the offset of a node's clock: node time minus boot time, in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+struct Offset {
+    low: i64,
+    high: i64,
+    read: Instant,
+}
+
+/// The drift that is assumed while a reading ages: one part in 5,000.
+const ASSUMED_DRIFT: u64 = 5_000;
+
+#[derive(Debug)]
+pub(crate) struct NodeClocks {
+    offsets: Vec<Option<Offset>>,
+}
+
+impl NodeClocks {
+    pub(super) fn new(nodes: usize) -> Self {
+        NodeClocks {
+            offsets: vec![None; nodes],
+        }
+    }
+
+    /// Records that the clock of `node` showed `time` at some moment between `sent` and `received`.
+    pub(crate) fn read(&mut self, node: usize, time: Duration, sent: Instant, received: Instant) {
+        let time = signed(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+        let mut new = Offset {
+            low: time - signed(received.as_nanos()),
+            high: time - signed(sent.as_nanos()) + 1_000,
+            read: received,
+        };
+        let Some(slot) = self.offsets.get_mut(node) else {
+            return;
+        };
+        if let Some(old) = slot {
+            let (low, high) = old.bounds(received);
+            // If the old and new bounds do not overlap, the clock was set, and the new reading replaces the old.
+            if low <= new.high && new.low <= high {
+                new.low = new.low.max(low);
+                new.high = new.high.min(high);
+            }
+        }
+        *slot = Some(new);
+    }
+
+    /// Forgets the readings of `node`, because its server or its clock has changed.
+    pub(crate) fn forget(&mut self, node: usize) {
+        if let Some(slot) = self.offsets.get_mut(node) {
+            *slot = None;
+        }
+    }
+
+    /// The nanoseconds since 1970 at the moment `at`, by the clock of `node`.
+    pub(super) fn time_of(&self, node: usize, at: Instant) -> Option<i64> {
+        let offset = self.offsets.get(node).copied().flatten()?;
+        Some(signed(at.as_nanos()).saturating_add(offset.middle()))
+    }
+
+    /// The time since 1970 at the moment `at`, by the median of the nodes' clocks.
+    pub(super) fn median(&self, at: Instant) -> Option<i64> {
+        let offsets = self.sorted_offsets();
+        let median = offsets.get(offsets.len() / 2)?;
+        Some(signed(at.as_nanos()).saturating_add(*median))
+    }
+
+    fn sorted_offsets(&self) -> SmallVec<[i64; 5]> {
+        let mut offsets: SmallVec<[i64; 5]> =
+            self.offsets.iter().flatten().map(Offset::middle).collect();
+        offsets.sort_unstable();
+        offsets
+    }
+
+    /// The nodes' median time in microseconds, which orders the waiting clients (P32). `None` before any node has
+    /// reported its time.
+    pub(crate) fn median_micros(&self, at: Instant) -> Option<u64> {
+        // The queue stores twice this value as a sorted-set score. The cap keeps that score exact even if a clock is
+        // past the year 2112.
+        Some((self.median(at)?.max(0) as u64 / 1_000).min(LARGEST / 2 - 1))
+    }
+
+    /// Whether the clocks that are still unknown could move the median by more than `tolerance`.
+    pub(super) fn is_disputed(&self, tolerance: Duration) -> bool {
+        if !self.offsets.iter().any(Option::is_none) {
+            return false;
+        }
+        let (offsets, needed) = (
+            self.sorted_offsets(),
+            Quorum::of(self.offsets.len()).needed(),
+        );
+        offsets.len().checked_sub(needed).is_some_and(|low| {
+            u128::from(offsets[needed - 1].abs_diff(offsets[low])) > tolerance.as_nanos()
+        })
+    }
+}
+
+impl Offset {
+    /// The bounds at `now`, which widen as the reading ages.
+    fn bounds(&self, now: Instant) -> (i64, i64) {
+        let aged = signed(now.since(self.read).as_nanos() as u64 / ASSUMED_DRIFT);
+        (
+            self.low.saturating_sub(aged),
+            self.high.saturating_add(aged),
+        )
+    }
+
+    fn middle(&self) -> i64 {
+        self.low + (self.high - self.low) / 2
+    }
+}
+
+/// Converts to signed nanoseconds, saturating. An `i64` holds times up to the year 2262.
+fn signed(nanos: u64) -> i64 {
+    i64::try_from(nanos).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quorum::tests::ms;
+
+    #[test]
+    fn most_precise_clock_reading_is_kept_until_the_clock_jumps() {
+        let mut clocks = NodeClocks::new(1);
+        let at = |micros: u64| Instant::from_nanos(micros * 1_000);
+        let middle = |clocks: &NodeClocks| clocks.offsets[0].unwrap().middle();
+        clocks.read(0, ms(1_000), at(0), at(0));
+        let tight = middle(&clocks);
+        clocks.read(0, ms(1_001), at(1_000), at(9_000));
+        assert!(middle(&clocks).abs_diff(tight) < 2_000);
+        clocks.read(0, ms(9_000), at(10_000), at(10_000));
+        assert!(middle(&clocks).abs_diff(tight) > 7_000_000_000);
+    }
+}
