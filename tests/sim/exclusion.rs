@@ -5,7 +5,7 @@ use quorumlock::RestartGuard;
 use quorumlock::testing::world::World;
 
 use crate::common::{JOB, acquiring, finish, ms, process, restart_delay, settings, world};
-use crate::seeds::{Tally, all_pass, count, search};
+use crate::seeds::{Tally, all_pass, count, is_replay, search};
 use crate::swarm::{Plan, run, world_of};
 
 #[test]
@@ -23,7 +23,7 @@ fn random_fault_simulation_violates_no_invariant() {
         "{seeds} seeds: {faults} faults, {events} node events, {granted} grants, {steps} steps"
     );
     // The test would prove nothing if hardly any locks were granted.
-    assert!(tally.granted > seeds * 5, "{tally:?}");
+    assert!(is_replay() || tally.granted > seeds * 5, "{tally:?}");
 }
 
 /// If nodes evict keys, mutual exclusion cannot hold, but the other invariants must: the holder learns of its loss, no

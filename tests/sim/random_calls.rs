@@ -16,7 +16,7 @@ use quorumlock::{AcquireError, AttachError, Client, Guard, LeaseTicket, Lock, Re
 
 use crate::common::{heal, ms, served, settings};
 use crate::invariants::{Seen, true_errors};
-use crate::seeds::{Tally, all_pass, count};
+use crate::seeds::{Tally, all_pass, count, is_replay};
 use crate::swarm::{LOSSLESS_FAULTS, NAMES, Plan, lossless_fault};
 
 const TTL: Duration = ms(60_000);
@@ -39,7 +39,7 @@ fn random_programs_of_api_calls_leave_no_lock_key_behind() {
         world.end();
         outcome
     });
-    assert!(tally.granted > seeds * 5, "{tally:?}");
+    assert!(is_replay() || tally.granted > seeds * 5, "{tally:?}");
 }
 
 fn make(seed: u64, logged: bool) -> World {

@@ -1,5 +1,7 @@
 //! Runs many seeds, and prints the timeline of a seed that violates an invariant.
 
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,37 +34,48 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap())
 }
 
+/// Whether a single seed is replayed. What a whole sample must cover cannot be asked of it.
+pub fn is_replay() -> bool {
+    number(SEED).is_some()
+}
+
 /// The number of seeds: `QUORUMLOCK_SEEDS` if it is set, otherwise `long` in the full tier and `short` below it.
 pub fn count(short: u64, long: u64) -> u64 {
     number(SEEDS).unwrap_or(support::pick(short, long))
 }
 
-/// Runs `seeds` seeds, two at a time. If a seed fails, panics with its timeline and a command that replays it. `test`
-/// is the test filter in that command.
+/// Runs `seeds` seeds, two at a time. If any fail, panics with the timeline of the first, the errors of all, and a
+/// command that replays one. `test` is the test filter in that command.
 pub fn all_pass(
     test: &str,
     seeds: u64,
     make: Make,
     run: impl Fn(&World) -> Result<Tally, String> + Sync,
 ) -> Tally {
-    let show = |seed| {
+    let replay = |seed| {
         let world = make(seed, true);
-        let outcome = run(&world);
-        panic!(
-            "seed {seed}: {outcome:?}\n{}\nto see this again:\n  {SEED}={seed} cargo test \
-             --all-features --test sim {test}",
-            world.log()
-        )
+        let outcome = caught(|| run(&world));
+        println!("{}", world.log());
+        outcome
     };
     if let Some(seed) = number(SEED) {
-        show(seed);
+        return replay(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
-    let first = number(FIRST).unwrap_or(0);
-    let (found, tally) = search(first, seeds, make, &run);
-    if let Some((seed, _)) = found {
-        show(seed);
-    }
-    tally
+    let (failures, tally) = run_seeds(number(FIRST).unwrap_or(0), seeds, usize::MAX, make, &run);
+    let Some(&first) = failures.keys().next() else {
+        return tally;
+    };
+    let _ = replay(first);
+    panic!(
+        "{} of {seeds} seeds fail: {failures:#?}\nto see one again:\n  {SEED}={first} cargo test \
+         --all-features --test sim {test} -- --nocapture",
+        failures.len()
+    )
+}
+
+/// Turns a panic into an error, so that it ends only its own seed.
+fn caught(run: impl FnOnce() -> Result<Tally, String>) -> Result<Tally, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("a panic, shown above".into()))
 }
 
 /// Runs `seeds` seeds from `first` on, until one violates an invariant. Returns that seed with its error, and the
@@ -73,17 +86,28 @@ pub fn search(
     make: Make,
     run: impl Fn(&World) -> Result<Tally, String> + Sync,
 ) -> (Option<(u64, String)>, Tally) {
+    let (mut failures, tally) = run_seeds(first, seeds, 1, make, run);
+    (failures.pop_first(), tally)
+}
+
+fn run_seeds(
+    first: u64,
+    seeds: u64,
+    max_failures: usize,
+    make: Make,
+    run: impl Fn(&World) -> Result<Tally, String> + Sync,
+) -> (BTreeMap<u64, String>, Tally) {
     let end = first.saturating_add(seeds);
     let next = AtomicU64::new(first);
-    let found = Mutex::new(None);
+    let found = Mutex::new(BTreeMap::new());
     let sum = Mutex::new(Tally::default());
     let work = || {
-        while found.lock().unwrap().is_none() {
+        while found.lock().unwrap().len() < max_failures {
             let seed = next.fetch_add(1, Ordering::SeqCst);
             if seed >= end {
                 break;
             }
-            match run(&make(seed, false)) {
+            match caught(|| run(&make(seed, false))) {
                 Ok(tally) => {
                     let mut sum = sum.lock().unwrap();
                     sum.granted += tally.granted;
@@ -92,7 +116,7 @@ pub fn search(
                     sum.faults += tally.faults;
                 }
                 Err(error) => {
-                    found.lock().unwrap().get_or_insert((seed, error));
+                    found.lock().unwrap().insert(seed, error);
                 }
             }
         }
@@ -102,4 +126,15 @@ pub fn search(
         scope.spawn(work);
     });
     (found.into_inner().unwrap(), sum.into_inner().unwrap())
+}
+
+#[test]
+fn every_failing_seed_is_reported() {
+    let make = |seed, logged| World::new(seed, 1 + seed as usize % 3, logged);
+    let (failures, _) = run_seeds(0, 6, usize::MAX, make, |world| match world.nodes() {
+        1 => Ok(Tally::default()),
+        2 => Err("an error".into()),
+        _ => panic!("a panic"),
+    });
+    assert_eq!(Vec::from_iter(failures.into_keys()), [1, 2, 4, 5]);
 }

@@ -13,7 +13,7 @@ use quorumlock::{AcquireError, Client, FaultKind, RestartGuard};
 
 use crate::common::{JOB, acquiring, connected, heal, ms, run, settings, world};
 use crate::invariants::{Seen, secrets};
-use crate::seeds::{Tally, all_pass, count};
+use crate::seeds::{Tally, all_pass, count, is_replay};
 use crate::swarm::{Plan, lossless_fault};
 
 /// The TTL is so long that no key expires during the test.
@@ -34,7 +34,7 @@ fn only_client_never_sees_contention_and_leaves_no_key_under_faults() {
         world.end();
         outcome
     });
-    assert!(tally.granted > seeds * 20, "{tally:?}");
+    assert!(is_replay() || tally.granted > seeds * 20, "{tally:?}");
 }
 
 fn make(seed: u64, logged: bool) -> World {

@@ -148,7 +148,10 @@ fn check(test: &str, operations: &'static [Operation]) -> BTreeMap<Cause, u64> {
         tally.granted
     );
     // Worlds in which most calls have an excuse would test nothing.
-    assert!(tally.granted > causes.values().sum(), "{causes:?}");
+    assert!(
+        seeds::is_replay() || tally.granted > causes.values().sum(),
+        "{causes:?}"
+    );
     causes
 }
 
@@ -156,7 +159,10 @@ fn check(test: &str, operations: &'static [Operation]) -> BTreeMap<Cause, u64> {
 #[test]
 fn restarts_with_data() {
     let causes = check("availability::restarts_with_data", Operation::WITH_DATA);
-    assert!(causes.contains_key(&Cause::NoVote), "{causes:?}");
+    assert!(
+        seeds::is_replay() || causes.contains_key(&Cause::NoVote),
+        "{causes:?}"
+    );
 }
 
 #[support::tier(standard, "runs many seeds")]
@@ -166,7 +172,10 @@ fn restarts_without_data() {
         "availability::restarts_without_data",
         Operation::WITHOUT_DATA,
     );
-    assert!(causes.contains_key(&Cause::NoVote), "{causes:?}");
+    assert!(
+        seeds::is_replay() || causes.contains_key(&Cause::NoVote),
+        "{causes:?}"
+    );
 }
 
 #[support::tier(standard, "runs many seeds")]
@@ -176,7 +185,10 @@ fn busy_servers_and_bad_networks() {
         "availability::busy_servers_and_bad_networks",
         Operation::TRANSIENT,
     );
-    assert!(causes.contains_key(&Cause::Slow), "{causes:?}");
+    assert!(
+        seeds::is_replay() || causes.contains_key(&Cause::Slow),
+        "{causes:?}"
+    );
     assert!(!causes.contains_key(&Cause::NoVote), "{causes:?}");
 }
 

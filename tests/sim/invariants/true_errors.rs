@@ -24,7 +24,9 @@ pub fn check(
             let held = seen.held.borrow().get(&process).copied();
             let held = held.is_some_and(|at| at >= began);
             // A partly acquired set has no guard yet, so ask the servers whether this process holds a lock.
-            let granted = seen.world.servers_behind(process, seen.longest);
+            let granted = seen
+                .world
+                .servers_behind(process, seen.world.elapsed() - lately);
             let gathered = attempt.is_held_here() && granted > seen.world.nodes() / 2;
             match told || held || gathered {
                 true => Ok(()),
