@@ -21,25 +21,18 @@ pub(super) struct PendingReleases {
     by_key: HashMap<Arc<[u8]>, (Slot, Vec<PendingRelease>)>,
     queue: BTreeMap<Slot, Arc<[u8]>>,
     last_serial: u64,
-    /// The owners that may get a late grant, in their shared form, since a holder may become a reader meanwhile.
-    late_grants: HashMap<OwnerToken, LateGrant>,
+    /// Until when each owner may get a late grant. Owners are in their shared form, since a holder may become a reader.
+    late_grants: HashMap<OwnerToken, Instant>,
     /// The latest releases that the node has refused permanently. They are not sent again, but `close` reports them.
     refused: VecDeque<PendingRelease>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct LateGrant {
-    closed_at: Instant,
-    /// From when the grant is no longer expected.
-    until: Instant,
 }
 
 /// The bounds of the time for which a late grant is expected. Linux retransmits at least every two minutes.
 const LATE_GRANT_WITHIN: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(120));
 
-/// The longest delay between the releases of a late grant, and so the longest time for which one blocks a lock. No grant
+/// The delay between the releases of a late grant, and so the longest time for which one blocks a lock. No grant
 /// goes to a node that has been silent for `node_timeout`, so by default these releases are fewer than the usual ones.
-const MAX_DELAY: Duration = Duration::from_secs(1);
+const REPEAT_DELAY: Duration = Duration::from_secs(1);
 
 /// The most refused releases that are remembered. One is enough to make `close` fail.
 const MAX_REFUSED: usize = 256;
@@ -54,9 +47,9 @@ impl PendingReleases {
     }
 
     fn schedule(&mut self, mut release: PendingRelease, due: Instant) {
-        if let Some(grant) = self.late_grant(&release) {
+        if let Some(until) = self.late_grant(&release) {
             // The key's TTL begins only when the grant arrives.
-            release.until = release.until.max(grant.until);
+            release.until = release.until.max(until);
         }
         self.last_serial += 1;
         let (key, new_slot) = (Arc::clone(&release.key), (due, self.last_serial));
@@ -69,7 +62,7 @@ impl PendingReleases {
         }
     }
 
-    fn late_grant(&self, release: &PendingRelease) -> Option<LateGrant> {
+    fn late_grant(&self, release: &PendingRelease) -> Option<Instant> {
         self.late_grants.get(&release.owner.sharing()).copied()
     }
 
@@ -77,17 +70,14 @@ impl PendingReleases {
     /// interval of its retransmissions, so the next one comes within about that time again.
     pub(super) fn on_closed(&mut self, unanswered: &[Work], silence: Duration, now: Instant) {
         let (least, most) = LATE_GRANT_WITHIN;
-        let grant = LateGrant {
-            closed_at: now,
-            until: now.after(silence.saturating_mul(2).clamp(least, most)),
-        };
-        self.late_grants.retain(|_, grant| grant.until > now);
+        let until = now.after(silence.saturating_mul(2).clamp(least, most));
+        self.late_grants.retain(|_, until| *until > now);
         let owners = unanswered.iter().filter_map(owner_of_new_key);
         self.late_grants
-            .extend(owners.map(|owner| (owner.sharing(), grant)));
+            .extend(owners.map(|owner| (owner.sharing(), until)));
     }
 
-    /// The node has carried out a release. It is repeated at growing intervals while a late grant is expected. If it has
+    /// The node has carried out a release. It is repeated while a late grant is expected. If it has
     /// found no key, it is repeated at least once, since the grant of a ticket is on another client's connection.
     pub(super) fn on_confirmed(
         &mut self,
@@ -96,11 +86,10 @@ impl PendingReleases {
         now: Instant,
     ) {
         let is_first = !mem::replace(&mut release.is_confirmed, true);
-        if let Some(grant) = self.late_grant(&release).filter(|grant| grant.until > now) {
-            let delay = (now.since(grant.closed_at) / 2).clamp(RETRY_DELAY, MAX_DELAY);
-            self.schedule(release, now.after(delay));
-        } else if is_first && !found_key && release.until > now {
+        if is_first && !found_key && release.until > now {
             self.push(release, now);
+        } else if self.late_grant(&release).is_some_and(|until| until > now) {
+            self.schedule(release, now.after(REPEAT_DELAY));
         }
     }
 

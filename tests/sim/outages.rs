@@ -161,6 +161,22 @@ fn late_grant_is_released() {
     }
 }
 
+/// The repeats come while a server recovers, from all clients that had a call in flight.
+#[test]
+fn release_is_repeated_once_a_second() {
+    let (world, caller) = one_node(PLAIN, TTL);
+    let link = world.link(caller.0, 0);
+    link.hold();
+    acquiring(&world, &caller, Duration::ZERO).unwrap_err();
+    link.retransmit_late(6 * TTL);
+    link.mend();
+    run(&world, ms(300));
+    let before = served(&world);
+    run(&world, 2 * TTL);
+    let repeats = served(&world) - before;
+    assert!((9..=11).contains(&repeats), "{repeats}");
+}
+
 /// A holder on a single server without a restart guard, whose replica has just left.
 fn holder_after_promotion() -> (World, quorumlock::Guard) {
     let world = world(1);
