@@ -12,7 +12,7 @@ use super::timers::Timers;
 use super::waiters::Waiters;
 use crate::clock::{Clock, Instant};
 use crate::proto::{Op, OwnerToken};
-use crate::quorum::{Proposals, Quorum, RttEstimator};
+use crate::quorum::{Proposals, Quorum, RttEstimator, Sightings};
 
 /// The source of randomness: the operating system, or a simulation's seed.
 pub(crate) struct Random {
@@ -39,6 +39,7 @@ pub(crate) struct Parts {
     pub(super) nodes: Nodes,
     /// Chooses the fencing tokens that rounds propose (P9).
     pub(super) proposals: Proposals,
+    pub(super) sightings: Sightings,
     pub(super) waiters: Waiters,
     /// `None` if waiting clients do not queue on the nodes.
     pub(super) inbox: Option<Inbox>,
@@ -68,6 +69,7 @@ impl Parts {
             quorum,
             clock,
             random,
+            sightings: Sightings::default(),
             waiters: Waiters::default(),
             timers: Timers::default(),
             outbox: Outbox::default(),

@@ -22,9 +22,14 @@ pub(crate) type ContenderId = u32;
 /// How many times the contender with the most grants repeats its request to the nodes that refused it.
 pub(super) const MAX_RETRIES: u32 = 4;
 
-/// How many times a single try repeats its request to the nodes that refused it. The round's time limit usually ends
-/// the try first. This limit bounds the cost on a fast network when the rivals never roll back their keys, and it ends
-/// the try when a test has stopped the clock.
+/// How many times a single try repeats its request to each node.
+const MAX_LAPS: u32 = 11;
+
+/// After this lap a try pauses for as long as its round has lasted. That share doubles with each lap. So the first laps,
+/// which end most contests, follow each other at once, and the last ones span hundreds of round trips.
+const EVEN_LAP: u32 = 7;
+
+/// The limit for a single try under a test's stopped clock, where no pause could end and no lap counts.
 const MAX_TRY_RETRIES: u32 = 512;
 
 /// How the votes of a contended round are spread.
@@ -41,7 +46,8 @@ pub(crate) enum Contested {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Move {
     Ask,
-    Wait,
+    /// Until this moment, or the next reply.
+    Wait(Instant),
     Yield,
 }
 
@@ -63,8 +69,16 @@ pub(crate) struct Contest {
     refusals: SmallVec<[Option<Refusal>; 5]>,
     /// Whether the caller will not wait for the lock, so that this round has to resolve a split vote.
     is_try: bool,
-    /// How often the round has asked the nodes again that refused it.
+    /// How often the round has asked some nodes again that refused it.
     pub(super) retries: u32,
+    /// The retries in terms of *laps*, in each of which a node is asked at most once.
+    laps: u32,
+    /// The nodes that the current lap has yet to ask.
+    unasked: NodeSet,
+    /// The earliest start of the next lap.
+    next_lap: Instant,
+    /// Whether the round has paused since its last repeat, so that the refusals may be out of date.
+    has_paused: bool,
     /// The nodes that were asked again in the second half of the round, and so may have had no time to answer.
     asked_late: NodeSet,
 }
@@ -85,6 +99,10 @@ impl Contest {
             refusals: SmallVec::from_elem(None, quorum.nodes()),
             is_try,
             retries: 0,
+            laps: 0,
+            unasked: NodeSet::EMPTY,
+            next_lap: Instant::from_nanos(0),
+            has_paused: false,
             asked_late: NodeSet::EMPTY,
         }
     }
@@ -129,6 +147,23 @@ impl Contest {
             .min()
     }
 
+    /// The rivals that each leave `round` no quorum, given the nodes that have failed.
+    pub(super) fn blockers(&self, round: &Round) -> SmallVec<[ContenderId; 5]> {
+        let failed = round
+            .answered()
+            .minus(round.granted())
+            .minus(round.refused());
+        let refusals = self.refusals_outside(round.granted().or(failed));
+        let blocks = |refusal: &&Refusal| {
+            let keys = refusals
+                .iter()
+                .filter(|other| other.contender == refusal.contender);
+            !failed.is_empty() && keys.count() + failed.len() > self.quorum.spare()
+        };
+        let blockers = refusals.iter().filter(blocks);
+        blockers.map(|refusal| refusal.contender).collect()
+    }
+
     /// Decides how `round` goes on, after its verdict was [`Shortfall::Contended`].
     pub(crate) fn next_move(&mut self, round: &Round, now: Instant) -> Move {
         let granted = round.granted();
@@ -138,7 +173,11 @@ impl Contest {
         // A minority cannot grant the lock, so it is not polled while the round waits for another node's first reply.
         let responsive = granted.or(round.refused()).or(round.retrying());
         if self.retries >= MAX_RETRIES && !self.quorum.reached_by(responsive) {
-            return Move::Wait;
+            return Move::Wait(round.expires());
+        }
+        if self.retries >= MAX_RETRIES && self.begins_lap(round.refused()) && now < self.next_lap {
+            self.has_paused = true;
+            return Move::Wait(self.next_lap);
         }
         Move::Ask
     }
@@ -146,9 +185,21 @@ impl Contest {
     /// Records that the request was repeated to `nodes`.
     pub(crate) fn asked(&mut self, nodes: NodeSet, round: &Round, now: Instant) {
         self.retries += 1;
+        if self.begins_lap(nodes) && now > round.started() {
+            (self.laps, self.unasked) = (self.laps + 1, self.quorum.all());
+            let pause = now.since(round.started()) * (1 << self.laps) / (1 << EVEN_LAP);
+            // The pauses shrink towards the end, so that a rival that concedes late is still noticed.
+            self.next_lap = now.after(pause.min(round.expires().since(now) / 2));
+        }
+        self.unasked = self.unasked.minus(nodes);
+        self.has_paused = false;
         if is_late(round, now) {
             self.asked_late = self.asked_late.or(nodes);
         }
+    }
+
+    fn begins_lap(&self, nodes: NodeSet) -> bool {
+        !nodes.minus(self.unasked).is_empty()
     }
 
     pub(crate) fn has_retried(&self) -> bool {
@@ -168,7 +219,7 @@ impl Contest {
         has_served: impl Fn(usize, Instant) -> bool,
         now: Instant,
     ) -> Option<Rematch> {
-        let timeout = round.expires().since(round.started());
+        let timeout = round.timing().node_timeout();
         // A connection can time out a little before the round does, too late for a rollback to help a rival.
         if !self.is_try || now < round.expires().before(timeout / 8) {
             return None;
@@ -213,18 +264,19 @@ impl Contest {
         let Contested::Split { first, .. } = self.standing(granted) else {
             return false;
         };
+        let has_retries = self.laps < MAX_LAPS && self.retries < MAX_TRY_RETRIES;
         let rivals_yield = self.outranks_all(granted) || self.quorum.reached_by(granted);
-        first && self.retries < MAX_RETRIES
-            || self.is_try && rivals_yield && self.retries < MAX_TRY_RETRIES
+        first && self.retries < MAX_RETRIES || self.is_try && rivals_yield && has_retries
     }
 
     /// Whether a try stops retrying in favour of a rival with a larger id. A rival that cannot reach all nodes may not
     /// see that this try has its keys on a quorum, and then never yields. So the try concedes while that rival still has
-    /// time and retries left.
+    /// time and retries left, but only on a fresh refusal: during a pause that rival may have given up.
     fn concedes(&self, round: &Round, now: Instant) -> bool {
-        let has_waited =
-            is_late(round, now) && self.retries > 1 || self.retries >= MAX_TRY_RETRIES * 3 / 4;
-        self.is_try && has_waited && !self.outranks_all(round.granted())
+        let has_waited = is_late(round, now) && self.retries > 1
+            || self.retries >= MAX_TRY_RETRIES * 3 / 4
+            || self.laps >= MAX_LAPS - 1;
+        self.is_try && has_waited && !self.has_paused && !self.outranks_all(round.granted())
     }
 
     fn outranks_all(&self, granted: NodeSet) -> bool {

@@ -14,6 +14,7 @@
 //!   │                           │   Timing        TTL, drift allowance, validity
 //!   └───────────────────────────┘   Schedule      when to extend a lease, when it is lost
 //!               │                   Extension     votes → renewed, unknown, lost
+//!               │                   Sightings     is a rival a contender or a holder?
 //!               │                   Presence      where the key of a lease is
 //!               │                   eligibility   facts of a server → since when it knows every lease
 //!               │                   Roster        whose vote counts (restart, twins)
@@ -47,6 +48,7 @@ pub(crate) mod roster;
 pub(crate) mod round;
 pub(crate) mod rtt;
 pub(crate) mod schedule;
+pub(crate) mod sightings;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod timing;
@@ -68,6 +70,7 @@ pub(crate) use roster::{NoVote, NodeIdentity, Roster, Standing};
 pub(crate) use round::{Ballot, Round, Shortfall, Verdict};
 pub(crate) use rtt::RttEstimator;
 pub(crate) use schedule::{Cause, Cohort, Schedule, Step};
+pub(crate) use sightings::Sightings;
 #[cfg(test)]
 pub(crate) use tests::search;
 pub(crate) use timing::{Drift, Timing, TimingError};

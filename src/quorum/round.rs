@@ -96,6 +96,10 @@ impl Round {
         self.started
     }
 
+    pub(super) fn timing(&self) -> &Timing {
+        &self.timing
+    }
+
     /// The moment from which a silent node counts as failed.
     pub(crate) fn expires(&self) -> Instant {
         self.started.after(self.timing.node_timeout())

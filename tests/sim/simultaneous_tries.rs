@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorumlock::testing::world::{Reset, World};
-use quorumlock::{AcquireError, Client, Lock};
+use quorumlock::{AcquireError, Client, Guard, Lock};
 use support::pick;
 
 use crate::common::{acquire, finish, ms, process, run, served, world};
@@ -313,4 +313,72 @@ fn try_waits_for_restarted_nodes_only_within_its_limit() {
         let outcome = finish(&world, &attempt, 2 * TTL);
         assert_eq!(outcome.is_ok(), is_acquired, "{limit:?}: {outcome:?}");
     }
+}
+
+#[test]
+fn repeats_are_paced() {
+    for micros in [50, 500, 2_000, 10_000] {
+        let world = world(3);
+        let me = process(&world, TTL);
+        block_two_nodes(&world);
+        let latency = Duration::from_micros(micros);
+        (0..3).for_each(|node| world.link(me.0, node).latency(latency, latency));
+        let before = world.server(0).served();
+        let attempt = world.spawn(me.0, me.1.lock("job").try_acquire());
+        assert!(finish(&world, &attempt, TTL).unwrap_err().is_contended());
+        // A repeat is two commands, with the read of the marker. The first request and its scripts take the rest.
+        let commands = world.server(0).served() - before;
+        assert!(commands <= 2 * 11 + 10, "{commands} at {latency:?}");
+    }
+}
+
+/// Acquires the lock on the first two of three nodes, while the third has the key of a loser.
+fn hold_bare_majority(world: &World) -> Guard {
+    for node in 0..3 {
+        world.server(node).latency(ms(1) / 2, ms(1));
+    }
+    let holder = process(world, TTL);
+    let loser = acquire(world, &holder);
+    run(world, ms(10));
+    world.server(2).overwrite("job", &"0".repeat(40), TTL);
+    drop(loser);
+    run(world, ms(10));
+    acquire(world, &holder)
+}
+
+/// The third node becomes free only as the first one fails. The holder then looks like a contender to the pollers.
+#[test]
+fn pollers_leave_room_for_a_bare_holder() {
+    for seed in 0..pick(3, 200) {
+        let world = World::new(seed, 3, false);
+        let pollers = [(); 20].map(|()| process(&world, TTL));
+        let guard = hold_bare_majority(&world);
+        let _tasks = pollers.map(|(process, client)| {
+            let clock = world.clone();
+            world.spawn(process, async move {
+                while client.lock("job").try_acquire().await.is_err() {
+                    clock.sleep(clock.span(ms(50), ms(150))).await;
+                }
+            })
+        });
+        run(&world, ms(800));
+        world.server(2).delete("job");
+        world.server(0).kill();
+        run(&world, TTL / 2);
+        assert!(guard.remaining() > TTL / 2, "seed {seed}");
+        world.end();
+    }
+}
+
+#[test]
+fn contested_winner_repairs_only_a_long_hold() {
+    let world = world(3);
+    let _guard = hold_bare_majority(&world);
+    run(&world, ms(10));
+    world.server(2).delete("job");
+    let before = served(&world);
+    run(&world, ms(200));
+    assert_eq!(served(&world), before);
+    run(&world, ms(100));
+    assert_eq!(world.cluster().copies("job"), 3);
 }

@@ -83,7 +83,7 @@ impl LockEntry {
         let state = match &self.state {
             State::Free | State::Ready => Instant::FAR,
             State::Waiting(sleep) => sleep.until,
-            State::Acquiring(round) => round.expires(),
+            State::Acquiring(round) => round.next_due(),
             State::Held(lease) => lease.next_due(),
         };
         let waiting = self.waiting.as_ref().map(|it| it.next_due());

@@ -36,6 +36,8 @@ pub(crate) struct PendingRound {
     /// The requests that raise fencing registers in a second round trip.
     raises: SmallVec<[RequestId; 1]>,
     goal: Goal,
+    /// The end of a pause between repeated requests.
+    resumes: Option<Instant>,
 }
 
 #[expect(
@@ -108,6 +110,7 @@ impl PendingRound {
             proposal,
             raises: SmallVec::new(),
             goal,
+            resumes: None,
             spec,
         }))
     }
@@ -302,6 +305,7 @@ impl PendingRound {
 
     /// Evaluates the votes so far, and sends further requests if the result depends on them.
     pub(crate) fn decide(&mut self, parts: &mut Parts, now: Instant) -> Decision {
+        self.resumes = None;
         // A key that is on all nodes is also on the quorum that the previous holder relied on (P7).
         let is_everywhere = self.attaches() && self.tally.granted() == parts.quorum.all();
         let voters = if is_everywhere && parts.nodes.all_have_their_data(now) {
@@ -406,9 +410,19 @@ impl PendingRound {
         let Goal::Grant(bid) = &mut self.goal else {
             return false;
         };
+        let register = self.spec.register;
+        if parts
+            .sightings
+            .finds_holder(register, &bid.contest, &self.tally, now)
+        {
+            return false;
+        }
         match bid.contest.next_move(&self.tally, now) {
             Move::Yield => return false,
-            Move::Wait => return true,
+            Move::Wait(until) => {
+                self.resumes = Some(until);
+                return true;
+            }
             Move::Ask => {}
         }
         let mut asked = NodeSet::EMPTY;
@@ -534,6 +548,11 @@ impl PendingRound {
 
     pub(crate) fn started(&self) -> Instant {
         self.tally.started()
+    }
+
+    /// When [`PendingRound::decide`] must be called, even without a reply.
+    pub(crate) fn next_due(&self) -> Instant {
+        self.resumes.unwrap_or(self.expires())
     }
 
     pub(crate) fn expires(&self) -> Instant {

@@ -230,7 +230,10 @@ impl LockContext<'_> {
             return self.serve_next(now);
         };
         let had_to_wait = first.rounds() > 0;
-        let lease = Lease::new(&round, first.spec.clone(), deadline, token, self.parts, now);
+        let mut lease = Lease::new(&round, first.spec.clone(), deadline, token, self.parts, now);
+        if !round.tally().refused().is_empty() {
+            lease.on_contested(self.parts, now);
+        }
         self.entry.state = State::Held(lease);
         self.entry.refusal = None;
         let is_reader = self.entry.is_reader;

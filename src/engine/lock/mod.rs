@@ -107,6 +107,9 @@ impl<'a> LockContext<'a> {
             State::Held(lease) => match lease.request(id) {
                 Some(LeaseRequest::Grant) => {
                     lease.on_late_vote(node, &reply, self.parts, now);
+                    if let Reply::Held { .. } | Reply::Queued { .. } = reply {
+                        lease.on_contested(self.parts, now);
+                    }
                     return lease.poll_spread(self.parts, now);
                 }
                 Some(LeaseRequest::Extension) => {

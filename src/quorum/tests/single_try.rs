@@ -76,7 +76,7 @@ impl World {
         match round.verdict(NOW, (0..scenario.voters).collect()) {
             Verdict::Open => {}
             Verdict::Granted { .. } => *state = Try::Won,
-            Verdict::Failed(_) if contest.next_move(round, NOW) == Move::Wait => {}
+            Verdict::Failed(_) if matches!(contest.next_move(round, NOW), Move::Wait(_)) => {}
             Verdict::Failed(_) if contest.next_move(round, NOW) == Move::Ask => {
                 // Cap the count at `MAX_RETRIES` to keep the number of states finite.
                 contest.retries = MAX_RETRIES.min(contest.retries + 1);

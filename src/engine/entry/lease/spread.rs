@@ -1,8 +1,9 @@
-//! Spreads the key of a lease that nobody will extend to all nodes that answer (P40).
+//! Spreads the key of a lease to all nodes that answer (P34, P40).
 //!
-//! The winner of a contested round may have a bare majority, on which one failed node leaves a ticket unconfirmed. The
-//! losers roll back a moment later, and an ordinary repair (P7) then sets the key in place of theirs. The holder waits for
-//! that, because once a ticket is out, another process may release it, and a key that is set afterwards would stay.
+//! The winner of a contested round may have a bare majority, from which one failed node takes the quorum. The losers
+//! roll back a moment later, and an ordinary repair (P7) then sets the key in place of theirs. A holder that detaches
+//! waits for that, because once a ticket is out, another process may release it, and a key that is set afterwards would
+//! stay.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(2);
 pub(super) struct Spread {
     replies: Vec<oneshot::Sender<()>>,
     until: Instant,
-    /// The end of the pause after the last repair, while it lasts.
+    /// The end of the pause before the next repair, while it lasts.
     resumes: Option<Instant>,
     pause: Duration,
 }
@@ -41,30 +42,50 @@ impl Drop for Spread {
 }
 
 impl Lease {
+    /// Spreads the key at once, and then answers `reply`.
     pub(crate) fn start_spread(
         &mut self,
         reply: oneshot::Sender<()>,
         parts: &mut Parts,
         now: Instant,
     ) {
+        let awaited = self
+            .spread
+            .take()
+            .filter(|spread| !spread.replies.is_empty());
+        let mut spread = awaited.unwrap_or_else(|| self.spread_from(now, parts));
+        spread.replies.push(reply);
+        self.spread = Some(spread);
+        self.poll_spread(parts, now);
+    }
+
+    /// Called when a node has refused the round that won the lease. The repair is delayed, so that a short hold pays
+    /// nothing for it.
+    pub(crate) fn on_contested(&mut self, parts: &Parts, now: Instant) {
+        if self.spread.is_none() && !self.attached {
+            let delay = self.hold.spec().terms.timing.node_timeout() / 2;
+            self.spread = Some(self.spread_from(now.after(delay), parts));
+        }
+    }
+
+    fn spread_from(&self, start: Instant, parts: &Parts) -> Box<Spread> {
         let timeout = self.hold.spec().terms.timing.node_timeout();
         let patience = (parts.rtt.mean() * PATIENCE).clamp(timeout / PATIENCE, timeout);
-        let spread = Spread {
+        Box::new(Spread {
             replies: Vec::new(),
-            until: now.after(patience.min(self.deadline().since(now) / 2)),
-            resumes: None,
+            until: start.after(patience.min(self.deadline().since(start) / 2)),
+            resumes: Some(start),
             pause: FIRST_PAUSE,
-        };
-        self.spread
-            .get_or_insert(Box::new(spread))
-            .replies
-            .push(reply);
-        self.poll_spread(parts, now);
+        })
     }
 
     /// Ends the spread if it is complete or out of time, and otherwise schedules the next repair when that is due.
     pub(crate) fn poll_spread(&mut self, parts: &mut Parts, now: Instant) {
-        let Some(mut spread) = self.spread.take() else {
+        // Unless the holder waits for the result, nothing needs to be looked at during a pause.
+        let is_due = |spread: &mut Box<Spread>| {
+            !spread.replies.is_empty() || spread.resumes.is_none() || spread.due() <= now
+        };
+        let Some(mut spread) = self.spread.take_if(is_due) else {
             return;
         };
         let statuses = parts.nodes.statuses(now);
