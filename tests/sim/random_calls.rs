@@ -56,6 +56,8 @@ fn drive(world: &World) -> Result<Tally, String> {
     world.always(move |_| watched.after_each_step());
     let (tickets, calm) = (Rc::default(), world.chance(2) == 0);
     let closes = calm && world.chance(2) == 0;
+    // Reports of failed nodes would hide a short leak, so half of the worlds with faults go without them.
+    let reports = calm || world.chance(2) == 0;
     if !calm {
         drop(world.spawn_outside(inject_faults(world.clone())));
     }
@@ -63,7 +65,7 @@ fn drive(world: &World) -> Result<Tally, String> {
     let (mut programs, mut clients) = (Vec::new(), Vec::new());
     for _ in 0..1 + world.chance(3) {
         // `attach` waits out an outage as `acquire` does, but only the client's setting limits it.
-        let (process, client) = start(world, WAIT)?;
+        let (process, client) = start(world, WAIT, reports)?;
         clients.extend((!calm).then(|| client.clone()));
         for _ in 0..1 + world.chance(4) {
             let program = Program {
@@ -83,7 +85,9 @@ fn drive(world: &World) -> Result<Tally, String> {
     world.end_outside();
     heal(world);
     world.run_for(SOON)?;
-    let (process, client) = start(world, LIMIT)?;
+    // The release of a grant that a closed connection left unanswered is repeated for twice its silence, or 10 s (P2).
+    let repeats_end = world.elapsed() + (2 * world.elapsed()).max(ms(10_000)) + ms(1_000);
+    let (process, client) = start(world, LIMIT, reports)?;
     let last = world.spawn(process, clear(world.clone(), client, tickets));
     finish(world, &last, "the last one")??;
     world.run_for(SOON)?;
@@ -96,9 +100,10 @@ fn drive(world: &World) -> Result<Tally, String> {
             return Err(format!("left on node {node}: {keys:?}"));
         }
     }
-    if !calm {
-        // The release of a grant that a closed connection left unanswered is repeated, in case it arrives (P2).
-        // And a client reports a node that has failed its last request for up to two minutes.
+    if !reports {
+        world.run_for(repeats_end.saturating_sub(world.elapsed()))?;
+    } else if !calm {
+        // A client reports a node that has failed its last request for up to two minutes.
         world.run_for(ms(125_000))?;
     }
     let before = served(world);
@@ -121,9 +126,10 @@ async fn inject_faults(world: World) {
     }
 }
 
-fn start(world: &World, wait: Duration) -> Result<(ProcessId, Client), String> {
+fn start(world: &World, wait: Duration, reports: bool) -> Result<(ProcessId, Client), String> {
     let config = settings(world, TTL)
         .wait(wait)
+        .client_name(if reports { "program" } else { "off" })
         .restart_guard(RestartGuard::Off)
         .cohort_max_time([ms(0), ms(20), TTL][world.chance(3) as usize])
         .cohort_max_handoffs([1, 3, 64][world.chance(3) as usize]);
