@@ -329,7 +329,8 @@ fn password_change_keeps_held_locks() {
 /// token five minutes after its last use; here it does so after one second.
 #[test]
 fn try_acquire_succeeds_after_the_auth_token_has_expired() {
-    let etcd = with_auth(&["--auth-token-ttl", "1"]);
+    // At the default cost, a login on a busy machine takes longer than a try may.
+    let etcd = with_auth(&["--auth-token-ttl", "1", "--bcrypt-cost", "4"]);
     let (here, there) = (client(&etcd, ODD), client(&etcd, ODD));
     block_on(async {
         drop(take(&here, "other").await);

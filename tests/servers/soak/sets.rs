@@ -18,9 +18,9 @@ use support::*;
 const PROCESSES: usize = 8;
 const PERMITS: usize = 3;
 
-/// How long a permit's queue outlasts a killed waiter: twice the longest interval between checks, which is 2 s for each
-/// permit. No other key of this test lasts as long.
-const SEMAPHORE_QUEUE_TTL: Duration = Duration::from_secs(2 * 2 * PERMITS as u64);
+/// How long a permit's queue can outlast a killed waiter. It must outlast a live waiter's longest pause, which is a
+/// minute for each other permit and twice the interval of up to a minute between checks. The queue blocks nobody (P32).
+const QUEUE_TTL_SECONDS: i64 = 60 * (PERMITS as i64 + 1);
 
 /// The number of tasks in each process. With several tasks, locks are also handed over within a client.
 const TASKS: usize = 3;
@@ -128,8 +128,13 @@ fn sets_and_permits_are_linearizable_under_faults() {
     scene.over();
     heals(&scene);
     let probe = scene.cluster.probe();
-    let gone = eventually(SEMAPHORE_QUEUE_TTL + 10 * SLACK, || {
-        lock_keys(&probe).is_empty()
+    let is_expiring_queue = |(node, key): &(usize, String)| {
+        let mut probe = scene.cluster.iter().nth(*node).unwrap().probe();
+        let left = probe.command(&["TTL", key]).int();
+        key.ends_with(":queue") && matches!(left, Some(0..=QUEUE_TTL_SECONDS))
+    };
+    let gone = eventually(Duration::from_secs(12) + 10 * SLACK, || {
+        lock_keys(&probe).iter().all(is_expiring_queue)
     });
     assert!(gone, "left behind: {:?}", lock_keys(&probe));
     judge(&book.path());
