@@ -89,15 +89,15 @@ fn log_lines(text: &str) -> Vec<&str> {
     lines.map(|line| &line[5..]).collect()
 }
 
-/// The concatenated contents of all files below `directory`.
-fn sources(directory: &Path) -> String {
+/// The contents of all files below `directory`.
+fn sources(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).unwrap();
     let entries = entries.map(|entry| entry.unwrap().path());
     let read = |path: PathBuf| match path.is_dir() {
         true => sources(&path),
-        false => fs::read_to_string(path).unwrap(),
+        false => vec![fs::read_to_string(path).unwrap()],
     };
-    entries.map(read).collect()
+    entries.flat_map(read).collect()
 }
 
 #[test]
@@ -118,6 +118,60 @@ fn dangling_test_reference_is_detected() {
     let read = |file: &str| (file == "tests/a.rs").then(|| "fn here() {}".to_owned());
     let text = "`tests/a.rs` `here`, `tests/a.rs`, `x`; `tests/a.rs` `gone` `tests/b.rs` and `y/z`";
     assert_eq!(dangling(text, read), ["tests/a.rs gone", "tests/b.rs "]);
+}
+
+/// The names of the form `Type::member` in `text` for which no file has both that type's code and such a member.
+fn unknown_members<'a>(text: &'a str, files: &[String]) -> Vec<&'a str> {
+    let words = |text: &str, word: &str| {
+        let is_apart = |letter: char| !letter.is_alphanumeric() && letter != '_';
+        text.contains(word) && text.split(is_apart).any(|found| found == word)
+    };
+    let is_unknown = |name: &&str| {
+        let mut path = name.split('(').next().unwrap().rsplit("::");
+        let (member, owner) = (path.next().unwrap(), path.next().unwrap_or_default());
+        let defines = |line: &str| {
+            ["impl", "enum", "struct"]
+                .iter()
+                .any(|keyword| words(line, keyword))
+                && words(line, owner)
+        };
+        let code = |file: &'_ String, has: &dyn Fn(&str) -> bool| {
+            file.lines()
+                .any(|line| !line.trim().starts_with("//") && has(line))
+        };
+        let mut candidates = files
+            .iter()
+            .filter(|file| file.contains(owner) && file.contains(member));
+        owner.starts_with(char::is_uppercase)
+            && !candidates
+                .any(|file| code(file, &defines) && code(file, &|line| words(line, member)))
+    };
+    let prose = text.split("```").step_by(2);
+    let quoted = prose.flat_map(|part| part.split('`').skip(1).step_by(2));
+    quoted.filter(is_unknown).collect()
+}
+
+#[test]
+fn members_named_in_the_docs_exist() {
+    let hub = ["impl Hub {\n// A turn.\nfn step() {}\n}".to_owned()];
+    assert_eq!(
+        unknown_members("`Hub::step()`, `Hub::turn`, `a::b`", &hub),
+        ["Hub::turn"]
+    );
+    let files = sources(&root().join("src"));
+    let pages = pages();
+    let unknown = pages
+        .iter()
+        .flat_map(|(_, text)| unknown_members(text, &files));
+    let is_foreign = |name: &str| {
+        ["LockManager::", "LockError::", "Duration::"]
+            .iter()
+            .any(|owner| name.starts_with(owner))
+    };
+    assert_eq!(
+        Vec::from_iter(unknown.filter(|name| !is_foreign(name))),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -192,7 +246,7 @@ fn quoted_log_lines_exist_in_the_source() {
     assert_eq!(log_lines("`WARN a b` and `c` or `INFO d`"), ["a b", "d"]);
     let sources = sources(&root().join("src"));
     // A string literal may continue on the next line after a backslash, so join such lines.
-    let sources = sources.replace("\\\n", "");
+    let sources = sources.concat().replace("\\\n", "");
     let plain: String = sources.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut quoted = 0;
     for (page, text) in pages() {
