@@ -70,6 +70,10 @@ async fn transfer(
     to: &Account,
     cents: i64,
 ) -> Result<(), RunError> {
+    // `lock_all` accepts a repeated name, but the writes below need two accounts.
+    if from.name == to.name {
+        return Ok(());
+    }
     let both = client.lock_all([from.name, to.name]);
     both.run(async |held| {
         let (left, more) = (from.cents() - cents, to.cents() + cents);

@@ -145,7 +145,7 @@ impl Client {
     /// While a caller waits for one resource, it holds the resources whose names sort earlier, which blocks other
     /// callers. If many callers constantly want overlapping sets, let them lock one common name instead.
     ///
-    /// If the list is empty or names a resource twice, [`Lock::acquire`] returns an error.
+    /// A resource that is named twice is locked once. If the list is empty, [`Lock::acquire`] returns an error.
     ///
     /// # Round trips
     /// One if all locks are free, occasionally two. If one lock is held: the round trips to acquire that lock, and one

@@ -340,6 +340,21 @@ fn set_release_reports_loss_rather_than_unconfirmed() {
 }
 
 #[test]
+fn repeated_name_is_locked_once() {
+    let world = world(3);
+    let me = process(&world, TTL);
+    let cart = take(&world, &me, me.1.lock_all(["pen", "ink", "pen"]));
+    assert_eq!(cart.resources(), [b"ink", b"pen"]);
+    let account = take(&world, &me, me.1.lock_all(["account"; 1_001]));
+    assert_eq!(account.resources(), [b"account"]);
+
+    let pool = Lock::any(["gpu", "gpu"].map(|name| me.1.lock(name)));
+    let _only = take(&world, &me, pool.clone());
+    let second = world.spawn(me.0, pool.try_acquire());
+    assert!(finish(&world, &second, TTL).unwrap_err().is_contended());
+}
+
+#[test]
 fn invalid_set_is_refused_before_any_request() {
     let world = world(3);
     let me = connected(&world, settings(&world, TTL));
@@ -349,7 +364,10 @@ fn invalid_set_is_refused_before_any_request() {
     let too_long = |lock: Lock| lock.ttl(TTL * 2).auto_extend(false);
     let wrong = [
         (client.lock_all(nothing), "locks = 0"),
-        (client.lock_all(["a", "b", "a"]), "\"a\""),
+        (
+            Lock::all([client.lock("a").shared(), client.lock("a")]),
+            "twice, with different settings",
+        ),
         (client.lock_all(["a", ""]), "resource"),
         (client.semaphore("s", 0), "permits = 0"),
         (client.semaphore("s", 1_001), "permits = 1001"),

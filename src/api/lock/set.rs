@@ -16,7 +16,8 @@ const MAX_LOCKS: usize = 1_000;
 
 impl Lock {
     /// Combines several locks into a set: the caller holds them all, or none. One [`Guard`](crate::Guard) holds the
-    /// set, and has one fencing token for all its resources.
+    /// set, and has one fencing token for all its resources. A lock that is repeated with the same client and settings
+    /// counts once.
     ///
     /// The locks may belong to different clients. For resources of one client, see
     /// [`Client::lock_all`](crate::Client::lock_all). A setting of the set, such as [`Lock::ttl`], applies to each lock
@@ -48,7 +49,7 @@ impl Lock {
     /// `locks`. For a number of equal permits see
     /// [`Client::semaphore`](crate::Client::semaphore).
     ///
-    /// Settings are as for [`Lock::all`].
+    /// Settings and repeated locks are treated as in [`Lock::all`].
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -132,17 +133,19 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), Conf
             }
         }
     }
+    parts.sort_by(|(one, _), (other, _)| one.cmp(other));
+    parts.dedup_by(|(one, part), (other, kept)| one == other && part.has_same_terms(kept));
     if !(1..=MAX_LOCKS).contains(&parts.len()) {
         let (count, problem) = (parts.len().to_string(), "a set has 1 to 1,000 locks");
         return wrong(&count, problem, "name what is to be locked");
     }
-    parts.sort_by(|(one, _), (other, _)| one.cmp(other));
     for pair in parts.windows(2) {
         if let [(one, part), (other, _)] = pair
             && one == other
         {
             let name = crate::error::Printable(&part.resource).to_string();
-            return wrong(&name, "is in the set twice", "name each lock once");
+            let problem = "is in the set twice, with different settings or clients";
+            return wrong(&name, problem, "name each lock once");
         }
     }
     let alike = |what: fn(&Part) -> bool| parts.iter().all(|(_, it)| what(it) == what(&parts[0].1));

@@ -71,12 +71,20 @@ fn permits_limit_concurrent_jobs() {
 }
 
 #[test]
+fn also_may_repeat_a_name() {
+    let site = Site::start(1);
+    for options in [&["run"][..], &["run", "--once-per", "1h"]] {
+        let done = site.run(&[options, &["--also", "job", "job", "echo", "ran"]].concat());
+        assert_eq!((done.code(), &*done.out), (0, "ran\n"), "{done:?}");
+    }
+}
+
+#[test]
 fn invalid_permits_or_lock_set_exits_64() {
     let site = Site::start(1);
     for wrong in [
         &["run", "--permits", "0", "job", "true"][..],
         &["run", "--permits", "1001", "job", "true"],
-        &["run", "--also", "job", "job", "true"],
         &["run", "--also", "other", "--permits", "2", "job", "true"],
     ] {
         let done = site.run(wrong);
