@@ -2,15 +2,17 @@
 //! same rules (P12).
 
 use std::mem;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use rand::Rng;
 
 use super::broadcast::Broadcaster;
 use super::core::Core;
 use crate::clock::Instant;
-use crate::error::{AcquireError, Vote, WaitLimit};
-use crate::proto::FaultKind;
+use crate::error::{AcquireError, Attempt, Vote, WaitLimit};
+use crate::proto::{Fault, FaultKind};
 use crate::quorum::Retry;
 use crate::quorum::backoff::TimeoutBackoff;
 
@@ -79,25 +81,52 @@ impl<'a> Retries<'a> {
         }
     }
 
-    /// Repeats `attempt` while it fails with [`AcquireError::Unavailable`]. The last error describes the whole call.
-    pub(crate) async fn while_unavailable<T, F>(
+    /// Repeats `attempt` on a lease while it fails with [`AcquireError::Unavailable`]. The last error describes the
+    /// whole call.
+    ///
+    /// The caller may be working under that lease, so a repeat is abandoned one `ttl` after the start.
+    pub(crate) async fn for_lease<T, F>(
         mut self,
+        ttl: Duration,
         mut attempt: impl FnMut() -> F,
     ) -> Result<T, AcquireError>
     where
         F: Future<Output = Result<T, AcquireError>>,
     {
+        let mut outcome = attempt().await;
         loop {
-            let mut last = match attempt().await.inspect_err(|error| self.note(error)) {
-                Err(AcquireError::Unavailable(last)) if !self.wait.is_zero() => last,
+            let mut last = match outcome.inspect_err(|error| self.note(error)) {
+                Err(AcquireError::Unavailable(last)) => last,
                 outcome => return outcome,
             };
-            if !self.pause().await? {
-                (last.rounds, last.waited) = (self.failures, self.waited());
-                last.limit = self.limit();
+            let nodes = Broadcaster::start(self.core)?;
+            let expiry = nodes.sleep(ttl.saturating_sub(self.waited()));
+            let repeat = async {
+                if self.was_premature(&last, nodes.node_timeout) {
+                    nodes.sleep(nodes.node_timeout / 8).await?;
+                } else if !self.pause().await? {
+                    return Ok(None);
+                }
+                attempt().await.map(Some)
+            };
+            let repeated = match select(pin!(repeat), pin!(expiry)).await {
+                Either::Left((repeated, _)) => repeated,
+                Either::Right((slept, _)) => slept.map(|()| None),
+            };
+            let Some(repeated) = repeated.transpose() else {
+                (last.rounds, last.waited) = (self.failures.max(1), self.waited());
+                let limit = self.limit().unwrap_or(WaitLimit::Lease(ttl));
+                last.limit = (!self.wait.is_zero()).then_some(limit);
                 return Err(AcquireError::Unavailable(last));
-            }
+            };
+            outcome = repeated;
         }
+    }
+
+    /// Whether a new client has not yet reached a node, which may have the lease's key. Such a round is no attempt.
+    fn was_premature(&self, round: &Attempt, node_timeout: Duration) -> bool {
+        let connecting = Vote::Failed(Fault::not_connected_yet());
+        self.waited() < node_timeout * 2 && round.votes.iter().any(|node| node.vote == connecting)
     }
 
     /// The limit that the call has reached, if any.

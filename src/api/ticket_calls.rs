@@ -15,7 +15,7 @@ impl Client {
     /// process. The new guard holds it for the ticket's TTL, and extends it unless `auto_extend` is off.
     ///
     /// While too few nodes answer, the call tries again as [`Lock::acquire`] does, within the settings `wait` and
-    /// `retry.attempts`. It does not wait for a lease that has ended.
+    /// `retry.attempts`, and for at most the ticket's TTL. It does not wait for a lease that has ended.
     ///
     /// # Errors
     /// [`AttachError::Lost`] if the lease has ended, or if this client already holds it. [`AttachError::Unavailable`]
@@ -63,10 +63,13 @@ impl Client {
     /// same. A renewal never shortens a lease, and never revives one that has ended.
     ///
     /// Any number of tasks and processes may renew and release one ticket at once. While too few nodes answer, the call
-    /// tries again within the settings `wait` and `retry.attempts`.
+    /// tries again within the settings `wait` and `retry.attempts`, and for at most the ticket's TTL.
     ///
-    /// Unlike a guard, a renewal does not restore the key on a node that has lost it. A lease that has to outlast the
-    /// replacement of several nodes needs a guard: see [`Client::attach`].
+    /// **The lease can end while the call is still trying.** So stop the work when the last returned validity is over,
+    /// as the heartbeat in the repository's `docs/switching.md` does.
+    ///
+    /// Unlike a guard, a renewal does not restore the key on a node that has lost it. To restore it before another node
+    /// is replaced, call [`Client::attach`], [`Guard::extend`] and [`Guard::detach`].
     ///
     /// # Errors
     /// [`RenewTicketError::Lost`] if the lease has ended, and [`RenewTicketError::Unavailable`] if no quorum confirmed it
@@ -101,7 +104,8 @@ impl Client {
     }
 
     /// Ends the lease of `ticket`, and never that of a later holder. It is enough that a quorum of nodes answers, with
-    /// or without the key. A guard that has attached the ticket loses the lock.
+    /// or without the key. A guard that has attached the ticket loses the lock. If it belongs to another client, it
+    /// learns of that only at its next extension, and the lock may have a new holder before then.
     ///
     /// Returns `false` if the nodes show that the lease had already ended, by expiry or by another release. That is not
     /// an error, so the call can be repeated, also by several processes at once. While nodes are down, `true` does not

@@ -17,6 +17,8 @@ pub enum WaitLimit {
     Time(Duration),
     /// The setting `retry.attempts`, or [`Lock::retry_attempts`](crate::Lock::retry_attempts).
     Attempts(u32),
+    /// The TTL of the ticket that the call was to renew or attach.
+    Lease(Duration),
 }
 
 impl fmt::Display for WaitLimit {
@@ -24,6 +26,7 @@ impl fmt::Display for WaitLimit {
         match self {
             WaitLimit::Time(wait) => write!(f, "wait = {wait:?}"),
             WaitLimit::Attempts(attempts) => write!(f, "retry.attempts = {attempts}"),
+            WaitLimit::Lease(ttl) => write!(f, "the ticket's ttl = {ttl:?}"),
         }
     }
 }

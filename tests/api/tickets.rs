@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use quorumlock::testing::{Cluster, Node};
-use quorumlock::{AcquireError, Client, LeaseTicket, Lock, Loss, RenewTicketError, blocking};
+use quorumlock::{
+    AcquireError, AttachError, Client, LeaseTicket, Lock, Loss, RenewTicketError, WaitLimit,
+    blocking,
+};
 use tokio::time::{Instant, sleep};
 
 const MS: Duration = Duration::from_millis(1);
@@ -95,6 +98,44 @@ async fn renewal_waits_out_a_stall() {
     assert!(validity > TTL * 9 / 10);
     sleep(validity).await;
     assert!(cluster.copies("job") >= 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_end_with_the_lease() {
+    for fail in [Node::kill, Node::hang] {
+        let (cluster, client) = start().await;
+        let ticket = detached(client.lock("job")).await;
+        cluster.nodes().iter().for_each(fail);
+        let started = Instant::now();
+        let outcomes = tokio::join!(client.renew_ticket(&ticket), client.attach(&ticket));
+        let (Err(RenewTicketError::Unavailable(renew)), Err(AttachError::Unavailable(attach))) =
+            &outcomes
+        else {
+            panic!("{outcomes:?}");
+        };
+        assert!(started.elapsed().abs_diff(TTL) < 5 * MS, "{outcomes:?}");
+        assert_eq!(
+            [renew.limit(), attach.limit()],
+            [Some(WaitLimit::Lease(TTL)); 2]
+        );
+    }
+}
+
+/// The manual's advice for a ticket that must outlast its nodes.
+#[tokio::test(start_paused = true)]
+async fn extended_ticket_outlasts_all_nodes() {
+    let (cluster, client) = start().await;
+    let ticket = detached(client.lock("job").ttl(360 * TTL).long_leases(true)).await;
+    for node in cluster.nodes() {
+        node.restart_empty();
+        sleep(TTL).await;
+        let guard = client.attach(&ticket).await.unwrap();
+        guard.extend().await.unwrap();
+        guard.detach().await.unwrap();
+        sleep(7 * TTL).await;
+        assert_eq!(cluster.copies("job"), 3);
+    }
+    client.renew_ticket(&ticket).await.unwrap();
 }
 
 /// The renewals go on for longer than the first record of the fencing token lasts.

@@ -8,15 +8,13 @@ use std::time::Duration;
 use tokio::sync::{OnceCell, oneshot};
 
 use super::Lock;
-use crate::api::broadcast::Broadcaster;
 use crate::api::core::Core;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::api::retries::Retries;
 use crate::api::ticket::{LeaseTicket, record};
 use crate::engine::{Command, Renew};
-use crate::error::{AcquireError, Vote};
-use crate::proto::Fault;
+use crate::error::AcquireError;
 use crate::quorum::Wait;
 
 impl Lock {
@@ -27,31 +25,16 @@ impl Lock {
         core: &Core,
         ticket: &LeaseTicket,
     ) -> Result<Guard, AcquireError> {
-        let nodes = Broadcaster::start(core)?;
-        let connected_by = nodes.now().after(nodes.node_timeout * 2);
-        let connecting = Vote::Failed(Fault::not_connected_yet());
         let verified = OnceCell::new();
-        let once = || async {
+        let attempt = || async {
             let mut secret = ticket.secret;
             secret.is_verified = *verified
                 .get_or_try_init(|| record::verify(core, ticket))
                 .await?;
             self.claim(Wait::For(Duration::ZERO), Some(&secret)).await
         };
-        let attempt = || async {
-            loop {
-                match once().await {
-                    // A new client may not have reached the nodes that have the key. Such a round is no attempt.
-                    Err(AcquireError::Unavailable(round))
-                        if round.votes.iter().any(|node| node.vote == connecting)
-                            && nodes.now() < connected_by => {}
-                    outcome => return outcome,
-                }
-                nodes.sleep(nodes.node_timeout / 8).await?;
-            }
-        };
         let retries = Retries::new(core, core.settings().retry, self.wait_limit());
-        retries.while_unavailable(attempt).await
+        retries.for_lease(ticket.ttl, attempt).await
     }
 
     /// Extends the lease of `ticket`, which this lock describes, and returns its validity.
@@ -81,7 +64,7 @@ impl Lock {
             outcome.await.unwrap_or(Err(AcquireError::Closed))
         };
         let retries = Retries::new(core, core.settings().retry, self.wait_limit());
-        let deadline = retries.while_unavailable(attempt).await?;
+        let deadline = retries.for_lease(ticket.ttl, attempt).await?;
         Ok(deadline.since(core.source().clock.now()))
     }
 }

@@ -124,14 +124,19 @@ impl Judge<'_> {
     /// settings.md: "A call ends with its last attempt or at the end of `wait`, whichever comes first"
     fn patience(&self, call: &Call) -> Result<(), String> {
         let (settings, took) = (self.settings, call.period.end - call.period.start);
+        // `Client::attach` tries "for at most the ticket's TTL", after which the lease is over.
+        let wait = match call.ticket {
+            Some(_) => call.wait.min(settings.ttl),
+            None => call.wait,
+        };
         let Some(attempts) = call.attempts else {
             return require(
-                took >= call.wait || call.outcome == Outcome::TicketLost,
+                took >= wait || call.outcome == Outcome::TicketLost,
                 "early failure",
             );
         };
         let delays = |default| settings.retry_delay.unwrap_or(default) * (attempts - 1);
-        require(took >= call.wait.min(delays(ms(0))), "early failure")?;
+        require(took >= wait.min(delays(ms(0))), "early failure")?;
         let is_undisturbed =
             |node| cause(&self.dialling(call.process, node), &call.period).is_none();
         let round = if (0..settings.nodes).all(is_undisturbed) {
