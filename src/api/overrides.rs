@@ -18,6 +18,8 @@ pub(crate) struct Overrides {
     pub(super) auto_extend: Option<bool>,
     pub(super) long_leases: Option<bool>,
     pub(super) max_hold: Option<Duration>,
+    /// [`Terms::grace`], in a form that does not enlarge the future of every waiting task.
+    pub(super) grace_millis: u32,
     /// Whether the lock is acquired in shared mode.
     pub(super) shared: bool,
 }
@@ -45,12 +47,14 @@ impl Overrides {
             _ => settings.lease_limit(long_leases),
         };
         let (timing, extend_every) = settings.terms_within(self.ttl, auto_extend, limit)?;
+        let grace = Duration::from_millis(self.grace_millis.into());
         Ok(Arc::new(Terms {
             timing,
             shortened_from: (timing.ttl() < asked).then_some(asked),
             long_leases,
             retry: settings.retry,
-            extend_every,
+            extend_every: extend_every.map(|usual| settings.extension_period(usual, grace)),
+            grace,
             max_hold: self.max_hold.or(settings.max_hold),
             cohort: settings.cohort,
         }))

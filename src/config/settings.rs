@@ -167,6 +167,18 @@ impl Settings {
         }
     }
 
+    /// The interval of extensions for a holder that stops its work `grace` before its lease ends.
+    ///
+    /// The grace and the interval both come out of the outage that the work survives. The command's grace takes almost
+    /// a third of the TTL, so the default interval shrinks from a third to a tenth, which leaves over half.
+    pub(crate) fn extension_period(&self, usual: Duration, grace: Duration) -> Duration {
+        if grace.is_zero() || self.given.extend_every.is_some() {
+            usual
+        } else {
+            usual * 3 / 10
+        }
+    }
+
     fn exact_terms(
         &self,
         own: Option<Duration>,

@@ -23,9 +23,10 @@ pub(super) struct LastChance {
 const ROUND_TRIPS: u32 = 6;
 
 impl LastChance {
-    /// How long before a lease's deadline the attempt starts.
-    pub(super) fn lead(ttl: Duration, rtt: Duration) -> Duration {
-        rtt.saturating_mul(ROUND_TRIPS).clamp(ttl / 20, ttl / 4)
+    /// How long before a lease's deadline the attempt starts. Within the holder's grace it would be too late.
+    pub(super) fn lead(terms: &Terms, rtt: Duration) -> Duration {
+        let ttl = terms.timing.ttl();
+        terms.grace + rtt.saturating_mul(ROUND_TRIPS).clamp(ttl / 20, ttl / 4)
     }
 
     /// Asks for the attempt. The leases of one outage end within an extension period of each other, and share the

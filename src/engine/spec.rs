@@ -60,6 +60,8 @@ pub(crate) struct Terms {
     pub(crate) retry: Retry,
     /// The interval of automatic extensions, or `None` if the holder extends manually.
     pub(crate) extend_every: Option<Duration>,
+    /// How long before the lease's deadline the holder stops its work.
+    pub(crate) grace: Duration,
     /// The longest time for which one holder may keep the lock.
     pub(crate) max_hold: Option<Duration>,
     /// The limits on handing the lock from one caller of this client to the next without releasing it.

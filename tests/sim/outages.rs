@@ -46,6 +46,56 @@ fn holder_survives_a_silent_proxy() {
     }
 }
 
+/// The command ends its job once no more than the grace is left. These are its default graces, with the margin for KILL.
+#[test]
+fn outage_of_half_a_ttl_leaves_the_grace() {
+    for (handshake, ttl, grace) in [
+        (PLAIN, TTL, ms(3_093)),
+        (TLS, TTL, ms(3_093)),
+        (TLS, ms(1_000), ms(313)),
+        (TLS, 3 * TTL, ms(9_699)),
+    ] {
+        for phase in 1..34 {
+            let (world, (id, client)) = one_node(handshake, ttl);
+            let lock = client.lock(JOB).with_grace(grace);
+            let guard = finish(&world, &world.spawn(id, lock.acquire()), ttl).unwrap();
+            run(&world, ttl * phase / 100);
+            world.server(0).dial(Dial::Unanswered);
+            match phase % 3 {
+                0 => world.link(id, 0).reset(Reset::Before),
+                1 => world.link(id, 0).silence(),
+                _ => world.server(0).hang(),
+            }
+            run(&world, ttl / 2);
+            world.server(0).heal();
+            world.server(0).dial(Dial::Works);
+            for _ in 0..50 {
+                let step = ttl / 100;
+                assert!(
+                    guard.remaining() > grace + step,
+                    "{handshake:?}, {ttl:?}, phase {phase}"
+                );
+                run(&world, step);
+            }
+        }
+    }
+}
+
+/// A round trip takes longer than the interval of extensions.
+#[test]
+fn distant_holder_keeps_its_grace() {
+    let world = world(3);
+    (0..3).for_each(|node| world.server(node).latency(ms(75), ms(75)));
+    let config = world.cluster().config().ttl(ms(1_000));
+    let (id, client) = connected(&world, config.node_timeout(ms(400)));
+    let lock = client.lock(JOB).with_grace(ms(300));
+    let guard = finish(&world, &world.spawn(id, lock.acquire()), TTL).unwrap();
+    for _ in 0..500 {
+        run(&world, ms(10));
+        assert!(guard.remaining() > ms(300));
+    }
+}
+
 #[test]
 fn expiring_manual_lease_leaves_the_last_attempt() {
     let (world, holder) = one_node(TLS, TTL);

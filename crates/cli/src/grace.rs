@@ -11,8 +11,6 @@ const MAX_DEFAULT: Duration = Duration::from_secs(10);
 pub(crate) struct Grace {
     /// SIGKILL is sent this long before the lock's validity ends.
     pub(crate) kill_margin: Duration,
-    /// The longest grace period, from SIGTERM to SIGKILL, that fits into the notice.
-    pub(crate) longest: Duration,
     /// The grace period if `--grace` is not given.
     pub(crate) default: Duration,
 }
@@ -25,7 +23,6 @@ impl Grace {
         let half_hold = max_hold.map_or(MAX_DEFAULT, |most| most / 2);
         Grace {
             kill_margin,
-            longest,
             default: (longest / 2).min(MAX_DEFAULT).min(half_hold),
         }
     }

@@ -122,7 +122,11 @@ async fn under_lock(
         } else {
             format!("lock {resource} was lost: {loss}")
         };
-        out.report("lost", explained(text, &plan.client).await);
+        let mut text = explained(text, &plan.client).await;
+        if loss == quorumlock::Loss::Expired {
+            text = format!("{text}; {}", plan.outage_advice());
+        }
+        out.report("lost", text);
         finish::close(&plan.client, guard, &run_label).await;
         return Ok(exit::LOST);
     }

@@ -33,6 +33,7 @@ impl Part {
             auto_extend: overrides.auto_extend.or(set.auto_extend),
             long_leases: overrides.long_leases.or(set.long_leases),
             max_hold: overrides.max_hold.or(set.max_hold),
+            grace_millis: overrides.grace_millis.max(set.grace_millis),
             shared: overrides.shared || set.shared,
         }
     }
@@ -78,7 +79,8 @@ impl Part {
         let limit = Duration::from_millis(self.core.session_limit.load(Relaxed));
         let limit = Some(limit).filter(|limit| !limit.is_zero());
         let has_own = overrides.ttl.or(overrides.max_hold).is_some()
-            || overrides.auto_extend.or(overrides.long_leases).is_some();
+            || overrides.auto_extend.or(overrides.long_leases).is_some()
+            || overrides.grace_millis > 0;
         let mut terms = if has_own || limit.is_some() {
             overrides.terms(self.core.settings(), limit)?
         } else {

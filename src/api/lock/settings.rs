@@ -47,6 +47,14 @@ impl Lock {
         self
     }
 
+    /// For the command, which stops its job `grace` before the lease ends. The lease is extended more often, unless
+    /// `extend_every` is set, and its last attempt to reconnect comes before the grace.
+    #[doc(hidden)]
+    pub fn with_grace(mut self, grace: Duration) -> Self {
+        self.overrides.grace_millis = u32::try_from(grace.as_millis()).unwrap_or(u32::MAX);
+        self
+    }
+
     /// Acquires the lock in shared mode: any number of shared holders may hold it at once. An
     /// exclusive caller waits until the last of them has released it.
     ///

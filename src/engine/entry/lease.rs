@@ -150,7 +150,7 @@ impl Lease {
             presence.may_be_on(tally.rollback_nodes());
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
         };
-        let last_chance_lead = LastChance::lead(terms.timing.ttl(), parts.rtt.mean());
+        let last_chance_lead = LastChance::lead(terms, parts.rtt.mean());
         parts.leases += 1;
         parts.scheduler.change_demand(None, terms.extend_every);
         parts.outbox.count(Meter::Held);

@@ -51,6 +51,7 @@ pub(super) fn terms() -> Terms {
             attempts: None,
         },
         extend_every: Some(ms(300)),
+        grace: ms(0),
         max_hold: None,
         cohort: Cohort {
             max_handoffs: 4,

@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-use quorumlock::{Client, Lock};
+use quorumlock::{Client, Config, Lock, Origin};
 
 use super::super::args::{Common, IfHeld, Run};
 use super::super::exit::{self, Failure};
@@ -21,6 +21,7 @@ const MAX_CONNECT_WAIT: Duration = Duration::from_secs(30);
 /// The validated inputs of a run.
 pub(super) struct Plan<'a> {
     pub(super) args: &'a Run,
+    config: Config,
     pub(super) client: Client,
     /// The lock, set of locks or semaphore to acquire.
     pub(super) lock: Lock,
@@ -55,16 +56,16 @@ impl<'a> Plan<'a> {
             config = config.long_leases(true);
         }
         let client = Client::with_config(config.clone())?;
-        let mut lock = lock(&client, args);
-        let notice = lock.notice()?;
+        let lock = lock(&client, args);
         let max_hold = effective(&config, "max_hold").ok();
         let Grace {
             kill_margin,
-            longest,
             default,
-        } = Grace::new(notice, max_hold);
+        } = Grace::new(lock.notice()?, max_hold);
         let grace = args.grace.unwrap_or(default);
-        if grace > longest {
+        let mut lock = lock.with_grace(grace.saturating_add(kill_margin));
+        let notice = lock.notice()?;
+        if grace > notice.saturating_sub(kill_margin) {
             let whole = |span: Duration| Duration::from_millis(span.as_millis() as u64);
             let text = format!(
                 "--grace = {grace:?}: does not fit: a failed extension shows {:?} before the lock ends, \
@@ -113,6 +114,7 @@ impl<'a> Plan<'a> {
         Ok(Plan {
             args,
             call: Call::of(&client, &lock, args, out)?,
+            config,
             client,
             lock,
             once,
@@ -129,6 +131,30 @@ impl<'a> Plan<'a> {
     pub(super) fn grace(&self) -> Duration {
         let notice = self.lock.notice().unwrap_or_default();
         self.grace.min(notice.saturating_sub(self.kill_margin))
+    }
+
+    /// Says how long an outage the job survives, and which settings make that longer.
+    pub(super) fn outage_advice(&self) -> String {
+        let notice = |lock: &Lock| lock.notice().unwrap_or_default();
+        let grace = self.grace();
+        let outage = notice(&self.lock).saturating_sub(grace + self.kill_margin);
+        let ttl = effective(&self.config, "ttl").unwrap_or_default();
+        let doubled = self.lock.clone().ttl(ttl * 2);
+        let is_capped = notice(&doubled) < notice(&doubled.long_leases(true));
+        let mut text = format!(
+            "these settings let a job survive an outage of about {outage:.1?}; for more, raise --ttl ({ttl:?})"
+        );
+        if is_capped {
+            text.push_str(", above max_ttl with --long-leases");
+        }
+        if !grace.is_zero() {
+            text.push_str(&format!(", or lower --grace ({grace:.1?})"));
+        }
+        let mut rows = self.config.effective().into_iter().flatten();
+        if rows.any(|row| row.name() == "extend_every" && *row.origin() != Origin::Default) {
+            text.push_str(", or lower extend_every");
+        }
+        text
     }
 
     /// The names of all locks whose holders can block this run.

@@ -78,6 +78,41 @@ fn child_gets_its_grace_period_after_sigterm() {
     }
     assert_eq!(done.code(), 76, "{done:?}");
     assert!(site.exists("told") && site.exists("tidied"), "{done:?}");
+    let advice = "raise --ttl (2s), or lower --grace (700.0ms)\n";
+    assert!(done.err.contains(advice), "{done:?}");
+}
+
+#[test]
+fn ended_job_is_told_what_limits_its_lease() {
+    let site = Site::with(3, TTL);
+    let mut command = site.command(&["run", "job", "-c", "touch up; sleep 60"]);
+    command.env("QUORUMLOCK_MAX_TTL", "2s");
+    command.env("QUORUMLOCK_EXTEND_EVERY", "600ms");
+    let run = Running::start(command);
+    site.await_file("up");
+    site.cluster.iter().for_each(Server::kill);
+    let done = run.finish();
+    for advice in ["with --long-leases", "lower extend_every"] {
+        assert!(done.err.contains(advice), "{done:?}");
+    }
+}
+
+/// The outage begins shortly before a guard of the library would make its first extension.
+#[test]
+fn job_survives_an_outage_of_half_its_ttl() {
+    let site = Site::with(1, Duration::from_secs(10));
+    let script = "touch up; until [ -e end ]; do sleep 0.1; done";
+    let mut command = site.command(&["run", "job", "sh", "-c", script]);
+    command.env("QUORUMLOCK_NODE_TIMEOUT", "500ms");
+    let run = Running::start(command);
+    site.await_file("up");
+    std::thread::sleep(site.ttl / 4);
+    site.cluster[0].pause();
+    std::thread::sleep(site.ttl / 2);
+    site.cluster[0].resume();
+    std::fs::write(site.path("end"), "").expect("a file");
+    let done = run.finish();
+    assert_eq!(done.code(), 0, "{done:?}");
 }
 
 #[test]

@@ -80,22 +80,25 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
 /// In the worst case the outage begins just before an extension. After the outage, the client must reconnect, and wait
 /// for the switchover, during which a new primary's replies do not count. Its next attempt to extend may then be
 /// another half `node_timeout` away.
-fn tolerated_outage(settings: &Settings) -> Duration {
+fn tolerated_outage(settings: &Settings, grace: Duration) -> Duration {
     let Ok((timing, every)) = settings.terms(None, true) else {
         return Duration::ZERO;
     };
     let recovery = RECONNECT + settings.switchover() + timing.node_timeout() / 2;
-    (timing.whole()).saturating_sub(every.unwrap_or_default() + recovery)
+    let every = settings.extension_period(every.unwrap_or_default(), grace);
+    timing
+        .whole()
+        .saturating_sub(grace.saturating_add(every + recovery))
 }
 
 fn held_locks(settings: &Settings, grace: Duration) -> String {
-    let outage = tolerated_outage(settings);
+    let outage = tolerated_outage(settings, Duration::ZERO);
     if outage.is_zero() {
         return "can end held locks, since ttl is too short for the switchover".to_owned();
     }
     let survive = "held locks survive if the primary is unavailable for less than about";
     let (whole, early) = (short(outage), short(grace));
-    match outage.saturating_sub(grace) {
+    match tolerated_outage(settings, grace) {
         _ if grace.is_zero() => format!("{survive} {whole}"),
         Duration::ZERO => format!(
             "can stop the command of `run`, whose grace of {early} leaves no time for the switchover. Without a grace, \
@@ -165,7 +168,7 @@ mod tests {
 
     /// With the defaults, the tolerated outage is about 3.8 s: the TTL of 10 s, minus 102 ms of drift, 3333 ms until
     /// the extension, 500 ms to reconnect, 2022 ms of switchover and 250 ms until the retry. A grace period is
-    /// subtracted too.
+    /// subtracted too, but `run` extends after 1000 ms.
     #[test]
     fn reported_tolerable_outage_excludes_recovery_time_and_grace_period() {
         let says = |config, grace_ms, words| {
@@ -177,9 +180,9 @@ mod tests {
         says(
             config(),
             2000,
-            "about 1.8 s under `run` with its grace of 2.0 s, or 3.8 s without",
+            "about 4.1 s under `run` with its grace of 2.0 s, or 3.8 s without",
         );
-        says(config(), 4000, "can stop the command of `run`");
+        says(config(), 7000, "can stop the command of `run`");
         says(config().ttl(Duration::from_secs(3)), 0, "ttl is too short");
     }
 
