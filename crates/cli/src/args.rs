@@ -154,8 +154,9 @@ pub(crate) enum Action {
 /// about to be lost, they get TERM, and KILL before its validity ends. Only processes in a session of their own, such
 /// as daemons and `su -c`, are left alone.
 ///
-/// Signals are passed on: TERM, INT, HUP, QUIT, USR1, USR2, WINCH, TSTP and CONT. A signal that arrives while waiting
-/// for the lock ends the wait. After Ctrl-C, quorumlock itself dies by SIGINT, so that a calling script ends too.
+/// Signals are passed on to all of them: TERM, INT, HUP, QUIT, USR1, USR2, WINCH, TSTP and CONT. A signal that arrives
+/// while waiting for the lock ends the wait. For daemons, --signal-main changes both rules.
+/// After Ctrl-C, quorumlock itself dies by SIGINT, so that a calling script ends too.
 /// Ctrl-Z also stops the extension of the lock: a command that is stopped for longer than the TTL is killed.
 ///
 /// The command gets its arguments as they are, without a shell in between, unless -c is given.
@@ -186,10 +187,14 @@ pub(crate) struct Run {
     /// and rslock. It does not exclude a run without this option
     #[arg(long)]
     pub(crate) plain: bool,
-    /// How long the command has between TERM and KILL when the lock is being lost [default: half of
-    /// the time that is left, up to 10s]
+    /// How long the command has between TERM and KILL when the lock is being lost [default: about
+    /// 0.3 times the TTL, up to 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
+    /// Signal only the command's main process, for a daemon that manages its workers. The other processes
+    /// get TERM once it has ended, and KILL reaches all. HUP, USR1 and USR2 do not end the wait for the lock
+    #[arg(long)]
+    pub(crate) signal_main: bool,
     /// Keep the lock for at least this long, even if the command ends sooner: so only one of many hosts
     /// runs a short job, although their clocks differ. Above max_ttl see --long-leases
     #[arg(long, value_name = "DURATION", value_parser = duration)]

@@ -56,6 +56,8 @@ pub(crate) const RUN: Sections = &[
       every host starts it hourly: one runs it, and another if that one fails
   quorumlock run --schedule '0 3 * * 1-5' --time-zone UTC backup ./backup
       the same for a crontab line, here 03:00 on working days
+  quorumlock run --signal-main --wait forever worker celery -A shop worker
+      run a daemon on one host, while the others stand by
   quorumlock run --also stock orders ./move-orders
       hold two locks, or wait for both
   quorumlock run --permits 3 uploads ./upload

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use quorumlock::Guard;
 use rustix::process::{WaitOptions, wait};
@@ -123,6 +123,15 @@ impl Child {
         groups.extend((!self.gone).then_some(self.leader));
         for group in groups {
             let _ = killpg(group, signal);
+        }
+    }
+
+    /// Sends `signal` to the child alone, or to the rest of the job if the child has been reaped.
+    pub(super) fn signal_main(&mut self, signal: Signal) {
+        if self.code.is_some() {
+            self.signal(signal);
+        } else {
+            let _ = kill(self.leader, signal);
         }
     }
 

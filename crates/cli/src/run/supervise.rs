@@ -104,6 +104,7 @@ pub(super) async fn supervise(
         }
         supervisor.reap();
         supervisor.check();
+        supervisor.note_exit();
         supervisor.report_leftovers();
         supervisor.report_watchdog();
     }
@@ -180,13 +181,24 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Notes the child's own exit. With `--signal-main` that ends the job: the workers of a daemon that has crashed
+    /// would otherwise keep the lock from every standby.
+    fn note_exit(&mut self) {
+        if self.exited.is_none() && self.child.code().is_some() {
+            self.exited = Some(Instant::now());
+            if self.plan.args.signal_main && !self.child.is_gone() {
+                self.child.signal(Signal::SIGTERM);
+                self.child.signal(Signal::SIGCONT);
+            }
+        }
+    }
+
     /// Reports, once, which descendants keep the lock held after the child has exited. Without this report, later runs
     /// of a cron job would be skipped with no explanation.
     fn report_leftovers(&mut self) {
-        if self.leftovers_reported || self.child.code().is_none() {
+        let Some(exited) = self.exited.filter(|_| !self.leftovers_reported) else {
             return;
-        }
-        let exited = self.exited.get_or_insert_with(Instant::now);
+        };
         if exited.elapsed() < REPORT_LEFTOVERS_AFTER
             || !matches!(self.phase, Phase::Running)
             || self.child.is_gone()
@@ -236,7 +248,7 @@ impl Supervisor<'_> {
         self.phase = Phase::Ending {
             since: Instant::now(),
         };
-        self.child.signal(Signal::SIGTERM);
+        self.forward(Signal::SIGTERM);
         // A stopped process cannot handle SIGTERM until it is resumed.
         self.child.signal(Signal::SIGCONT);
         let why = match self.cause() {
@@ -263,7 +275,17 @@ impl Supervisor<'_> {
         match Signal::try_from(signal) {
             Ok(Signal::SIGCHLD) | Err(_) => {}
             Ok(Signal::SIGCONT) => self.resume(),
-            Ok(signal) => self.child.signal(signal),
+            // Job control stops and resumes the whole job.
+            Ok(Signal::SIGTSTP) => self.child.signal(Signal::SIGTSTP),
+            Ok(signal) => self.forward(signal),
+        }
+    }
+
+    fn forward(&mut self, signal: Signal) {
+        if self.plan.args.signal_main {
+            self.child.signal_main(signal);
+        } else {
+            self.child.signal(signal);
         }
     }
 

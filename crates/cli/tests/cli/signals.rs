@@ -131,7 +131,7 @@ fn child_inherits_ignored_signals() {
     let site = Site::start(3);
     let program = env!("CARGO_BIN_EXE_quorumlock");
     let script = format!(
-        "trap '' HUP; exec {program} run job -- sh -c 'grep SigIgn /proc/self/status; \
+        "trap '' HUP; exec '{program}' run job -- sh -c 'grep SigIgn /proc/self/status; \
          kill -HUP $$; echo alive'"
     );
     let mut command = site.command(&[]);
@@ -153,4 +153,74 @@ fn child_inherits_ignored_signals() {
         .stderr(std::process::Stdio::piped());
     let done = Running::start(command).finish();
     assert!(done.out.ends_with("alive\n"), "{done:?}");
+}
+
+/// Starts a daemon that notes each signal in a file. Any signal kills its worker, which otherwise ends when told to.
+fn daemon(site: &Site) -> Running {
+    let script = "for name in TERM INT HUP QUIT USR1 USR2; do trap \": > got-$name\" $name; done; echo $$ > main; \
+                  sh -c 'echo $$ > worker; : > up; until [ -e end ]; do sleep 0.05; done; : > finished' & \
+                  until wait; do :; done";
+    site.spawn_patient(&["run", "--signal-main", "job", "sh", "-c", script])
+}
+
+fn pid_in(site: &Site, file: &str) -> u32 {
+    site.read(file).trim().parse().expect("a number")
+}
+
+#[test]
+fn signal_main_spares_the_workers() {
+    let site = Site::start(1);
+    let run = daemon(&site);
+    site.await_file("up");
+    for (signal, name) in PASSED {
+        run.signal(signal);
+        site.await_file(&format!("got-{name}"));
+    }
+    std::fs::write(site.path("end"), "").expect("a file");
+    assert_eq!(run.finish().code(), 0);
+    assert!(site.exists("finished"));
+}
+
+#[test]
+fn signal_main_kills_the_workers_after_the_grace() {
+    let site = Site::start(1);
+    let run = daemon(&site);
+    site.await_file("up");
+    let worker = pid_in(&site, "worker");
+    site.cluster[0].kill();
+    site.await_file("got-TERM");
+    std::thread::sleep(100 * MS);
+    assert!(is_alive(worker));
+    assert_eq!(run.finish().code(), 76);
+    assert!(!is_alive(worker));
+}
+
+#[test]
+fn signal_main_ends_the_workers_of_a_crashed_daemon() {
+    let site = Site::start(1);
+    let run = daemon(&site);
+    site.await_file("up");
+    send_signal(pid_in(&site, "main"), libc::SIGKILL).expect("it runs");
+    assert_eq!(run.finish().code(), 128 + libc::SIGKILL);
+    assert!(!is_alive(pid_in(&site, "worker")));
+}
+
+#[test]
+fn standby_ignores_reloads_but_not_a_stop() {
+    let site = Site::start(1);
+    site.occupy("job", 2 * LIMIT);
+    let [reloaded, stopped] = [daemon(&site), daemon(&site)];
+    for standby in [&reloaded, &stopped] {
+        // The watchdog starts after the handlers are installed.
+        assert!(eventually(LIMIT, || standby.find_watchdog().is_some()));
+        for signal in [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2] {
+            standby.signal(signal);
+        }
+    }
+    stopped.signal(libc::SIGTERM);
+    assert_eq!(stopped.finish().code(), 128 + libc::SIGTERM);
+    std::fs::write(site.path("end"), "").expect("a file");
+    site.vacate("job");
+    assert_eq!(reloaded.finish().code(), 0);
+    assert!(site.exists("finished") && !site.exists("got-HUP"));
 }
