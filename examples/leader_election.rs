@@ -55,7 +55,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     println!("{name} leaves");
     // Waits until the nodes have released the lock, so that the next leader can start at once.
-    Ok(client.close().await?)
+    if let Err(error) = client.close().await {
+        // In an outage the locks expire instead, so the shutdown has not failed.
+        eprintln!("{error}");
+    }
+    Ok(())
 }
 
 /// The leader's work for one term. It is cancelled at an `await` when the lock is lost.

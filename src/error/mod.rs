@@ -293,4 +293,30 @@ impl RunError {
     pub fn is_contended(&self) -> bool {
         matches!(self, RunError::Acquire(error) if error.is_contended())
     }
+
+    /// Whether trying again later can help. That includes a lost lock, unless `max_hold` or this client ended it.
+    /// After a loss **some or all of the work may have been done**, so it must be safe to repeat.
+    ///
+    /// ```
+    /// use quorumlock::{Loss, RunError};
+    ///
+    /// assert!(RunError::Lost(Loss::Expired).is_retryable());
+    /// assert!(!RunError::Lost(Loss::MaxHold).is_retryable());
+    /// ```
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            RunError::Acquire(error) => error.is_retryable(),
+            RunError::Lost(loss) => !loss.is_own() && *loss != Loss::MaxHold,
+        }
+    }
+
+    /// How long there will be no locks, if that is known: see [`Attempt::retry_after`].
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        match self {
+            RunError::Acquire(error) => error.retry_after(),
+            RunError::Lost(_) => None,
+        }
+    }
 }

@@ -18,6 +18,7 @@ mod in_memory;
 mod jobs;
 mod long_ttls;
 mod ready;
+mod recipes;
 mod retry;
 mod shapes;
 mod switching;

@@ -19,7 +19,9 @@ impl Lock {
     /// that no quorum confirms is only logged, because the lock was held until the work ended.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the work and releases the lock.
+    /// Dropping the future drops the work and releases the lock, as when an HTTP client disconnects. **A thread, child
+    /// process or remote call that the work has started then goes on without the lock.** To prevent that, pass this
+    /// future to `tokio::spawn`, or follow "Work that cannot be cancelled" in the repository's `docs/recipes.md`.
     ///
     /// # Round trips
     /// Those of [`Lock::acquire`], and one for the release.

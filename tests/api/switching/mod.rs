@@ -1,6 +1,7 @@
 //! Services that come from rslock or `SET NX`: the recipes of docs/switching.md, and the calls that use them.
 
 mod call_sites;
+mod heartbeat;
 mod mishaps;
 mod recipes;
 

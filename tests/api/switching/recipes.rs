@@ -1,12 +1,13 @@
-//! The code of docs/switching.md.
+//! The code of docs/switching.md, and the calls that its text describes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use quorumlock::{Client, Config, Guard, Lock, LockState, RestartGuard};
+use quorumlock::{Client, Config, Guard, Lock, LockState, RenewTicketError, RestartGuard};
 use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub async fn try_lock(lock: Lock) -> Result<Option<Guard>> {
     match lock.try_acquire().await {
@@ -75,6 +76,27 @@ pub async fn renew_by_token(client: &Client, token: &str) -> Result<()> {
 /// Returns `false` if the lease had already ended.
 pub async fn unlock_by_token(client: &Client, token: &str) -> Result<bool> {
     Ok(client.release_ticket(&token.parse()?).await?)
+}
+
+pub async fn with_heartbeat<W: Future>(client: &Client, token: &str, work: W) -> Result<W::Output> {
+    let ticket = token.parse()?;
+    let validity = client.renew_ticket(&ticket).await?;
+    let mut end = Instant::now() + validity;
+    let heartbeat = async {
+        loop {
+            sleep((end - Instant::now()) / 3).await;
+            let renewal = timeout_at(end, client.renew_ticket(&ticket)).await;
+            match renewal.context("lease expired")? {
+                Err(RenewTicketError::Unavailable(_)) => {}
+                validity => end = Instant::now() + validity?,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        lost = heartbeat => lost,
+        output = work => Ok(output),
+    }
 }
 
 pub async fn is_locked(client: &Client, name: &str) -> Result<bool> {

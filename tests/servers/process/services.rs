@@ -174,8 +174,8 @@ fn axum_example_maps_lock_outcomes_to_http_statuses() {
         "{text}"
     );
 
-    // The first request holds the lock for an hour, so a second request times out and gets status 409.
-    let gone = ask(address, 3_600_000);
+    // The first request holds the lock for ten seconds, so a second request times out and gets status 409.
+    let gone = ask(address, 10_000);
     let held = || {
         nodes
             .probe()
@@ -189,8 +189,9 @@ fn axum_example_maps_lock_outcomes_to_http_statuses() {
     assert!(status == 409 && text.contains("retry-after: 1"), "{text}");
     assert!(!text.contains("127.0.0.1"), "{text}");
 
-    // A disconnect cancels the request, which releases the lock.
+    // A disconnect cancels the request, but its work goes on and keeps the lock.
     drop(gone);
+    assert_eq!(answer(ask(address, 0)).0, 409);
     assert!(eventually(PATIENCE, || held() == 0));
     assert_eq!(answer(ask(address, 0)).0, 200);
 
@@ -200,8 +201,9 @@ fn axum_example_maps_lock_outcomes_to_http_statuses() {
     assert!(status == 503 && text.contains("retry-after: 5"), "{text}");
     assert!(!text.contains("127.0.0.1"), "{text}");
     service.says("timed out");
-    nodes.iter().for_each(support::Server::resume);
+    // The service leads, and cannot release that lock. Its shutdown succeeds all the same.
     service.end();
+    nodes.iter().for_each(support::Server::resume);
 }
 
 #[support::tier(full, "builds examples/services")]

@@ -45,7 +45,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     services::told_to_end().await?;
     scheduler.shutdown().await?;
     // Closing the client stops a job that is still running, so that another host can take over.
-    Ok(client.close().await?)
+    if let Err(error) = client.close().await {
+        // In an outage the locks expire instead, so the shutdown has not failed.
+        eprintln!("{error}");
+    }
+    Ok(())
 }
 
 async fn tick(client: &Client, host: &str, period: Duration) {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `settings.rs` | the lock settings inside the service's own config file |
 //! | `main.rs` | a readiness route, and graceful shutdown |
-//! | `reports.rs` | a lock around a request, and the status for each error |
+//! | `reports.rs` | a lock around work that outlives a cancelled request, and the status for each error |
 //! | `scheduler.rs` | an election that steps down on SIGTERM, and its test on tokio's paused clock |
 //!
 //! ```text
@@ -30,6 +30,7 @@ use quorumlock::Client;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::reports::Reports;
 use crate::settings::Settings;
 
 #[tokio::main]
@@ -37,10 +38,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let settings = Settings::load()?;
     // Creating a client does no I/O, so the service can start even while its nodes are down.
     let client = Client::with_config(settings.locks)?;
+    let reports = Reports::new(client.clone());
     let routes = Router::new()
         .route("/ready", get(ready))
+        .with_state(client.clone())
         .route("/reports/{name}", post(reports::write))
-        .with_state(client.clone());
+        .with_state(reports.clone());
     let listener = TcpListener::bind(settings.listen).await?;
     let address = listener.local_addr()?.to_string();
     println!("listening on {address}");
@@ -61,9 +64,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let election = async { Ok(scheduler::run(&client, &address, &shutdown, digest).await?) };
     // The leader steps down at once, while the server still finishes its requests.
     tokio::try_join!(signal, server, election)?;
+    reports.finished().await;
 
     // Wait until the nodes have confirmed the releases.
-    Ok(client.close().await?)
+    if let Err(error) = client.close().await {
+        // In an outage the locks expire instead, so the shutdown has not failed.
+        eprintln!("{error}");
+    }
+    Ok(())
 }
 
 /// The readiness probe. The error contains node addresses, so it is logged instead of being sent to the HTTP client.

@@ -7,8 +7,8 @@
 //! | 503 | too few nodes answer, or the lock was lost: nobody knows who may write |
 //! | 500 | this service is set up wrong, or the nodes refuse to serve it |
 //!
-//! When the HTTP client disconnects, axum drops the handler's future, which stops the work and
-//! releases the lock.
+//! When the HTTP client disconnects, axum drops the handler's future, but the thread that writes the report goes on.
+//! So a task of its own holds the guard, and a retry gets 409 until the report is written.
 
 use std::error::Error;
 use std::fmt;
@@ -18,8 +18,10 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::{IntoResponse, Response};
-use quorumlock::{AcquireError, Client, Held, RunError};
+use quorumlock::{Client, Held, ReleaseError, RunError};
 use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::task::{JoinError, spawn_blocking};
 
 /// How long a request waits for the lock. Keep it below the HTTP client's timeout.
 const DEADLINE: Duration = Duration::from_millis(500);
@@ -31,20 +33,48 @@ pub struct Effort {
     ms: u64,
 }
 
+#[derive(Clone)]
+pub struct Reports {
+    client: Client,
+    /// Each report in progress has a receiver.
+    running: watch::Sender<()>,
+}
+
+impl Reports {
+    pub fn new(client: Client) -> Self {
+        let running = watch::Sender::new(());
+        Reports { client, running }
+    }
+
+    /// Waits for the reports of cancelled requests, of which the server's graceful shutdown knows nothing.
+    pub async fn finished(&self) {
+        self.running.closed().await;
+    }
+}
+
 pub async fn write(
-    State(client): State<Client>,
+    State(reports): State<Reports>,
     Path(name): Path<String>,
     Query(effort): Query<Effort>,
 ) -> Result<String, Refusal> {
-    let lock = client.lock(format!("report/{name}")).wait(DEADLINE);
-    let written = lock.run(async |held| report(&held, &name, effort).await);
-    Ok(written.await??)
+    let lock = reports.client.lock(format!("report/{name}")).wait(DEADLINE);
+    let guard = lock.acquire().await.map_err(RunError::from)?;
+    let (held, running) = (guard.held(), reports.running.subscribe());
+    let task = tokio::spawn(async move {
+        let _running = running;
+        let written = spawn_blocking(move || report(&held, &name, effort)).await;
+        (written, guard.release().await)
+    });
+    match task.await? {
+        (_, Err(ReleaseError::Lost(loss))) => Err(RunError::Lost(loss).into()),
+        (written, _) => Ok(written??),
+    }
 }
 
-/// The work, which is cancelled at an `await` when the lock is lost. Its write carries the fencing token, so a store
-/// that compares tokens can refuse a late write (`quorumlock::fence`).
-async fn report(held: &Held, name: &str, effort: Effort) -> Result<String, StoreError> {
-    tokio::time::sleep(Duration::from_millis(effort.ms)).await;
+/// The work, which blocks and so cannot be cancelled. Its write carries the fencing token, so a store that compares
+/// tokens can refuse a late write (`quorumlock::fence`).
+fn report(held: &Held, name: &str, effort: Effort) -> Result<String, StoreError> {
+    std::thread::sleep(Duration::from_millis(effort.ms));
     match held.is_held() {
         true => Ok(format!("{name} written, token {}\n", held.fencing_token())),
         false => Err(StoreError),
@@ -67,6 +97,7 @@ impl Error for StoreError {}
 pub enum Refusal {
     Lock(RunError),
     Store(StoreError),
+    Panic(JoinError),
 }
 
 impl From<RunError> for Refusal {
@@ -81,23 +112,26 @@ impl From<StoreError> for Refusal {
     }
 }
 
+impl From<JoinError> for Refusal {
+    fn from(error: JoinError) -> Self {
+        Refusal::Panic(error)
+    }
+}
+
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        let error = match self {
-            Refusal::Lock(error) => error,
-            Refusal::Store(error) => return broken(&error),
-        };
-        match error {
+        match self {
             // The nodes are healthy, and another request holds the lock.
-            RunError::Acquire(AcquireError::Contended(_)) => {
+            Refusal::Lock(error) if error.is_contended() => {
                 let text = "this report is being written by another request\n";
                 (StatusCode::CONFLICT, [(RETRY_AFTER, "1")], text).into_response()
             }
             // Whether the lock is held is unknown: the cause is with the nodes or the network.
-            RunError::Acquire(error) if error.is_retryable() => unavailable(&error),
-            RunError::Acquire(AcquireError::Closed) | RunError::Lost(_) => unavailable(&error),
+            Refusal::Lock(error) if error.is_retryable() => unavailable(&error),
             // Wrong credentials, permissions or settings: a retry would fail in the same way.
-            error => broken(&error),
+            Refusal::Lock(error) => broken(&error),
+            Refusal::Store(error) => broken(&error),
+            Refusal::Panic(error) => broken(&error),
         }
     }
 }
@@ -109,8 +143,9 @@ fn broken(cause: &dyn Error) -> Response {
     (StatusCode::INTERNAL_SERVER_ERROR, "internal error\n").into_response()
 }
 
-fn unavailable(cause: &dyn Error) -> Response {
+fn unavailable(cause: &RunError) -> Response {
     println!("unavailable: {cause}");
     let status = StatusCode::SERVICE_UNAVAILABLE;
-    (status, [(RETRY_AFTER, "5")], "try again later\n").into_response()
+    let seconds = cause.retry_after().map_or(5, |left| left.as_secs() + 1);
+    (status, [(RETRY_AFTER, seconds)], "try again later\n").into_response()
 }

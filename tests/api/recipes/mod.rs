@@ -1,0 +1,111 @@
+//! The recipes of docs/recipes.md for request handlers and shutdown.
+
+mod http_status;
+mod run_to_end;
+mod serve;
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::Context;
+use quorumlock::testing::{Cluster, Node};
+use quorumlock::{Client, Lock};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use self::http_status::http_status;
+use self::run_to_end::run_to_end;
+use self::serve::serve;
+
+const TTL: Duration = Duration::from_secs(10);
+
+#[test]
+fn page_shows_the_tested_code() {
+    for file in [
+        include_str!("http_status.rs"),
+        include_str!("run_to_end.rs"),
+        include_str!("serve.rs"),
+    ] {
+        let (_, code) = file.split_once("\n\n").unwrap();
+        assert!(
+            include_str!("../../../docs/recipes.md").contains(code),
+            "{code}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn thread_of_a_cancelled_request_keeps_the_lock() {
+    let lock = Client::in_memory(3).lock("job");
+    let ((begin, begun), (end, ended)) = (oneshot::channel(), mpsc::channel());
+    let render = move || (begin.send(()), ended.recv());
+    let request = tokio::spawn(run_to_end(lock.clone(), |_held| spawn_blocking(render)));
+    begun.await.unwrap();
+    request.abort();
+    assert!(request.await.unwrap_err().is_cancelled());
+    let retry = lock.clone().wait(TTL / 50).await;
+    assert!(retry.unwrap_err().is_contended());
+    end.send(()).unwrap();
+    assert!(lock.await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_waiter_starts_no_work() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let lock = cluster.client().lock("job");
+    for _ in 0..4 {
+        let request = run_to_end(lock.clone(), |_held| sleep(3 * TTL));
+        assert!(timeout(TTL / 2, request).await.is_err());
+    }
+    assert_eq!(cluster.copies("job"), 3);
+    sleep(TTL * 11 / 10).await;
+    assert_eq!(cluster.copies("job"), 0);
+}
+
+/// The statuses of two handlers, one with `run` and one with `acquire`, whose work takes two TTLs.
+async fn statuses(lock: Lock) -> [u16; 2] {
+    let work = |_held| sleep(2 * TTL);
+    let (run, acquire) = tokio::join!(lock.run(work), run_to_end(lock.clone(), work));
+    [run.context("report"), acquire.context("report")]
+        .map(|outcome| outcome.map_or_else(|error| http_status(&error), |()| 200))
+}
+
+#[tokio::test(start_paused = true)]
+async fn statuses_survive_anyhow() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let client = cluster.client();
+    let lock = || client.lock("job");
+    assert_eq!(statuses(lock()).await, [200; 2]);
+    assert_eq!(statuses(client.lock("")).await, [500; 2]);
+    assert_eq!(statuses(lock().max_hold(TTL)).await, [500; 2]);
+    assert_eq!(statuses(lock().auto_extend(false)).await, [503; 2]);
+    let _holder = cluster.client().lock("job").await.unwrap();
+    assert_eq!(statuses(lock()).await, [409; 2]);
+    cluster.nodes().iter().for_each(Node::kill);
+    assert_eq!(statuses(lock()).await, [503; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_succeeds_after_retry_after() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let lock = cluster.client().lock("job").wait(TTL / 10);
+    lock.run(async |_held| ()).await.unwrap();
+    sleep(2 * TTL).await;
+    cluster.nodes().iter().for_each(Node::restart_with_data);
+    let error = lock.run(async |_held| ()).await.unwrap_err();
+    sleep(error.retry_after().unwrap()).await;
+    lock.run(async |_held| ()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_stops_cleanly_in_an_outage() {
+    let cluster = Cluster::with_tokio_clock(3);
+    let sigterm = async {
+        sleep(TTL).await;
+        assert_eq!(cluster.copies("scheduler"), 3);
+        cluster.nodes().iter().for_each(Node::hang);
+    };
+    let server = tokio::spawn(async {});
+    serve(&cluster.client(), server, sigterm).await.unwrap();
+}

@@ -1,0 +1,15 @@
+//! "Work that cannot be cancelled" in docs/recipes.md.
+
+use quorumlock::{Held, Lock, ReleaseError, RunError};
+
+pub async fn run_to_end<W>(lock: Lock, start: impl FnOnce(Held) -> W) -> anyhow::Result<W::Output>
+where
+    W: Future<Output: Send> + Send + 'static,
+{
+    let guard = lock.acquire().await?;
+    let work = start(guard.held());
+    match tokio::spawn(async { (work.await, guard.release().await) }).await? {
+        (_, Err(ReleaseError::Lost(loss))) => Err(RunError::Lost(loss).into()),
+        (output, _) => Ok(output),
+    }
+}

@@ -1,0 +1,19 @@
+//! "Report readiness and shut down" in docs/recipes.md.
+
+/// `server` ends with its last request, as with axum's `with_graceful_shutdown`.
+pub async fn serve(
+    client: &quorumlock::Client,
+    server: tokio::task::JoinHandle<()>,
+    sigterm: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let work = async |_leader| std::future::pending().await;
+    tokio::select! {
+        result = client.lock("scheduler").lead("web-1", work) => result?,
+        () = sigterm => {} // Dropping the campaign resigns.
+    }
+    server.await?;
+    if let Err(error) = client.close().await {
+        eprintln!("{error}"); // An outage: the locks expire instead.
+    }
+    Ok(())
+}
