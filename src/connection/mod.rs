@@ -110,7 +110,7 @@ pub(crate) struct Connection {
     /// Why there is no connection.
     last_fault: Fault,
     activity: Activity,
-    /// The socket of the last connection that was given up while it was silent.
+    /// The socket of the last connection that was given up with requests that must not arrive late.
     abandoned: Option<SocketId>,
     /// Whether the client has been asked for a lock. A client that only inspects locks writes nothing.
     takes_locks: bool,

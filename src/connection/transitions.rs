@@ -4,6 +4,7 @@ use std::mem;
 
 use super::channel::Channel;
 use super::dialler::{Candidate, Purpose};
+use super::pending_releases::owner_of_new_key;
 use super::probes::{ProbeRule, Probes};
 use super::{Connection, Outage, STABLE_AFTER, Session, State};
 use crate::clock::Instant;
@@ -105,9 +106,9 @@ impl Connection {
         let unopened = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
         let mut closed = mem::replace(&mut self.channel, unopened);
         let silence = now.since(closed.oldest_sent().unwrap_or(now));
-        if self.is_connected() && (self.is_silent() || !self.is_ready()) {
-            self.abandoned = self.socket();
-        }
+        let silent_socket = self
+            .socket()
+            .filter(|_| self.is_silent() || !self.is_ready());
         (self.session, self.releases_resent, self.held.period) = (None, None, None);
         self.held.fail(why);
         self.dialler.candidates.clear();
@@ -118,6 +119,9 @@ impl Connection {
         // their callers keep waiting.
         let fails_releases = self.is_down() || self.is_ready() && !why.is_after_idle();
         let unanswered = closed.close(why, &mut self.events);
+        if silent_socket.is_some() && !is_worth_delivering(&unanswered) {
+            self.abandoned = silent_socket;
+        }
         self.pending_releases.on_closed(&unanswered, silence, now);
         for work in unanswered {
             let id = match work {
@@ -250,4 +254,15 @@ impl Connection {
             self.dial(now);
         }
     }
+}
+
+/// Whether the kernel should go on retransmitting the requests of a closed connection. That delivers a release even
+/// after this process has exited. But a late request that sets a key would block the lock (P2).
+fn is_worth_delivering(unanswered: &[Work]) -> bool {
+    unanswered
+        .iter()
+        .any(|work| matches!(work, Work::Release(_)))
+        && unanswered
+            .iter()
+            .all(|work| owner_of_new_key(work).is_none())
 }

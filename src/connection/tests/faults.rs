@@ -594,3 +594,30 @@ fn long_lease_does_not_keep_expired_releases_pending() {
     let pending = bench.node.pending_releases.unconfirmed();
     assert!(pending.map(|release| &release.key).eq([&key("long")]));
 }
+
+/// A job that ends during an outage exits, and only the kernel can still deliver its release.
+#[test]
+fn silent_socket_is_reset_unless_it_only_frees_locks() {
+    let is_reset = |ops: &[Op]| {
+        let mut bench = Bench::ready();
+        for (id, op) in (1..).zip(ops) {
+            bench.ask(id, op.clone());
+        }
+        bench.commands();
+        bench.wait(TIMEOUT);
+        bench.wait(TIMEOUT);
+        bench
+            .node
+            .reconnect(FaultKind::NotServing.into(), bench.now);
+        bench.node.must_reset(bench.socket)
+    };
+    let (restoration, release) = (extend(), release(Instant::FAR));
+    let mut renewal = extend();
+    if let Op::Extend { restore, .. } = &mut renewal {
+        *restore = false;
+    }
+    assert!(!is_reset(&[renewal.clone(), release.clone()]));
+    assert!(is_reset(&[renewal]));
+    assert!(is_reset(&[grant(), release.clone()]));
+    assert!(is_reset(&[restoration, release]));
+}
