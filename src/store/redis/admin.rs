@@ -6,6 +6,7 @@ use redis::{FromRedisValue, InfoDict, Value, from_redis_value_ref};
 
 use super::encoding::digits;
 use super::errors::fault;
+use super::identity::Info;
 use super::pipeline::Pipeline;
 use super::restricted::{optional_commands, read_clock};
 use super::{Script, plain};
@@ -316,6 +317,10 @@ impl NodeReport {
     fn read(info: &Value, save: &Value, fsync: &Value, min_replicas: &Value) -> NodeReport {
         let setting = |value| Some(parse::<(String, String)>(value).ok()?.1);
         let info = parse::<String>(info).unwrap_or_default();
+        let (replicas, online) = (
+            Info(&info).replicas(),
+            info.matches(",state=online").count(),
+        );
         let info = InfoDict::new(&info);
         let text = |name: &str| {
             let text = info.get::<String>(name).map(|text| printable(&text));
@@ -350,6 +355,9 @@ impl NodeReport {
             eviction_policy: text("maxmemory_policy"),
             cluster: flag("cluster_enabled"),
             replicas: info.get("connected_slaves"),
+            // A server keeps its backlog for an hour after its last replica has left.
+            awaits_replica: flag("repl_backlog_active") == Some(true)
+                && (online as u64) < replicas.max(1),
             // `INFO` has this line only while `min-replicas-to-write` is in force. So if `CONFIG` is not available, the
             // value is known to be at least 1.
             min_replicas: text("min_slaves_good_slaves").map(|_| {

@@ -63,7 +63,7 @@ pub(super) fn judge(
         votes,
         may_fail: votes.saturating_sub(quorum.needed()),
         may_restart: None,
-        all_serve: all_keep_up && votes == nodes.len(),
+        all_serve: all_keep_up && votes == nodes.len() && topology::unrecovered(&nodes).is_none(),
         clock_spread,
         nodes,
         findings: Vec::new(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::exposure::{Exposure, Leases};
 use super::report::{Finding, Report};
-use super::restarts::are_independent;
+use super::topology;
 use crate::api::admin::scan::LISTING;
 use crate::api::admin::text::short;
 use crate::api::broadcast::Broadcaster;
@@ -59,11 +59,15 @@ impl Client {
     /// count a node, and no lease depends on every node that has its key. A [long lease](crate::Lock::long_leases) has
     /// accepted that risk, and only gets a note.
     ///
+    /// On Sentinel and Cluster, all witnesses must also name the same primaries, and the replicas must be in sync. If
+    /// every lock needs one server, such as the primary of a single service, no wait can make its restart free. A yes
+    /// then means that the set-up has recovered from the last restart, and a warning names that server.
+    ///
     /// The five seconds are spent even if `wait` is shorter. Unlike [`Client::check`], the call begins the restart
     /// delay of a node that has come back empty.
     ///
     /// # Errors
-    /// [`AcquireError::Invalid`] unless there are three or more independent Redis or Valkey nodes.
+    /// [`AcquireError::Invalid`] unless the nodes are Sentinel services, a cluster, or at least three Redis or Valkey servers.
     /// [`AcquireError::Closed`] or [`AcquireError::Thread`] if the client cannot run.
     ///
     /// # Cancel safety
@@ -91,9 +95,11 @@ impl Client {
         wait: Duration,
         mut progress: impl FnMut(&Finding, Option<Duration>),
     ) -> Result<Report, AcquireError> {
-        if !are_independent(self.core().settings()) || self.quorum().spare() == 0 {
-            let problem =
-                "a restart can be checked only for three or more independent Redis or Valkey nodes";
+        let settings = self.core().settings();
+        let has_spare = self.quorum().spare() > 0;
+        let has_witnesses = settings.nodes.iter().any(|node| node.topology.is_some());
+        if settings.is_store() || !has_spare && !has_witnesses {
+            let problem = "a restart can be checked only for Sentinel, Cluster, or three or more Redis or Valkey nodes";
             return Err(ConfigError::new(problem, "use the plain check").into());
         }
         let nodes = Broadcaster::start(self.core())?;
@@ -115,6 +121,9 @@ impl Client {
             is_final |= steady >= 2 * SETTLE;
             let verdict = if !report.all_serve || steady < SETTLE {
                 Err(unsettled(&report, steady))
+            } else if !has_spare {
+                // Every lease is on a bare quorum, and clients have no other node for their reports.
+                Ok(Vec::new())
             } else if let Some(obstacle) = self.client_without_a_node(&report).await {
                 // That client does not ask all nodes for its new leases.
                 exposed = None;
@@ -124,7 +133,7 @@ impl Client {
             };
             report.may_restart = Some(verdict.is_ok());
             let mut findings = match verdict {
-                Ok(notes) => notes,
+                Ok(notes) => [topology::indispensable(&report), notes].concat(),
                 Err(obstacle) if is_final && self.now().since(started) >= wait => {
                     vec![obstacle.finding]
                 }
@@ -174,9 +183,15 @@ impl Client {
         else {
             return Ok(notes);
         };
+        // A primary may have spent most of its uptime as a replica. Only its vote dates the promotion.
+        let promoted = ours.restart_delay.saturating_add(steady);
         let youngest = views
             .iter()
-            .map(|view| view.data_age)
+            .zip(&report.nodes)
+            .map(|(view, node)| match node.primary {
+                Some(_) => view.data_age.min(promoted),
+                None => view.data_age,
+            })
             .min()
             .unwrap_or_default();
         let left = delay
@@ -188,7 +203,7 @@ impl Client {
         let cause = if listing.complete {
             "another client has a different restart_guard or restart_delay"
         } else {
-            "the locks are too many to list, or +scan is missing"
+            "the keys are too many to list, or +scan is missing"
         };
         let measured = format!("{cause}, so each node must be up for over {}", show(delay));
         Err(Obstacle::passing(measured, left))
@@ -225,7 +240,10 @@ fn unsettled(report: &Report, steady: Duration) -> Obstacle {
     let without_vote = report.nodes.iter().filter(|node| !node.votes);
     let Some(node) = without_vote.max_by_key(|node| node.votes_in.unwrap_or(Duration::MAX)) else {
         let remedy = "correct what the other findings say about latency or clocks";
-        return Finding::warning("not all nodes keep up", remedy).into();
+        let slow = || Finding::warning("not all nodes keep up", remedy);
+        return topology::unrecovered(&report.nodes)
+            .unwrap_or_else(slow)
+            .into();
     };
     let name = &node.name;
     if let Some(left) = node.votes_in {

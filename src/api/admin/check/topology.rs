@@ -1,7 +1,9 @@
 //! Findings about nodes whose primary can change: their replicas, their cluster slots, and their witnesses (the
 //! sentinels or cluster members that report the primary's address).
 
-use super::report::{Finding, NodeReport};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::report::{Finding, NodeReport, Report};
 use crate::api::admin::text::short;
 use crate::config::Settings;
 use crate::proto::{Cause, Fault, FaultKind, Locator};
@@ -89,6 +91,13 @@ fn witnesses(node: &NodeReport) -> Vec<Finding> {
         let measured = "the URL lists two witnesses, and locks need both of them";
         found.push(Finding::warning(measured, "list three"));
     }
+    found.extend(dissenters(node));
+    found
+}
+
+/// One finding for each witness that does not name the node's primary.
+fn dissenters(node: &NodeReport) -> Vec<Finding> {
+    let mut found = Vec::new();
     for witness in &node.witnesses {
         let said = match &witness.primary {
             Some(Ok(primary)) if Some(primary.to_string()) == node.primary => continue,
@@ -104,4 +113,35 @@ fn witnesses(node: &NodeReport) -> Vec<Finding> {
         found.push(Finding::warning(measured, remedy));
     }
     found
+}
+
+/// The first sign that a witness or a replica has not recovered from its restart, although all nodes may have a vote.
+pub(super) fn unrecovered(nodes: &[NodeReport]) -> Option<Finding> {
+    nodes.iter().find_map(|node| {
+        let primary = node.primary.as_ref()?;
+        let replica = node.awaits_replica.then(|| {
+            let remedy = "start the replica, and wait until it is in sync. One that was removed for good is \
+                          forgotten after the primary's repl-backlog-ttl";
+            Finding::warning(format!("a replica of {primary} is missing or not in sync"), remedy)
+        });
+        dissenters(node).into_iter().next().or(replica)
+    })
+}
+
+/// Warns of each primary or witness that all locks need.
+pub(super) fn indispensable(report: &Report) -> Vec<Finding> {
+    let mut votes = BTreeMap::<&str, usize>::new();
+    for node in &report.nodes {
+        let witnesses = node.witnesses.iter().filter(|_| node.witnesses.len() < 3);
+        let witnesses = witnesses.map(|witness| &*witness.name);
+        for server in BTreeSet::from_iter(witnesses.chain(node.primary.as_deref())) {
+            *votes.entry(server).or_default() += 1;
+        }
+    }
+    votes.retain(|_, votes| *votes > report.may_fail);
+    let warning = |server| {
+        let measured = format!("all locks need {server}, so its restart or failover pauses them");
+        Finding::warning(measured, "restart it last, at a time when locks can wait")
+    };
+    votes.into_keys().map(warning).collect()
 }
