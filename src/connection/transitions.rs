@@ -4,11 +4,10 @@ use std::mem;
 
 use super::channel::Channel;
 use super::dialler::{Candidate, Purpose};
-use super::pending_releases::owner_of_new_key;
 use super::probes::{ProbeRule, Probes};
 use super::{Connection, Outage, STABLE_AFTER, Session, State};
 use crate::clock::Instant;
-use crate::proto::{DialStep, Event, Fault, NodeIdentity, Notice, Reply, Request, Work};
+use crate::proto::{DialStep, Event, Fault, NodeIdentity, Notice, Op, Reply, Request, Work};
 use crate::quorum::eligibility::FirstSight;
 use crate::store::redis::RedisChannel;
 
@@ -259,10 +258,11 @@ impl Connection {
 /// Whether the kernel should go on retransmitting the requests of a closed connection. That delivers a release even
 /// after this process has exited. But a late request that sets a key would block the lock (P2).
 fn is_worth_delivering(unanswered: &[Work]) -> bool {
-    unanswered
-        .iter()
-        .any(|work| matches!(work, Work::Release(_)))
-        && unanswered
-            .iter()
-            .all(|work| owner_of_new_key(work).is_none())
+    let is_release = |work: &Work| matches!(work, Work::Release(_));
+    let sets_key = |work: &Work| match work {
+        Work::Request(_, Op::Extend { restore, .. }) => *restore,
+        Work::Request(_, op) => op.grant_ttl_millis().is_some(),
+        Work::Release(_) | Work::Subscription { .. } => false,
+    };
+    unanswered.iter().any(is_release) && !unanswered.iter().any(sets_key)
 }
