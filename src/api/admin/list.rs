@@ -26,9 +26,9 @@ pub struct Listing {
     /// Whether the listing contains every lock that was held throughout the call, each with a known state. It can be
     /// `false` if nodes failed or a limit was reached.
     pub complete: bool,
-    /// Whether the listing is incomplete because a size or time limit was reached.
+    /// The limit that has made the listing incomplete.
     #[cfg_attr(feature = "serde", serde(skip))]
-    pub(super) is_truncated: bool,
+    pub(super) truncation: Option<Truncation>,
     /// How many nodes make a quorum.
     pub needed: usize,
     /// See [`Status::fingerprint`](crate::Status::fingerprint).
@@ -39,6 +39,14 @@ pub struct Listing {
     pub faults: BTreeMap<String, Fault>,
     /// The locks, sorted by the bytes of their names. Locks that are free on a quorum are left out.
     pub locks: Vec<Listed>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Truncation {
+    /// Too many locks have the prefix.
+    Locks,
+    /// The time was too short for Redis's `SCAN`, which visits every key of the database, whatever the prefix.
+    Keys,
 }
 
 /// One lock of a [`Listing`].
@@ -115,8 +123,14 @@ impl Client {
     }
 
     pub(super) async fn list_within(&self, prefix: &[u8], limits: Limits) -> Listing {
+        let until = self.now().after(limits.time);
         let (names, ends) = self.scan(Scan::Locks, prefix, limits).await;
         let few = names.len() <= limits.names;
+        let limit = if few && self.now() >= until && !self.core().settings().is_store() {
+            Truncation::Keys
+        } else {
+            Truncation::Locks
+        };
         let names: Vec<_> = names.into_iter().take(limits.names).collect();
         let mut keys = self.all(|node| self.read_all(node, &names, limits)).await;
         let restart_faults = self.restart_faults().await;
@@ -147,7 +161,7 @@ impl Client {
         Listing {
             prefix: prefix.to_vec(),
             complete: all_named && all_read,
-            is_truncated: !all_named && (ends.contains(&Ok(false)) || !few),
+            truncation: (!all_named && (ends.contains(&Ok(false)) || !few)).then_some(limit),
             needed: self.quorum().needed(),
             fingerprint: self.fingerprint(),
             settings_fingerprint: self.core().settings().fingerprint(),

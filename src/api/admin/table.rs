@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::check::report::{NodeReport, Report};
+use super::list::Truncation;
 use super::verdict::faults;
 use super::{ForcedRelease, KeyState, Listed, Listing, LockState, NodeKey, Status};
 use crate::api::admin::text::{abbreviate, coarse, cut, short};
@@ -80,10 +81,14 @@ impl Listing {
     /// A line that says why the listing is incomplete, or `None` if it is complete.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        if self.is_truncated {
-            return Some(
-                "INCOMPLETE: the size or time limit was reached; use a longer prefix".into(),
-            );
+        if let Some(truncation) = self.truncation {
+            let text = match truncation {
+                Truncation::Locks => "too many locks; use a longer prefix",
+                Truncation::Keys => {
+                    "too many keys to scan in time; ask `status` for one lock, or give locks a database of their own"
+                }
+            };
+            return Some(format!("INCOMPLETE: {text}"));
         }
         let nodes = count(self.faults.len(), "node");
         (!self.complete)

@@ -36,7 +36,7 @@ fn each_lock_state_is_shown_in_one_line() {
     let listing = Listing {
         prefix: b"a".to_vec(),
         complete: false,
-        is_truncated: true,
+        truncation: Some(Truncation::Locks),
         needed: 3,
         fingerprint: String::new(),
         settings_fingerprint: String::new(),
