@@ -1,9 +1,11 @@
 //! Switches a connection to another server when the node's witnesses (sentinels or cluster members) report a new
 //! primary (P28).
 
+use std::sync::Arc;
+
 use super::Connection;
 use crate::clock::Instant;
-use crate::proto::{AdminReply, HostPort, Reply, WitnessReply};
+use crate::proto::{AdminReply, Event, HostPort, Reply, WitnessReply};
 
 impl Connection {
     /// The server to connect to, if the node has no fixed address.
@@ -57,7 +59,13 @@ impl Connection {
             Ok(()) => {}
             Err(why) if self.session.is_some() => self.reconnect(why, now),
             Err(_) => {
-                witnesses.choose(now);
+                let had_primary = witnesses.chosen().is_some();
+                if witnesses.choose(now) || had_primary {
+                    self.last_fault.attribute(self.event_source.as_ref());
+                    let locator = self.settings.keyspace.locator();
+                    let primary = locator.and_then(|locator| witnesses.announcement(locator, now));
+                    self.events.push_back(Event::Primary(primary.map(Arc::new)));
+                }
                 self.dialler.candidates.clear();
                 // The failures of the previous server are no reason to wait before trying the new one.
                 self.dialler.budget.reset();

@@ -44,7 +44,7 @@ use self::subscriptions::Subscriptions;
 pub(crate) use self::witness_connection::WitnessConnection;
 use self::witnesses::Witnesses;
 use crate::clock::Instant;
-use crate::proto::{Event, Fault, NodeIdentity, Notice, Reply, Request, RequestId};
+use crate::proto::{Event, Fault, NodeIdentity, Notice, Reply, Request, RequestId, Source};
 use crate::store::redis::{Keyspace, RedisChannel};
 
 mod address;
@@ -123,6 +123,8 @@ pub(crate) struct Connection {
     notices: VecDeque<Notice>,
     liveness: Liveness,
     witnesses: Option<Witnesses>,
+    /// The primary that the next of `events` concerns. The witnesses may have chosen another since it was queued.
+    event_source: Option<Arc<Source>>,
     /// Replaced with each session.
     channel: Channel,
     pending_releases: PendingReleases,
@@ -209,6 +211,7 @@ impl Connection {
             liveness: Liveness::new(settings.node_timeout),
             witnesses: (settings.witnesses.as_ref())
                 .map(|it| Witnesses::new(&it.names, it.switchover)),
+            event_source: None,
             channel: Channel::Redis(RedisChannel::new(settings.keyspace.clone())),
             pending_releases: PendingReleases::default(),
             releases_resent: None,
@@ -234,6 +237,11 @@ impl Connection {
                 && !self.awaited.on_reply(*id, reply)
             {
                 continue;
+            }
+            if let Event::Primary(primary) = &event {
+                self.event_source.clone_from(primary);
+            } else if self.event_source.is_some() {
+                event.visit_faults(|fault| fault.attribute(self.event_source.as_ref()));
             }
             return Some(event);
         }

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 use crate::proto::topology::{CONFIRMED_FOR, SentinelReport};
-use crate::proto::{Cause, Fault, FaultKind, HostPort, WitnessReply, WitnessState};
+use crate::proto::{
+    Cause, Fault, FaultKind, HostPort, Locator, Source, WitnessReply, WitnessState,
+};
 use crate::quorum::eligibility::SentinelReports;
 
 /// Witnesses that were replaced together with their primary still agree with each other. So a client that is in use
@@ -147,6 +149,21 @@ impl Witnesses {
         self.chosen.as_ref()
     }
 
+    /// The chosen server with a witness that names it, preferably not the server itself.
+    pub(super) fn announcement(&self, locator: &Locator, now: Instant) -> Option<Source> {
+        let address = self.chosen.clone()?;
+        let naming = self
+            .witnesses
+            .iter()
+            .filter(|witness| self.names_chosen(witness, now));
+        let witness = naming.min_by_key(|witness| *witness.name == address.to_string())?;
+        Some(Source::Primary {
+            address,
+            witness: Arc::clone(&witness.name),
+            locator: locator.clone(),
+        })
+    }
+
     /// Combines the details from the sentinels that have recently reported the chosen server as the primary (P29).
     pub(super) fn sentinel_reports(&self, now: Instant) -> SentinelReports {
         let names_chosen = |witness: &&Witness| self.names_chosen(witness, now);
@@ -215,26 +232,39 @@ impl Witnesses {
             .witnesses
             .iter()
             .filter_map(|it| Some((&it.name, it.fault.as_ref()?)));
-        let telling = failed.min_by_key(|(_, fault)| fault.is_permanent() != permanent);
+        // Members that say that their cluster is down are healthy themselves, so a member that is gone tells more.
+        let telling = failed.min_by_key(|(_, fault)| {
+            (
+                fault.is_permanent() != permanent,
+                fault.kind() == FaultKind::NotServing,
+            )
+        });
         let votes = self.recent(now).map(|server| self.votes_for(server, now));
         let (votes, all) = (votes.max().unwrap_or(0), self.witnesses.len());
         let needed = self.majority();
         let tally = format!("{votes} of {all} witnesses name one primary, {needed} needed");
-        match telling {
+        let (kind, detail) = match telling {
             Some((name, fault)) if permanent => {
                 let detail = fault.detail().unwrap_or_default();
-                Fault::new(fault.kind(), format!("witness {name}: {detail}"))
+                (fault.kind(), format!("witness {name}: {detail}"))
             }
-            Some((name, fault)) => {
-                let why = Fault::new(FaultKind::NotServing, format!("{tally}; {name}: {fault}"));
-                if fault.is_slow_lookup() {
-                    why.caused_by(Cause::SlowLookup)
-                } else {
-                    why
-                }
+            Some((name, fault)) => (FaultKind::NotServing, format!("{tally}; {name}: {fault}")),
+            None => {
+                let answers = self.witnesses.iter().map(|witness| match &witness.named {
+                    Some((primary, asked)) if now < asked.after(CONFIRMED_FOR) => {
+                        format!("; {} names {primary}", witness.name)
+                    }
+                    _ => format!("; {} is silent", witness.name),
+                });
+                (FaultKind::NotServing, tally + &answers.collect::<String>())
             }
-            None => Fault::new(FaultKind::NotServing, tally),
+        };
+        let telling = telling.map(|(_, fault)| fault.clone());
+        let mut why = Fault::from(kind).with_detail(detail);
+        if telling.as_ref().is_some_and(Fault::is_slow_lookup) {
+            why = why.caused_by(Cause::SlowLookup);
         }
+        why.at(Source::Witnesses(telling))
     }
 
     /// Records the `marker` that the chosen server has reported. A changed marker means a new primary or a data loss,

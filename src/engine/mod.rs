@@ -224,6 +224,7 @@ impl Engine {
             }
             Event::Time { sent, time } => self.on_node_time(node, time, sent, now),
             Event::Wiped => self.on_data_loss(node, now),
+            Event::Primary(primary) => self.parts.nodes.set_primary(node, primary),
             Event::Stalled => self.parts.nodes.on_stalled(node),
             Event::Ready(identity) => self.change_link(node, Ready, Some(*identity), now),
             Event::Responsive => self.change_link(node, Ready, None, now),

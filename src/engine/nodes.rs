@@ -14,6 +14,7 @@ use crate::clock::Instant;
 use crate::error::{NodeVote, Vote};
 use crate::proto::{
     AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, PendingVote, Reply,
+    Source,
 };
 use crate::quorum::clock_rate::Reading;
 use crate::quorum::eligibility::Reason;
@@ -56,6 +57,8 @@ pub(crate) struct Nodes {
 
 struct Node {
     link: ConnectionState,
+    /// The server that the witnesses name. The connection adds it to its own faults, but not to the engine's timeouts.
+    primary: Option<Arc<Source>>,
     /// When `link` last changed.
     since: Instant,
     /// When the node's most recent connection became ready.
@@ -132,6 +135,7 @@ impl Nodes {
     pub(super) fn new(config: &EngineConfig, quorum: Quorum, now: Instant) -> Self {
         let node = |_| Node {
             link: ConnectionState::Connecting(None),
+            primary: None,
             since: now,
             connected_at: None,
             served_at: None,
@@ -349,7 +353,9 @@ impl Nodes {
     fn silence(&self, node: usize, now: Instant) -> Fault {
         let silence = self.node_timeout + now.since(self.nodes[node].since);
         let detail = format!("no answer for {} ms", silence.as_millis());
-        Fault::new(FaultKind::Timeout, detail)
+        let mut fault = Fault::new(FaultKind::Timeout, detail);
+        fault.attribute(self.nodes[node].primary.as_ref());
+        fault
     }
 
     /// Why a node's grant does not count (P10, P11).
@@ -405,6 +411,10 @@ impl Nodes {
 
 /// Events and time.
 impl Nodes {
+    pub(super) fn set_primary(&mut self, node: usize, primary: Option<Arc<Source>>) {
+        self.nodes[node].primary = primary;
+    }
+
     pub(super) fn on_stalled(&mut self, node: usize) {
         self.stalled.insert(node);
     }
@@ -606,7 +616,12 @@ impl Nodes {
 
 /// Reports for callers and operators.
 impl Nodes {
-    pub(super) fn with_names(&self, votes: Box<[Vote]>) -> Vec<NodeVote> {
+    pub(super) fn with_names(&self, mut votes: Box<[Vote]>) -> Vec<NodeVote> {
+        for (vote, node) in votes.iter_mut().zip(&self.nodes) {
+            if let Vote::Failed(fault) = vote {
+                fault.attribute(node.primary.as_ref());
+            }
+        }
         let votes = self.names.iter().cloned().zip(votes);
         votes.map(|(node, vote)| NodeVote { node, vote }).collect()
     }

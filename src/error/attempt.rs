@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AcquireError, Failures, Overload, WaitLimit};
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 
 /// Details of a failed acquisition, including each node's answer in the last round.
 ///
@@ -309,6 +309,11 @@ pub enum Vote {
 }
 
 impl Vote {
+    /// Whether the client's first attempt to connect to the node was still running.
+    pub(crate) fn is_unconnected(&self) -> bool {
+        matches!(self, Vote::Failed(fault) if fault.known_cause() == Some(&Cause::Unconnected))
+    }
+
     /// The fault of a node that failed.
     #[must_use]
     pub fn fault(&self) -> Option<FaultKind> {

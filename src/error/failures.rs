@@ -4,7 +4,7 @@ use std::fmt;
 use std::mem::discriminant;
 use std::time::Duration;
 
-use crate::proto::{Cause, Fault, FaultKind, NoVote, Reason};
+use crate::proto::{Cause, Fault, FaultKind, NoVote, Reason, Source};
 
 /// The further nodes of a group are counted instead of named if their names are longer than this.
 const MAX_NAMES: usize = 40;
@@ -76,7 +76,12 @@ impl<'a> Failures<'a> {
                 f.write_str(&predicate(why))?;
                 continue;
             }
-            let others: Vec<_> = group[1..].iter().map(|(node, _)| *node).collect();
+            let name =
+                |(node, fault): &(&str, &Fault)| match fault.server().and_then(Source::address) {
+                    Some(address) => address.to_string(),
+                    None => (*node).to_owned(),
+                };
+            let others: Vec<_> = group[1..].iter().map(name).collect();
             let names = others.join(", ");
             write!(f, "failed ({node}: {fault}")?;
             match names.len() {
@@ -166,7 +171,11 @@ fn predicate(why: NoVote) -> String {
 /// A remedy that is right for every store. `check` knows the store, and has more precise ones.
 fn repair(fault: &Fault) -> Option<&'static str> {
     use FaultKind::*;
+    if let Some(remedy) = fault.announcement_remedy() {
+        return Some(remedy);
+    }
     Some(match fault.kind() {
+        Unreachable if fault.known_cause() == Some(&Cause::NoDescriptors) => return None,
         ConnectionRefused => "start what is down",
         Timeout | ConnectionLost | Unreachable => "check the servers and the network",
         Unresolved => "check the host names",

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use crate::proto::{Fault, FaultKind};
+use crate::proto::{Cause, Fault, FaultKind};
 
 /// The most connection attempts that may run at once. An attempt that blocks indefinitely occupies a thread, so their
 /// number must be limited.
@@ -221,7 +221,7 @@ pub(super) fn out_of_descriptors(error: &io::Error) -> Option<Fault> {
     CODES.contains(&error.raw_os_error()?).then(|| {
         let detail =
             format!("this process has no free file descriptor, so check `ulimit -n`: {error}");
-        Fault::new(FaultKind::Unreachable, detail)
+        Fault::new(FaultKind::Unreachable, detail).caused_by(Cause::NoDescriptors)
     })
 }
 

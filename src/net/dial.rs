@@ -299,11 +299,10 @@ pub(crate) async fn connect_any(
 
 /// Classifies a socket's error.
 pub(crate) fn socket_fault(error: io::Error) -> Fault {
-    if let Some(fault) = out_of_descriptors(&error) {
+    if let Some(fault) = out_of_descriptors(&error).or_else(|| tls::tls_fault(&error)) {
         return fault;
     }
     let kind = match error.kind() {
-        _ if tls::is_tls_error(&error) => FaultKind::Tls,
         io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => FaultKind::ConnectionRefused,
         io::ErrorKind::ConnectionReset
         | io::ErrorKind::ConnectionAborted

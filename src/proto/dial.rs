@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Fault, FaultKind};
+use super::{Cause, Fault, FaultKind};
 
 /// The step that an attempt to connect has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,12 @@ impl DialStep {
             ),
             DialStep::Login => (FaultKind::Timeout, "connected, but no answer"),
         };
-        Fault::new(kind, format!("{what} within {} ms", limit.as_millis()))
+        let fault = Fault::new(kind, format!("{what} within {} ms", limit.as_millis()));
+        if self == DialStep::Tls {
+            fault.caused_by(Cause::NoHandshake)
+        } else {
+            fault
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Source;
 use crate::quorum::NoVote;
 
 /// The kind of a node's failure.
@@ -142,12 +143,28 @@ pub(crate) enum Cause {
     NoVote { why: NoVote, left: Duration },
     /// The lookup of the host name is still running.
     SlowLookup,
+    /// The client's first attempt to connect is still running.
+    Unconnected,
+    /// This process has no free file descriptor.
+    NoDescriptors,
+    /// The server has accepted the connection, and does not answer the TLS handshake.
+    NoHandshake,
+    /// The server's certificate is for another name than the one that was dialled.
+    #[cfg_attr(not(feature = "tls-no-provider"), allow(dead_code))]
+    WrongHost,
+    /// Redis has reached `maxclients`.
+    TooManyClients,
+    /// Redis has fewer replicas than `min-replicas-to-write`.
+    TooFewReplicas,
+    /// Redis has no database with the URL's number.
+    NoSuchDatabase,
     /// The TTL is longer than ZooKeeper's `maxSessionTimeout`.
     #[cfg_attr(not(feature = "zookeeper"), allow(dead_code))]
     SessionLimit { millis: u64 },
 }
 
-/// One node's failure: its kind, and what the server or the system said.
+/// One node's failure: its kind, and what the server or the system said. If the node has several servers, as on Sentinel
+/// and Cluster, the message also names the one that failed.
 ///
 /// ```
 /// # #[cfg(feature = "test-util")] {
@@ -172,9 +189,10 @@ pub(crate) enum Cause {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Fault {
     kind: FaultKind,
-    detail: Option<Arc<str>>,
-    /// Behind a pointer because few faults have one, and every reply has room for a fault.
+    // These three are thin pointers, because every reply has room for a fault.
+    detail: Option<Arc<String>>,
     cause: Option<Arc<Cause>>,
+    server: Option<Arc<Source>>,
     /// Whether the fault is transient although its kind is permanent.
     passes: bool,
     /// Whether the fault hit the first request after an idle period. The old connection may just have gone stale, so a
@@ -191,6 +209,7 @@ impl Fault {
             kind,
             detail: (!short.is_empty()).then(|| short.into()),
             cause: None,
+            server: None,
             passes: false,
             after_idle: false,
         }
@@ -198,7 +217,7 @@ impl Fault {
 
     /// The fault that is reported for a node whose first connection is still being made.
     pub(crate) fn not_connected_yet() -> Self {
-        Fault::new(FaultKind::Timeout, "no connection yet")
+        Fault::new(FaultKind::Timeout, "no connection yet").caused_by(Cause::Unconnected)
     }
 
     pub(crate) fn slow_lookup() -> Self {
@@ -225,6 +244,23 @@ impl Fault {
 
     pub(crate) fn known_cause(&self) -> Option<&Cause> {
         self.cause.as_deref()
+    }
+
+    /// Says at which server the fault occurred.
+    pub(crate) fn at(self, server: Source) -> Self {
+        let server = Some(Arc::new(server));
+        Fault { server, ..self }
+    }
+
+    /// Attributes the fault to `primary`, unless its server is known already.
+    pub(crate) fn attribute(&mut self, primary: Option<&Arc<Source>>) {
+        if self.server.is_none() {
+            self.server = primary.cloned();
+        }
+    }
+
+    pub(crate) fn server(&self) -> Option<&Source> {
+        self.server.as_deref()
     }
 
     /// Changes the kind, and keeps the detail and the cause.
@@ -277,7 +313,7 @@ impl Fault {
     /// The message of the server or the operating system, if there is one. It never contains a secret.
     #[must_use]
     pub fn detail(&self) -> Option<&str> {
-        self.detail.as_deref()
+        self.detail.as_deref().map(String::as_str)
     }
 }
 
@@ -290,15 +326,17 @@ impl From<FaultKind> for Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.kind.text();
+        f.write_str(kind)?;
+        if let Some(server) = &self.server {
+            write!(f, "{server}")?;
+        }
         match &self.detail {
             // The system's message may repeat the kind, as in "Connection refused (os error 111)".
             Some(detail) => match detail.split_at_checked(kind.len()) {
-                Some((start, rest)) if start.eq_ignore_ascii_case(kind) => {
-                    write!(f, "{kind}{rest}")
-                }
-                _ => write!(f, "{kind} ({detail})"),
+                Some((start, rest)) if start.eq_ignore_ascii_case(kind) => f.write_str(rest),
+                _ => write!(f, " ({detail})"),
             },
-            None => f.write_str(kind),
+            None => Ok(()),
         }
     }
 }

@@ -35,6 +35,7 @@ pub(crate) mod register;
 pub(crate) mod reports;
 pub(crate) mod shared_settings;
 pub(crate) mod side_keys;
+mod source;
 mod status;
 pub(crate) mod topology;
 mod work;
@@ -50,6 +51,7 @@ pub use key_state::{KeyState, OwnerId};
 pub use node_report::{ClockReading, NodeReport};
 pub(crate) use owner::{Head, Owner, OwnerToken};
 pub(crate) use register::{prepare_registers, register_key, slot_of, tag};
+pub(crate) use source::Source;
 pub(crate) use status::PendingVote;
 pub use status::{NodeState, NodeStatus};
 pub(crate) use topology::{HostPort, Locator, WitnessReply, WitnessState};
@@ -317,6 +319,38 @@ pub(crate) enum Event {
     Disconnected(Fault),
     /// No connection could be made. This is reported after each failed attempt.
     Down(Fault),
+    /// The following events concern this primary. `None` while the witnesses agree on none.
+    Primary(Option<Arc<Source>>),
+}
+
+impl Event {
+    /// Calls `visit` with each fault in the event.
+    pub(crate) fn visit_faults(&mut self, mut visit: impl FnMut(&mut Fault)) {
+        match self {
+            Event::Disconnected(fault)
+            | Event::Down(fault)
+            | Event::Reply {
+                reply: Reply::Failed(fault) | Reply::NotSent(fault),
+                ..
+            } => visit(fault),
+            Event::Reply {
+                reply: Reply::Admin(reply),
+                ..
+            } => match &mut **reply {
+                Err(fault) => visit(fault),
+                Ok(AdminReply::Server(server)) => server.fault.iter_mut().for_each(visit),
+                Ok(AdminReply::Keys(keys)) => {
+                    for key in keys {
+                        if let KeyState::Failed(fault) = key {
+                            visit(fault);
+                        }
+                    }
+                }
+                Ok(_) => {}
+            },
+            _ => {}
+        }
+    }
 }
 
 /// The replies to a batch.

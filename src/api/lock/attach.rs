@@ -15,8 +15,7 @@ use crate::api::refusal::refused;
 use crate::api::retries::Retries;
 use crate::api::ticket::{LeaseTicket, record};
 use crate::engine::{Command, Renew};
-use crate::error::{AcquireError, Vote};
-use crate::proto::Fault;
+use crate::error::AcquireError;
 use crate::quorum::Wait;
 
 impl Lock {
@@ -29,7 +28,6 @@ impl Lock {
     ) -> Result<Guard, AcquireError> {
         let nodes = Broadcaster::start(core)?;
         let connected_by = nodes.now().after(nodes.node_timeout * 2);
-        let connecting = Vote::Failed(Fault::not_connected_yet());
         let verified = OnceCell::new();
         let once = || async {
             let mut secret = ticket.secret;
@@ -43,7 +41,7 @@ impl Lock {
                 match once().await {
                     // A new client may not have reached the nodes that have the key. Such a round is no attempt.
                     Err(AcquireError::Unavailable(round))
-                        if round.votes.iter().any(|node| node.vote == connecting)
+                        if round.votes.iter().any(|node| node.vote.is_unconnected())
                             && nodes.now() < connected_by => {}
                     outcome => return outcome,
                 }

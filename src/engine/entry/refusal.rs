@@ -9,7 +9,6 @@ use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Queued, Refused};
 use crate::error::{AcquireError, Attempt, Headline, Overload, Vote};
-use crate::proto::Fault;
 use crate::quorum::{Contested, Quorum, Shortfall};
 
 #[derive(Clone)]
@@ -161,11 +160,10 @@ fn excuse_connecting(why: Shortfall, votes: &mut [Vote]) {
     if votes.iter().all(|vote| vote.fault().is_none()) {
         return;
     }
-    let connecting = Vote::Failed(Fault::not_connected_yet());
-    let has_failed = |vote: &&Vote| vote.fault().is_some() && **vote != connecting;
+    let has_failed = |vote: &&Vote| vote.fault().is_some() && !vote.is_unconnected();
     let others_decide = votes.iter().filter(has_failed).count() > Quorum::of(votes.len()).spare();
     if others_decide || why != Shortfall::Unavailable {
-        let excused = votes.iter_mut().filter(|vote| **vote == connecting);
+        let excused = votes.iter_mut().filter(|vote| vote.is_unconnected());
         excused.for_each(|vote| *vote = Vote::NotWaitedFor);
     }
 }

@@ -5,16 +5,26 @@ use std::io;
 use tokio_rustls::rustls::{AlertDescription as Alert, CertificateError, Error};
 
 use super::options::Dialect;
+use crate::proto::{Cause, Fault, FaultKind};
 
-/// A TLS failure that already has its final message. It travels inside an [`io::Error`].
-#[derive(Debug, thiserror::Error)]
+/// A TLS failure that already has its final message, and its cause if that is known. It travels inside an [`io::Error`].
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Explained(pub(super) String);
+pub(super) struct Explained(pub(super) String, pub(super) Option<Cause>);
 
 /// Whether the error comes from TLS rather than from the underlying socket.
-pub(crate) fn is_tls_error(error: &io::Error) -> bool {
+pub(super) fn is_tls_error(error: &io::Error) -> bool {
     let inner = error.get_ref();
     inner.is_some_and(|inner| inner.is::<Error>() || inner.is::<Explained>())
+}
+
+/// The fault for an error that comes from TLS.
+pub(crate) fn tls_fault(error: &io::Error) -> Option<Fault> {
+    let fault = is_tls_error(error).then(|| Fault::new(FaultKind::Tls, error.to_string()))?;
+    Some(match error.get_ref()?.downcast_ref() {
+        Some(Explained(_, Some(cause))) => fault.caused_by(cause.clone()),
+        _ => fault,
+    })
 }
 
 pub(super) fn is_internal_error(error: &io::Error) -> bool {
@@ -36,14 +46,13 @@ pub(super) fn explain(
 ) -> Option<io::Error> {
     let text = match error.get_ref()?.downcast_ref()? {
         Error::InvalidCertificate(CertificateError::Other(why)) if why.0.is::<Explained>() => {
-            why.0.to_string()
+            let explained: &Explained = why.0.downcast_ref()?;
+            return Some(io::Error::new(error.kind(), explained.clone()));
         }
         // The verifier has accepted the chain, so this is about the signature in the handshake.
         Error::InvalidCertificate(_) => "the server's handshake cannot be verified with its certificate; \
                                          give it an RSA key of 2048 bits or more, or a P-256 or P-384 key"
             .to_owned(),
-        // The HTTP/2 library used for etcd keeps only an error's text, so `store::etcd` recognizes this error by the
-        // words "fatal alert".
         Error::AlertReceived(alert) => format!(
             "the server sent the fatal alert {alert:?}: {}",
             alert_remedy(*alert, dialect, has_identity)
@@ -54,7 +63,7 @@ pub(super) fn explain(
         Error::PeerIncompatible(_) => NO_COMMON_VERSION.to_owned(),
         other => other.to_string(),
     };
-    Some(io::Error::new(error.kind(), Explained(text)))
+    Some(io::Error::new(error.kind(), Explained(text, None)))
 }
 
 fn alert_remedy(alert: Alert, dialect: Dialect, has_identity: bool) -> String {

@@ -38,14 +38,14 @@ pub(crate) use client::Handshake;
 #[cfg(feature = "tls-no-provider")]
 pub(crate) use client::handshake;
 #[cfg(feature = "tls-no-provider")]
-pub(crate) use failure::is_tls_error;
+pub(crate) use failure::tls_fault;
 #[cfg(all(feature = "tls-no-provider", feature = "postgres"))]
 pub(crate) use options::Dialect;
 pub use options::TlsVerify;
 pub(crate) use options::{TLS_PARAMETERS, TlsOptions};
 
 #[cfg(not(feature = "tls-no-provider"))]
-pub(crate) use disabled::{handshake, is_tls_error};
+pub(crate) use disabled::{handshake, tls_fault};
 
 /// Stubs for builds without the feature `tls`. In these builds, the configuration already rejects a URL that asks for
 /// TLS.
@@ -58,8 +58,8 @@ mod disabled {
     use super::TlsOptions;
     use crate::proto::{Fault, FaultKind};
 
-    pub(crate) fn is_tls_error(_error: &io::Error) -> bool {
-        false
+    pub(crate) fn tls_fault(_error: &io::Error) -> Option<Fault> {
+        None
     }
 
     pub(crate) async fn handshake(

@@ -12,8 +12,10 @@ use tokio_rustls::rustls::{
 };
 
 use super::failure::Explained;
+use super::refusal::Refusal;
 use super::trust::Trust;
 use super::version_1::as_version_3;
+use crate::proto::Cause;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
@@ -44,7 +46,10 @@ impl ServerCertVerifier for Verifier {
                 trust.verify(server, intermediates, host, now, self.algorithms.all)
         {
             let text = refusal.explain(trust.dialect, trust.is_from_file);
-            return Err(CertificateError::Other(OtherError(Arc::new(Explained(text)))).into());
+            let cause = matches!(refusal, Refusal::WrongHost(Some(_))).then_some(Cause::WrongHost);
+            return Err(
+                CertificateError::Other(OtherError(Arc::new(Explained(text, cause)))).into(),
+            );
         }
         Ok(ServerCertVerified::assertion())
     }

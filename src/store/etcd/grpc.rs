@@ -1,5 +1,6 @@
 //! Calls of etcd's gRPC services, over one HTTP/2 connection.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -35,6 +36,7 @@ struct Login {
 pub(in crate::store) struct Status {
     pub(super) code: u8,
     message: String,
+    is_tls: bool,
 }
 
 // The gRPC status codes that this client distinguishes.
@@ -234,7 +236,11 @@ impl ResponseStream {
 impl Status {
     pub(super) fn new(code: u8, message: impl Into<String>) -> Self {
         let message = message.into();
-        Status { code, message }
+        Status {
+            code,
+            message,
+            is_tls: false,
+        }
     }
 
     pub(super) fn unreadable() -> Self {
@@ -276,9 +282,7 @@ impl Status {
         let kind = match self.code {
             // A new connection gets a new auth token.
             UNAUTHENTICATED => FaultKind::ConnectionLost,
-            // With TLS 1.3 a rejected client certificate shows only after the handshake. It is recognized by its text,
-            // because h2 passes on nothing else of rustls's error.
-            UNAVAILABLE if self.says("fatal alert") => FaultKind::Tls,
+            UNAVAILABLE if self.is_tls => FaultKind::Tls,
             UNAVAILABLE => FaultKind::NotServing,
             PERMISSION_DENIED => FaultKind::Permission,
             RESOURCE_EXHAUSTED if self.says("space") => FaultKind::OutOfMemory,
@@ -292,7 +296,13 @@ impl Status {
 
 impl From<h2::Error> for Status {
     fn from(error: h2::Error) -> Self {
-        Status::new(UNAVAILABLE, error.to_string())
+        // With TLS 1.3 a rejected client certificate shows only after the handshake. Of rustls's error h2 keeps the
+        // text and this kind, which a plain socket never reports.
+        let is_tls = error.get_io().map(io::Error::kind) == Some(io::ErrorKind::InvalidData);
+        Status {
+            is_tls,
+            ..Status::new(UNAVAILABLE, error.to_string())
+        }
     }
 }
 

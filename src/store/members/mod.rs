@@ -93,10 +93,12 @@ impl Members {
         connect: impl AsyncFn(Endpoint) -> Result<(C, NodeIdentity), Fault>,
     ) -> Result<(C, NodeIdentity), Fault> {
         let started = Instant::now();
-        let attempts = self
-            .all
-            .iter()
-            .map(|member| Box::pin(self.attempts(member, resolve(member), &connect)));
+        let attempts = self.all.iter().map(|member| {
+            let attempts = self.attempts(member, resolve(member), &connect);
+            Box::pin(attempts.map(|result| {
+                result.map_err(|fault| fault.at_member(&member.host, member.port, self.all.len()))
+            }))
+        });
         let mut attempts = stream::select_all(attempts);
         let (mut why, mut end) = (Fault::from(FaultKind::Unresolved), None);
         let (connection, identity) = loop {

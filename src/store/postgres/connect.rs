@@ -43,6 +43,10 @@ pub(super) async fn connect(
         };
         first_success(endpoints.into_iter().map(&try_endpoint)).await
     };
+    let try_server = async |server: &Server| {
+        let result = try_server(server).await;
+        result.map_err(|fault| fault.at_member(&server.host, server.port, address.servers.len()))
+    };
     let mut servers: Vec<_> = address.servers.iter().collect();
     if address.shuffle {
         shuffle(&mut servers);

@@ -47,6 +47,8 @@ struct Failure {
     fault: Fault,
     /// Whether it may work with TLS if it was made without, or the other way round.
     depends_on_tls: bool,
+    /// Whether the server itself has blamed the presence or absence of TLS.
+    blames_tls: bool,
 }
 
 impl From<Fault> for Failure {
@@ -55,6 +57,7 @@ impl From<Fault> for Failure {
         Failure {
             fault,
             depends_on_tls,
+            blames_tls: false,
         }
     }
 }
@@ -196,10 +199,14 @@ impl<'a> Login<'a> {
         // code, and is not sent a second time.
         let is_rule = error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
         let message = error.as_db_error().map_or("", |it| it.message());
-        let depends_on_tls = is_rule && message.contains("pg_hba.conf") || mentions_tls(message);
+        let blames_tls = mentions_tls(message);
+        let depends_on_tls = is_rule && message.contains("pg_hba.conf") || blames_tls;
         let mut failure = Failure::from(errors::login_fault(error, self.ignored_file.as_deref()));
         failure.depends_on_tls |= depends_on_tls;
-        failure
+        Failure {
+            blames_tls,
+            ..failure
+        }
     }
 }
 
@@ -213,7 +220,7 @@ fn mentions_tls(message: &str) -> bool {
 
 /// Points to `sslmode` if a server has refused a login for which TLS was not tried.
 fn needs_tls(failure: Failure) -> Failure {
-    let Some(said) = failure.fault.detail().filter(|it| mentions_tls(it)) else {
+    let Some(said) = failure.fault.detail().filter(|_| failure.blames_tls) else {
         return failure;
     };
     let detail = format!("refused without TLS, so try sslmode=require: {said}");

@@ -150,14 +150,17 @@ fn known_fault(error: &ServerError) -> Option<Fault> {
             "the server is too old: locks need Redis 6.2 or later, with lua-replicate-commands on";
         return Some(Fault::new(FaultKind::NotSetUp, detail));
     }
-    Some(match classify(error)? {
-        (_, FaultKind::Permission) => denied("~PREFIX* &PREFIX*"),
-        (words @ "DENIED", kind) => Fault::new(kind, words).caused_by(Cause::ProtectedMode),
-        (words @ "unknown command", kind) => {
-            Fault::new(kind, words).caused_by(Cause::UnknownCommand)
-        }
-        (words, kind) => Fault::new(kind, words),
-    })
+    let (words, kind) = classify(error)?;
+    let cause = match words {
+        _ if kind == FaultKind::Permission => return Some(denied("~PREFIX* &PREFIX*")),
+        "DENIED" => Cause::ProtectedMode,
+        "NOREPLICAS" => Cause::TooFewReplicas,
+        "unknown command" => Cause::UnknownCommand,
+        "max number of clients reached" => Cause::TooManyClients,
+        "DB index is out of range" => Cause::NoSuchDatabase,
+        _ => return Some(Fault::new(kind, words)),
+    };
+    Some(Fault::new(kind, words).caused_by(cause))
 }
 
 /// The row of `CODES` or `WORDINGS` that matches the error.

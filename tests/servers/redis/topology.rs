@@ -196,6 +196,21 @@ async fn client_backs_off_when_a_sentinel_rejects_its_password() {
     assert!((2..=4).contains(&proxy.accepted()), "{}", proxy.accepted());
 }
 
+/// The connection stays open, so these timeouts are the engine's own.
+#[tokio::test]
+async fn connected_client_names_a_hung_primary() {
+    let service = service();
+    let client = default_client(&service.url());
+    let guard = client.lock("job").acquire().await.expect("a new set");
+    service.servers[0].pause();
+    let primary = format!("at primary 127.0.0.1:{}", service.announced_port(0));
+    let error = client.lock("other").try_acquire().await.unwrap_err();
+    for text in [error.to_string(), client.nodes().await[0].to_string()] {
+        assert!(text.contains(&primary), "{text}");
+    }
+    drop(guard);
+}
+
 #[tokio::test]
 async fn three_sentinel_services_form_a_quorum() {
     let services = [(); 3].map(|()| service());

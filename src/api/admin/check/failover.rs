@@ -32,8 +32,9 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
         let Some(locator) = locator(settings, node) else {
             continue;
         };
-        if node.replicas == Some(0) {
-            let mut measured = "its primary has no replica, so nothing can take over".to_owned();
+        if let (Some(0), Some(primary)) = (node.replicas, &node.primary) {
+            let mut measured =
+                format!("its primary {primary} has no replica, so nothing can take over");
             if matches!(locator, Locator::Slot(_)) && !is_needed(node) {
                 measured += ", and all locks stop while it is down unless cluster-require-full-coverage is no";
             }
@@ -69,7 +70,8 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
         let measured = format!(
             "a failover of one primary costs no held lock and stops no new ones; its node then has no vote for {pause}"
         );
-        let remedy = "leave that much time between planned failovers";
+        let remedy =
+            "run `quorumlock check --restart --wait 5m` before each restart or planned failover";
         findings.push(Finding::note(measured, remedy));
     }
     findings

@@ -136,7 +136,11 @@ impl Case<'_> {
         measured: impl Into<String>,
         remedy: impl Into<String>,
     ) {
-        let finding = Finding::new(severity, measured, remedy).about(&node.name);
+        let mut finding = Finding::new(severity, measured, remedy).about(&node.name);
+        // The node's name is that of a witness, and the remedy is for the primary.
+        if let Some(primary) = &node.primary {
+            finding.remedy += &format!(" (the primary is {primary})");
+        }
         self.findings.push(finding);
     }
 
@@ -227,7 +231,9 @@ impl Case<'_> {
                 )
             };
             let remedy = match vote.has_begun {
-                true => "wait, and start any missing nodes. A lower max_ttl makes the wait shorter",
+                true => {
+                    "wait, and start any missing nodes. Afterwards, a lower max_ttl shortens such waits"
+                }
                 false => {
                     "start any missing nodes, and ask for any lock to begin the wait, or run quorumlock check --restart"
                 }
@@ -244,7 +250,8 @@ impl Case<'_> {
                 true => Severity::Critical,
                 false => Severity::Warning,
             };
-            let special = topology::locator(self.settings, node).and(topology::remedy(fault));
+            let special = topology::locator(self.settings, node)
+                .map(|locator| topology::remedy(fault, locator));
             let remedy = special.map_or_else(|| self.remedy(fault), str::to_owned);
             self.find(severity, node, fault.to_string(), remedy);
         }

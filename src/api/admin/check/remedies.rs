@@ -5,6 +5,11 @@ use crate::store::StoreKind::{self, Etcd, Postgres, Zookeeper};
 
 fn for_any(fault: &Fault) -> &'static str {
     match fault.kind() {
+        _ if fault.is_slow_lookup() => "repair the name service, or write IP addresses in nodes",
+        _ if fault.known_cause() == Some(&Cause::NoDescriptors) => {
+            "raise `ulimit -n` for this process"
+        }
+        FaultKind::Unreachable => "correct its address in nodes, or this machine's way to it",
         FaultKind::Timeout => {
             "see whether the server runs, and whether a firewall drops packets. For a distant server \
              raise node_timeout: connecting may take twice that"
@@ -18,18 +23,32 @@ fn for_any(fault: &Fault) -> &'static str {
 }
 
 pub(super) fn for_redis(fault: &Fault) -> &'static str {
-    match fault.kind() {
-        FaultKind::Auth if fault.known_cause() == Some(&Cause::ProtectedMode) => {
+    match fault.known_cause() {
+        Some(Cause::ProtectedMode) => {
             "give its user default a password (ACL SETUSER): until then it refuses other machines"
         }
+        Some(Cause::TooManyClients) => "raise maxclients, or close other connections",
+        Some(Cause::TooFewReplicas) => "start its replicas, or lower min-replicas-to-write",
+        Some(Cause::NoSuchDatabase) => "correct the database number in its URL",
+        Some(Cause::SlotMigrating) => {
+            "wait for the migration, or finish it with redis-cli --cluster fix"
+        }
+        _ => for_redis_by_kind(fault),
+    }
+}
+
+fn for_redis_by_kind(fault: &Fault) -> &'static str {
+    match fault.kind() {
         FaultKind::Auth => "correct the user name or the password of this node",
         FaultKind::Permission => "allow its user what a lock needs, by ACL SETUSER",
         FaultKind::Loading => "wait until it has loaded its data",
         FaultKind::NotServing => "list independent servers, no replicas and no Redis Cluster",
-        FaultKind::Busy => "find what keeps it busy: a script, or an open transaction",
+        FaultKind::Busy => {
+            "wait for the script that keeps it busy, or end that with SCRIPT KILL or FUNCTION KILL"
+        }
         FaultKind::OutOfMemory => "raise maxmemory, or remove other data",
         FaultKind::Misconfigured => {
-            "see the server's log: it cannot write to its disk, or misses replicas"
+            "repair the disk or file that its log names. If only snapshots fail, set save to \"\""
         }
         FaultKind::WrongSlot => "list a cluster as one redis+cluster:// URL",
         FaultKind::Protocol => "see that the address is that of a Redis or Valkey server",

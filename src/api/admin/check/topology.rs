@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::remedies;
 use super::report::{Finding, NodeReport, Report};
 use crate::api::admin::text::short;
 use crate::config::Settings;
-use crate::proto::{Cause, Fault, FaultKind, Locator};
+use crate::proto::{Cause, Fault, FaultKind, Locator, Source};
 use crate::quorum::RestartGuard;
 
 /// The Sentinel service or cluster slot whose primary serves this node. `None` for a node at a fixed address.
@@ -15,17 +16,29 @@ pub(super) fn locator<'a>(settings: &'a Settings, node: &NodeReport) -> Option<&
     Some(address.topology.as_ref()?.locator())
 }
 
-/// The remedy for a fault of a Sentinel or cluster node, if it differs from the remedy for a node at a fixed address.
-pub(super) fn remedy(fault: &Fault) -> Option<&'static str> {
-    let migrating = fault.known_cause() == Some(&Cause::SlotMigrating);
-    match fault.kind() {
-        FaultKind::NotServing if migrating => {
-            Some("wait for the migration, or finish it with redis-cli --cluster fix")
+/// The remedy for a fault of a Sentinel or cluster node.
+pub(super) fn remedy(fault: &Fault, locator: &Locator) -> &'static str {
+    let is_cluster = matches!(locator, Locator::Slot(_));
+    match (fault.server(), fault.kind()) {
+        (Some(Source::Witnesses(Some(fault))), FaultKind::Auth)
+            if !is_cluster && fault.known_cause().is_none() =>
+        {
+            "give the sentinels' login as sentinel_password and sentinel_username"
         }
-        FaultKind::NotServing => Some(
-            "see that a majority of the addresses in the URL runs, and that they know a primary",
-        ),
-        _ => None,
+        (Some(Source::Witnesses(Some(fault))), _) => remedy(fault, locator),
+        (Some(Source::Witnesses(None)), _) => {
+            "see that a majority of the addresses in the URL answers, and announces the same address"
+        }
+        _ if fault.known_cause() == Some(&Cause::SlotMigrating) => remedies::for_redis(fault),
+        (_, FaultKind::NotServing) if is_cluster => {
+            "wait for a failover, or start the members that CLUSTER NODES shows as failed; every slot needs a primary"
+        }
+        (_, FaultKind::NotServing | FaultKind::ReadOnly) => {
+            "wait for the failover, or see that the witnesses announce the real primary"
+        }
+        _ => fault
+            .announcement_remedy()
+            .unwrap_or_else(|| remedies::for_redis(fault)),
     }
 }
 
