@@ -254,8 +254,12 @@ impl Fault {
 
     /// Attributes the fault to `primary`, unless its server is known already.
     pub(crate) fn attribute(&mut self, primary: Option<&Arc<Source>>) {
-        if self.server.is_none() {
-            self.server = primary.cloned();
+        if let (None, Some(primary)) = (&self.server, primary) {
+            self.server = Some(Arc::clone(primary));
+            if self.known_cause() == Some(&Cause::NoHandshake) {
+                // The usual detail suggests another scheme, but the witnesses have answered in TLS.
+                self.detail = Some(Arc::new("no answer to the handshake".to_owned()));
+            }
         }
     }
 

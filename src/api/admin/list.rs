@@ -246,6 +246,31 @@ mod tests {
         assert_eq!(sizes, [128, 3, 1]);
     }
 
+    #[cfg(feature = "test-util")]
+    #[tokio::test]
+    async fn longer_prefix_is_advised_only_where_it_helps() {
+        let client = Client::in_memory(1);
+        let _guard = client.lock_all(["a", "b"]).acquire().await.unwrap();
+        let warning =
+            async |prefix: &[u8], limits| client.list_within(prefix, limits).await.warning();
+        let small = Limits {
+            names: 1,
+            ..LISTING
+        };
+        assert!(warning(b"", small).await.unwrap().contains("longer prefix"));
+        assert_eq!(warning(b"a", small).await, None);
+        let brief = Limits {
+            time: Duration::ZERO,
+            ..LISTING
+        };
+        assert!(
+            warning(b"a", brief)
+                .await
+                .unwrap()
+                .contains("too many keys")
+        );
+    }
+
     #[test]
     fn unreadable_lock_is_listed_as_unknown() {
         let names = ["a", "b", "c", "d"].map(|name| name.as_bytes().to_vec());

@@ -137,8 +137,8 @@ impl Case<'_> {
         remedy: impl Into<String>,
     ) {
         let mut finding = Finding::new(severity, measured, remedy).about(&node.name);
-        // The node's name is that of a witness, and the remedy is for the primary.
-        if let Some(primary) = &node.primary {
+        // The node's name is that of a witness, and the remedy is for the primary. A fault names that itself.
+        if let (Some(primary), None) = (&node.primary, &node.fault) {
             finding.remedy += &format!(" (the primary is {primary})");
         }
         self.findings.push(finding);

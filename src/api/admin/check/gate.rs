@@ -245,7 +245,16 @@ fn unsettled(report: &Report, steady: Duration) -> Obstacle {
             .unwrap_or_else(slow)
             .into();
     };
-    let name = &node.name;
+    // The name of a Sentinel or cluster node has the address of a witness, which may be healthy.
+    let failed = node
+        .fault
+        .as_ref()
+        .and_then(|fault| fault.server()?.address());
+    let name = failed.map(ToString::to_string);
+    let name = name
+        .as_ref()
+        .or(node.primary.as_ref())
+        .unwrap_or(&node.name);
     if let Some(left) = node.votes_in {
         return Obstacle::passing(format!("{name} waits for its vote"), left + SETTLE);
     }
