@@ -1,5 +1,6 @@
 //! Locks on real Redis or Valkey servers.
 
+mod advice;
 mod blocking;
 mod cancel;
 mod check;

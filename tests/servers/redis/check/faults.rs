@@ -1,9 +1,9 @@
 //! The report names each problem, the affected node and a remedy.
 
-use quorumlock::{Client, FaultKind, Node, Report};
+use quorumlock::{Client, FaultKind, Report};
 
-use super::common::{MS, PASSWORD, as_user, check, found, is_critical, name, settings};
-use support::{Cluster, Proxy, Server, Stub, eventually_async};
+use super::common::{MS, as_user, check, found, is_critical, name, settings};
+use support::{Cluster, Server, Stub, eventually_async};
 
 fn faults(report: &Report) -> Vec<Option<FaultKind>> {
     let faults = report.nodes.iter().map(|node| node.fault.as_ref());
@@ -26,23 +26,6 @@ async fn faulty_nodes_do_not_delay_checking_the_others() {
     assert!(is_critical(found(&report, "no lock can be had")) && !report.good);
     let hung = found(&report, "timed out");
     assert_eq!(hung.node.as_ref(), Some(&name(&cluster[0])));
-}
-
-#[tokio::test]
-async fn check_reports_wrong_password_without_revealing_it() {
-    let cluster = Cluster::with(3, |_, server| server.args(["--requirepass", "right"]));
-    let mut config = settings([""; 0]);
-    for (server, password) in cluster.iter().zip(["right", PASSWORD, "right"]) {
-        config = config.node(Node::url(server.url()).password(password));
-    }
-    let report = check(config).await;
-    let auth = Some(FaultKind::Auth);
-    assert_eq!(faults(&report), [None, auth, None], "{report}");
-    let finding = found(&report, "authentication failed");
-    assert_eq!(finding.node.as_ref(), Some(&name(&cluster[1])));
-
-    let without = check(settings(cluster.urls())).await;
-    assert_eq!(faults(&without), [auth; 3], "{without}");
 }
 
 #[tokio::test]
@@ -72,61 +55,6 @@ async fn replica_is_reported_with_a_remedy() {
         let warned = finding.remedy.contains("no vote for restart_delay (3s)");
         assert!(warned, "{report}");
     }
-}
-
-#[tokio::test]
-async fn check_reports_one_server_under_two_addresses() {
-    let cluster = Cluster::start(3);
-    let again = Proxy::in_front_of(cluster[1].port());
-    let urls = cluster.urls().into_iter().chain([again.url()]);
-    let report = check(settings(urls)).await;
-    let words = format!("the same server as {}", name(&cluster[1]));
-    let finding = found(&report, &words);
-    let second = format!("127.0.0.1:{}", again.port());
-    assert!(is_critical(finding), "{report}");
-    assert_eq!(finding.node, Some(second), "{report}");
-    assert_eq!(report.votes, 3, "{report}");
-}
-
-#[tokio::test]
-async fn evicting_policy_is_critical_but_maxmemory_is_not() {
-    let policy = |index, server: support::ServerBuilder| match index {
-        0 => server.args(["--maxmemory", "10mb", "--maxmemory-policy", "allkeys-lru"]),
-        _ => server.args(["--maxmemory", "10mb"]),
-    };
-    let cluster = Cluster::with(3, policy);
-    let report = check(settings(cluster.urls())).await;
-    let node = &report.nodes[0];
-    assert_eq!(node.eviction_policy.as_deref(), Some("allkeys-lru"));
-    assert_eq!(node.max_memory, Some(10 << 20));
-    let finding = found(&report, "allkeys-lru");
-    assert!(is_critical(finding) && finding.node.as_ref() == Some(&node.name));
-    let of_nodes = report
-        .findings
-        .iter()
-        .filter(|finding| finding.node.is_some());
-    assert_eq!(of_nodes.count(), 1, "{report}");
-}
-
-#[tokio::test]
-async fn check_finds_write_failures_without_taking_a_lock() {
-    let cluster = Cluster::start(3);
-    let client = Client::with_config(settings(cluster.urls())).expect("usable settings");
-    assert!(client.check().await.good);
-    let troubles = [("maxmemory", "1"), ("min-replicas-to-write", "2")];
-    for (server, (name, value)) in cluster.iter().zip(troubles) {
-        let reply = server.probe().command(&["CONFIG", "SET", name, value]);
-        assert!(reply.error().is_none(), "{reply:?}");
-    }
-    let report = client.check().await;
-    let (full, missing) = (FaultKind::OutOfMemory, FaultKind::Misconfigured);
-    assert_eq!(
-        faults(&report),
-        [Some(full), Some(missing), None],
-        "{report}"
-    );
-    assert_eq!(report.votes, 1, "{report}");
-    assert!(is_critical(found(&report, "no lock can be had")));
 }
 
 #[tokio::test]
