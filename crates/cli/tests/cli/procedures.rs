@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use quorumlock::blocking::Client;
 use quorumlock::{Config, Node};
-use support::{Cluster, Proxy, Reply, Server, eventually};
+use support::{Cluster, Proxy, Reply, SentinelService, Server, ShardedCluster, eventually};
 
 use crate::common::{LIMIT, Running, Site, program};
 
 /// Each of the operator's own commands leaves its name in the file `step`, and waits until the test has carried it out.
 const PRELUDE: &str = r#"
-nodes="0 1 2"
+nodes=${NODES:-0 1 2}
 quorumlock() { "$0" "$@"; }
 step() { echo "$@" >next; mv next step; while [ -e step ]; do sleep 0.1; done; }
 restart_server() { step stop "$1"; sleep 1; step start "$1"; }
@@ -21,6 +21,7 @@ empty_new_server() { step empty "$1"; }
 move_name() { step move "$1"; }
 old=first new=second
 on_each_node() { step "$@"; }
+save_passwords() { step save "$@"; }
 update_clients() { step clients "$new"; }
 "#;
 
@@ -108,9 +109,110 @@ fn replacement_fails_no_call() {
     follow("Replacing a node", "auto");
 }
 
-/// After each step all connections are closed, so that the holder must log in again.
+/// Follows the rolling restart for the servers in `order`, under a holder and a client that keeps trying. Returns the
+/// operator's output, and each failed try with the number of servers that had been stopped by then.
+fn roll(
+    url: &str,
+    order: &[&Server],
+    before_stop: impl Fn(usize),
+) -> (String, Vec<(usize, String)>) {
+    let dir = tempfile::tempdir().unwrap();
+    let (file, step) = (dir.path().join("quorumlock.toml"), dir.path().join("step"));
+    let text = format!("nodes = ['{url}']\nttl = '15s'\nmax_ttl = '15s'\nnode_timeout = '2s'");
+    fs::write(&file, text).unwrap();
+    let [busy, holder] =
+        [(); 2].map(|()| Client::with_config(Config::from_file(&file).unwrap()).unwrap());
+    let held = holder.lock("held").acquire().unwrap();
+
+    let arguments = [
+        "-c",
+        &script("Rolling restart"),
+        env!("CARGO_BIN_EXE_quorumlock"),
+    ];
+    let mut shell = program("sh", dir.path(), &arguments);
+    let numbers: Vec<_> = (0..order.len()).map(|index| index.to_string()).collect();
+    shell.env("NODES", numbers.join(" "));
+    let mut operator = Running::start(shell);
+    let (mut stopped, mut tries, mut failures) = (0, 0, Vec::new());
+    // The script's own `--wait` bounds this loop.
+    while !operator.has_ended() {
+        if let Ok(line) = fs::read_to_string(&step) {
+            if line.starts_with("stop") {
+                before_stop(stopped);
+                order[stopped].stop();
+                stopped += 1;
+            } else {
+                order[stopped - 1].restart();
+            }
+            fs::remove_file(&step).unwrap();
+        }
+        tries += 1;
+        let error = busy.lock(format!("try {tries}")).try_acquire().err();
+        failures.extend(error.map(|error| (stopped, error.to_string())));
+        assert!(held.is_held(), "{:?}", held.loss());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let done = operator.finish();
+    assert_eq!((done.code(), stopped), (0, order.len()), "{done:?}");
+    println!("{} of {tries} tries failed", failures.len());
+    drop(busy.lock("after").wait(LIMIT).acquire().unwrap());
+    held.release().unwrap();
+    (done.out, failures)
+}
+
+/// The first primary is failed over before its restart, and the other two are not.
+#[support::tier(full, "waits for the votes of restarted primaries")]
+#[test]
+fn rolling_restart_of_a_cluster_fails_no_call() {
+    let cluster = ShardedCluster::start(&Server::builder().aof(true), true, LIMIT);
+    let order = [3, 4, 5, 0, 1, 2].map(|index| &cluster.servers[index]);
+    let (output, failures) = roll(&cluster.url(), &order, |step| {
+        if step == 3 {
+            cluster.fail_over(ShardedCluster::SLOTS[0]);
+        }
+    });
+    assert_eq!(failures, []);
+    assert!(!output.contains("all locks need"), "{output}");
+}
+
+#[support::tier(full, "waits for five restarts")]
+#[test]
+fn rolling_restart_of_sentinel_pauses_only_for_the_primary() {
+    let service = SentinelService::start(&Server::builder().aof(true), LIMIT);
+    let announced = service.announced_port(0).to_string();
+    // Unlike the service's own replica, this one is still a replica after a restart.
+    service.servers[1].kill();
+    let replica = Server::builder()
+        .args(["--replicaof", "127.0.0.1", &announced])
+        .start();
+    let order: Vec<_> = service
+        .sentinels
+        .iter()
+        .chain([&replica, &service.servers[0]])
+        .collect();
+    let (output, failures) = roll(&service.url(), &order, |_| {});
+    assert!(
+        failures.iter().all(|(stopped, _)| *stopped == 5),
+        "{failures:?}"
+    );
+    assert!(
+        output.contains(&format!("all locks need 127.0.0.1:{announced}")),
+        "{output}"
+    );
+}
+
+/// After each step all connections are closed, so that the holder must log in again. A server that starts from the saved
+/// flags at that moment must accept the clients too.
 #[test]
 fn password_change_locks_no_client_out() {
+    let accepts = |server: &Server, password: &str| {
+        server.probe().command(&["AUTH", "locker", password]) == Reply::Simple("OK".into())
+    };
+    let with_flags = |passwords: &[&str]| {
+        let flags = format!("--user locker on >{} ~* &* +@all", passwords.join(" >"));
+        Server::builder().args(flags.split(' ')).start()
+    };
+    let mut from_flags = with_flags(&["first"]);
     let dir = tempfile::tempdir().unwrap();
     let (password, step) = (dir.path().join("password"), dir.path().join("step"));
     fs::write(&password, "first").unwrap();
@@ -133,7 +235,11 @@ fn password_change_locks_no_client_out() {
     let mut operator = Running::start(program("sh", dir.path(), &["-c", &script]));
     while eventually(LIMIT, || step.exists() || operator.has_ended()) && step.exists() {
         let line = fs::read_to_string(&step).unwrap();
-        let words: Vec<_> = line.split_whitespace().collect();
+        let mut words: Vec<_> = line.split_whitespace().collect();
+        if let ["save", passwords @ ..] = &words[..] {
+            from_flags = with_flags(passwords);
+            words = vec!["ACL", "SAVE"];
+        }
         if let ["clients", new] = words[..] {
             fs::write(&password, new).unwrap();
         } else {
@@ -146,17 +252,19 @@ fn password_change_locks_no_client_out() {
                 .probe()
                 .command(&["CLIENT", "KILL", "USER", "locker"]);
         }
+        assert!(
+            accepts(&from_flags, &fs::read_to_string(&password).unwrap()),
+            "{line}"
+        );
         drop(client.lock("call").acquire().unwrap());
         assert!(held.is_held(), "{line}: {:?}", held.loss());
         fs::remove_file(&step).unwrap();
     }
     assert_eq!(operator.finish().code(), 0);
     held.release().unwrap();
-    for server in cluster.iter() {
+    for server in cluster.iter().chain([&from_flags]) {
         server.restart();
-        let accepts = |password| {
-            server.probe().command(&["AUTH", "locker", password]) == Reply::Simple("OK".into())
-        };
+        let accepts = |password| accepts(server, password);
         assert_eq!(["first", "second"].map(accepts), [false, true]);
     }
 }
