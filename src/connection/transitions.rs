@@ -7,7 +7,7 @@ use super::dialler::{Candidate, Purpose};
 use super::probes::{ProbeRule, Probes};
 use super::{Connection, Outage, STABLE_AFTER, Session, State};
 use crate::clock::Instant;
-use crate::proto::{DialStep, Event, Fault, NodeIdentity, Notice, Reply, Request, Work};
+use crate::proto::{DialStep, Event, Fault, NodeIdentity, Notice, Op, Reply, Request, Work};
 use crate::quorum::eligibility::FirstSight;
 use crate::store::redis::RedisChannel;
 
@@ -105,9 +105,9 @@ impl Connection {
         let unopened = Channel::Redis(RedisChannel::new(self.settings.keyspace.clone()));
         let mut closed = mem::replace(&mut self.channel, unopened);
         let silence = now.since(closed.oldest_sent().unwrap_or(now));
-        if self.is_connected() && (self.is_silent() || !self.is_ready()) {
-            self.abandoned = self.socket();
-        }
+        let silent_socket = self
+            .socket()
+            .filter(|_| self.is_silent() || !self.is_ready());
         (self.session, self.releases_resent, self.held.period) = (None, None, None);
         self.held.fail(why);
         self.dialler.candidates.clear();
@@ -118,6 +118,9 @@ impl Connection {
         // their callers keep waiting.
         let fails_releases = self.is_down() || self.is_ready() && !why.is_after_idle();
         let unanswered = closed.close(why, &mut self.events);
+        if silent_socket.is_some() && !is_worth_delivering(&unanswered) {
+            self.abandoned = silent_socket;
+        }
         self.pending_releases.on_closed(&unanswered, silence, now);
         for work in unanswered {
             let id = match work {
@@ -250,4 +253,16 @@ impl Connection {
             self.dial(now);
         }
     }
+}
+
+/// Whether the kernel should go on retransmitting the requests of a closed connection. That delivers a release even
+/// after this process has exited. But a late request that sets a key would block the lock (P2).
+fn is_worth_delivering(unanswered: &[Work]) -> bool {
+    let is_release = |work: &Work| matches!(work, Work::Release(_));
+    let sets_key = |work: &Work| match work {
+        Work::Request(_, Op::Extend { restore, .. }) => *restore,
+        Work::Request(_, op) => op.grant_ttl_millis().is_some(),
+        Work::Release(_) | Work::Subscription { .. } => false,
+    };
+    unanswered.iter().any(is_release) && !unanswered.iter().any(sets_key)
 }

@@ -1,10 +1,13 @@
 //! Findings about nodes whose primary can change: their replicas, their cluster slots, and their witnesses (the
 //! sentinels or cluster members that report the primary's address).
 
-use super::report::{Finding, NodeReport};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::remedies;
+use super::report::{Finding, NodeReport, Report};
 use crate::api::admin::text::short;
 use crate::config::Settings;
-use crate::proto::{Cause, Fault, FaultKind, Locator};
+use crate::proto::{Cause, Fault, FaultKind, Locator, Source};
 use crate::quorum::RestartGuard;
 
 /// The Sentinel service or cluster slot whose primary serves this node. `None` for a node at a fixed address.
@@ -13,17 +16,29 @@ pub(super) fn locator<'a>(settings: &'a Settings, node: &NodeReport) -> Option<&
     Some(address.topology.as_ref()?.locator())
 }
 
-/// The remedy for a fault of a Sentinel or cluster node, if it differs from the remedy for a node at a fixed address.
-pub(super) fn remedy(fault: &Fault) -> Option<&'static str> {
-    let migrating = fault.known_cause() == Some(&Cause::SlotMigrating);
-    match fault.kind() {
-        FaultKind::NotServing if migrating => {
-            Some("wait for the migration, or finish it with redis-cli --cluster fix")
+/// The remedy for a fault of a Sentinel or cluster node.
+pub(super) fn remedy(fault: &Fault, locator: &Locator) -> &'static str {
+    let is_cluster = matches!(locator, Locator::Slot(_));
+    match (fault.server(), fault.kind()) {
+        (Some(Source::Witnesses(Some(fault))), FaultKind::Auth)
+            if !is_cluster && fault.known_cause().is_none() =>
+        {
+            "give the sentinels' login as sentinel_password and sentinel_username"
         }
-        FaultKind::NotServing => Some(
-            "see that a majority of the addresses in the URL runs, and that they know a primary",
-        ),
-        _ => None,
+        (Some(Source::Witnesses(Some(fault))), _) => remedy(fault, locator),
+        (Some(Source::Witnesses(None)), _) => {
+            "see that a majority of the addresses in the URL answers, and announces the same address"
+        }
+        _ if fault.known_cause() == Some(&Cause::SlotMigrating) => remedies::for_redis(fault),
+        (_, FaultKind::NotServing) if is_cluster => {
+            "wait for a failover, or start the members that CLUSTER NODES shows as failed; every slot needs a primary"
+        }
+        (_, FaultKind::NotServing | FaultKind::ReadOnly) => {
+            "wait for the failover, or see that the witnesses announce the real primary"
+        }
+        _ => fault
+            .announcement_remedy()
+            .unwrap_or_else(|| remedies::for_redis(fault)),
     }
 }
 
@@ -89,6 +104,13 @@ fn witnesses(node: &NodeReport) -> Vec<Finding> {
         let measured = "the URL lists two witnesses, and locks need both of them";
         found.push(Finding::warning(measured, "list three"));
     }
+    found.extend(dissenters(node));
+    found
+}
+
+/// One finding for each witness that does not name the node's primary.
+fn dissenters(node: &NodeReport) -> Vec<Finding> {
+    let mut found = Vec::new();
     for witness in &node.witnesses {
         let said = match &witness.primary {
             Some(Ok(primary)) if Some(primary.to_string()) == node.primary => continue,
@@ -104,4 +126,35 @@ fn witnesses(node: &NodeReport) -> Vec<Finding> {
         found.push(Finding::warning(measured, remedy));
     }
     found
+}
+
+/// The first sign that a witness or a replica has not recovered from its restart, although all nodes may have a vote.
+pub(super) fn unrecovered(nodes: &[NodeReport]) -> Option<Finding> {
+    nodes.iter().find_map(|node| {
+        let primary = node.primary.as_ref()?;
+        let replica = node.awaits_replica.then(|| {
+            let remedy = "start the replica, and wait until it is in sync. One that was removed for good is \
+                          forgotten after the primary's repl-backlog-ttl";
+            Finding::warning(format!("a replica of {primary} is missing or not in sync"), remedy)
+        });
+        dissenters(node).into_iter().next().or(replica)
+    })
+}
+
+/// Warns of each primary or witness that all locks need.
+pub(super) fn indispensable(report: &Report) -> Vec<Finding> {
+    let mut votes = BTreeMap::<&str, usize>::new();
+    for node in &report.nodes {
+        let witnesses = node.witnesses.iter().filter(|_| node.witnesses.len() < 3);
+        let witnesses = witnesses.map(|witness| &*witness.name);
+        for server in BTreeSet::from_iter(witnesses.chain(node.primary.as_deref())) {
+            *votes.entry(server).or_default() += 1;
+        }
+    }
+    votes.retain(|_, votes| *votes > report.may_fail);
+    let warning = |server| {
+        let measured = format!("all locks need {server}, so its restart or failover pauses them");
+        Finding::warning(measured, "restart it last, at a time when locks can wait")
+    };
+    votes.into_keys().map(warning).collect()
 }
