@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use thin_vec::ThinVec;
 
-use super::reporter::ReporterConfig;
+use crate::clock::Instant;
 use crate::proto::key::lock_key;
+use crate::proto::reports::{Identity, Stamp};
 use crate::proto::shared_settings::SharedSettings;
 use crate::proto::{slot_of, tag};
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing};
@@ -94,5 +95,24 @@ impl EngineConfig {
     pub(super) fn ticket_lifetime(&self, ttl: Duration) -> Duration {
         let longest = self.max_ttl.max(ttl);
         longest.saturating_add(self.drift.allowance(longest))
+    }
+}
+
+/// What the client publishes about itself.
+#[derive(Clone, Debug)]
+pub(crate) struct ReporterConfig {
+    pub(crate) identity: Identity,
+    /// The client's random id.
+    pub(crate) client: u64,
+    /// Whether the nodes keep reports. The other stores keep only labels.
+    pub(crate) is_redis: bool,
+    /// Reads the Unix time.
+    pub(crate) wall_clock: fn() -> Duration,
+}
+
+impl ReporterConfig {
+    /// The stamp for the owner token of a round that begins at `now`.
+    pub(super) fn stamp(&self, now: Instant) -> Option<Stamp> {
+        self.is_redis.then(|| Stamp::new(self.client, now))
     }
 }

@@ -18,9 +18,10 @@ use rand::{RngExt, SeedableRng};
 use super::command::Command;
 use super::id::LockId;
 use super::parts::Parts;
+use super::spec::ReporterConfig;
 use super::table::LockTable;
 use crate::clock::Instant;
-use crate::proto::reports::{ClientReport, Identity, Stamp, Topic};
+use crate::proto::reports::{ClientReport, Topic};
 use crate::proto::shared_settings::Announcement;
 use crate::proto::{AdminOp, Event, Op};
 use crate::quorum::NodeSet;
@@ -32,24 +33,6 @@ mod missing;
 
 /// A shorter hold is not reported even if it is extended, as for a cooldown or the renewal of a ticket.
 const MIN_HOLD: Duration = Duration::from_millis(100);
-
-#[derive(Clone, Debug)]
-pub(crate) struct ReporterConfig {
-    pub(crate) identity: Identity,
-    /// The client's random id.
-    pub(crate) client: u64,
-    /// Whether the nodes keep reports. The other stores keep only labels.
-    pub(crate) is_redis: bool,
-    /// Reads the Unix time.
-    pub(crate) wall_clock: fn() -> Duration,
-}
-
-impl ReporterConfig {
-    /// The stamp for the owner token of a round that begins at `now`.
-    pub(super) fn stamp(&self, now: Instant) -> Option<Stamp> {
-        self.is_redis.then(|| Stamp::new(self.client, now))
-    }
-}
 
 pub(super) struct Reporter {
     writer: Writer,
