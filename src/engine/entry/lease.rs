@@ -1,13 +1,21 @@
 //! A lease: a granted lock, until it ends. It keeps the deadline (P4, P8), extends it (P7), and may pass
 //! through several holders of the same client (P12).
+//!
+//! | module | its job |
+//! |---|---|
+//! | [`calls`] | the holder's calls that wait for the lease |
+//! | [`outage`] | when to ask silent nodes and to reconnect, while no quorum answers |
+//! | [`reporting`] | when the lease needs a default label |
+//! | [`spread`] | setting the key on the nodes that lack it |
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use thin_vec::ThinVec;
-use tokio::sync::oneshot;
 
+use self::calls::HolderCalls;
+use self::outage::OutageTimers;
+use self::reporting::Reporting;
 use super::PendingRound;
 use super::extension::PendingExtension;
 use super::join::{JoinStep, PendingJoin};
@@ -16,7 +24,6 @@ use crate::engine::broken;
 use crate::engine::command::{Claim, ExtendReply, Handle, HoldId, Join, Secret};
 use crate::engine::hold::Hold;
 use crate::engine::id::LockId;
-use crate::engine::last_chance::LastChance;
 use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
 use crate::engine::parts::Parts;
@@ -30,16 +37,14 @@ use crate::quorum::{
     BLOCK, Cause, FencingToken, NodeSet, Outcome, Presence, Schedule, Step, Timing, block_end,
 };
 
+mod calls;
+mod outage;
+mod reporting;
 mod spread;
 
 /// The first extension of a lease is brought forward by a varying time, so that the extensions do not all start at
 /// once. The range grows by an eighth of the interval for each this many leases that the client holds.
 const SPREAD_STEP: usize = 64;
-
-/// A silent node gets at most this many extensions of a lease in each TTL.
-const SILENT_EXTENSIONS_PER_TTL: u32 = 6;
-
-type RequestedExtensions = VecDeque<(Option<Timing>, ExtendReply)>;
 
 pub(crate) struct Lease {
     /// The id of the request that granted the lease.
@@ -71,23 +76,10 @@ pub(crate) struct Lease {
     spread: Option<Box<spread::Spread>>,
     /// Failed extensions that the late replies of silent nodes can still complete.
     overdue: ThinVec<PendingExtension>,
-    /// From when the next extension also goes to the silent nodes.
-    ask_silent_at: Instant,
-    /// Whether a scheduled extension was last seen to wait for a quorum that answers.
-    lacks_quorum: bool,
-    /// How long before the deadline the lease has its [`LastChance`], and the deadline for which it has had it.
-    last_chance_lead: Duration,
-    last_chance_for: Instant,
-    /// The extensions that the holder has requested and that have not started, each with an optional TTL. The queue is
-    /// boxed because most leases have no such requests.
-    requested: Option<Box<RequestedExtensions>>,
-    /// Callers to wake when the validity falls to a threshold, sorted by threshold.
-    warnings: ThinVec<(Duration, oneshot::Sender<()>)>,
+    outage: OutageTimers,
+    pub(crate) calls: HolderCalls,
     join: Option<Box<PendingJoin>>,
-    /// Whether the client keeps up its report as a holder for the sake of this lease.
-    pub(crate) is_reported: bool,
-    /// From when an extension is followed by a default label, if the lease needs one.
-    pub(crate) label_due: Instant,
+    pub(crate) reporting: Reporting,
 }
 
 /// The progress of restoring the key on nodes that may have lost it (P7).
@@ -150,7 +142,7 @@ impl Lease {
             presence.may_be_on(tally.rollback_nodes());
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
         };
-        let last_chance_lead = LastChance::lead(terms.timing.ttl(), parts.rtt.mean());
+        let outage = OutageTimers::new(terms.timing.ttl(), parts.rtt.mean(), started);
         parts.leases += 1;
         parts.scheduler.change_demand(None, terms.extend_every);
         parts.outbox.count(Meter::Held);
@@ -171,15 +163,10 @@ impl Lease {
             repair: Repair::Done,
             spread: None,
             overdue: ThinVec::new(),
-            ask_silent_at: started,
-            lacks_quorum: false,
-            last_chance_lead,
-            last_chance_for: started,
-            requested: None,
-            warnings: ThinVec::new(),
+            outage,
+            calls: HolderCalls::default(),
             join: None,
-            is_reported: false,
-            label_due: started,
+            reporting: Reporting::new(started),
         });
         lease.report_margin(parts, now);
         lease
@@ -310,36 +297,19 @@ impl Lease {
 impl Lease {
     /// When [`Lease::poll`] must be called next.
     pub(crate) fn next_due(&self) -> Instant {
-        let warning = (self.warnings.last()).map(|(before, _)| self.deadline().before(*before));
-        let silent = self.lacks_quorum.then_some(self.ask_silent_at);
-        warning
+        self.calls
+            .next_warning(self.deadline())
             .into_iter()
-            .chain(silent)
+            .chain(self.outage.due(&self.schedule))
             .chain(self.spread.as_ref().map(|spread| spread.due()))
-            .chain(self.last_chance_due())
             .fold(self.schedule.due(), Instant::min)
-    }
-
-    fn last_chance_due(&self) -> Option<Instant> {
-        let deadline = self.deadline();
-        let can_be_saved = self.schedule.hold_until() != Some(deadline);
-        (can_be_saved && self.last_chance_for != deadline)
-            .then(|| deadline.before(self.last_chance_lead))
     }
 
     /// Wakes the callers whose expiry warning threshold has been reached, and schedules an extension if it is time for
     /// one. If the lease has run out, this returns the loss and schedules nothing, so an expired lease is never
     /// extended (P5).
     pub(crate) fn poll(&mut self, parts: &mut Parts, now: Instant) -> Option<Loss> {
-        let left = self.deadline().since(now);
-        while self
-            .warnings
-            .last()
-            .is_some_and(|(before, _)| *before >= left)
-            && let Some((_, reply)) = self.warnings.pop()
-        {
-            answer(reply, ());
-        }
+        self.calls.warn(self.deadline().since(now));
         match self.schedule.step(now) {
             Step::Lost(Cause::Expired) => return Some(Loss::Expired),
             Step::Lost(Cause::MaxHold) => return Some(Loss::MaxHold),
@@ -352,11 +322,8 @@ impl Lease {
         }
         self.poll_spread(parts, now);
         self.extend_without_quorum(parts, now);
-        if self.last_chance_due().is_some_and(|due| due <= now) {
-            self.last_chance_for = self.deadline();
-            if !parts.nodes.quorum_answers() {
-                parts.last_chance.request(&self.hold.spec().terms, now);
-            }
+        if self.outage.take_last_chance(&self.schedule, now) && !parts.nodes.quorum_answers() {
+            parts.last_chance.request(&self.hold.spec().terms, now);
         }
         None
     }
@@ -365,10 +332,11 @@ impl Lease {
     /// the same moment, so meanwhile they all get extensions that only late replies can complete.
     fn extend_without_quorum(&mut self, parts: &mut Parts, now: Instant) {
         let terms = &self.hold.spec().terms;
-        self.lacks_quorum = self.schedule.extending()
+        let lacks_quorum = self.schedule.extending()
             && terms.extend_every.is_some()
             && !parts.nodes.quorum_answers();
-        if !self.lacks_quorum || now < self.ask_silent_at {
+        self.outage.set_lacks_quorum(lacks_quorum);
+        if !lacks_quorum || !self.outage.may_ask_silent(now) {
             return;
         }
         // The lease may have run out since the turn began (P5).
@@ -378,18 +346,7 @@ impl Lease {
             let extension = self.send_extension(timing, None, parts, now);
             self.overdue.push(*extension);
         }
-        self.ask_silent_at = now.after(timing.ttl() / SILENT_EXTENSIONS_PER_TTL);
-    }
-
-    /// Wakes the receiver of `reply` once the remaining validity has fallen to `before`, or the lease has ended.
-    pub(crate) fn add_warning(&mut self, before: Duration, reply: oneshot::Sender<()>) {
-        if self.warnings.len() == self.warnings.capacity() {
-            // Drop the warnings of callers who have left. Doubling the capacity keeps this amortised.
-            self.warnings.retain(|(_, reply)| !reply.is_closed());
-            self.warnings.reserve(self.warnings.len() + 4);
-        }
-        let index = self.warnings.partition_point(|(other, _)| *other <= before);
-        self.warnings.insert(index, (before, reply));
+        self.outage.on_silent_asked(timing.ttl(), now);
     }
 
     /// Queues the extension that is, or would have been, due at `due`.
@@ -400,18 +357,12 @@ impl Lease {
         self.schedule.begin();
     }
 
-    /// Queues an extension that the holder has requested. Requested extensions run one after another.
-    pub(crate) fn request_extension(&mut self, timing: Option<Timing>, reply: ExtendReply) {
-        (self.requested.get_or_insert_default()).push_back((timing, reply));
-    }
-
     /// Schedules the next requested extension, unless one is under way. While no quorum answers, the requests
     /// fail at once.
     pub(crate) fn schedule_requested(&mut self, parts: &mut Parts, now: Instant) {
-        let is_requested = self.requested.as_ref().is_some_and(|it| !it.is_empty());
         if !parts.nodes.capability(now).extend {
-            self.fail_requested(ExtendError::Unconfirmed);
-        } else if is_requested && !self.schedule.extending() {
+            self.calls.fail_requested(ExtendError::Unconfirmed);
+        } else if self.calls.has_requested() && !self.schedule.extending() {
             self.schedule_extension(parts, now);
         }
         self.schedule_repair(parts);
@@ -420,12 +371,6 @@ impl Lease {
     fn schedule_repair(&mut self, parts: &mut Parts) {
         if self.repair == Repair::Due && !self.schedule.extending() {
             self.schedule_extension(parts, self.schedule.due());
-        }
-    }
-
-    fn fail_requested(&mut self, error: ExtendError) {
-        for (_, reply) in self.requested.take().into_iter().flat_map(|it| *it) {
-            answer(reply, Err(error.clone()));
         }
     }
 
@@ -440,9 +385,7 @@ impl Lease {
         if !self.schedule.extending() || self.is_extending() {
             return false;
         }
-        let (timing, reply) = (self.requested.as_mut())
-            .and_then(|it| it.pop_front())
-            .unzip();
+        let (timing, reply) = self.calls.next_requested().unzip();
         let terms = &self.hold.spec().terms;
         // With automatic extension, a requested TTL below the lock's own TTL is ignored, because it could run out
         // before the next automatic extension.
@@ -468,9 +411,9 @@ impl Lease {
         now: Instant,
     ) -> Box<PendingExtension> {
         let mut lagging = NodeSet::EMPTY;
-        if now >= self.ask_silent_at {
+        if self.outage.may_ask_silent(now) {
             let ttl = self.hold.spec().terms.timing.ttl();
-            self.ask_silent_at = now.after(ttl / SILENT_EXTENSIONS_PER_TTL);
+            self.outage.on_silent_asked(ttl, now);
             lagging = parts.nodes.lagging(now);
         }
         let deadline = self.deadline();
@@ -645,7 +588,7 @@ impl Lease {
     /// wait for its outcome.
     pub(crate) fn on_quorum_lost(&mut self) {
         if !self.is_extending() {
-            self.fail_requested(ExtendError::Unconfirmed);
+            self.calls.fail_requested(ExtendError::Unconfirmed);
         }
     }
 }
@@ -773,13 +716,11 @@ impl Lease {
 
     /// Answers the holder's pending expiry warnings and extension requests, because its hold has ended.
     fn answer_holder(&mut self, why: Loss) {
-        for (_, reply) in std::mem::take(&mut self.warnings) {
-            answer(reply, ());
-        }
+        self.calls.warn_all();
         if let Some(reply) = self.extension.as_mut().and_then(|it| it.take_reply()) {
             answer(reply, Err(ExtendError::Lost(why)));
         }
-        self.fail_requested(ExtendError::Lost(why));
+        self.calls.fail_requested(ExtendError::Lost(why));
     }
 }
 

@@ -42,7 +42,7 @@ impl LockContext<'_> {
         let Some(lease) = self.entry.lease_mut() else {
             return broken("only a holder extends");
         };
-        lease.request_extension(timing, reply);
+        lease.calls.request_extension(timing, reply);
         lease.schedule_requested(self.parts, now);
         self.poll_lease(now);
     }
@@ -103,7 +103,7 @@ impl LockContext<'_> {
         let Some(lease) = self.entry.lease_mut() else {
             return broken("only a holder is warned");
         };
-        lease.add_warning(before, reply);
+        lease.calls.add_warning(before, reply);
         self.poll_lease(now);
     }
 

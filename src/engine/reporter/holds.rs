@@ -21,7 +21,7 @@ pub(super) struct Holds {
 
 impl Holds {
     pub(super) fn on_extension(&mut self, lease: &mut Lease, now: Instant) {
-        lease.is_reported = true;
+        lease.reporting.is_reported = true;
         if self.due.is_none() {
             self.due = self.paused_until.max(Some(now));
         }
@@ -42,7 +42,7 @@ impl Holds {
         let (mut reach, mut wanted_from) = (0, Instant::FAR);
         for lease in table.leases_mut().filter(|lease| !lease.is_attached()) {
             reach = reach.max(current.since(lease.secret().owner.stamp()));
-            if lease.is_reported {
+            if lease.reporting.is_reported {
                 wanted_from = wanted_from.min(lease.held_since().after(MIN_HOLD));
             }
         }

@@ -42,8 +42,8 @@ struct Batch {
 
 impl Labels {
     pub(super) fn on_extension(&mut self, lease: &mut Lease, now: Instant) {
-        if lease.label_due <= now && self.queue.len() < MAX_QUEUED {
-            lease.label_due = Instant::FAR;
+        if lease.reporting.label_due <= now && self.queue.len() < MAX_QUEUED {
+            lease.reporting.label_due = Instant::FAR;
             let from = now.max(lease.held_since().after(MIN_HOLD));
             self.queue.push_back((lease.hold_id(), from));
         }
@@ -74,7 +74,7 @@ impl Labels {
                 return false;
             };
             if nodes.is_empty() {
-                lease.label_due = now;
+                lease.reporting.label_due = now;
                 return false;
             }
             // The leases of a request share their text and its lifetime.
@@ -91,7 +91,7 @@ impl Labels {
             }
             // Only on Redis does a label expire apart from its lock.
             if config.is_redis {
-                lease.label_due = now.after(longest);
+                lease.reporting.label_due = now.after(longest);
             }
             holds.push(hold);
             locks.push((Arc::clone(&lease.hold().spec().key), lease.secret().owner));
@@ -129,7 +129,7 @@ impl Labels {
         if !matches!(reply, Reply::Admin(reply) if **reply == Ok(AdminReply::Done(true))) {
             for hold in batch.holds {
                 if let Some(lease) = lease_of(hold, table) {
-                    lease.label_due = now;
+                    lease.reporting.label_due = now;
                 }
             }
         }
@@ -150,7 +150,7 @@ pub(super) fn on_query(op: &AdminOp, table: &mut LockTable, now: Instant) {
     {
         for (key, _) in locks.iter() {
             if let Some(lease) = table.find(key).and_then(|id| table.lease_mut(id)) {
-                lease.label_due = now;
+                lease.reporting.label_due = now;
             }
         }
     }
