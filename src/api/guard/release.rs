@@ -16,8 +16,9 @@ impl Guard {
     /// that no quorum is possible. A node that hangs counts as failed when its connection times out: usually within two
     /// seconds, or twice `node_timeout` where that is longer.
     ///
-    /// `Ok` means that the lock was held from [`Lock::acquire`](crate::Lock::acquire) until now. If
-    /// the result does not matter, drop the guard instead.
+    /// `Ok` means that the lease was valid from [`Lock::acquire`](crate::Lock::acquire) until now. It does not rule out
+    /// the [exceptions](crate#guarantees): if the only node was flushed, another client may have held the lock before an
+    /// extension restored the key. If the result does not matter, drop the guard instead.
     ///
     /// If another task of this client waits for the lock, it may be handed over without asking the
     /// nodes. The result is then `Ok` even if the keys were deleted since the last extension.
