@@ -578,8 +578,14 @@ impl Nodes {
     /// lock that is still held.
     pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
         for node in self.pace.take_jumped(now).iter() {
+            // A fast clock is found ahead at every extension, and is logged only when that costs the vote.
+            let is_known = !self.voters(now).contains(node)
+                && self.roster.why_young(node, now)
+                    == Some(NoVote::MayHaveMissed(Reason::ClockSet));
             self.roster.suspend(node, Reason::ClockSet, now);
-            outbox.log(LogEvent::ClockSet { node });
+            if !is_known {
+                outbox.log(LogEvent::ClockSet { node });
+            }
         }
     }
 

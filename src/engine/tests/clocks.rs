@@ -188,3 +188,21 @@ fn release_during_pause_detection_suspends_no_node() {
     let mut log_events = std::iter::from_fn(|| scene.engine.poll_log_event());
     assert!(!log_events.any(|event| matches!(event, LogEvent::ClockSet { .. })));
 }
+
+#[test]
+fn fast_clock_is_logged_once() {
+    let mut scene = Scene::new();
+    let _won = scene.held();
+    for seconds in [1_005, 1_010, 1_015] {
+        let (sent, time) = (scene.now(), Duration::from_secs(seconds));
+        scene.event(0, Event::Time { sent, time });
+        scene.after(ms(150));
+    }
+    let events = std::iter::from_fn(|| scene.engine.poll_log_event());
+    assert_eq!(
+        events
+            .filter(|event| matches!(event, LogEvent::ClockSet { .. }))
+            .count(),
+        1
+    );
+}
