@@ -1,6 +1,6 @@
 //! Finds the leases that the restart of one node would leave without a quorum.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use super::gate::Obstacle;
@@ -12,7 +12,17 @@ use crate::proto::shared_settings::{Entry, SharedSettings};
 use crate::quorum::Quorum;
 
 /// Leases, each as its resource and its exclusive owner.
-pub(super) type Leases = HashSet<(Vec<u8>, Option<OwnerId>)>;
+pub(super) type Leases = HashMap<(Vec<u8>, Option<OwnerId>), Sighting>;
+
+/// What the listings so far have shown of a lease.
+pub(super) struct Sighting {
+    left: Option<Duration>,
+    /// Whether its time has grown from one listing to the next. Waiting for an extension is then of no use.
+    was_extended: bool,
+}
+
+const RESTORE: &str = "renewing a ticket restores no keys: attach it, extend its guard and detach it, or release it. Any other \
+     holder does not reach all nodes, has an older node list, or still uses a replaced server: `quorumlock status` names it";
 
 /// The most long leases that get a note of their own.
 const MAX_NOTES: usize = 5;
@@ -70,17 +80,30 @@ impl Exposure {
         let (long, mut usual): (Vec<_>, Vec<_>) =
             bare.partition(|lock| lock.left > Some(self.max_ttl));
         if let Some(earlier) = exposed {
-            usual.retain(|lock| earlier.contains(&lease(lock)));
+            usual.retain(|lock| earlier.contains_key(&lease(lock)));
         }
-        *exposed = Some(usual.iter().map(|lock| lease(lock)).collect());
+        let earlier = exposed.take().unwrap_or_default();
+        let sight = |lock: &&Listed| {
+            let (lease, left) = (lease(lock), lock.left);
+            let was_extended = earlier
+                .get(&lease)
+                .is_some_and(|seen| seen.was_extended || seen.left < left);
+            (lease, Sighting { left, was_extended })
+        };
+        let exposed = exposed.insert(usual.iter().map(sight).collect());
+        if let Some(lock) = usual.iter().find(|lock| {
+            exposed
+                .get(&lease(lock))
+                .is_some_and(|seen| seen.was_extended)
+        }) {
+            let measured = format!("{}, even after a renewal", describe(lock));
+            return Err(Finding::warning(measured, RESTORE).into());
+        }
         if let Some(lock) = usual.iter().max_by_key(|lock| lock.left) {
             let wait = lock.left.map_or("wait".to_owned(), |left| {
                 format!("wait up to {}", short(left))
             });
-            let remedy = format!(
-                "{wait}, until it is extended or ends. If it stays so, find its holder with `quorumlock status`: it \
-                 does not reach all nodes, has an older node list, or still uses a replaced server"
-            );
+            let remedy = format!("{wait}, until it is extended or ends. But {RESTORE}");
             let finding = Finding::warning(describe(lock), remedy);
             return Err(Obstacle {
                 finding,
