@@ -244,7 +244,7 @@ settings! {
     /// The name under which operators see this client, beside its host name and process id: up to 64 bytes. Default:
     /// `"auto"`, the file name of the executable.
     ///
-    /// The client publishes these from a lock's first extension on, during a long wait, and while it lacks a node. With
+    /// The client publishes these during a hold of over three seconds or a long wait, and while it lacks a node. With
     /// `"off"` it does not: [`Client::status`](crate::Client::status) then shows only labels, and
     /// [`Client::check_restart`](crate::Client::check_restart) cannot see that the client lacks a node.
     "client_name" client_name(impl Into<String>): String = "auto".to_owned(), OrZero, ["application_name", "service_name"];

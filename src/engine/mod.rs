@@ -247,11 +247,6 @@ impl Engine {
             if let Some(announcer) = &mut self.announcer {
                 announcer.on_lock_used(now);
             }
-            if let Some(reporter) = &mut self.reporter
-                && let Job::Extension(id) = job
-            {
-                reporter.on_extension(id, &mut self.table, now);
-            }
             let found = match job {
                 Job::Extension(id) => self.with_lock(id, now, |lock| lock.start_extension(now)),
                 Job::Release(id) => self.with_lock(id, now, |lock| lock.send_release(now)),

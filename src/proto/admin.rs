@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::record::{Record, RecordWrite};
-use super::reports::{ClientReport, Topic, is_default_label};
+use super::reports::{Access, ClientReport, Topic, is_default_label};
 use super::shared_settings::{Announcement, Entry};
 use super::{KeyState, NodeReport, OwnerToken};
 
@@ -54,12 +54,9 @@ pub(crate) enum AdminOp {
     /// Read the record of the clients' shared settings, after storing this client's if they are given. The reply is
     /// [`AdminReply::Settings`]. Only Redis nodes keep the record.
     Settings(Option<Arc<Announcement>>),
-    /// Read the clients' reports about `topic`, after storing this client's `line` if it is given. The reply is
+    /// Read the clients' reports about `topic`, after storing this client's if `access` has one. The reply is
     /// [`AdminReply::Reports`]. Only Redis nodes keep reports.
-    Reports {
-        topic: Topic,
-        line: Option<Arc<Announcement>>,
-    },
+    Reports { topic: Topic, access: Access },
     /// Read the server's clock. The reply is [`AdminReply::Time`].
     Time,
 }
@@ -78,7 +75,7 @@ impl AdminOp {
     /// Whether the client sends this by itself to name its process, so that no caller waits for it.
     pub(crate) fn is_report(&self) -> bool {
         match self {
-            AdminOp::Reports { line, .. } => line.is_some(),
+            AdminOp::Reports { access, .. } => !matches!(access, Access::Read),
             AdminOp::Label { text, leave, .. } => !leave && is_default_label(text),
             _ => false,
         }

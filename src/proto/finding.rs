@@ -15,6 +15,8 @@ pub struct Finding {
     pub measured: String,
     /// The recommended action.
     pub remedy: String,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) headline: Option<String>,
 }
 
 impl Finding {
@@ -29,6 +31,7 @@ impl Finding {
             node: None,
             measured: measured.into(),
             remedy: remedy.into(),
+            headline: None,
         }
     }
 
@@ -38,6 +41,13 @@ impl Finding {
 
     pub(crate) fn warning(measured: impl Into<String>, remedy: impl Into<String>) -> Self {
         Finding::new(Severity::Warning, measured, remedy)
+    }
+
+    /// The node and the cause in a few words that do not change while the cause lasts, if `measured` is longer.
+    #[doc(hidden)] // For the command.
+    #[must_use]
+    pub fn headline(&self) -> Option<&str> {
+        self.headline.as_deref()
     }
 
     /// Limits the finding to one node.

@@ -50,6 +50,8 @@ pub(super) struct Redis {
     pub(super) has_replica: bool,
     /// The commands that the statistics of this process show, besides `INFO`.
     pub(super) has_run: BTreeSet<&'static str>,
+    /// The number of `SET` commands so far.
+    pub(super) sets: u64,
     /// Whether the server refuses subscriptions.
     pub(super) mute: bool,
     /// The injected fault, and how many more commands it affects.
@@ -83,6 +85,7 @@ impl Redis {
             append_only: false,
             has_replica: false,
             has_run: BTreeSet::new(),
+            sets: 0,
             mute: false,
             injected_fault: None,
             scripts: BTreeSet::new(),
@@ -152,7 +155,10 @@ impl Redis {
                 let (from, to) = (integer(from)?, integer(to)?);
                 Ok(Reply::bulk(range(self.text(key)?, from, to)))
             }
-            ("SET", [key, value, options @ ..]) => self.set(key, value, options),
+            ("SET", [key, value, options @ ..]) => {
+                self.sets += 1;
+                self.set(key, value, options)
+            }
             ("DEL", [_, ..]) => {
                 let there = |key: &&&[u8]| self.stored(key).is_some();
                 let gone: BTreeSet<_> = args.iter().filter(there).collect();

@@ -4,10 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use quorumlock::RestartGuard::{Auto, TrustAof};
-use quorumlock::testing::world::{ProcessId, Reset, Task, World};
-use quorumlock::{Config, Report, Severity};
+use quorumlock::testing::world::{Dial, ProcessId, Reset, Task, World};
+use quorumlock::{Client, Config, Report, Severity};
 
-use crate::common::{JOB, acquire, connected, finish, heal, ms, run, settings, world};
+use crate::common::{
+    JOB, acquire, acquiring, connected, finish, heal, ms, run, served, settings, world,
+};
 use crate::seeds::{self, Tally};
 
 /// A process that takes a short lock of its own twice a second.
@@ -49,6 +51,22 @@ fn ask(world: &World, config: &Config, seconds: u64) -> Report {
     finish(world, &task, ms(1_000 * (seconds + 30))).unwrap()
 }
 
+fn check(world: &World) -> Report {
+    let (process, client) = world.client(world.cluster().config()).unwrap();
+    finish(
+        world,
+        &world.spawn(process, async move { client.check().await }),
+        ms(9_000),
+    )
+}
+
+fn close(world: &World, (process, client): (ProcessId, Client)) {
+    let task = world.spawn(process, async move {
+        let _ = client.close().await;
+    });
+    finish(world, &task, ms(100));
+}
+
 #[track_caller]
 fn assert_answer(report: &Report, answer: bool, words: &str) {
     assert_eq!(report.may_restart, Some(answer), "{report}");
@@ -72,12 +90,7 @@ fn busy_client_without_a_node_is_named() {
     );
     assert_answer(&report, false, &words);
 
-    let (process, operator) = world.client(config.clone()).unwrap();
-    let plain = finish(
-        &world,
-        &world.spawn(process, async move { operator.check().await }),
-        ms(9_000),
-    );
+    let plain = check(&world);
     assert!(
         !plain.good && plain.findings[0].measured.contains(&words),
         "{plain}"
@@ -96,6 +109,12 @@ fn node_that_is_slow_for_one_client_shuts_the_gate() {
     world.link(service.process, 0).latency(ms(300), ms(300));
     run(&world, ms(2_000));
     assert_answer(&ask(&world, &config, 20), false, "repeatedly");
+
+    // The advice is to raise `node_timeout`.
+    world.freeze(service.process, ms(600_000));
+    let patient = Service::start(&world, &config.clone().node_timeout(ms(1_500)));
+    world.link(patient.process, 0).latency(ms(300), ms(300));
+    assert_answer(&ask(&world, &config, 20), true, "");
 }
 
 #[test]
@@ -114,7 +133,7 @@ fn node_that_is_slow_for_a_rare_caller_shuts_the_gate() {
     assert_answer(&ask(&world, &config, 20), true, "");
 }
 
-/// The withdrawals of the clients that recover displace the report of the one that does not.
+/// The client that does not recover may have skipped its report, or the others' withdrawals may displace it.
 #[test]
 fn recovering_fleet_hides_no_client() {
     let world = World::new(1, 3, false);
@@ -286,4 +305,157 @@ fn flapping_node_is_spared_the_reports() {
         world.server(0).served()
     });
     assert!(with <= without + 3, "{with} against {without}");
+}
+
+#[test]
+fn fast_clock_is_named_until_it_is_corrected() {
+    let world = world(3);
+    let config = settings(&world, ms(10_000));
+    world.server(0).run_fast(20_000);
+    let _held = acquire(&world, &connected(&world, config.clone()));
+    run(&world, ms(20_000));
+    let report = ask(&world, &config, 0);
+    assert_answer(&report, false, "which is gaining time: its clock");
+    let headline = format!("{}: fast clock", report.nodes[0].name);
+    let finding = report
+        .findings
+        .iter()
+        .find(|finding| finding.headline() == Some(&headline));
+    assert!(
+        finding.unwrap().remedy.contains("correct the clock"),
+        "{report}"
+    );
+    world.server(0).run_fast(0);
+    assert_answer(&ask(&world, &config, 25), true, "");
+}
+
+#[test]
+fn renewed_ticket_is_named_until_its_keys_are_restored() {
+    let world = world(3);
+    let config = settings(&world, ms(10_000));
+    let worker = connected(&world, config.clone());
+    let detach = world.spawn(worker.0, acquire(&world, &worker).detach());
+    let ticket = finish(&world, &detach, ms(1_000)).unwrap();
+    let (client, copy, clock) = (worker.1.clone(), ticket.clone(), world.clone());
+    let _renewals: Task<()> = world.spawn(worker.0, async move {
+        loop {
+            client.renew_ticket(&copy).await.unwrap();
+            clock.sleep(ms(3_000)).await;
+        }
+    });
+    world.server(0).restart_empty();
+    let report = ask(&world, &config, 30);
+    assert_answer(&report, false, "even after a renewal");
+    let remedy = &report.findings[0].remedy;
+    assert!(
+        remedy.contains("attach it, extend its guard and detach it") && !remedy.contains("wait"),
+        "{report}"
+    );
+    let restore = world.spawn(worker.0, async move {
+        let guard = worker.1.attach(&ticket).await.unwrap();
+        guard.extend().await.unwrap();
+        guard.detach().await.map(drop)
+    });
+    finish(&world, &restore, ms(1_000)).unwrap();
+    assert_answer(&ask(&world, &config, 0), true, "");
+    world.server(1).kill();
+    run(&world, ms(12_000));
+}
+
+#[test]
+fn short_job_reports_a_wrong_address() {
+    let world = world(3);
+    let config = world.cluster().config().client_name("nightly");
+    world.server(0).dial(Dial::FailedLookup(ms(1)));
+    close(&world, connected(&world, config.clone()));
+    heal(&world);
+    let report = ask(&world, &config, 0);
+    assert_answer(&report, false, "client nightly");
+    assert_answer(&report, false, "host name not resolved");
+    assert_answer(&ask(&world, &config, 10), true, "");
+}
+
+/// The job ends while it is still connecting to a distant node.
+#[test]
+fn healthy_short_job_reports_nothing() {
+    let [without, with] = ["off", "auto"].map(|name| {
+        let world = world(3);
+        world.server(0).latency(ms(100), ms(100));
+        close(
+            &world,
+            connected(&world, world.cluster().config().client_name(name)),
+        );
+        let ended = world.elapsed();
+        run(&world, ms(1_000));
+        (ended, served(&world))
+    });
+    assert_eq!(with, without);
+}
+
+/// A job waits out the restart of all nodes, runs, and then closes its client or is killed.
+#[test]
+fn finished_wait_for_votes_leaves_no_warning() {
+    for is_killed in [false, true] {
+        let world = world(5);
+        let job = connected(&world, world.cluster().config());
+        (0..5).for_each(|node| world.server(node).restart_with_data());
+        drop(acquiring(&world, &job, ms(100_000)).unwrap());
+        assert!(world.elapsed() > ms(60_000));
+        if is_killed {
+            world.freeze(job.0, ms(600_000));
+        } else {
+            close(&world, job);
+        }
+        run(&world, ms(2_000));
+        let report = check(&world);
+        assert!(report.good, "{report}");
+    }
+}
+
+#[test]
+fn closing_client_withdraws_its_report() {
+    let world = world(3);
+    world.server(0).dial(Dial::FailedLookup(ms(1)));
+    let job = connected(&world, world.cluster().config());
+    run(&world, ms(1_100));
+    heal(&world);
+    run(&world, ms(600));
+    assert!(!check(&world).good);
+    close(&world, job);
+    assert!(check(&world).good);
+}
+
+#[test]
+fn nodes_with_one_cause_share_a_finding() {
+    let world = world(5);
+    let fleet = [(); 2].map(|()| Service::start(&world, &world.cluster().config()));
+    for service in &fleet {
+        (0..2).for_each(|node| world.link(service.process, node).swallow());
+    }
+    run(&world, ms(20_000));
+    let report = check(&world);
+    let [first, second] = [0, 1].map(|node| &report.nodes[node].name);
+    let words = format!("1 more do not count {first}, {second}, each of which is down: timed out");
+    let warnings = Vec::from_iter(
+        report
+            .findings
+            .iter()
+            .filter(|finding| finding.severity > Severity::Note),
+    );
+    assert!(
+        matches!(warnings[..], [only] if only.measured.contains(&words)),
+        "{report}"
+    );
+}
+
+/// If each of these clients repeated its report, a node would store the list 35 times a second.
+#[test]
+fn fleet_without_a_node_writes_a_few_reports_a_second() {
+    let world = World::new(1, 3, false);
+    let _fleet = Vec::from_iter((0..150).map(|_| connected(&world, world.cluster().config())));
+    let before = world.server(1).sets();
+    world.server(0).kill();
+    run(&world, ms(20_000));
+    let rate = (world.server(1).sets() - before) / 20;
+    assert!((1..=6).contains(&rate), "{rate} a second");
 }

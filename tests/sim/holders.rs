@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorumlock::testing::world::{ProcessId, World};
-use quorumlock::{Client, ClientInfo, Status};
+use quorumlock::{Client, ClientInfo, Lock, Status};
 
 use crate::common::{JOB, acquire, connected, finish, ms, run, served, world};
 
@@ -41,7 +41,7 @@ fn assert_named(client: Option<&ClientInfo>, program: &str, seconds: u64) {
 }
 
 #[test]
-fn holder_is_named_from_its_first_extension() {
+fn holder_is_named_after_three_seconds() {
     let world = world(3);
     let service = start(&world, "billing");
     let _held = acquire(&world, &service);
@@ -51,6 +51,54 @@ fn holder_is_named_from_its_first_extension() {
     world.server(0).kill();
     run(&world, ms(600_000));
     assert_named(status(&world).holder.as_ref(), "billing", 603);
+}
+
+/// Another lock is taken just before, so that the hold is too young for the client's first search.
+#[test]
+fn holder_is_named_whatever_its_ttl_label_or_extension() {
+    let options: [fn(Lock) -> Lock; 4] = [
+        |lock| lock.label("import"),
+        |lock| lock.ttl(ms(60_000)),
+        |lock| lock.ttl(ms(60_000)).auto_extend(false),
+        |lock| lock.ttl(ms(60_000)).auto_extend(false).shared(),
+    ];
+    for option in options {
+        let world = world(3);
+        let service = start(&world, "billing");
+        let _held = call(&world, &service, async move |client| {
+            let other = client.lock("other").await.unwrap();
+            (other, option(client.lock(JOB)).await.unwrap())
+        });
+        run(&world, ms(7_000));
+        let status = status(&world);
+        assert_named(
+            status.holder.as_ref().or(status.readers.first()),
+            "billing",
+            7,
+        );
+    }
+}
+
+/// The label leaves no room for a default one, and the stamp leads to the first holder's report.
+#[test]
+fn labelled_ticket_names_its_new_holder() {
+    let world = world(3);
+    let (first, second) = (start(&world, "first"), start(&world, "second"));
+    let held = call(&world, &first, async |client| {
+        client.lock(JOB).label("import").await.unwrap()
+    });
+    run(&world, ms(4_000));
+    let ticket = call(&world, &first, async |_| held.detach().await.unwrap());
+    let _held = call(&world, &second, async move |client| {
+        client.attach(&ticket).await.unwrap()
+    });
+    run(&world, ms(7_000));
+    assert_named(status(&world).holder.as_ref(), "second", 7);
+    let listed = call(&world, &first, async |client| {
+        client.list(JOB).await.locks.remove(0)
+    });
+    assert_eq!(listed.label.as_deref(), Some("import"));
+    assert_named(listed.holder.as_ref(), "second", 7);
 }
 
 #[test]

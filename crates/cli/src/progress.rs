@@ -1,5 +1,6 @@
 //! Shows what a long wait is for, in one line that is redrawn on a terminal and erased when the wait ends.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::env;
 use std::future::pending;
@@ -89,12 +90,12 @@ pub(crate) async fn during<T>(
 }
 
 /// Returns a callback that shows each obstacle of `check --restart`, with the time until it ends. Without a terminal,
-/// a check with a `wait` prints a line whenever the obstacle changes, for the log of a deployment.
+/// a check with a `wait` prints one line for each obstacle, for the log of a deployment.
 pub(crate) fn of_restart_check(wait: Duration, out: Out) -> impl FnMut(&Finding, Option<Duration>) {
-    let (mut progress, mut last_cause) = (Progress::start(out), String::new());
+    let (mut progress, mut printed) = (Progress::start(out), HashSet::new());
     move |obstacle, left| {
-        let cause = match &obstacle.node {
-            Some(node) => format!("{node}: {}", obstacle.measured),
+        let cause = match obstacle.headline().or(obstacle.node.as_deref()) {
+            Some(head) => format!("{head}: {}", obstacle.measured),
             None => obstacle.measured.clone(),
         };
         let text = match left {
@@ -103,10 +104,12 @@ pub(crate) fn of_restart_check(wait: Duration, out: Out) -> impl FnMut(&Finding,
         };
         if let Some(progress) = &mut progress {
             progress.show(&text);
-        } else if !out.json && !wait.is_zero() && cause != last_cause {
+        } else if !out.json
+            && !wait.is_zero()
+            && printed.insert(obstacle.headline().map_or(cause, str::to_owned))
+        {
             out.report("waiting", text);
         }
-        last_cause = cause;
     }
 }
 

@@ -9,9 +9,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures::future::{join, join_all};
 
 use super::scan::LISTING;
-use super::{KeyState, Listed, Listing, LockState, Status, verdict};
+use super::{KeyState, Listing, LockState, OwnerId, Status, verdict};
 use crate::api::client::Client;
-use crate::proto::reports::{ClientReport, Identity, Stamp, StampRange, Topic};
+use crate::api::guard::KEPT;
+use crate::proto::reports::{Access, ClientReport, Identity, Stamp, StampRange, Topic};
 use crate::proto::{AdminOp, AdminReply, key};
 use crate::quorum::NodeSet;
 
@@ -59,6 +60,15 @@ impl ClientInfo {
         Some(ClientInfo::new(identity, now.saturating_sub(since)))
     }
 
+    /// The client of a report beside a lock.
+    fn from_report(report: &ClientReport) -> Option<Self> {
+        let elapsed = Duration::from_millis(report.details.first()?.parse().ok()?);
+        Some(ClientInfo::new(
+            report.identity.clone(),
+            elapsed + report.age,
+        ))
+    }
+
     /// The client whose report covers `stamp`, if there is exactly one.
     fn from_stamp(stamp: Stamp, reports: &[ClientReport]) -> Option<Self> {
         let mut found = reports.iter().filter_map(|report| {
@@ -81,6 +91,14 @@ impl fmt::Display for ClientInfo {
     }
 }
 
+/// An exclusive lock without a default label.
+struct Unnamed<'a> {
+    resource: &'a [u8],
+    owner: OwnerId,
+    label: Option<&'a str>,
+    holder: &'a mut Option<ClientInfo>,
+}
+
 impl Client {
     /// The lines about `topic` on each of `nodes` that returns them.
     pub(super) async fn read_reports(
@@ -91,7 +109,10 @@ impl Client {
         if self.core().settings().is_store() {
             return Vec::new();
         }
-        let op = AdminOp::Reports { topic, line: None };
+        let op = AdminOp::Reports {
+            topic,
+            access: Access::Read,
+        };
         let replies = join_all(nodes.iter().map(|node| self.ask(node, op.clone()))).await;
         let lines = replies.into_iter().filter_map(|reply| match reply {
             Ok(AdminReply::Reports(lines)) => Some(lines),
@@ -115,13 +136,14 @@ impl Client {
         let waiters = self.clients_beside(Topic::Waiters(Arc::clone(&key)), nodes);
         let holders = async {
             match status.state {
-                LockState::Held { owner, .. }
-                    if status.label.is_none() && status.holder.is_none() =>
-                {
-                    let reports = self
-                        .current_reports(Topic::Holders(owner.stamp.bucket()), nodes)
-                        .await;
-                    status.holder = ClientInfo::from_stamp(owner.stamp, &reports);
+                LockState::Held { owner, .. } if status.holder.is_none() => {
+                    let lock = Unnamed {
+                        resource: &status.resource,
+                        owner,
+                        label: status.label.as_deref(),
+                        holder: &mut status.holder,
+                    };
+                    self.find_holders(vec![lock], nodes).await;
                 }
                 LockState::Shared { .. } => {
                     status.readers = self.clients_beside(Topic::Readers(key), nodes).await
@@ -135,48 +157,72 @@ impl Client {
 
     /// The readers or the waiters of a lock, the earliest first.
     async fn clients_beside(&self, topic: Topic, nodes: NodeSet) -> Vec<ClientInfo> {
-        let info = |report: ClientReport| {
-            let elapsed = Duration::from_millis(report.details.first()?.parse().ok()?);
-            Some(ClientInfo::new(report.identity, elapsed + report.age))
-        };
         let reports = self.current_reports(topic, nodes).await;
-        let mut clients: Vec<_> = reports.into_iter().filter_map(info).collect();
+        let mut clients: Vec<_> = reports.iter().filter_map(ClientInfo::from_report).collect();
         clients.sort_by_key(|client| Reverse(client.elapsed));
         clients
     }
 
-    /// Names the holders of the locks that have no label.
+    /// Names the holders of the locks that have no default label.
     pub(super) async fn name_holders(&self, mut listing: Listing) -> Listing {
         let has_answered = |node: &usize| !listing.faults.contains_key(&*self.names()[*node]);
         let nodes = self.quorum().all().iter().filter(has_answered).collect();
-        let stamp_of = |lock: &Listed| {
-            let is_unnamed = lock.label.is_none() && lock.holder.is_none();
-            is_unnamed.then_some(lock.state.owner()?.stamp)
-        };
-        let buckets: BTreeSet<_> = listing
+        let locks = listing
             .locks
-            .iter()
-            .filter_map(stamp_of)
-            .map(Stamp::bucket)
-            .collect();
+            .iter_mut()
+            .filter(|lock| lock.holder.is_none());
+        let locks = locks.filter_map(|lock| {
+            Some(Unnamed {
+                resource: &lock.resource,
+                owner: lock.state.owner()?,
+                label: lock.label.as_deref(),
+                holder: &mut lock.holder,
+            })
+        });
+        let locks = locks.collect();
+        self.find_holders(locks, nodes).await;
+        listing
+    }
+
+    /// A lock's holder is the client that has attached it, or else the one that its stamp leads to.
+    async fn find_holders(&self, mut locks: Vec<Unnamed<'_>>, nodes: NodeSet) {
+        // The holder of a kept lock has finished.
+        locks.retain(|lock| lock.label != Some(KEPT));
         let (mut reports, until) = (BTreeMap::new(), self.now().after(LISTING.time));
-        for batch in Vec::from_iter(buckets).chunks(BATCH) {
-            let reads = batch
-                .iter()
-                .map(|bucket| self.current_reports(Topic::Holders(*bucket), nodes));
-            let read = join_all(reads).await;
-            reports.extend(batch.iter().copied().zip(read));
+        for batch in locks.chunks_mut(BATCH) {
+            let mut buckets =
+                BTreeSet::from_iter(batch.iter().map(|lock| lock.owner.stamp.bucket()));
+            buckets.retain(|bucket| !reports.contains_key(bucket));
+            let read = join_all(
+                buckets
+                    .iter()
+                    .map(|bucket| self.current_reports(Topic::Holders(*bucket), nodes)),
+            )
+            .await;
+            reports.extend(buckets.into_iter().zip(read));
+            let attached = join_all(batch.iter().map(|lock| self.attached_by(lock, nodes))).await;
+            for (lock, attached) in batch.iter_mut().zip(attached) {
+                let stamp = lock.owner.stamp;
+                *lock.holder = attached
+                    .or_else(|| ClientInfo::from_stamp(stamp, reports.get(&stamp.bucket())?));
+            }
             if self.now() >= until {
                 break;
             }
         }
-        for lock in &mut listing.locks {
-            if let Some(stamp) = stamp_of(lock)
-                && let Some(reports) = reports.get(&stamp.bucket())
-            {
-                lock.holder = ClientInfo::from_stamp(stamp, reports);
-            }
-        }
-        listing
+    }
+
+    /// The client that has last attached a labelled lock. On any other lock, it would have written a default label.
+    async fn attached_by(&self, lock: &Unnamed<'_>, nodes: NodeSet) -> Option<ClientInfo> {
+        lock.label?;
+        let key = key::lock_key(&self.core().settings().prefix, lock.resource);
+        let mut reports = self
+            .current_reports(Topic::Readers(key.into()), nodes)
+            .await;
+        reports.retain(|report| report.details.get(1) == Some(&lock.owner.to_string()));
+        reports
+            .iter()
+            .filter_map(ClientInfo::from_report)
+            .min_by_key(|client| client.elapsed)
     }
 }

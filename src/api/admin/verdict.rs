@@ -29,8 +29,8 @@ pub struct Status {
     /// The holder's label: see [`Client::label`](crate::Client::label). It is not authenticated: anyone who may write
     /// keys can write a label.
     pub label: Option<String>,
-    /// The process that holds the lock exclusively, from its first extension on, unless the lock has a label. A detached
-    /// lease may still show an earlier holder.
+    /// The process that holds the lock exclusively, once it has done so for three to six seconds. A detached lease may
+    /// still show an earlier holder. On PostgreSQL, etcd and ZooKeeper, a label takes its place.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub holder: Option<ClientInfo>,
     /// The clients that have extended a shared hold of the lock, with the limits of [`Status::waiters`].

@@ -14,7 +14,7 @@ use crate::proto::OwnerToken;
 use crate::quorum::{Jitter, Quorum, Retry};
 
 /// The default label of a lock that stays taken after its release because of `at_least`.
-const KEPT: &str = "kept by at_least";
+pub(crate) const KEPT: &str = "kept by at_least";
 
 /// The pauses between attempts to extend the keys for the minimum hold time.
 const RETRY: Retry = Retry::doubling(Duration::from_millis(50), Duration::MAX, Jitter::None);

@@ -27,6 +27,7 @@ mod lost;
 mod release;
 
 use extras::Extras;
+pub(crate) use extras::KEPT;
 pub use held::Held;
 pub use label::Label;
 pub(crate) use label::{Announcement, Await, MAX_LABEL_BYTES};

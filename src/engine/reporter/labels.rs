@@ -16,7 +16,7 @@ use crate::engine::parts::Parts;
 use crate::engine::table::LockTable;
 use crate::proto::{AdminOp, AdminReply, Op, Reply, RequestId};
 
-/// A lease that finds the queue full tries again at its next extension.
+/// A lease that finds the queue full tries again at the next search.
 const MAX_QUEUED: usize = 1024;
 
 /// The most leases in one request. Extensions wait behind it.
@@ -28,8 +28,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 
 #[derive(Default)]
 pub(super) struct Labels {
-    /// Each hold with the earliest time for its label.
-    queue: VecDeque<(HoldId, Instant)>,
+    queue: VecDeque<HoldId>,
     in_flight: Option<Batch>,
     paused_until: Option<Instant>,
 }
@@ -41,17 +40,16 @@ struct Batch {
 }
 
 impl Labels {
-    pub(super) fn on_extension(&mut self, lease: &mut Lease, now: Instant) {
-        if lease.reporting.label_due <= now && self.queue.len() < MAX_QUEUED {
-            lease.reporting.label_due = Instant::FAR;
-            let from = now.max(lease.held_since().after(MIN_HOLD));
-            self.queue.push_back((lease.hold_id(), from));
+    pub(super) fn add(&mut self, lease: &mut Lease, now: Instant) {
+        if self.queue.len() < MAX_QUEUED && lease.reporting.take_label(now) {
+            self.queue.push_back(lease.hold_id());
+            self.paused_until.get_or_insert(now);
         }
     }
 
     pub(super) fn due(&self) -> Option<Instant> {
-        let (_, from) = self.queue.front().filter(|_| self.in_flight.is_none())?;
-        self.paused_until.max(Some(*from))
+        self.paused_until
+            .filter(|_| !self.queue.is_empty() && self.in_flight.is_none())
     }
 
     pub(super) fn poll(
@@ -66,15 +64,15 @@ impl Labels {
         }
         let (nodes, wall) = (parts.nodes.usable(now), (config.wall_clock)());
         let (mut holds, mut locks, mut terms) = (Vec::new(), Vec::new(), None);
-        self.queue.retain(|&(hold, from)| {
-            if from > now || locks.len() == BATCH {
+        self.queue.retain(|&hold| {
+            if locks.len() == BATCH {
                 return true;
             }
             let Some(lease) = lease_of(hold, table) else {
                 return false;
             };
             if nodes.is_empty() {
-                lease.reporting.label_due = now;
+                lease.reporting.label_again(now);
                 return false;
             }
             // The leases of a request share their text and its lifetime.
@@ -85,13 +83,15 @@ impl Labels {
                 .terms
                 .timing
                 .ttl()
-                .max(parts.config.max_ttl);
+                .max(parts.config.max_ttl)
+                // Only a search renews the label.
+                .max(2 * MIN_HOLD);
             if *terms.get_or_insert((since, longest)) != (since, longest) {
                 return true;
             }
             // Only on Redis does a label expire apart from its lock.
             if config.is_redis {
-                lease.reporting.label_due = now.after(longest);
+                lease.reporting.label_again(now.after(longest));
             }
             holds.push(hold);
             locks.push((Arc::clone(&lease.hold().spec().key), lease.secret().owner));
@@ -113,7 +113,7 @@ impl Labels {
         }
     }
 
-    /// The first reply ends a request. After a failure, each lease tries again at its next extension.
+    /// The first reply ends a request. After a failure, each lease tries again at the next search.
     pub(super) fn on_reply(
         &mut self,
         id: RequestId,
@@ -129,7 +129,7 @@ impl Labels {
         if !matches!(reply, Reply::Admin(reply) if **reply == Ok(AdminReply::Done(true))) {
             for hold in batch.holds {
                 if let Some(lease) = lease_of(hold, table) {
-                    lease.reporting.label_due = now;
+                    lease.reporting.label_again(now);
                 }
             }
         }
@@ -143,14 +143,14 @@ fn lease_of(hold: HoldId, table: &mut LockTable) -> Option<&mut Lease> {
         .filter(|lease| lease.hold_id().grant == hold.grant)
 }
 
-/// If `op` removes the application's label, the next extension brings the default one back.
+/// If `op` removes the application's label, the next search brings the default one back.
 pub(super) fn on_query(op: &AdminOp, table: &mut LockTable, now: Instant) {
     if let AdminOp::Label { locks, text, .. } = op
         && text.is_empty()
     {
         for (key, _) in locks.iter() {
             if let Some(lease) = table.find(key).and_then(|id| table.lease_mut(id)) {
-                lease.reporting.label_due = now;
+                lease.reporting.label_again(now);
             }
         }
     }

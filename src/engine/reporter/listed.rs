@@ -1,9 +1,11 @@
-//! The reports beside single locks, whose keys do not lead to this client: that it reads the lock, or waits for it.
+//! The reports beside single locks, whose keys do not lead to this client: that it reads the lock, has attached it,
+//! or waits for it.
 
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{MIN_HOLD, Writer};
+use super::Writer;
 use crate::clock::Instant;
 use crate::engine::command::{AcquireKind, HoldId};
 use crate::engine::entry::Lease;
@@ -11,6 +13,7 @@ use crate::engine::id::WaiterId;
 use crate::engine::parts::Parts;
 use crate::engine::table::LockTable;
 use crate::hash::FastMap;
+use crate::proto::OwnerId;
 use crate::proto::reports::Topic;
 
 /// A wait of this length is reported.
@@ -19,7 +22,7 @@ const LONG_WAIT: Duration = Duration::from_secs(10);
 /// The shortest time between two searches for long waits.
 const SEARCH_PAUSE: Duration = Duration::from_secs(2);
 
-/// The most reports at a time. Each costs its own writes.
+/// The most reports of holds at a time, and of waits. Each costs its own writes.
 const MAX_LISTED: usize = 8;
 
 #[derive(Default)]
@@ -33,34 +36,38 @@ struct Line {
     caller: Caller,
     since: Instant,
     due: Instant,
-    is_written: bool,
 }
 
 enum Caller {
-    Reader(HoldId),
+    /// A reader, or with its id an exclusive owner.
+    Holder(HoldId, Option<OwnerId>),
     Waiter(WaiterId),
 }
 
 impl Listed {
-    pub(super) fn on_read_extended(&mut self, lease: &Lease, now: Instant) {
+    pub(super) fn add_hold(&mut self, lease: &Lease, now: Instant) {
         let topic = Topic::Readers(Arc::clone(&lease.hold().spec().key));
+        let owner = lease.secret().owner;
+        let owner = (!owner.is_shared()).then(|| OwnerId::new(owner.head()));
         self.add(
             topic,
-            Caller::Reader(lease.hold_id()),
+            Caller::Holder(lease.hold_id(), owner),
             lease.held_since(),
             now,
         );
     }
 
     fn add(&mut self, topic: Topic, caller: Caller, since: Instant, now: Instant) {
-        if self.lines.len() < MAX_LISTED && self.lines.iter().all(|line| line.topic != topic) {
-            let due = now.max(since.after(MIN_HOLD));
+        let alike = self
+            .lines
+            .iter()
+            .filter(|line| discriminant(&line.topic) == discriminant(&topic));
+        if alike.count() < MAX_LISTED && self.lines.iter().all(|line| line.topic != topic) {
             self.lines.push(Line {
                 topic,
                 caller,
                 since,
-                due,
-                is_written: false,
+                due: now,
             });
         }
     }
@@ -87,16 +94,18 @@ impl Listed {
         }
         self.lines.retain_mut(|line| {
             let goes_on = match line.caller {
-                Caller::Reader(hold) => table
+                Caller::Holder(hold, _) => table
                     .get(hold.lock())
                     .is_some_and(|entry| entry.is_held_by(hold)),
                 Caller::Waiter(id) => parts.waiters.get(id).is_some(),
             };
             if goes_on && line.due <= now {
-                let elapsed = now.since(line.since).as_millis().to_string();
-                line.due = writer.write(line.topic.clone(), &[elapsed], parts, now);
-                line.is_written = true;
-            } else if !goes_on && line.is_written {
+                let mut details = vec![now.since(line.since).as_millis().to_string()];
+                if let Caller::Holder(_, Some(owner)) = line.caller {
+                    details.push(owner.to_string());
+                }
+                line.due = writer.write(line.topic.clone(), &details, parts, now);
+            } else if !goes_on {
                 writer.write(line.topic.clone(), &[], parts, now);
             }
             goes_on

@@ -2,13 +2,19 @@
 //!
 //! All clients miss an overloaded node at once, and it comes and goes every second. Their reports must not keep it
 //! overloaded. So they go to the other nodes, and only the first is prompt: any report stops a restart.
+//!
+//! A full list stops a restart for one interval from its oldest line, because it may have displaced a report. So a client
+//! first glances at one node's list. If that is full and fresh, the client writes nothing, and goes on as if its report
+//! had been displaced. A fleet of any size then writes about five times a second.
 
 use std::time::Duration;
 
 use super::Writer;
+use super::dropouts::Dropouts;
 use crate::clock::Instant;
 use crate::engine::parts::Parts;
-use crate::proto::reports::Topic;
+use crate::proto::reports::{Absence, ClientReport, Topic};
+use crate::proto::{AdminReply, NodeState, Reply, RequestId};
 use crate::quorum::NodeSet;
 
 /// A client counts as active for this long after its last call, which covers one that locks once a minute.
@@ -17,30 +23,33 @@ const ACTIVE_FOR: Duration = Duration::from_secs(120);
 /// A node is reported if it is missing for about this long. So a reconnect writes nothing.
 const DELAY: Duration = Duration::from_secs(1);
 
-/// A node that is too slow, or that drops its connections, counts most of the time and still fails calls. It is
-/// reported once it has dropped out `FLAPS` times, each within `FLAP_GAP` of the last or with no timely reply between.
-const FLAPS: u32 = 3;
-const FLAP_GAP: Duration = Duration::from_secs(5);
-
 #[derive(Default)]
 pub(super) struct MissingNodes {
     active_until: Option<Instant>,
-    /// The nodes that counted in the last step.
-    counted: NodeSet,
-    dropouts: Vec<Dropouts>,
-    /// The nodes whose latest reply was too late.
-    late: NodeSet,
-    /// Whether the last report has named any node.
-    has_reported: bool,
-    due: Option<Instant>,
+    pub(super) dropouts: Dropouts,
+    state: State,
+    /// Until when the nodes may have a report of this client.
+    stored_until: Option<Instant>,
 }
 
-/// The recent times that one node has ceased to count.
-struct Dropouts {
-    node: usize,
-    count: u32,
-    last: Instant,
-    state: String,
+#[derive(Clone, Copy, Default)]
+enum State {
+    #[default]
+    Quiet,
+    /// A node is missing, and may yet return before it is reported.
+    Delayed {
+        due: Instant,
+    },
+    /// The report is written at `due`, unless the reply to the glance `id` makes it needless.
+    Glancing {
+        id: RequestId,
+        due: Instant,
+    },
+    /// The report is repeated or withdrawn at `due`.
+    Reported {
+        due: Instant,
+    },
+    Closed,
 }
 
 impl MissingNodes {
@@ -48,39 +57,38 @@ impl MissingNodes {
         self.active_until = Some(now.after(ACTIVE_FOR));
     }
 
-    /// A node that answers steadily is never silent, even if each reply is too late for its round. The replies that one
-    /// stall has delayed count once.
-    pub(super) fn on_late_reply(&mut self, node: usize, sent: Instant, now: Instant) {
-        self.late.insert(node);
-        if self
-            .dropouts
-            .iter()
-            .all(|dropouts| dropouts.node != node || dropouts.last < sent)
-        {
-            self.count_dropout(node, "slower than node_timeout".to_owned(), now);
+    pub(super) fn on_reply(
+        &mut self,
+        request: RequestId,
+        reply: &Reply,
+        writer: &mut Writer,
+        now: Instant,
+    ) {
+        if !matches!(self.state, State::Glancing { id, .. } if id == request) {
+            return;
         }
-    }
-
-    pub(super) fn on_timely_reply(&mut self, node: usize) {
-        self.late.remove(node);
-    }
-
-    fn count_dropout(&mut self, node: usize, state: String, now: Instant) {
-        let earlier = self
-            .dropouts
-            .extract_if(.., |dropouts| dropouts.node == node)
-            .next();
-        let count = earlier.map_or(1, |earlier| earlier.count.saturating_add(1));
-        self.dropouts.push(Dropouts {
-            node,
-            count,
-            last: now,
-            state,
-        });
+        let interval = Topic::MissingNodes.interval();
+        self.state = if let Reply::Admin(reply) = reply
+            && let Ok(AdminReply::Reports(lines)) = &**reply
+            && let Some(age) = ClientReport::displaced_age(lines).filter(|age| *age < interval / 3)
+        {
+            let due = now.after(writer.jittered(interval).min(interval - age));
+            State::Reported { due }
+        } else {
+            State::Glancing {
+                id: request,
+                due: now,
+            }
+        };
     }
 
     pub(super) fn due(&self) -> Option<Instant> {
-        self.due
+        match self.state {
+            State::Quiet | State::Closed => None,
+            State::Delayed { due } | State::Glancing { due, .. } | State::Reported { due } => {
+                Some(due)
+            }
+        }
     }
 
     pub(super) fn poll(&mut self, writer: &mut Writer, parts: &mut Parts, now: Instant) {
@@ -91,31 +99,86 @@ impl MissingNodes {
         if parts.leases > 0 || parts.waiters.len() > 0 {
             self.on_lock_used(now);
         }
-        let mut missing = self.observe(parts, now);
+        let unsteady = self.dropouts.observe(&mut parts.nodes, now);
+        let mut missing = parts.quorum.all().minus(self.dropouts.counted).or(unsteady);
         if self.active_until <= Some(now) {
             missing = NodeSet::EMPTY;
         }
-        if !self.has_reported {
-            if missing.is_empty() {
-                self.due = None;
-            } else if self.is_rejected(missing, parts, now) {
-                self.due = Some(now);
-            } else if self.due.is_none() {
-                self.due = Some(now.after(writer.jittered(DELAY)));
+        self.state = match self.state {
+            State::Closed => return,
+            _ if parts.shutdown.is_closing() => {
+                self.write(self.lasting(missing, parts, now), writer, parts, now);
+                State::Closed
             }
+            State::Quiet | State::Delayed { .. } if missing.is_empty() => State::Quiet,
+            State::Quiet | State::Delayed { .. } if self.is_rejected(missing, parts, now) => {
+                self.write(missing, writer, parts, now)
+            }
+            State::Quiet => State::Delayed {
+                due: now.after(writer.jittered(DELAY)),
+            },
+            _ if self.due() > Some(now) => return,
+            State::Delayed { .. } | State::Reported { .. } if !missing.is_empty() => {
+                State::Glancing {
+                    id: writer.glance(recipients(missing, parts, now), Topic::MissingNodes, parts),
+                    // The check allows for a report that is a second late.
+                    due: now.after(DELAY / 2),
+                }
+            }
+            _ => self.write(missing, writer, parts, now),
+        };
+    }
+
+    /// Reports the `missing` nodes, or withdraws the report if there are none.
+    fn write(
+        &mut self,
+        missing: NodeSet,
+        writer: &mut Writer,
+        parts: &mut Parts,
+        now: Instant,
+    ) -> State {
+        if self.stored_until.take() <= Some(now) && missing.is_empty() {
+            return State::Quiet;
         }
-        if self.due.is_some_and(|due| due <= now) {
-            let (details, usable) = (self.describe(missing, parts, now), parts.nodes.usable(now));
-            let others = usable.minus(missing);
-            let nodes = if others.is_empty() { usable } else { others };
-            let repeat_at = writer.write_to(nodes, Topic::MissingNodes, &details, parts, now);
-            self.has_reported = !missing.is_empty();
-            self.due = self.has_reported.then_some(repeat_at);
+        let statuses = parts.nodes.statuses(now);
+        let describe = |node: usize| {
+            let absence = self
+                .dropouts
+                .absence(node)
+                .unwrap_or_else(|| Absence::of(&statuses[node]));
+            [statuses[node].name.to_string(), absence.to_string()]
+        };
+        let details: Vec<_> = missing.iter().flat_map(describe).collect();
+        let due = writer.write_to(
+            recipients(missing, parts, now),
+            Topic::MissingNodes,
+            &details,
+            parts,
+            now,
+        );
+        if missing.is_empty() {
+            return State::Quiet;
         }
+        self.stored_until = Some(now.after(Topic::MissingNodes.lifetime()));
+        State::Reported { due }
+    }
+
+    /// The `missing` nodes for the last report, which speaks for the program's next run. That run will not inherit a wait
+    /// for a vote, and a node that has only been quiet for a moment may be healthy.
+    fn lasting(&self, missing: NodeSet, parts: &Parts, now: Instant) -> NodeSet {
+        let statuses = parts.nodes.statuses(now);
+        let lasts = |node: &usize| match statuses[*node].state {
+            NodeState::Restarting { .. } => Absence::of(&statuses[*node]) == Absence::FastClock,
+            NodeState::Connecting { .. } | NodeState::Suspect { .. } => {
+                matches!(self.state, State::Glancing { .. } | State::Reported { .. })
+            }
+            _ => true,
+        };
+        missing.iter().filter(lasts).collect()
     }
 
     /// Whether a node rejects this client, as for a wrong password, while the others serve it. That does not
-    /// pass by itself, and a short-lived process would end before the usual delay.
+    /// pass by itself, and a short-lived process may exit before the usual delay, without closing its client.
     fn is_rejected(&self, missing: NodeSet, parts: &Parts, now: Instant) -> bool {
         let rejects = |node| {
             parts
@@ -123,43 +186,12 @@ impl MissingNodes {
                 .skip_reason(node, now)
                 .is_some_and(|why| why.is_permanent())
         };
-        parts.quorum.reached_by(self.counted) && missing.iter().any(rejects)
+        parts.quorum.reached_by(self.dropouts.counted) && missing.iter().any(rejects)
     }
+}
 
-    /// Returns the nodes that rounds cannot count on.
-    fn observe(&mut self, parts: &mut Parts, now: Instant) -> NodeSet {
-        let counted = parts.nodes.healthy(now);
-        self.dropouts.retain(|dropouts| {
-            now.since(dropouts.last) < FLAP_GAP || self.late.contains(dropouts.node)
-        });
-        for node in std::mem::replace(&mut self.counted, counted)
-            .minus(counted)
-            .iter()
-        {
-            self.count_dropout(node, parts.nodes.statuses(now)[node].state.to_string(), now);
-        }
-        let flapping = self
-            .dropouts
-            .iter()
-            .filter(|dropouts| dropouts.count >= FLAPS);
-        parts
-            .quorum
-            .all()
-            .minus(counted)
-            .or(flapping.map(|dropouts| dropouts.node).collect())
-    }
-
-    fn describe(&self, missing: NodeSet, parts: &Parts, now: Instant) -> Vec<String> {
-        let statuses = parts.nodes.statuses(now);
-        let describe = |node: usize| {
-            let state = match self.dropouts.iter().find(|dropouts| dropouts.node == node) {
-                Some(dropouts) if self.counted.contains(node) => {
-                    format!("repeatedly {}", dropouts.state)
-                }
-                _ => statuses[node].state.to_string(),
-            };
-            [statuses[node].name.to_string(), state]
-        };
-        missing.iter().flat_map(describe).collect()
-    }
+fn recipients(missing: NodeSet, parts: &Parts, now: Instant) -> NodeSet {
+    let usable = parts.nodes.usable(now);
+    let others = usable.minus(missing);
+    if others.is_empty() { usable } else { others }
 }

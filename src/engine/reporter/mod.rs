@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | [`holds`] | that the client holds the leases with its stamps | about two a minute, for any number of leases |
 //! | [`labels`] | a default label for each lease without such a stamp | one for each lease, at a bounded rate |
-//! | [`listed`] | that the client reads a lock, or has long waited for it | about two a minute, for a few locks |
-//! | [`missing`] | the nodes that the client does not count | one at a change, and about one in five seconds |
+//! | [`listed`] | that the client reads a lock, has attached it, or has long waited for it | about two a minute, for a few locks |
+//! | [`missing`] | the nodes that the client does not count | about one in five seconds, and five a second for a whole fleet |
 //!
 //! A client with short locks and healthy nodes writes nothing.
 
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
+use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::command::Command;
@@ -21,21 +22,27 @@ use super::parts::Parts;
 use super::spec::ReporterConfig;
 use super::table::LockTable;
 use crate::clock::Instant;
-use crate::proto::reports::{ClientReport, Topic};
+use crate::proto::reports::{Access, ClientReport, Topic};
 use crate::proto::shared_settings::Announcement;
-use crate::proto::{AdminOp, Event, Op};
+use crate::proto::{AdminOp, Event, Op, RequestId};
 use crate::quorum::NodeSet;
 
+mod dropouts;
 mod holds;
 mod labels;
 mod listed;
 mod missing;
 
-/// A shorter hold is not reported even if it is extended, as for a cooldown or the renewal of a ticket.
-const MIN_HOLD: Duration = Duration::from_millis(100);
+/// A shorter hold is not reported. The leases are also searched at this interval, so each is named within twice the time.
+const MIN_HOLD: Duration = Duration::from_secs(3);
+
+/// The pause after a search of a large lock table, for each of its entries. Searches then take under 1 % of the thread.
+const PAUSE_PER_ENTRY: Duration = Duration::from_micros(10);
 
 pub(super) struct Reporter {
     writer: Writer,
+    /// When to search the leases, or `None` while there are none.
+    search_at: Option<Instant>,
     holds: holds::Holds,
     labels: labels::Labels,
     listed: listed::Listed,
@@ -47,6 +54,7 @@ impl Reporter {
         let jitter = SmallRng::seed_from_u64(config.client);
         Reporter {
             writer: Writer { config, jitter },
+            search_at: None,
             holds: holds::Holds::default(),
             labels: labels::Labels::default(),
             listed: listed::Listed::default(),
@@ -73,35 +81,54 @@ impl Reporter {
         now: Instant,
     ) {
         match event {
-            Event::Reply { id, reply } => self.labels.on_reply(*id, reply, table, now),
+            Event::Reply { id, reply } => {
+                self.labels.on_reply(*id, reply, table, now);
+                self.missing.on_reply(*id, reply, &mut self.writer, now);
+            }
             // Clock readings travel with the requests for locks, so they show how long those take.
             Event::Time { sent, .. } if now.since(*sent) > parts.config.node_timeout => {
-                self.missing.on_late_reply(node, *sent, now);
+                self.missing.dropouts.on_late_reply(node, *sent, now);
             }
-            Event::Time { .. } => self.missing.on_timely_reply(node),
+            Event::Time { .. } => self.missing.dropouts.on_timely_reply(node),
             _ => {}
         }
     }
 
-    pub(super) fn on_extension(&mut self, id: LockId, table: &mut LockTable, now: Instant) {
-        let Some(lease) = table.lease_mut(id) else {
-            return;
-        };
-        if lease.secret().owner.is_shared() {
-            self.listed.on_read_extended(lease, now);
-        } else if self.writer.config.is_redis && !lease.is_attached() {
-            self.holds.on_extension(lease, now);
-        } else {
-            self.labels.on_extension(lease, now);
+    /// Publishes the client's name for every lease that has lasted, however it is extended.
+    fn search(&mut self, table: &mut LockTable, parts: &mut Parts, now: Instant) {
+        self.search_at = Some(now.after(MIN_HOLD.max(PAUSE_PER_ENTRY * table.len() as u32)));
+        let (is_redis, mut has_stamps) = (self.writer.config.is_redis, false);
+        for lease in table
+            .leases_mut()
+            .filter(|lease| now.since(lease.held_since()) >= MIN_HOLD)
+        {
+            if !is_redis {
+                self.labels.add(lease, now);
+            } else if lease.secret().owner.is_shared() {
+                self.listed.add_hold(lease, now);
+            } else if lease.is_attached() {
+                // The stamp is an earlier holder's, and the application's label may leave no room for a default one.
+                self.labels.add(lease, now);
+                self.listed.add_hold(lease, now);
+            } else {
+                has_stamps = true;
+            }
+        }
+        if has_stamps {
+            self.holds.refresh(&mut self.writer, table, parts, now);
         }
     }
 
     /// Sends what is due. It runs in every step, so that no change of a node's state can be overlooked.
     pub(super) fn poll(&mut self, table: &mut LockTable, parts: &mut Parts, now: Instant) {
+        if parts.leases == 0 {
+            self.search_at = None;
+        } else if *self.search_at.get_or_insert(now.after(MIN_HOLD)) <= now {
+            self.search(table, parts, now);
+        }
         let writer = &mut self.writer;
         self.labels.poll(&writer.config, table, parts, now);
         if writer.config.is_redis {
-            self.holds.poll(writer, table, parts, now);
             self.listed.poll(writer, table, parts, now);
             self.missing.poll(writer, parts, now);
         }
@@ -109,7 +136,7 @@ impl Reporter {
 
     pub(super) fn next_timeout(&self) -> Option<Instant> {
         let times = [
-            self.holds.due,
+            self.search_at,
             self.labels.due(),
             self.listed.due(),
             self.missing.due(),
@@ -144,14 +171,23 @@ impl Writer {
         now: Instant,
     ) -> Instant {
         let repeat_at = now.after(self.jittered(topic.interval()));
-        let line = Some(Arc::new(Announcement {
+        let access = Access::Write(Arc::new(Announcement {
             id: format!("{:x}", self.config.client),
             text: ClientReport::encode(&self.config.identity, details),
             lifetime: topic.lifetime(),
         }));
-        let op = Op::Admin(AdminOp::Reports { topic, line });
+        let op = Op::Admin(AdminOp::Reports { topic, access });
         parts.outbox.request(nodes, LockId::NONE, &op);
         repeat_at
+    }
+
+    /// Asks a random one of `nodes` for its reports.
+    fn glance(&mut self, nodes: NodeSet, topic: Topic, parts: &mut Parts) -> RequestId {
+        let (node, access) = (nodes.iter().choose(&mut self.jitter), Access::Glance);
+        let op = Op::Admin(AdminOp::Reports { topic, access });
+        parts
+            .outbox
+            .request(node.into_iter().collect(), LockId::NONE, &op)
     }
 
     /// Shortens `span` by up to a third, because all clients notice a fault at the same moment.

@@ -13,19 +13,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::register::beside_marker;
+use super::shared_settings::Announcement;
 
+mod absence;
 mod identity;
 mod stamp;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use absence::Absence;
 #[cfg(any(feature = "etcd", feature = "zookeeper", feature = "test-util"))]
 pub(crate) use identity::may_replace_label;
 pub(crate) use identity::{Identity, MAX_NAME, is_default_label, sanitize};
 pub(crate) use stamp::{Stamp, StampRange};
 
 /// The number of lines that the script keeps.
-pub(crate) const MAX_LINES: usize = 8;
+const MAX_LINES: usize = 8;
 
 /// The bounds of a line's details. Eight such lines fit into the 32 KiB that the script reads.
 const MAX_DETAILS: usize = 12;
@@ -36,11 +39,12 @@ const MAX_DETAIL: usize = 240;
 pub(crate) enum Topic {
     /// The holders whose stamps have this bucket. The details are a [`StampRange`].
     Holders(u16),
-    /// The readers of the lock with this key. The detail is the length of the hold so far, in milliseconds.
+    /// The readers of the lock with this key. The detail is the length of the hold so far, in milliseconds. An exclusive
+    /// holder that has attached its lease appears here too, with the owner id as a second detail.
     Readers(Arc<[u8]>),
     /// The waiters for the lock with this key. The detail is the length of the wait so far, in milliseconds.
     Waiters(Arc<[u8]>),
-    /// The clients that do not count some node. The details are the name and the state of each such node.
+    /// The clients that do not count some node. The details are the name and the [`Absence`] of each such node.
     MissingNodes,
 }
 
@@ -72,6 +76,15 @@ impl Topic {
             _ => self.interval() + Duration::from_secs(10),
         }
     }
+}
+
+/// What a request does with the lines of a topic. Each returns them.
+#[derive(Clone, Debug)]
+pub(crate) enum Access {
+    Read,
+    /// Reads without a script, which costs the node less. The result may include expired lines.
+    Glance,
+    Write(Arc<Announcement>),
 }
 
 /// One client's line, as a node has returned it.
@@ -106,6 +119,19 @@ impl ClientReport {
         let stored = String::from_utf8_lossy(stored);
         let lines = stored.lines().take(MAX_LINES);
         lines.filter_map(|line| Self::decode(line, now)).collect()
+    }
+
+    /// Reads a key that expires after `left`. Its first line expires with it, and so tells the node's time.
+    pub(crate) fn decode_expiring(stored: &[u8], left: Duration) -> Option<Vec<Self>> {
+        let expires = stored.split(|byte| *byte == b' ').nth(3)?;
+        let expires = Duration::from_millis(std::str::from_utf8(expires).ok()?.parse().ok()?);
+        Some(Self::decode_all(stored, expires.checked_sub(left)?))
+    }
+
+    /// If one node's `lines` fill its key, any line that they have displaced has at least the returned age.
+    pub(crate) fn displaced_age(lines: &[Self]) -> Option<Duration> {
+        let oldest = lines.iter().map(|line| line.age).max();
+        oldest.filter(|_| lines.len() == MAX_LINES)
     }
 
     fn decode(line: &str, now: Duration) -> Option<Self> {

@@ -46,6 +46,41 @@ fn longest_texts_fit() {
     assert!(MAX_LINES * (text.len() + 64) <= 32 << 10);
 }
 
+/// The first five texts are those of version 0.1.5.
+#[test]
+fn absence_keeps_its_cause_and_text() {
+    for (text, brief) in [
+        ("restarting: has a vote in 58.0s", "no vote yet"),
+        (
+            "excluded: authentication failed (a: b)",
+            "authentication failed",
+        ),
+        (
+            "down: connection refused (os error 111)",
+            "connection refused",
+        ),
+        ("repeatedly slower than node_timeout", "slow or unsteady"),
+        ("connecting", "connecting"),
+        (
+            "restarting: has a vote in 0.5s; it restarted",
+            "no vote yet",
+        ),
+        (&Absence::FastClock.to_string(), "fast clock"),
+    ] {
+        let absence = Absence::decode(text, Duration::ZERO).unwrap();
+        assert_eq!((&*absence.to_string(), absence.brief()), (text, brief));
+    }
+}
+
+#[test]
+fn countdown_runs_on_after_it_is_stored() {
+    let read = |left| Absence::decode(&format!("restarting: has a vote in {left}"), NOW);
+    assert!(read("58.0s").unwrap().to_string().ends_with(" 49.0s"));
+    for left in ["8.0s", "900.0ms", "-1s", "1e99s", "NaNs", ""] {
+        assert_eq!(read(left), None, "{left}");
+    }
+}
+
 proptest! {
     #[test]
     fn default_label_round_trips(program in ".*", process: u32, since: u32) {

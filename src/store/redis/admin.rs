@@ -12,7 +12,7 @@ use super::{Script, plain};
 use crate::proto::queue::all_clients_channel;
 use crate::proto::record::{DONE, Record};
 use crate::proto::register::{origin_key, settings_key};
-use crate::proto::reports::ClientReport;
+use crate::proto::reports::{Access, ClientReport};
 use crate::proto::shared_settings::{Announcement, Entry};
 use crate::proto::side_keys::{label_key, label_of, queue_key, readers_key};
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, KeyState, NodeReport, printable};
@@ -147,8 +147,18 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             exchange_lines(&settings_key(prefix), line.as_deref(), to);
             1
         }
-        AdminOp::Reports { topic, line } => {
-            exchange_lines(&topic.key(prefix), line.as_deref(), to);
+        AdminOp::Reports { topic, access } => {
+            let key = topic.key(prefix);
+            match access {
+                Access::Read => exchange_lines(&key, None, to),
+                Access::Write(line) => exchange_lines(&key, Some(line), to),
+                Access::Glance => {
+                    // In this order, a write between the two can only make the lines look older.
+                    to.write(&[b"PTTL", &key]);
+                    to.write(&[b"GETRANGE", &key, b"0", b"32767"]);
+                    return 2;
+                }
+            }
             1
         }
         AdminOp::Time => {
@@ -239,6 +249,11 @@ pub(super) fn answer(
         (AdminOp::Reports { .. }, [reply]) => {
             let (now, lines) = parse::<(u64, Vec<u8>)>(reply)?;
             AdminReply::Reports(ClientReport::decode_all(&lines, Duration::from_millis(now)))
+        }
+        (AdminOp::Reports { .. }, [left, lines]) => {
+            let left = Duration::from_millis(parse::<i64>(left)?.max(0) as u64);
+            let lines = ClientReport::decode_expiring(&parse::<Vec<u8>>(lines)?, left);
+            AdminReply::Reports(lines.unwrap_or_default())
         }
         (AdminOp::Time, _) => AdminReply::Time(read_clock(replies)),
         _ => return Err(FaultKind::Protocol.into()),

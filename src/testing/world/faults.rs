@@ -210,6 +210,12 @@ impl Server {
         self.act("", |server, _| server.served)
     }
 
+    /// The number of `SET` commands that the server's process has executed, also inside scripts.
+    #[must_use]
+    pub fn sets(&self) -> u64 {
+        self.act("", |server, _| server.redis.sets)
+    }
+
     /// The remaining TTL of the key of `resource`, by the server's clock.
     #[must_use]
     pub fn time_left(&self, resource: &str) -> Option<Duration> {

@@ -78,7 +78,7 @@ suite! {
         ticket_is_renewed_and_released
         release_wins_beside_renewals;
     holders:
-        holder_is_named_unless_it_has_a_label;
+        holder_is_named;
     sets:
         fencing_token_of_a_lock_set_exceeds_earlier_tokens_of_its_locks
         simultaneous_try_acquires_have_exactly_one_winner

@@ -3,17 +3,24 @@
 use crate::clock::Instant;
 
 pub(crate) struct Reporting {
-    /// Whether the client keeps up its report as a holder for the sake of this lease.
-    pub(crate) is_reported: bool,
-    /// From when an extension is followed by a default label, if the lease needs one.
-    pub(crate) label_due: Instant,
+    label_due: Instant,
 }
 
 impl Reporting {
     pub(super) fn new(started: Instant) -> Self {
-        Reporting {
-            is_reported: false,
-            label_due: started,
+        Reporting { label_due: started }
+    }
+
+    /// Returns `true` once when the lease's default label is due.
+    pub(crate) fn take_label(&mut self, now: Instant) -> bool {
+        let is_due = self.label_due <= now;
+        if is_due {
+            self.label_due = Instant::FAR;
         }
+        is_due
+    }
+
+    pub(crate) fn label_again(&mut self, from: Instant) {
+        self.label_due = from;
     }
 }
