@@ -1,8 +1,8 @@
 //! The setting `client_name`, and the identity that follows from it.
 
-use super::Settings;
 use super::text::unquote;
 use super::value::Value;
+use super::{Config, Settings};
 use crate::error::ConfigError;
 use crate::proto::reports::{Identity, MAX_NAME, sanitize};
 
@@ -23,16 +23,43 @@ pub(super) fn check(name: &str) -> Result<(), ConfigError> {
     ))
 }
 
+/// Returns `None` for "off", and `Some(None)` for "auto".
+fn chosen(name: &str) -> Option<Option<&str>> {
+    let name = unquote(name);
+    // YAML turns a bare `off` into `false`, so all spellings of a switch count.
+    match bool::parse(name) {
+        Ok(false) => None,
+        Err(_) if !name.eq_ignore_ascii_case("auto") => Some(Some(name)),
+        _ => Some(None),
+    }
+}
+
+impl Config {
+    /// Names the client after the `program` that it runs: `program`, or `client_name/program`. Returns that name, unless
+    /// `client_name` is "off".
+    #[doc(hidden)] // For the command.
+    pub fn name_after(&mut self, program: &str) -> Option<String> {
+        // An invalid name stays, so that it is refused.
+        check(&self.values.client_name).ok()?;
+        let name = match chosen(&self.values.client_name)? {
+            Some(name) => format!("{name}/{program}"),
+            None => program.to_owned(),
+        };
+        let name = sanitize(&name, MAX_NAME);
+        // The program `false` must not switch the reports off.
+        if check(&name).is_ok() && chosen(&name).is_some() {
+            self.values.client_name.clone_from(&name);
+        }
+        Some(name)
+    }
+}
+
 impl Settings {
     /// The name under which this process appears to operators, or `None` if it publishes nothing.
     pub(crate) fn identity(&self) -> Option<Identity> {
-        let name = unquote(&self.given.client_name);
-        // YAML turns a bare `off` into `false`, so all spellings of a switch count.
-        let program = match bool::parse(name) {
-            Ok(false) => return None,
-            Err(_) if !name.eq_ignore_ascii_case("auto") => Some(name.to_owned()),
-            _ => executable(),
-        };
+        let program = chosen(&self.given.client_name)?
+            .map(str::to_owned)
+            .or_else(executable);
         let [host, program] =
             [host_name(), program].map(|name| name.unwrap_or_else(|| "unknown".into()));
         Some(Identity::new(&host, &program, std::process::id()))

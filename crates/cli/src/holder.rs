@@ -1,6 +1,8 @@
 //! The description of a lock's holder: how `run` encodes it in the lock's label, and how it is displayed.
 
+use std::ffi::OsString;
 use std::fmt;
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use humantime::{format_duration, format_rfc3339_seconds, parse_rfc3339};
@@ -15,8 +17,10 @@ const MAX_LABEL_CHARS: usize = 120;
 /// The label that the library leaves on a lock whose holder has finished before its minimum time.
 const KEPT: &str = "kept by at_least";
 
-/// A parsed lock label, or the process behind a lock without one. For a label that another program wrote,
-/// only the `label` field is set.
+/// Follows the name of the job's program, which a label has in place of a `--label`.
+const PROGRAM: &str = " (program)";
+
+/// What a lock's label and its holder's report tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Holder {
     /// The text of `--label`.
@@ -33,12 +37,12 @@ pub(crate) struct Holder {
 
 impl Holder {
     /// Describes this process as a holder that acquired the lock just now.
-    pub(crate) fn here(label: Option<&str>) -> Self {
+    pub(crate) fn here(label: Option<&str>, program: Option<&str>) -> Self {
         let host = nix::unistd::gethostname().unwrap_or_default();
         Holder {
             label: label.map(|words| words.chars().take(MAX_LABEL_CHARS).collect()),
             host: Some(host.to_string_lossy().into_owned()),
-            program: None,
+            program: program.map(str::to_owned),
             process: Some(std::process::id()),
             since: Some(format_rfc3339_seconds(SystemTime::now()).to_string()),
             until: None,
@@ -61,16 +65,22 @@ impl Holder {
         }
         if let Some(words) = &self.label {
             text.push_str(&format!(": {words}"));
+        } else if let Some(program) = &self.program {
+            text.push_str(&format!(": {program}{PROGRAM}"));
         }
         text
     }
 
-    /// The holder that a status or a listing names by its `label`, or else as a `client`.
+    /// The holder that a status or a listing names by its `label` and as a `client`.
     pub(crate) fn of(label: Option<&str>, client: Option<&ClientInfo>) -> Option<Self> {
-        if let Some(label) = label {
-            return Some(Holder::of_label(label));
+        let Some(client) = client else {
+            return label.map(Holder::of_label);
+        };
+        let mut labelled = label.map(Holder::of_label).unwrap_or_default();
+        if labelled.host.is_some() {
+            labelled.program = Some(client.program.clone());
+            return Some(labelled);
         }
-        let client = client?;
         let since = UNIX_EPOCH
             .elapsed()
             .unwrap_or_default()
@@ -80,7 +90,7 @@ impl Holder {
             program: Some(client.program.clone()),
             process: Some(client.process),
             since: Some(format_rfc3339_seconds(UNIX_EPOCH + since).to_string()),
-            ..Holder::default()
+            ..labelled
         })
     }
 
@@ -99,7 +109,7 @@ impl Holder {
         let (host, rest) = text.split_once(", process ")?;
         let (process, rest) = rest.split_once(", since ")?;
         let (times, label) = match rest.split_once(": ") {
-            Some((times, label)) => (times, Some(label.to_owned())),
+            Some((times, label)) => (times, Some(label)),
             None => (rest, None),
         };
         let (since, until) = match times.split_once(", done, kept until ") {
@@ -107,10 +117,11 @@ impl Holder {
             None => (times, None),
         };
         parse_rfc3339(since).ok()?;
+        let program = label.and_then(|label| label.strip_suffix(PROGRAM));
         Some(Holder {
-            label,
+            label: label.filter(|_| program.is_none()).map(str::to_owned),
             host: Some(host.to_owned()),
-            program: None,
+            program: program.map(str::to_owned),
             process: Some(process.parse().ok()?),
             since: Some(since.to_owned()),
             until,
@@ -125,8 +136,8 @@ impl Holder {
     }
 }
 
-/// Formats the holder as "weekly report (web-3, process 4711), for 12m 3s". Any client can write a label, so control
-/// characters are escaped before they reach the terminal.
+/// Formats the holder as "weekly report (billing on web-3, process 4711), for 12m 3s". Any client can write a label, so
+/// control characters are escaped before they reach the terminal.
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let label = self
@@ -134,11 +145,15 @@ impl fmt::Display for Holder {
             .as_deref()
             .or(self.program.as_deref())
             .map(str::escape_debug);
+        let program = self.label.as_ref().and(self.program.as_ref());
+        let program = program
+            .map(|name| format!("{} on ", name.escape_debug()))
+            .unwrap_or_default();
         let place = self.host.as_deref().zip(self.process);
         let place =
             place.map(|(host, process)| format!("{}, process {process}", host.escape_debug()));
         match (label, place) {
-            (Some(label), Some(place)) => write!(f, "{label} ({place})")?,
+            (Some(label), Some(place)) => write!(f, "{label} ({program}{place})")?,
             (Some(label), None) => write!(f, "{label}")?,
             (None, place) => f.write_str(&place.unwrap_or_default())?,
         }
@@ -148,6 +163,12 @@ impl fmt::Display for Holder {
             (None, None) => Ok(()),
         }
     }
+}
+
+/// The file name of a job's program. Its arguments are never published, since they may contain secrets.
+pub(crate) fn program_name(command: &[OsString]) -> String {
+    let name = command.first().and_then(|path| Path::new(path).file_name());
+    name.unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Describes the lock's state in a few words, such as "held by …".
@@ -183,10 +204,11 @@ mod tests {
 
     #[test]
     fn label_round_trips() {
-        let plain = Holder::here(None);
-        let words = Holder::here(Some("weekly: report, since 5, process 7"));
+        let plain = Holder::here(None, None);
+        let job = Holder::here(None, Some("billing/report: 1"));
+        let words = Holder::here(Some("weekly: report, since 5, process 7"), None);
         let done = words.clone().done_until(SystemTime::now());
-        for holder in [plain, words, done] {
+        for holder in [plain, job, words, done] {
             assert_eq!(Holder::of_label(&holder.to_label()), holder);
             assert!(holder.age() < Some(Duration::from_secs(60)));
         }

@@ -32,7 +32,7 @@ pub(super) struct RunLabel {
 impl RunLabel {
     /// Starts a background task that writes the label, so that supervision of the child does not wait for the write.
     pub(super) async fn start(plan: &Plan<'_>, guard: &Guard) -> Self {
-        let holder = Holder::here(plan.args.label.as_deref());
+        let holder = Holder::here(plan.args.label.as_deref(), plan.program.as_deref());
         let label = Arc::new(OnceLock::new());
         let writer = plan.client.label(guard).await.ok().map(|new| {
             let text = holder.to_label();

@@ -8,6 +8,7 @@ use quorumlock::{Client, Lock};
 use super::super::args::{Common, IfHeld, Run};
 use super::super::exit::{self, Failure};
 use super::super::grace::Grace;
+use super::super::holder::program_name;
 use super::super::out::Out;
 use super::super::settings::{effective, find, with_plain_keys};
 use super::job::Call;
@@ -24,6 +25,8 @@ pub(super) struct Plan<'a> {
     pub(super) client: Client,
     /// The lock, set of locks or semaphore to acquire.
     pub(super) lock: Lock,
+    /// The name under which operators see the job.
+    pub(super) program: Option<String>,
     /// Set if the command is a scheduled job.
     pub(super) call: Option<Call>,
     /// Whether to try only once instead of waiting.
@@ -51,6 +54,7 @@ impl<'a> Plan<'a> {
         // The child cannot extend the lock itself, so extension is always automatic.
         let config = find(common, &flags, out.warner())?.config.auto_extend(true);
         let mut config = with_plain_keys(config, args.plain)?;
+        let program = config.name_after(&program_name(&args.command()));
         if args.long_leases {
             config = config.long_leases(true);
         }
@@ -115,6 +119,7 @@ impl<'a> Plan<'a> {
             call: Call::of(&client, &lock, args, out)?,
             client,
             lock,
+            program,
             once,
             wait,
             waits_for_votes,

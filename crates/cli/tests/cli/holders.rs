@@ -40,7 +40,7 @@ fn library_holder_and_waiter_are_named() {
     let mut watch = site.command(&["watch", "job"]);
     watch.stdout(File::create(site.path("seen")).unwrap());
     let _running =
-        [watch, site.command(&["run", "--wait", "5m", "job", "true"])].map(Running::start);
+        [watch, site.command(&["run", "--wait", "5m", "job", "date"])].map(Running::start);
     assert!(
         eventually(LIMIT, || site.read("seen").contains("held by billing (")),
         "{}",
@@ -68,11 +68,84 @@ fn library_holder_and_waiter_are_named() {
     );
     assert!(eventually(LIMIT, || {
         std::thread::sleep(Duration::from_millis(500));
-        site.run(&["status", "job"])
-            .out
-            .contains("waiting: quorumlock (")
+        site.run(&["status", "job"]).out.contains("waiting: date (")
     }));
     assert_eq!(site.read("seen").matches("held by").count(), 1);
+}
+
+#[test]
+fn labelled_service_and_jobs_are_named() {
+    let site = Site::start(1);
+    let _held = service(&site, 1)
+        .lock("service")
+        .label("import")
+        .acquire()
+        .unwrap();
+    let _jobs = [
+        ("auto", "plain"),
+        ("billing", "named"),
+        ("billing", "--label weekly labelled"),
+        ("off", "silent"),
+    ]
+    .map(|(name, lock)| {
+        let line = format!("run --ttl 10s {lock} /bin/sleep 300");
+        let mut command = site.command(&Vec::from_iter(line.split(' ')));
+        command.env("QUORUMLOCK_CLIENT_NAME", name);
+        Running::start(command)
+    });
+    for (lock, label, program) in [
+        ("service", Some("import"), Some("billing")),
+        ("plain", None, Some("sleep")),
+        ("named", None, Some("billing/sleep")),
+        ("labelled", Some("weekly"), Some("billing/sleep")),
+        ("silent", None, None),
+    ] {
+        let status =
+            || serde_json::from_str::<Value>(&site.run(&["status", "--json", lock]).out).unwrap();
+        let is_named = || {
+            std::thread::sleep(Duration::from_millis(200));
+            let status = status();
+            (status["label"].as_str(), status["program"].as_str()) == (label, program)
+                && ["host", "process", "since"]
+                    .iter()
+                    .all(|field| !status[field].is_null())
+        };
+        assert!(eventually(LIMIT, is_named), "{}", status());
+    }
+    let out = site.run(&["status", "service"]).out;
+    assert!(out.contains("held by import (billing on "), "{out}");
+}
+
+/// Each job is another process, so the obstacle's text changes while its cause stays.
+#[test]
+fn gate_names_short_jobs_without_a_node_once() {
+    let site = Site::with(4, Duration::from_secs(10));
+    assert_eq!(site.run(&["run", "first", "sleep", "0.5"]).code(), 0);
+    site.cluster[3].kill();
+    let urls = site.cluster.urls();
+    for (name, third) in [("right", 2), ("wrong", 3)] {
+        site.configure(name, &[0, 1, third].map(|node| urls[node].clone()));
+    }
+    let done = std::thread::scope(|scope| {
+        let job = || site.run(&["run", "--config", "wrong", "job", "date"]);
+        assert_eq!(job().code(), 0);
+        let gate =
+            scope.spawn(|| site.run(&["check", "--config", "right", "--restart", "--wait", "12s"]));
+        while !gate.is_finished() {
+            job();
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        gate.join().unwrap()
+    });
+    let words = format!(
+        "waiting: 127.0.0.1:{}: connection refused: client date",
+        site.cluster[3].port()
+    );
+    let lines = done
+        .err
+        .lines()
+        .filter(|line| line.get(..80).is_some_and(|start| start.contains(&words)));
+    assert_eq!((done.code(), lines.count()), (1, 1), "{done:?}");
 }
 
 #[test]
