@@ -2,7 +2,12 @@
 
 mod costs;
 mod fleet;
+mod reports;
 
 fn main() {
-    harness::run_parts(&[("costs", costs::run), ("fleet", fleet::run)]);
+    harness::run_parts(&[
+        ("costs", costs::run),
+        ("fleet", fleet::run),
+        ("reports", reports::run),
+    ]);
 }
