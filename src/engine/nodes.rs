@@ -60,6 +60,8 @@ struct Node {
     since: Instant,
     /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
+    /// When the node's clock was last found ahead.
+    jumped_at: Option<Instant>,
     /// When the node last served a request.
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
@@ -134,6 +136,7 @@ impl Nodes {
             link: ConnectionState::Connecting(None),
             since: now,
             connected_at: None,
+            jumped_at: None,
             served_at: None,
             error: None,
             warned_at: None,
@@ -578,12 +581,10 @@ impl Nodes {
     /// lock that is still held.
     pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
         for node in self.pace.take_jumped(now).iter() {
-            // A fast clock is found ahead at every extension, and is logged only when that costs the vote.
-            let is_known = !self.voters(now).contains(node)
-                && self.roster.why_young(node, now)
-                    == Some(NoVote::MayHaveMissed(Reason::ClockSet));
             self.roster.suspend(node, Reason::ClockSet, now);
-            if !is_known {
+            // A fast clock is found ahead at every extension, and is logged only the first time.
+            let last = self.nodes[node].jumped_at.replace(now);
+            if last.is_none_or(|last| now.since(last) > self.restart_delay.max(WARN_EVERY)) {
                 outbox.log(LogEvent::ClockSet { node });
             }
         }
