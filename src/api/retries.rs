@@ -12,7 +12,7 @@ use super::broadcast::Broadcaster;
 use super::core::Core;
 use crate::clock::Instant;
 use crate::error::{AcquireError, Attempt, Vote, WaitLimit};
-use crate::proto::{Fault, FaultKind};
+use crate::proto::FaultKind;
 use crate::quorum::Retry;
 use crate::quorum::backoff::TimeoutBackoff;
 
@@ -125,8 +125,8 @@ impl<'a> Retries<'a> {
 
     /// Whether a new client has not yet reached a node, which may have the lease's key. Such a round is no attempt.
     fn was_premature(&self, round: &Attempt, node_timeout: Duration) -> bool {
-        let connecting = Vote::Failed(Fault::not_connected_yet());
-        self.waited() < node_timeout * 2 && round.votes.iter().any(|node| node.vote == connecting)
+        self.waited() < node_timeout * 2
+            && round.votes.iter().any(|node| node.vote.is_unconnected())
     }
 
     /// The limit that the call has reached, if any.

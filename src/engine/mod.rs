@@ -89,9 +89,8 @@ use parts::{Due, Parts};
 pub(crate) use pools::Demand;
 use renewals::Renewals;
 use reporter::Reporter;
-pub(crate) use reporter::ReporterConfig;
 use scheduler::Job;
-pub(crate) use spec::{EngineConfig, Spec, Terms};
+pub(crate) use spec::{EngineConfig, ReporterConfig, Spec, Terms};
 use table::LockTable;
 use wake::{answer, drop_reply};
 pub(crate) use watchers::Signal;
@@ -248,11 +247,6 @@ impl Engine {
             self.parts.nodes.record_founders(&mut self.parts.outbox);
             if let Some(announcer) = &mut self.announcer {
                 announcer.on_lock_used(now);
-            }
-            if let Some(reporter) = &mut self.reporter
-                && let Job::Extension(id) = job
-            {
-                reporter.on_extension(id, &mut self.table, now);
             }
             let found = match job {
                 Job::Extension(id) => self.with_lock(id, now, |lock| lock.start_extension(now)),

@@ -63,6 +63,8 @@ struct Node {
     since: Instant,
     /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
+    /// When the node's clock was last found ahead.
+    jumped_at: Option<Instant>,
     /// When the node last served a request.
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
@@ -138,6 +140,7 @@ impl Nodes {
             primary: None,
             since: now,
             connected_at: None,
+            jumped_at: None,
             served_at: None,
             error: None,
             warned_at: None,
@@ -589,7 +592,11 @@ impl Nodes {
     pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
         for node in self.pace.take_jumped(now).iter() {
             self.roster.suspend(node, Reason::ClockSet, now);
-            outbox.log(LogEvent::ClockSet { node });
+            // A fast clock is found ahead at every extension, and is logged only the first time.
+            let last = self.nodes[node].jumped_at.replace(now);
+            if last.is_none_or(|last| now.since(last) > self.restart_delay.max(WARN_EVERY)) {
+                outbox.log(LogEvent::ClockSet { node });
+            }
         }
     }
 
