@@ -510,10 +510,14 @@ fn oversized_reply_is_a_protocol_fault() {
     assert_eq!(kinds(&bench.answers()), [(1, Some(FaultKind::Protocol))]);
 }
 
+/// It counts the thread's CPU time, which a busy machine does not lengthen.
+#[cfg(any(target_os = "linux", target_vendor = "apple"))]
 #[test]
 fn pending_releases_are_resent_in_linear_time() {
+    use rustix::time::{ClockId, clock_gettime};
+
     const COUNT: u64 = 50_000;
-    let began = std::time::Instant::now();
+    let began = clock_gettime(ClockId::ThreadCPUTime).tv_sec;
     let mut bench = Bench::ready();
     let until = bench.now.after(100 * TIMEOUT);
     for id in 0..COUNT {
@@ -532,8 +536,8 @@ fn pending_releases_are_resent_in_linear_time() {
     }
     assert_eq!(paid, COUNT);
     // A linear algorithm takes half a second here, and a quadratic one would take minutes.
-    let span = began.elapsed();
-    assert!(span < Duration::from_secs(30), "{span:?}");
+    let span = clock_gettime(ClockId::ThreadCPUTime).tv_sec - began;
+    assert!(span < 30, "{span} s");
 }
 
 /// The process pauses for an hour while a request is in flight. The next request must still time out as usual. If the
