@@ -4,6 +4,8 @@
 //! short tasks, or while a lock is handed from task to task. Elsewhere spinning only wastes processor time. So the
 //! thread spins only if the last call arrived soon after the thread had finished its previous work, and it spins at
 //! most once for each call.
+//!
+//! On two cores, spinning about doubles the rate at which 16 tasks of one client pass a lock around.
 
 use std::time::Duration;
 
