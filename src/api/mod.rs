@@ -21,3 +21,7 @@ mod overrides;
 mod refusal;
 mod retries;
 pub(crate) mod ticket;
+
+/// The future of a rare step. The body of an async function is compiled in each crate that awaits it, but that of a trait
+/// object only here.
+type RareStep<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;

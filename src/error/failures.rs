@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use crate::proto::{Cause, Fault, FaultKind, NoVote, Reason, Source};
+use crate::sort::SortFew;
 
 /// The further nodes of a group are counted instead of named if their names are longer than this.
 const MAX_NAMES: usize = 40;
@@ -30,7 +31,7 @@ impl<'a> Failures<'a> {
                 None => groups.push(vec![(node, fault)]),
             }
         }
-        groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
+        groups.sort_few_by_key(|group| std::cmp::Reverse(group.len()));
         Failures {
             groups,
             nodes,
@@ -51,7 +52,7 @@ impl<'a> Failures<'a> {
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let pending = self.faults().filter_map(pending_vote);
         let mut waits: Vec<_> = pending.map(|(_, left)| left).collect();
-        waits.sort_unstable();
+        waits.sort_few();
         waits.get(self.missing().checked_sub(1)?).copied()
     }
 

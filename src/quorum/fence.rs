@@ -26,6 +26,7 @@
 use smallvec::SmallVec;
 
 use super::{NodeSet, Quorum};
+use crate::sort::SortFew;
 
 mod token;
 
@@ -209,7 +210,7 @@ impl Fence {
         let mut values: SmallVec<[u64; 10]> = known
             .flat_map(|known| [known.below, known.stored])
             .collect();
-        values.sort_unstable();
+        values.sort_few();
         values.dedup();
         values
     }

@@ -262,3 +262,14 @@ fn task_that_waits_for_a_lock_fits_in_512_bytes() {
     let size = size_of_val(&async move { drop(lock.acquire().await) });
     assert!(size <= 512 - 104, "the future has {size} bytes");
 }
+
+/// Some frameworks require `Sync` futures, and a boxed step inside could take that away unnoticed.
+#[test]
+fn acquire_and_release_are_sync() {
+    fn sync<F: Sync>(future: F) -> F {
+        future
+    }
+    let lock = quorumlock::Client::in_memory(1).lock("job");
+    let guard = futures::executor::block_on(sync(lock.acquire())).unwrap();
+    assert!(futures::executor::block_on(sync(guard.release())).is_ok());
+}

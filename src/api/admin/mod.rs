@@ -25,6 +25,7 @@ use crate::proto::record::done_key;
 use crate::proto::reports::is_default_label;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 use crate::quorum::Quorum;
+use crate::sort::SortFew;
 
 mod check;
 mod force;
@@ -129,7 +130,7 @@ impl Client {
             _ => None,
         };
         let mut counts: Vec<_> = replies.into_iter().filter_map(count).collect();
-        counts.sort_unstable();
+        counts.sort_few();
         counts.into_iter().nth_back(self.quorum().needed() - 1)
     }
 

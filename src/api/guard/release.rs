@@ -8,6 +8,7 @@ use tracing::field::Empty;
 use tracing::{Instrument, debug_span};
 
 use super::{Guard, HeldPart};
+use crate::api::RareStep;
 use crate::engine::Command;
 use crate::error::{Loss, Printable, ReleaseError};
 
@@ -68,7 +69,7 @@ impl Guard {
             return Err(ReleaseError::Lost(loss));
         }
         if !self.minimum_left().is_zero() {
-            return Box::pin(self.release_at_minimum()).await;
+            return self.release_at_minimum_boxed().await;
         }
         let release = |HeldPart { claim, .. }: HeldPart| {
             let hold = Arc::clone(&claim.hold);
@@ -90,5 +91,9 @@ impl Guard {
             }
         }
         all
+    }
+
+    fn release_at_minimum_boxed(self) -> RareStep<'static, Result<(), ReleaseError>> {
+        Box::pin(self.release_at_minimum())
     }
 }

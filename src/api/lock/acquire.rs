@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use futures::future::{Either, FutureExt, TryFutureExt, ready};
+use futures::future::{Either, TryFutureExt, ready};
 use thin_vec::ThinVec;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
 
 use super::call::unfinished;
 use super::{Lock, Names, Part, Target, all, any};
+use crate::api::RareStep;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
 use crate::engine::{Acquired, Secret};
@@ -139,7 +140,7 @@ impl Lock {
                 // The rare steps are boxed, so that they take no room in a waiting task.
                 let rest = match self.claim_once(wait, adopts, &span).await {
                     Ok(guard) if self.options.is_none() => break 'outcome Ok(guard),
-                    first => Box::pin(self.complete(first, wait, adopts, &span)),
+                    first => self.complete_boxed(first, wait, adopts, &span),
                 };
                 rest.await
             };
@@ -166,25 +167,33 @@ impl Lock {
         adopts: Option<&Secret>,
         span: &Span,
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
-        let other = match &self.target {
+        let other: RareStep<'_, _> = match &self.target {
             Target::One(part) => match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
                 Ok(call) => {
                     return Either::Left(call.map_ok(|acquired| part.guard(acquired, span)));
                 }
-                Err(error) => Either::Left(Box::pin(ready(Err(error)))),
+                Err(error) => Box::pin(ready(Err(error))),
             },
-            Target::Invalid(error) => Either::Left(Box::pin(ready(Err(error.clone().into())))),
+            Target::Invalid(error) => Box::pin(ready(Err(error.clone().into()))),
             // Boxed, so that the future of a plain lock stays small.
             Target::All(parts) => {
-                let all = all::acquire(parts, &self.overrides, wait).instrument(span.clone());
-                Either::Right(Box::pin(all).left_future())
+                Box::pin(all::acquire(parts, &self.overrides, wait).instrument(span.clone()))
             }
             Target::Any(pool) => {
-                let any = any::acquire(pool, &self.overrides, wait).instrument(span.clone());
-                Either::Right(Box::pin(any).right_future())
+                Box::pin(any::acquire(pool, &self.overrides, wait).instrument(span.clone()))
             }
         };
         Either::Right(other)
+    }
+
+    fn complete_boxed<'a>(
+        &'a self,
+        first: Result<Guard, AcquireError>,
+        wait: Wait,
+        adopts: Option<&'a Secret>,
+        span: &'a Span,
+    ) -> RareStep<'a, Result<Guard, AcquireError>> {
+        Box::pin(self.complete(first, wait, adopts, span))
     }
 
     /// Starts again after a failure that a new start can cure, and applies the lock's options to its guard.

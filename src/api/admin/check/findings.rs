@@ -9,6 +9,7 @@ use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
 use crate::quorum::{Quorum, RestartGuard};
+use crate::sort::SortFew;
 
 /// The inputs of the checks below, and their findings so far.
 struct Case<'a> {
@@ -96,7 +97,7 @@ fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration
             .iter()
             .map(|sample| sample.trip)
             .collect();
-        trips.sort_unstable();
+        trips.sort_few();
         // The percentile by the nearest-rank method.
         let rank = |percent: usize| trips.get((trips.len() * percent).div_ceil(100).max(1) - 1);
         // A server that turns out to be a replica during the handshake is not inspected, so its primary's address is
@@ -174,7 +175,7 @@ impl Case<'_> {
             };
             // Waits that have not begun come last, since time alone does not end them.
             let mut waits: Vec<_> = self.nodes.iter().filter_map(wait).collect();
-            waits.sort_unstable();
+            waits.sort_few();
             let remedy = match waits.get(needed - votes - 1) {
                 Some(&(false, wait)) => {
                     format!("wait for {}, or fix the nodes named below", short(wait))
