@@ -108,6 +108,7 @@ fn url_can_name_ca_and_client_certificate() {
     let server = ["--cert-file", &server_cert, "--key-file", &server_key];
     let clients = ["--client-cert-auth", "--trusted-ca-file", &client_ca];
     let etcd = etcd(1, &[&server[..], &clients].concat());
+    let [ca, cert, key] = [ca, cert, key].map(support::in_url);
     let trusting = format!("etcds://{}?ca_file={ca}", etcd.hosts()[0]);
     let certified = format!("{trusting}&cert_file={cert}&key_file={key}");
     let client = |url: String| open(patient([url], 10 * TTL));

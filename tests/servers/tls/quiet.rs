@@ -18,7 +18,9 @@ fn file(name: &str) -> String {
 fn assert_quiet(url: &str, port: u16, max_connections: usize, log: impl Fn() -> String) {
     let proxy = Proxy::in_front_of(port);
     let url = url.replace("HOST", &format!("127.0.0.1:{}", proxy.port()));
-    let [ca, certificate, key] = ["ca.pem", "client.pem", "client.key"].map(file);
+    let [ca, certificate, key] = ["ca.pem", "client.pem", "client.key"]
+        .map(file)
+        .map(support::in_url);
     let url = format!("{url}ca_file={ca}&cert_file={certificate}&key_file={key}");
     // A busy machine must not look like a stall.
     let client = open(Config::new([url]).node_timeout(2500 * MS));

@@ -31,8 +31,8 @@ fn file(name: &str) -> String {
 fn check_table(url: &str, listen: impl Fn(&Files) -> Listening) {
     let identity = format!(
         "cert_file={}&key_file={}",
-        file("client.pem"),
-        file("client.key")
+        support::in_url(file("client.pem")),
+        support::in_url(file("client.key"))
     );
     let mut wrong = Vec::new();
     for case @ (name, outcome, _) in COMMON {

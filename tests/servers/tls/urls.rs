@@ -15,7 +15,7 @@ use crate::contract::fixture::{TTL, certificates};
 fn with_redis(test: impl FnOnce(u16, &Files, &str)) {
     let (server, files) = (Server::start(), Setup::sound().write());
     let (port, _terminator) = terminator(&files, server.port());
-    let dir = certificates().display().to_string();
+    let dir = support::in_url(certificates());
     test(
         port,
         &files,
@@ -119,7 +119,7 @@ fn tls_error_suggests_a_fix_that_fits_the_settings() {
             files.path("root.pem")
         );
         let [chain, key] = ["server.pem", "server.key"].map(|it| files.path(it));
-        let client = certificates().join("client.pem").display().to_string();
+        let client = support::in_url(certificates().join("client.pem"));
         for (rest, remedy) in [
             (String::new(), "set cert_file and key_file"),
             (

@@ -91,7 +91,7 @@ fn members_with_different_paths_are_refused() {
 fn locks_work_over_tls_with_a_client_certificate() {
     let certificates = crate::contract::fixture::certificates();
     let (_server, host) = Zookeeper::start_with_tls(&certificates);
-    let file = |name: &str| certificates.join(name).display().to_string();
+    let file = |name: &str| support::in_url(certificates.join(name));
     let trusting = format!("zookeepers://{host}?ca_file={}", file("ca.pem"));
     let (cert, key) = (file("client.pem"), file("client.key"));
     let certified = format!("{trusting}&cert_file={cert}&key_file={key}");

@@ -107,6 +107,19 @@ pub async fn eventually_async(within: Duration, mut condition: impl FnMut() -> b
     }
 }
 
+/// Encodes a path for a URL's query. The checkout's own path may have a space, for example.
+pub fn in_url(path: impl AsRef<std::path::Path>) -> String {
+    let encode = |&byte: &u8| {
+        if byte.is_ascii_alphanumeric() || b"/._-".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    let bytes = path.as_ref().as_os_str().as_encoded_bytes();
+    bytes.iter().map(encode).collect()
+}
+
 /// The middle one of the samples (the lower of two), without reordering them.
 pub fn median(samples: &[Duration]) -> Duration {
     percentile(samples, 50.0)

@@ -173,9 +173,17 @@ impl Postgres {
         }
     }
 
+    /// `psql`, without the caller's `PG*` variables, locale and files.
+    fn psql_command(&self) -> Command {
+        let mut psql = Account(None).command(&self.client("psql"), self.dir());
+        psql.env("HOME", self.dir());
+        psql
+    }
+
     /// Whether `psql` logs in with this connection string.
     pub fn psql_connects(&self, connection: &str) -> bool {
-        let psql = Command::new(self.client("psql"))
+        let psql = self
+            .psql_command()
             .args(["-Xwc", "SELECT", connection])
             .output();
         psql.unwrap_or_else(|error| panic!("psql: {error}"))
@@ -211,7 +219,7 @@ impl Postgres {
 
     /// Runs SQL with `psql`, and returns its output: unaligned values, one row per line.
     pub fn psql(&self, sql: &str) -> String {
-        let mut psql = Command::new(self.client("psql"));
+        let mut psql = self.psql_command();
         psql.args([
             "-X",
             "-qAt",

@@ -63,8 +63,11 @@ fn at_least_keeps_the_lock_after_a_failed_job() {
     assert!(!site.exists("ran"));
 }
 
-/// Returns the path of libfaketime, if it is installed.
+/// Returns the path of libfaketime, if `scripts/test` has unpacked it or it is installed.
 fn faketime() -> Option<String> {
+    if let Ok(path) = std::env::var("TEST_FAKETIME") {
+        return Some(path);
+    }
     let output = Command::new("sh")
         .args([
             "-c",
@@ -79,8 +82,10 @@ fn faketime() -> Option<String> {
 /// Neither wall clock affects which host runs the job, or how long the key stays.
 #[test]
 fn job_runs_once_per_period_despite_clock_skew() {
-    let library = faketime().expect("this test needs libfaketime");
     let site = Site::start(5);
+    // `LD_PRELOAD` cannot hold a path with a space, which the checkout's may have.
+    let library = site.path("faketime.so");
+    std::fs::copy(faketime().expect("this test needs libfaketime"), &library).expect("a copy");
     let (periods, together) = pick((6, 6), (200, 10));
     let periods: Vec<_> = (0..periods).collect();
     let mut dice = Dice::new();

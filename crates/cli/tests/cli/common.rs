@@ -130,7 +130,7 @@ impl Site {
     }
 }
 
-/// Builds the command to run in `dir`, without the `QUORUMLOCK_*` variables, terminal or home directory of the test.
+/// Builds the command to run in `dir`, without the settings, terminal, locale or home directory of the test.
 pub fn command(dir: &std::path::Path, args: &[&str]) -> Command {
     program(env!("CARGO_BIN_EXE_quorumlock"), dir, args)
 }
@@ -138,13 +138,12 @@ pub fn command(dir: &std::path::Path, args: &[&str]) -> Command {
 /// Like `command`, for a wrapper program that will start the command.
 pub fn program(name: &str, dir: &std::path::Path, args: &[&str]) -> Command {
     let mut command = Command::new(name);
+    let settings = "QUORUMLOCK_ PG ETCD RUST_LOG XDG_ KUBERNETES_ NO_COLOR CLICOLOR COLUMNS LANG LC_ TZ CRON_TZ";
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("QUORUMLOCK_") {
+        let text = name.to_string_lossy();
+        if settings.split(' ').any(|prefix| text.starts_with(prefix)) {
             command.env_remove(name);
         }
-    }
-    for name in ["NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE", "XDG_CONFIG_HOME"] {
-        command.env_remove(name);
     }
     command.env("HOME", dir).env("TERM", "xterm");
     command.current_dir(dir).args(args).stdin(Stdio::null());

@@ -86,7 +86,7 @@ fn stdin_and_stdout_pass_through_until_eof() {
     assert_eq!((done.code(), &*done.out), (0, ""));
     // A closed standard input reads as empty, because the standard library opens /dev/null in its place.
     let program = env!("CARGO_BIN_EXE_quorumlock");
-    let script = format!("exec {program} run job -- cat <&-");
+    let script = format!("exec '{program}' run job -- cat <&-");
     let done = shell(&site, &script).finish();
     assert_eq!((done.code(), &*done.out), (0, ""), "{done:?}");
 }
@@ -181,7 +181,7 @@ fn no_file_descriptor_leaks_to_the_child() {
     let done = site.run(&["run", "job", "--", "ls", "/proc/self/fd"]);
     assert_eq!((done.code(), done.out), (0, bare.out));
     let script = format!(
-        "exec 7<quorumlock.toml; exec {} run job -- sh -c 'exec 3<&-; ls /proc/$$/fd; head -c 5 <&7'",
+        "exec 7<quorumlock.toml; exec '{}' run job -- sh -c 'exec 3<&-; ls /proc/$$/fd; head -c 5 <&7'",
         env!("CARGO_BIN_EXE_quorumlock")
     );
     let done = shell(&site, &script).finish();

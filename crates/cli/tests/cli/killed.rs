@@ -104,7 +104,7 @@ fn children_inherited_by_exec_are_not_killed() {
     let site = Site::with(3, Duration::from_secs(10));
     let script = format!(
         "set -m; sleep 60 > /dev/null 2>&1 & echo $! > helper; \
-         exec {} run job -- sh -c 'touch up; exec sleep 60'",
+         exec '{}' run job -- sh -c 'touch up; exec sleep 60'",
         env!("CARGO_BIN_EXE_quorumlock")
     );
     for (signal, code) in [
@@ -133,7 +133,7 @@ fn children_inherited_by_exec_are_not_killed() {
 fn start_waiting(site: &Site, shell: &str) -> Running {
     site.occupy("job", 6 * LIMIT);
     let ours = env!("CARGO_BIN_EXE_quorumlock");
-    let script = format!("{shell} exec {ours} run job -- sh -c \"$0\"");
+    let script = format!("{shell} exec '{ours}' run job -- sh -c \"$0\"");
     let run = Running::start(program("bash", site.dir.path(), &["-c", &script, FAMILY]));
     assert!(eventually(LIMIT, || run.find_watchdog().is_some()));
     run
@@ -215,7 +215,7 @@ fn resumed_watchdog_ignores_a_stale_deadline() {
 fn run_leaves_no_zombie_processes() {
     let site = Site::start(3);
     let ours = env!("CARGO_BIN_EXE_quorumlock");
-    let script = format!("{ours} run job -- touch ran & exec sleep 60");
+    let script = format!("'{ours}' run job -- touch ran & exec sleep 60");
     let mut first = program("sh", site.dir.path(), &["-c", &script]);
     for (name, value) in site.command(&[]).get_envs() {
         if let Some(value) = value {

@@ -28,7 +28,8 @@ pub fn shell(site: &Site) -> Session {
     hear_signals(&mut command);
     let mut session = Session::start(command);
     session.sees("ready> ");
-    session.type_in(&format!("ql={}\n", env!("CARGO_BIN_EXE_quorumlock")));
+    // With an empty IFS, `$ql` stays one word even if the path has a space.
+    session.type_in(&format!("IFS= ql='{}'\n", env!("CARGO_BIN_EXE_quorumlock")));
     session.sees("ready> ");
     session
 }
@@ -233,7 +234,7 @@ fn terminal_is_restored_after_killing_an_inner_shell() {
     let site = Site::with(3, LONG);
     let mut session = shell(&site);
     let program = env!("CARGO_BIN_EXE_quorumlock");
-    let script = format!("{program} run job -- bash --norc -i; read a; echo got-$a\n");
+    let script = format!("'{program}' run job -- bash --norc -i; read a; echo got-$a\n");
     std::fs::write(site.path("script"), script).expect("a file");
     session.type_in("bash script\n");
     session.pause(500 * MS);
@@ -257,7 +258,7 @@ fn ctrl_c_ends_the_calling_loop_or_script() {
     session.sees("ready> ");
     let program = env!("CARGO_BIN_EXE_quorumlock");
     let script =
-        format!("{program} run job -- sh -c 'echo u''p; exec sleep 30'; echo went-$((40 + 2))\n");
+        format!("'{program}' run job -- sh -c 'echo u''p; exec sleep 30'; echo went-$((40 + 2))\n");
     std::fs::write(site.path("script"), script).expect("a file");
     session.type_in("bash script; echo status-$?\n");
     session.sees("up");
@@ -304,7 +305,7 @@ fn ctrl_c_ends_a_redirected_or_waiting_script() {
         ),
         ("waits", "--wait 30s taken -- true"),
     ] {
-        let script = format!("{program} run {command}; echo went-$((40 + 2))\n");
+        let script = format!("'{program}' run {command}; echo went-$((40 + 2))\n");
         std::fs::write(site.path(name), script).expect("a file");
     }
     session.type_in("bash elsewhere\n");
@@ -332,7 +333,7 @@ fn exit_130_without_a_signal_does_not_end_the_script() {
     let mut session = shell(&site);
     let program = env!("CARGO_BIN_EXE_quorumlock");
     for to in ["", ">out"] {
-        let script = format!("{program} run job -- sh -c 'exit 130' {to}; echo went-$?\n");
+        let script = format!("'{program}' run job -- sh -c 'exit 130' {to}; echo went-$?\n");
         std::fs::write(site.path("script"), script).expect("a file");
         session.type_in("bash script\n");
         session.sees("went-130");
@@ -427,7 +428,7 @@ fn ctrl_c_in_a_container_signals_only_the_job() {
     ));
     session.sees("ready> ");
     // `sleep` gets its own process group. With job control off, later commands share the shell's group.
-    session.type_in("sleep 60 & set +m\n");
+    session.type_in("IFS=; sleep 60 & set +m\n");
     session.sees("ready> ");
     session.type_in("$ql run job -- sh -c 'echo u''p; exec sleep 30'\n");
     session.sees("up");

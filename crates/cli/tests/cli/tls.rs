@@ -82,7 +82,7 @@ fn p521_key_is_named_as_a_cause() {
     let server = server("p521");
     let identity = |name: &str| {
         let path = file(name);
-        format!("&cert_file={0}.pem&key_file={0}.key", path.display())
+        format!("&cert_file={0}.pem&key_file={0}.key", in_url(path))
     };
     for query in [String::new(), identity("client")] {
         let error = connect(&server, "127.0.0.1", &query, "p521.pem").unwrap_err();
