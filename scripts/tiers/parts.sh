@@ -2,12 +2,12 @@
 # The parts of the full tier. When one takes more than 20 minutes after the build, split it.
 
 # Those that can fail within minutes come first.
-PARTS='lints             format and lints of all crates, documentation, the build without features, and licences
+PARTS='lints             lints of the crates outside the workspace, and licences
 features          the build with each feature alone, with none and with all
-platforms         the builds for the oldest Rust, macOS and Windows
+platforms         the tests and examples compile on the oldest Rust, and for macOS and Windows
 lowest            the build and tests with the lowest versions of the dependencies
 release           the steps of a release that need no account
-unit              unit tests, the public API, logs, metrics, and the examples in the documentation
+unit              unit tests, the public API, logs and metrics
 models            the model checks and the unit tests of the protocol
 swarm             the simulation of mutual exclusion under random faults
 simulation        the other simulations, and that debug and release builds give the same timelines
@@ -147,8 +147,8 @@ on_version() {
 }
 
 find_redis_py() {
-    export PYTHONPATH=${PYTHONPATH:+$PYTHONPATH:}$TOOLS/redis
-    python3 -c 'import redis' 2>/dev/null || fetch redis 8.1.0 || leave_out "the test beside redis-py" redis_py
+    python3 -c 'import redis' 2>/dev/null || find_python_package redis==8.1.0 ||
+        leave_out "the test beside redis-py" redis_py
 }
 
 # run_part NAME
@@ -167,21 +167,11 @@ run_part() {
     esac
     case $1 in
         lints)
-            text_checks
-            rust_lints
             separate_lints
-            other_builds
             dependency_checks
             ;;
         features | lowest | release) step "$1" "scripts/$1" ;;
-        platforms)
-            oldest_rust
-            other_systems
-            ;;
-        unit)
-            step "$1" run_batches "$1"
-            doc_tests
-            ;;
+        platforms) step "$1" scripts/cross-check tests ;;
         simulation)
             step "$1" run_batches "$1"
             if [ "$PROFILE" = full ]; then
@@ -230,4 +220,22 @@ run_part() {
             ;;
         *) step "$1" run_batches "$1" ;;
     esac
+}
+
+# full_tier PARTS
+full_tier() {
+    local name old_failures old_omissions
+    new_table full "$1"
+    for name in $1; do
+        old_failures=$FAILED old_omissions=$LEFT_OUT
+        begin_row "$name"
+        run_part "$name"
+        if [ "$FAILED" != "$old_failures" ]; then
+            end_row FAILED
+        elif [ "$LEFT_OUT" != "$old_omissions" ] || [ "$MISSING" != 'none()' ]; then
+            end_row incomplete
+        else
+            end_row passed
+        fi
+    done
 }

@@ -16,6 +16,8 @@ report() {
     local ending="$SECONDS s${LEFT_OUT:+, WITHOUT $LEFT_OUT}"
     # A signal leaves no status behind, so CURRENT tells whether the run got to its end.
     [ -z "$CURRENT" ] || FAILED+=$'\n'"  $CURRENT: the run ended here"
+    [ -z "${COMPLETE:-}" ] || [ -z "$LEFT_OUT" ] || FAILED+=$'\n'"  --complete allows nothing to be left out"
+    [ -z "${TABLE:-}" ] || print_table || true
     [ -n "$FAILED" ] || { say "passed ($1) in $ending" && exit 0; }
     say $'\n'"Failures:$FAILED"
     say "FAILED ($1) after $ending"
@@ -34,7 +36,8 @@ step() {
     say "-- $1: $outcome$((SECONDS - begin)) s"
 }
 
-# step_with PROGRAM TITLE COMMAND...: left out where the program is missing.
+# step_with PROGRAM TITLE COMMAND...: left out where the program is missing. rustup has a stub even for a
+# component that is not installed, so the program must run.
 step_with() {
-    if command -v "$1" >/dev/null; then step "${@:2}"; else without "$2 ($1 is not installed)"; fi
+    if "$1" --version >/dev/null 2>&1; then step "${@:2}"; else without "$2 ($1 is not installed)"; fi
 }

@@ -8,21 +8,29 @@ TARGETS=()
 # The tests that cannot run on this machine. A test that this filter misses fails, and names what it lacks.
 MISSING='none()'
 
-# leave_out WHAT PATTERN: leaves out the tests on servers whose names match.
+ON_SERVERS='binary(/^(servers|logs|cli|released)$/)'
+UNIT_ON_SERVERS='test(/real_server::|etcd::locks::tests::|nodes::socket_write/)'
+
+# leave_out WHAT PATTERN [FILTERSET]: leaves out the tests on servers, or in that set, whose names match.
 leave_out() {
     without "$1"
-    MISSING="$MISSING | binary(/^(servers|logs|cli|released)$/) & test(/$2/)"
+    MISSING="$MISSING | (${3:-$ON_SERVERS}) & test(/$2/)"
 }
 
 # Finds or installs the servers and tools of the tests.
 find_requirements() {
-    QUORUMLOCK_SERVER=$(find_server)
+    command -v git >/dev/null || leave_out "the test that needs git" patches_still_apply 'binary(repo)'
+    if ! QUORUMLOCK_SERVER=$(find_server); then
+        leave_out "all tests on servers ($(server_install_command))" . "$ON_SERVERS | binary(docker) | $UNIT_ON_SERVERS"
+        return
+    fi
     QUORUMLOCK_POSTGRES_BIN=$(find_postgres) ||
         leave_out "the tests on PostgreSQL" 'postgres|pooler|psql|sqlx|seat_booking|node_churn|^tls::[^:]*$'
     QUORUMLOCK_PGBOUNCER=$(find_pgbouncer) || leave_out "the tests through PgBouncer" pooler
     export QUORUMLOCK_SERVER QUORUMLOCK_POSTGRES_BIN QUORUMLOCK_PGBOUNCER
     find_zookeeper || leave_out "the tests on ZooKeeper" zookeeper
-    find_faketime || leave_out "the test that needs libfaketime" despite_clock_skew
+    TEST_FAKETIME=$(find_faketime) || leave_out "the test that needs libfaketime" despite_clock_skew
+    export TEST_FAKETIME
     unshare --map-root-user --net --pid --fork --mount-proc true 2>/dev/null ||
         leave_out "the tests that need user namespaces" 'contract::addresses|silent_dns|moved_name|as_pid_1|in_a_container'
     check_server
@@ -31,7 +39,7 @@ find_requirements() {
 
 # Leaves out the tests for which $QUORUMLOCK_SERVER lacks a feature.
 check_server() {
-    grep -q SSL_CTX_new "$QUORUMLOCK_SERVER" ||
+    grep -q SSL_CTX_new "$(behind_launcher "$QUORUMLOCK_SERVER")" ||
         leave_out "the tests that need a Redis with TLS" 'topology::tls|redis_with_native_tls'
     [[ $("$QUORUMLOCK_SERVER" --version) != *v=6.* ]] || leave_out "the test that needs Redis 7" error_statistics
 }

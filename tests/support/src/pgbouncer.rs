@@ -35,18 +35,7 @@ impl PgBouncer {
         );
         let (file, log) = (dir.join("pgbouncer.ini"), dir.join("pgbouncer.log"));
         fs::write(&file, settings).expect("settings");
-        // Run a copy of the program, because the server's account may have no access to the checkout, where
-        // scripts/test unpacks PgBouncer. Copy it with `cp`: if this process wrote the file, a concurrently forked
-        // child could inherit the open descriptor, and the program could not be executed while it is open for writing.
-        let copied = Command::new("cp")
-            .arg(program())
-            .arg(dir.join("pgbouncer"))
-            .status();
-        assert!(
-            copied.is_ok_and(|status| status.success()),
-            "a copy of PgBouncer"
-        );
-        let mut command = Command::new(dir.join("pgbouncer"));
+        let mut command = Command::new(program());
         // Set the user here. PgBouncer refuses to run as root, and if it changed its user itself with `-u`, the kernel
         // would clear the signal that kills it when the test process exits.
         let owner = fs::metadata(&dir).expect("the server's directory");
