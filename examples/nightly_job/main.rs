@@ -7,6 +7,7 @@
 //! reporter.rs   the worker's pipes to the parent process
 //! scenario.rs   the faults, and what must happen after each
 //! overlap_check.rs    checks that no two workers run the job at the same time
+//! in_memory.rs  a short version for machines without a server
 //! workers.rs, nodes.rs, events.rs    worker processes, nodes, and the events on the pipes
 //! ```
 //!
@@ -16,6 +17,7 @@ use std::env;
 use std::process::ExitCode;
 
 mod events;
+mod in_memory;
 mod nodes;
 mod overlap_check;
 mod reporter;
@@ -25,10 +27,8 @@ mod workers;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let is_worker = env::args()
-        .nth(1)
-        .is_some_and(|argument| argument == "worker");
-    if is_worker {
+    let role = env::args().nth(1).unwrap_or_default();
+    if role == "worker" {
         return match worker::serve(&reporter::Reporter::new()).await {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -37,7 +37,12 @@ async fn main() -> ExitCode {
             }
         };
     }
-    match scenario::run().await {
+    let outcome = if role == "in-memory" {
+        in_memory::run().await.map_err(|error| error.to_string())
+    } else {
+        scenario::run().await
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("\nNot as it should be: {failure}");

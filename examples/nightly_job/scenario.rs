@@ -314,6 +314,6 @@ impl Scenario {
 }
 
 /// Prints one line with the elapsed time.
-fn say(began: Instant, text: &str) {
+pub fn say(began: Instant, text: &str) {
     println!("[{:4.1} s] {text}", began.elapsed().as_secs_f64());
 }
