@@ -1,6 +1,4 @@
-# What a change is held to. `.ci/run` is the standard tier, the same as for people: format, lints
-# and tests on real servers. The jobs beside it check the documentation and the features, tell the
-# common mistakes sooner, and look at what one Linux machine with one toolchain cannot show.
+# What a change is held to: `.ci/run`, and jobs for what one Linux machine cannot show.
 #
 # Actions are pinned to a major version; toolchains come from rustup, which the runners have.
 name: CI
@@ -22,34 +20,21 @@ env:
   CARGO_INCREMENTAL: "0"
 
 jobs:
-  format:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 5
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install stable --profile minimal --component rustfmt --no-self-update
-      - run: cargo +stable fmt --all --check
-
-  lints:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install stable --profile minimal --component clippy --no-self-update
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo +stable clippy --locked --all-targets --all-features -- -D warnings
-
   # On real servers of all stores, which scripts/test finds or installs and each test starts for
   # itself, on free ports of the loopback address.
   suite:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update
       - run: rustup default stable
       - uses: Swatinem/rust-cache@v2
       - uses: taiki-e/install-action@nextest
+      - run: rustup toolchain install 1.88 --profile minimal --no-self-update
+      - run: rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
+      # Some tests need user namespaces.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
 
   # Plain `cargo test` in an archive, with no server installed.
@@ -71,9 +56,9 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update
       - run: rustup default stable
       - uses: Swatinem/rust-cache@v2
-      - run: scripts/demo
+      - run: scripts/demo --real
       - uses: taiki-e/install-action@nextest
-      - run: .ci/run
+      - run: scripts/test
 
   # The command and the tests need process groups and signals, and are not built for Windows.
   windows:
@@ -84,17 +69,6 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --no-self-update
       - uses: Swatinem/rust-cache@v2
       - run: cargo +stable build --locked -p quorumlock --lib --examples --all-features
-
-  # The oldest Rust that the manifest names builds the crates and their tests.
-  msrv:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install 1.88 --profile minimal --no-self-update
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo +1.88 check --locked --all-targets --all-features
-      - run: cargo +1.88 check --locked -p quorumlock --no-default-features
 
   # Each feature alone, none, and all together, without a warning.
   features:
@@ -116,17 +90,6 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --no-self-update
       - run: rustup default stable
       - run: scripts/lowest
-
-  docs:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    env:
-      RUSTDOCFLAGS: -D warnings
-    steps:
-      - uses: actions/checkout@v5
-      - run: rustup toolchain install stable --profile minimal --no-self-update
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo +stable doc --locked --no-deps --all-features
 
   deny:
     runs-on: ubuntu-24.04

@@ -45,10 +45,10 @@ jobs:
           rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
       # For Valkey, cargo-deny, and the oldest and newest servers.
       - uses: mamba-org/setup-micromamba@v2
-      # The tests of name lookups need user namespaces, and are skipped without them.
+      # The tests of name lookups need user namespaces.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - uses: taiki-e/install-action@nextest
-      - run: .ci/run --full ${{ matrix.part }}
+      - run: scripts/test --complete --full ${{ matrix.part }}
 
   planted-faults:
     runs-on: ubuntu-24.04
