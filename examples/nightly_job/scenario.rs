@@ -185,7 +185,7 @@ impl Scenario {
                     ));
                 }
                 (who, EventKind::Unavailable { after, why }) => {
-                    if after > budget + budget / 5 {
+                    if after > budget + SLACK {
                         let who = who + 1;
                         return Err(format!("worker {who} heard of it only after {after:.2?}"));
                     }
