@@ -185,7 +185,7 @@ impl Scenario {
                     ));
                 }
                 (who, EventKind::Unavailable { after, why }) => {
-                    if after > budget + budget / 5 {
+                    if after > budget + SLACK {
                         let who = who + 1;
                         return Err(format!("worker {who} heard of it only after {after:.2?}"));
                     }
@@ -314,6 +314,6 @@ impl Scenario {
 }
 
 /// Prints one line with the elapsed time.
-fn say(began: Instant, text: &str) {
+pub fn say(began: Instant, text: &str) {
     println!("[{:4.1} s] {text}", began.elapsed().as_secs_f64());
 }
