@@ -25,18 +25,16 @@ pub struct Contender {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     Rust,
-    Node,
     Python,
 }
 
 /// All contenders. The first is this checkout.
-pub const ALL: [Contender; 8] = [
+pub const ALL: [Contender; 7] = [
     Contender::new(TODAY, Language::Rust),
     Contender::new(PLAIN, Language::Rust),
     Contender::new(RELEASED, Language::Rust),
     Contender::new(RSLOCK, Language::Rust),
     Contender::new("distributed-lock-redis", Language::Rust),
-    Contender::new("node-redlock", Language::Node),
     Contender::new("pottery", Language::Python),
     Contender::new(BARE, Language::Rust),
 ];
@@ -53,7 +51,6 @@ impl Contender {
 
     /// The command that starts this contender's worker.
     pub fn command(&self) -> Command {
-        let installed = tools();
         match self.language {
             Language::Rust => {
                 let own = env::current_exe().unwrap_or_else(|_| PathBuf::from("peers"));
@@ -61,15 +58,9 @@ impl Contender {
                 command.args(["worker", self.name]);
                 command
             }
-            Language::Node => {
-                let mut command = Command::new("node");
-                command.env("NODE_PATH", installed.join("node/node_modules"));
-                command.arg(home().join("peers/node/worker.js"));
-                command
-            }
             Language::Python => {
                 let mut command = Command::new("python3");
-                command.env("PYTHONPATH", installed.join("python"));
+                command.env("PYTHONPATH", tools().join("python"));
                 command.env("PYTHONDONTWRITEBYTECODE", "1");
                 command.arg(home().join("peers/python/worker.py"));
                 command
@@ -83,7 +74,7 @@ fn home() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The directory in which the `setup` script installs the Node and Python libraries.
+/// The directory in which the `setup` script installs the Python libraries.
 fn tools() -> PathBuf {
     home().join("../target/peers")
 }

@@ -6,7 +6,7 @@
 //! figures.rs     handovers and waits from the workers' measurements
 //! process.rs     a worker as a child process with lines of JSON on its pipes
 //! report.rs      the tables
-//! worker/        the worker of the Rust libraries; those of the others are in node/ and python/
+//! worker/        the worker of the Rust libraries; pottery's is in python/
 //! ```
 
 mod contenders;

@@ -115,12 +115,7 @@ fn spawn(contender: &Contender, urls: &[String], tasks: usize) -> Result<Worker,
     let mut worker = Worker::start(contender)?;
     worker.tell(&Order::Connect {
         urls: urls.to_vec(),
-        // Node compiles its code while it runs.
-        warm_ms: if contender.language == Language::Node {
-            1_000
-        } else {
-            100
-        },
+        warm_ms: 100,
         tasks,
         key: new_name(),
     })?;
