@@ -161,8 +161,15 @@ impl<C> Dialler<C> {
     ) -> bool {
         let has_timed_out = why.kind() == FaultKind::Timeout || now >= candidate.due;
         if !has_timed_out {
+            // A proxy may hang up long after a newer attempt has started. A pause from now on would come on top of
+            // that attempt's.
+            let newer = self
+                .candidates
+                .last()
+                .filter(|other| other.socket > candidate.socket);
+            let from = newer.map_or(now, |newer| newer.started);
             self.budget
-                .on_failure(why, candidate.step.is_accepted(), now);
+                .on_failure(why, candidate.step.is_accepted(), from);
         }
         has_timed_out
     }

@@ -83,6 +83,33 @@ fn cheap_attempts_do_not_back_off() {
     assert_within(&pauses(&mut Bench::new(0), accept_plain), 2.0, 2.4);
 }
 
+/// A proxy accepts each attempt, and hangs up on it after 10 s.
+#[test]
+fn late_hang_up_adds_no_pause() {
+    let (mut bench, mut starts) = (Bench::new(0), Vec::new());
+    for _ in 0..12_000 {
+        if bench.transport().contains(&Transport::Connect) {
+            bench.socket = *bench.open.last().unwrap();
+            starts.push((bench.socket, bench.now));
+            bench.node.on_step(bench.socket, DialStep::Tls, bench.now);
+            bench.node.set_lacks_quorum(true, bench.now);
+        }
+        for &(socket, started) in &starts {
+            if bench.now.since(started) == Duration::from_secs(10) {
+                bench
+                    .node
+                    .disconnected(socket, FaultKind::ConnectionLost.into(), bench.now);
+            }
+        }
+        bench.wait(STEP);
+    }
+    let pauses = starts
+        .windows(2)
+        .map(|pair| pair[1].1.since(pair[0].1).as_secs_f64());
+    // A new client hurries only after the first hang-up.
+    assert_within(&Vec::from_iter(pauses.skip(8)), 1.0, 2.4);
+}
+
 #[test]
 fn client_without_quorum_hurries_four_times() {
     let mut bench = Bench::ready();
