@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::library::Library;
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Route {
     Direct,
@@ -12,6 +14,48 @@ pub enum Route {
     Proxy,
     /// Direct, but every second rival is 2 ms away from all nodes except the last.
     Uneven,
+    /// One node: a primary with a replica and three sentinels. Lost packets include those of the sentinels.
+    Sentinel,
+    /// Three nodes: the shards of a cluster, each with a replica.
+    Cluster,
+}
+
+impl Route {
+    pub fn has_witnesses(self) -> bool {
+        matches!(self, Self::Sentinel | Self::Cluster)
+    }
+}
+
+/// How both versions of quorumlock differ from the defaults.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Setting {
+    Default,
+    MaxTtl,
+    TrustAof,
+    Off,
+}
+
+impl Setting {
+    pub fn name_and_value(self) -> Option<(&'static str, &'static str)> {
+        match self {
+            Self::Default => None,
+            Self::MaxTtl => Some(("max_ttl", "10s")),
+            Self::TrustAof => Some(("restart_guard", "trust-aof")),
+            Self::Off => Some(("restart_guard", "off")),
+        }
+    }
+}
+
+/// What happens to clients when the fault begins.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Scene {
+    Default,
+    /// The holders reach no server again, and so cannot restore their keys before another client asks.
+    CutOff,
+    /// See [`crate::paused`].
+    Paused,
+    /// See [`crate::jobs`].
+    Jobs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -47,7 +91,7 @@ pub enum Fault {
     Loading,
     /// The primary is killed. At the end its replica is promoted, and the address follows.
     Failover,
-    /// Primary and replica swap their roles. The address follows at the end.
+    /// Primary and replica swap their roles. The address follows at the end. Sentinel and Cluster take as long as they need.
     Switchover,
     /// The replica is promoted, and the old primary stays writable. The address follows at the end.
     LateAddress,
@@ -56,6 +100,10 @@ pub enum Fault {
 impl Fault {
     pub fn needs_replica(self) -> bool {
         matches!(self, Self::Failover | Self::Switchover | Self::LateAddress)
+    }
+
+    pub fn needs_aof(self) -> bool {
+        matches!(self, Self::Restart | Self::Move)
     }
 
     pub fn restarts(self) -> bool {
@@ -76,6 +124,8 @@ pub enum Length {
     Instant,
     Blip,
     Short,
+    /// Long enough for the witnesses' answers to lapse, so that clients give up their connections.
+    Lapse,
     /// Just within the outage that a holder must survive.
     Edge,
     /// The outage that the README's program must survive. Each holder does what that program does.
@@ -93,6 +143,7 @@ impl Length {
             Self::Instant => 0.0..=0.0,
             Self::Blip => 0.2..=1.5,
             Self::Short => 1.5..=4.5,
+            Self::Lapse => 3.0..=4.5,
             Self::Edge => 4.5..=5.3,
             Self::Readme => 5.0..=5.0,
             Self::Medium => 5.5..=12.0,
@@ -105,34 +156,74 @@ impl Length {
 #[derive(Clone, Debug)]
 pub struct Case {
     pub name: String,
+    pub seed: u64,
+    pub libraries: Vec<Library>,
     pub fault: Fault,
     /// The fault hits this many of the first nodes.
     pub faulty: usize,
     pub nodes: usize,
     pub route: Route,
     pub security: Security,
+    pub setting: Setting,
+    pub scene: Scene,
     /// The seconds before the fault. They vary, so that it meets the clients at another point of their cycles.
     pub lead_in: f64,
     pub seconds: f64,
 }
 
+/// The fault, how many of how many nodes it hits, the set-up, and the fault's length.
+type Outline = (Fault, usize, usize, Route, Security, Length);
+
 impl Case {
+    fn new(outline: Outline, setting: Setting, scene: Scene, seed: u64, rng: &mut StdRng) -> Self {
+        let (fault, faulty, nodes, route, security, length) = outline;
+        let name = format!(
+            "{fault:?}-{faulty}of{nodes}-{route:?}-{security:?}-{length:?}-{setting:?}-{scene:?}"
+        );
+        let mut libraries = Vec::from(Library::ALL);
+        libraries.retain(|library| *library != Library::Rslock || !route.has_witnesses());
+        Self {
+            name: name.replace("-Default", "").to_lowercase(),
+            seed,
+            libraries,
+            fault,
+            faulty,
+            nodes,
+            route,
+            security,
+            setting,
+            scene,
+            lead_in: rng.random_range(4.0..5.0),
+            seconds: rng.random_range(length.seconds()),
+        }
+    }
+
     pub fn hits_majority(&self) -> bool {
         self.faulty > self.nodes / 2
     }
 
-    /// The seconds from the repair until a majority has votes: the default `restart_delay`, and one second because a
-    /// server reports its uptime in whole seconds. A single node never waits.
+    /// Whether a single address is all that a client knows, so that the restart guard does not apply.
+    pub fn is_unguarded(&self) -> bool {
+        self.nodes == 1 && !self.route.has_witnesses()
+    }
+
+    /// The seconds from the repair until a majority has votes: `restart_delay`, and one second because a server reports
+    /// its uptime in whole seconds.
     pub fn wait_for_votes(&self) -> f64 {
-        if self.fault.restarts() && self.hits_majority() && self.nodes > 1 {
-            63.0
-        } else {
-            0.0
+        let is_replaced = self.fault.restarts() || self.fault.needs_replica();
+        match self.setting {
+            _ if !is_replaced || !self.hits_majority() || self.is_unguarded() => 0.0,
+            Setting::Off => 0.0,
+            Setting::TrustAof if self.fault.needs_aof() => 0.0,
+            Setting::MaxTtl => 13.0,
+            Setting::Default | Setting::TrustAof => 63.0,
         }
     }
 }
 
+/// The scorecard. New cases go last, so that a seed keeps its draws for the others.
 pub fn all(seed: u64) -> Vec<Case> {
+    use Setting::{MaxTtl, TrustAof};
     use {Fault::*, Length::*, Route::*, Security::*};
 
     let table = [
@@ -183,17 +274,74 @@ pub fn all(seed: u64) -> Vec<Case> {
         (Wipe, 2, 3, Proxy, Plain, Blip),
         (LateAddress, 1, 1, Proxy, Plain, Long),
     ];
+    let scenes = [
+        ((Wipe, 2, 3, Direct, Plain, Blip), Scene::CutOff),
+        ((Wipe, 1, 3, Direct, Plain, Blip), Scene::Paused),
+        ((Wipe, 1, 1, Direct, Plain, Blip), Scene::Paused),
+        ((Hang, 2, 3, Direct, Plain, Readme), Scene::Jobs),
+        ((Loss, 2, 3, Direct, Plain, Short), Scene::Jobs),
+        ((LostRequests, 1, 1, Sentinel, Plain, Lapse), Scene::Jobs),
+        ((Hang, 1, 1, Sentinel, Plain, Edge), Scene::Default),
+        ((Switchover, 1, 1, Sentinel, Plain, Instant), Scene::Default),
+        ((Loss, 3, 3, Cluster, Plain, Lapse), Scene::Jobs),
+        ((Hang, 1, 3, Cluster, Plain, Short), Scene::Default),
+        ((Switchover, 1, 3, Cluster, Plain, Instant), Scene::Default),
+    ];
+    let tuned = [
+        ((Wipe, 3, 5, Proxy, Tls, Blip), MaxTtl, Scene::CutOff),
+        (
+            (Restart, 3, 3, Direct, Tls, Short),
+            TrustAof,
+            Scene::Default,
+        ),
+        (
+            (Restart, 2, 3, Direct, Plain, Blip),
+            TrustAof,
+            Scene::CutOff,
+        ),
+        ((Wipe, 2, 3, Direct, Plain, Blip), TrustAof, Scene::CutOff),
+    ];
     let mut rng = StdRng::seed_from_u64(seed);
-    let cases = table.map(|(fault, faulty, nodes, route, security, length)| Case {
-        name: format!("{fault:?}-{faulty}of{nodes}-{route:?}-{security:?}-{length:?}")
-            .to_lowercase(),
-        fault,
-        faulty,
-        nodes,
-        route,
-        security,
-        lead_in: rng.random_range(4.0..5.0),
-        seconds: rng.random_range(length.seconds()),
-    });
-    cases.into()
+    table
+        .into_iter()
+        .map(|outline| (outline, Scene::Default))
+        .chain(scenes)
+        .map(|(outline, scene)| (outline, Setting::Default, scene))
+        .chain(tuned)
+        .map(|(outline, setting, scene)| Case::new(outline, setting, scene, seed, &mut rng))
+        .collect()
+}
+
+pub const RESTART_VARIANTS: [(&str, Library, Setting); 5] = [
+    ("default", Library::Today, Setting::Default),
+    ("`max_ttl = \"10s\"`", Library::Today, Setting::MaxTtl),
+    ("`\"trust-aof\"`", Library::Today, Setting::TrustAof),
+    ("`\"off\"`", Library::Today, Setting::Off),
+    ("rslock", Library::Rslock, Setting::Default),
+];
+
+/// The price of a restart. All variants get the same draws, and servers of their own, whose work is then theirs alone.
+pub fn restarts(seed: u64) -> Vec<Case> {
+    use {Fault::*, Length::*, Route::*, Security::*};
+
+    let mut cases = Vec::new();
+    for (_, library, setting) in RESTART_VARIANTS {
+        for (outline, scene) in [
+            ((Healthy, 0, 3, Direct, Plain, Minute), Scene::Default),
+            ((Restart, 2, 3, Direct, Plain, Blip), Scene::CutOff),
+            ((Wipe, 2, 3, Direct, Plain, Blip), Scene::CutOff),
+        ] {
+            let mut case = Case::new(
+                outline,
+                setting,
+                scene,
+                seed,
+                &mut StdRng::seed_from_u64(seed),
+            );
+            case.name = format!("{}-{}", library.name(), case.name);
+            case.libraries = vec![library];
+            cases.push(case);
+        }
+    }
+    cases
 }

@@ -58,9 +58,33 @@ impl Call {
 pub struct Hold {
     pub lock: String,
     pub start: f64,
-    /// The last time at which the library said that the lock was held. So an overlap is never due to a late observer.
+    /// The release, or the end of the validity. If the library has reported a loss before that, it is the last time at
+    /// which the lock was seen to be held, so that an overlap is not due to a late observer.
     pub end: f64,
+    /// The end of the validity, as the library last stated it.
+    pub deadline: f64,
     pub loss: Option<String>,
+}
+
+impl Hold {
+    pub fn new(lock: &str, start: f64) -> Self {
+        Self {
+            lock: lock.to_owned(),
+            start,
+            end: start,
+            deadline: start,
+            loss: None,
+        }
+    }
+
+    /// Records the validity that was left at `time`.
+    pub fn observe(&mut self, time: f64, remaining: Duration) {
+        if !remaining.is_zero() {
+            (self.end, self.deadline) = (time, time + remaining.as_secs_f64());
+        } else if time >= self.deadline {
+            self.end = self.deadline;
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -120,5 +144,30 @@ impl History {
             .filter(|race| race.iter().copied().all(condition))
             .filter_map(|race| race.iter().copied().max_by(|a, b| a.end.total_cmp(&b.end)))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A holder that retries an extension is not observed until it gives up, and its work goes on meanwhile.
+    #[test]
+    fn hold_counts_until_its_deadline() {
+        let second_holders = |seen_lost, granted| {
+            let mut first = Hold::new("lock", 0.0);
+            first.observe(3.0, Duration::from_secs(7));
+            first.observe(seen_lost, Duration::ZERO);
+            let holds = vec![first, Hold::new("lock", granted)];
+            History {
+                holds,
+                ..History::default()
+            }
+            .second_holders()
+            .count()
+        };
+        assert_eq!(second_holders(10.5, 9.9), 1);
+        assert_eq!(second_holders(10.5, 10.1), 0);
+        assert_eq!(second_holders(4.0, 5.0), 0);
     }
 }

@@ -3,22 +3,21 @@
 use std::ops::Range;
 use std::thread;
 
-use support::Server;
+use support::{Server, ShardedCluster};
 
-use crate::case::{Case, Fault};
+use crate::case::{Case, Fault, Scene};
 use crate::haproxy::{Haproxy, OLD_HOST};
 use crate::history::{now, time_until};
-use crate::site::{Site, follow, order};
+use crate::site::{Deployment, Site, follow, order};
 
 /// Returns the time from before the fault's first step until after the repair's last.
 pub fn inject(site: &Site, case: &Case) -> Range<f64> {
-    let faulty = &site.servers[..case.faulty];
-    let ports = |first: u16| format!("{first}-{}", usize::from(first) + case.faulty - 1);
-    let server_ports = ports(site.servers[0].public_port());
+    let (faulty, others) = site.deployment.servers().split_at(case.faulty);
+    let server_ports = port_set(site.deployment.ports(case.faulty));
     let requests = format!("tcp dport {server_ports}");
     let replies = format!("tcp sport {server_ports}");
     let proxy = || site.proxy.as_ref().expect("a case with a proxy");
-    let replica = || site.replica.as_ref().expect("a case with a replica");
+    let replica = || others.last().expect("a case with a replica");
     let promote = || order(&mut replica().probe(), "REPLICAOF NO ONE");
 
     let start = now();
@@ -28,13 +27,16 @@ pub fn inject(site: &Site, case: &Case) -> Range<f64> {
         wait();
         site.network.heal();
     };
+    if case.scene == Scene::CutOff {
+        site.network.cut_off_holders();
+    }
     match case.fault {
         Fault::Healthy => wait(),
         Fault::Loss => lose(&[&requests, &replies]),
         Fault::LostRequests => lose(&[&requests]),
         Fault::LostReplies => lose(&[&replies]),
         Fault::LostProxy => {
-            let ports = ports(Haproxy::port(0));
+            let ports = port_set((0..case.faulty).map(Haproxy::port));
             lose(&[&format!("tcp dport {ports}"), &format!("tcp sport {ports}")]);
         }
         Fault::Hang => on_each(faulty, |server| {
@@ -78,20 +80,30 @@ pub fn inject(site: &Site, case: &Case) -> Range<f64> {
             wait();
             promote();
         }
-        Fault::Switchover => {
-            follow(&faulty[0], replica());
-            promote();
-            wait();
-        }
+        Fault::Switchover => match &site.deployment {
+            Deployment::Independent(_) => {
+                follow(&faulty[0], replica());
+                promote();
+                wait();
+            }
+            Deployment::Sentinel(service) => service.fail_over(),
+            Deployment::Cluster(cluster) => cluster.fail_over(ShardedCluster::SLOTS[0]),
+        },
         Fault::LateAddress => {
             promote();
             wait();
         }
     }
-    if case.fault.needs_replica() {
+    if case.fault.needs_replica() && !case.route.has_witnesses() {
         proxy().redirect(0, replica().public_port());
     }
     start..now()
+}
+
+/// A set in the syntax of nftables.
+fn port_set(ports: impl IntoIterator<Item = u16>) -> String {
+    let ports = Vec::from_iter(ports.into_iter().map(|port| port.to_string()));
+    format!("{{ {} }}", ports.join(", "))
 }
 
 fn on_each(servers: &[Server], action: impl Fn(&Server) + Sync) {

@@ -6,17 +6,22 @@ mod case;
 mod haproxy;
 mod history;
 mod inject;
+mod jobs;
 mod library;
+mod load;
 mod network;
+mod paused;
 mod peer;
 mod report;
 mod rules;
 mod score;
 mod site;
 mod starvation;
+mod tables;
 mod trial;
 mod workload;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::num::NonZeroUsize;
 use std::process::{Command, ExitCode, Stdio};
@@ -28,6 +33,7 @@ use std::time::Duration;
 use clap::Parser;
 
 use crate::case::Case;
+use crate::tables::Run;
 use crate::trial::Verdict;
 
 /// A case needs the most CPU while its clients connect, so the first cases start this far apart.
@@ -41,11 +47,17 @@ const STAGGER: Duration = Duration::from_secs(1);
 struct Options {
     /// Run only the cases whose names contain one of these
     filters: Vec<String>,
-    /// Chooses when each fault begins and how long it lasts
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// How many cases run side by side
-    #[arg(long, default_value = "6")]
+    /// Chooses when each fault begins and how long it lasts. With several, such as 1,2,3, the tables have ranges
+    #[arg(long, default_value = "1", value_delimiter = ',')]
+    seed: Vec<u64>,
+    /// Measure the price of a restart under each setting, instead of the scorecard
+    #[arg(long)]
+    restarts: bool,
+    /// Give this checkout a setting, while the rules stay as they are
+    #[arg(long, value_name = "NAME=VALUE", value_parser = library::parse_setting)]
+    set: Vec<(String, String)>,
+    /// How many cases run side by side; with --restarts, all 15
+    #[arg(long, default_value = "6", default_value_if("restarts", "true", "15"))]
     jobs: NonZeroUsize,
     /// Print the cases and their lengths, and run none
     #[arg(long)]
@@ -53,14 +65,27 @@ struct Options {
     /// Print all evidence, and every call of this checkout
     #[arg(long)]
     verbose: bool,
-    /// Run the first case in this process, and print its verdict as JSON
+    /// Run the named case in this process, and print its verdict as JSON
     #[arg(long, hide = true)]
     child: bool,
+    /// Be the holder that is paused, or its successor
+    #[arg(long, hide = true)]
+    holder: bool,
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let mut cases = case::all(options.seed);
+    if options.holder {
+        paused::hold().expect("a lock");
+        return ExitCode::SUCCESS;
+    }
+    let table = if options.restarts {
+        case::restarts
+    } else {
+        case::all
+    };
+    let seeds = BTreeSet::from_iter(options.seed.iter().copied());
+    let mut cases = Vec::from_iter(seeds.into_iter().flat_map(table));
     for filter in &options.filters {
         if !cases.iter().any(|case| case.name.contains(filter)) {
             eprintln!("no case's name contains {filter:?}; --list shows them");
@@ -77,7 +102,7 @@ fn main() -> ExitCode {
     }
     if options.list {
         for case in cases {
-            println!("{:40} {:4.1} s", case.name, case.seconds);
+            println!("{:58} {:4.1} s", case.name, case.seconds);
         }
     } else if options.child {
         // The other threads would wait forever for one that has panicked. The servers end with this process.
@@ -85,7 +110,11 @@ fn main() -> ExitCode {
             eprintln!("{panic}");
             std::process::exit(2);
         }));
-        println!("{}", serde_json::json!(trial::run(&cases[0])));
+        let case = cases
+            .iter()
+            .find(|case| options.filters.contains(&case.name));
+        let verdict = trial::run(case.expect("a case's whole name"), &options.set);
+        println!("{}", serde_json::json!(verdict));
     } else {
         return run_all(cases, &options);
     }
@@ -94,22 +123,27 @@ fn main() -> ExitCode {
 
 fn run_all(mut cases: Vec<Case>, options: &Options) -> ExitCode {
     println!(
-        "Seed {}. Figures are this checkout / the release / rslock. Times count from the fault's start.\n",
-        options.seed
+        "Figures are this checkout / the release / rslock. Times count from the fault's start.\n"
     );
     let length = |case: &Case| case.seconds + case.wait_for_votes();
     cases.sort_by(|a, b| length(b).total_cmp(&length(a)));
     let mut results = run_cases(&Vec::from_iter(&cases), options.jobs.get(), options);
-    // A busy machine adds a fault that the case did not ask for, whether or not a rule was broken.
-    let disturbed = results.extract_if(.., |(_, verdict)| verdict.disturbance.is_some());
-    let disturbed = Vec::from_iter(disturbed.map(|(case, _)| case));
-    if !disturbed.is_empty() {
-        println!(
-            "\nThe cases that met a busy machine run again alone. These verdicts are final.\n"
-        );
-        results.extend(run_cases(&disturbed, 1, options));
+    let doubtful = Vec::from_iter(results.extract_if(.., |(_, verdict)| !verdict.is_final()));
+    if !doubtful.is_empty() {
+        println!("\nThese cases run again alone, and their verdicts are then final.\n");
     }
-    report::print_summary(&results);
+    for (case, earlier) in doubtful {
+        for (case, mut verdict) in run_cases(&[case], 1, options) {
+            verdict.keep_second_holders(&earlier);
+            results.push((case, verdict));
+        }
+    }
+    if options.restarts {
+        tables::print_restarts(&results);
+    } else {
+        tables::print_outages(&results);
+        report::print_summary(&results);
+    }
     let missing = cases.len() - results.len();
     if missing > 0 {
         println!("Cases without a verdict: {missing}.");
@@ -127,7 +161,7 @@ fn run_all(mut cases: Vec<Case>, options: &Options) -> ExitCode {
 }
 
 /// Runs `jobs` cases at a time, and prints each verdict. A case whose process fails has none.
-fn run_cases<'a>(cases: &[&'a Case], jobs: usize, options: &Options) -> Vec<(&'a Case, Verdict)> {
+fn run_cases<'a>(cases: &[&'a Case], jobs: usize, options: &Options) -> Vec<Run<'a>> {
     let next = &AtomicUsize::new(0);
     let mut results = Vec::new();
     thread::scope(|scope| {
@@ -135,7 +169,7 @@ fn run_cases<'a>(cases: &[&'a Case], jobs: usize, options: &Options) -> Vec<(&'a
         for sender in std::iter::repeat_n(sender, jobs.min(cases.len())) {
             scope.spawn(move || {
                 while let Some(&case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let _ = sender.send((case, run_child(case, options.seed)));
+                    let _ = sender.send((case, run_child(case, options)));
                 }
             });
             thread::sleep(STAGGER);
@@ -146,18 +180,25 @@ fn run_cases<'a>(cases: &[&'a Case], jobs: usize, options: &Options) -> Vec<(&'a
                     report::print_case(case, &verdict, options.verbose);
                     results.push((case, verdict));
                 }
-                Err(error) => println!("NO VERDICT {}: {error}", case.name),
+                Err(error) => println!("NO VERDICT {}, seed {}: {error}", case.name, case.seed),
             }
         }
     });
     results
 }
 
-fn run_child(case: &Case, seed: u64) -> Result<Verdict, Box<dyn Error + Send + Sync>> {
+fn run_child(case: &Case, options: &Options) -> Result<Verdict, Box<dyn Error + Send + Sync>> {
     // The servers' files are in memory, because a busy disk would add stalls of its own.
     let directory = tempfile::tempdir_in("/dev/shm")?;
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--child", "--seed", &seed.to_string(), &case.name]);
+    command.args(["--child", "--seed", &case.seed.to_string(), &case.name]);
+    command.args(options.restarts.then_some("--restarts"));
+    command.args(
+        options
+            .set
+            .iter()
+            .map(|(name, value)| format!("--set={name}={value}")),
+    );
     command
         .env("TMPDIR", directory.path())
         .stdout(Stdio::piped())

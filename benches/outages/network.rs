@@ -25,9 +25,10 @@ impl Network {
         for library in Library::ALL {
             network.nft(&format!(
                 "add counter ip bench {library:?}
-                 add rule ip bench counts ip daddr {} tcp flags & (rst|ack) == ack \
+                 add rule ip bench counts ip daddr {{ {}, {} }} tcp flags & (rst|ack) == ack \
                      {id} != @seen add @seen {{ {id} }} counter name {library:?}",
-                library.host()
+                library.host(),
+                library.holders_host()
             ));
         }
         network
@@ -37,6 +38,14 @@ impl Network {
     pub fn drop_packets(&self, matches: &[&str]) {
         let rule = |packets| format!("add rule ip bench faults {packets} drop\n");
         self.nft(&matches.iter().map(rule).collect::<String>());
+    }
+
+    /// Drops all further packets from the holders. Healing does not undo that.
+    pub fn cut_off_holders(&self) {
+        let hosts = Library::ALL.map(Library::holders_host).join(", ");
+        self.nft(&format!(
+            "insert rule ip bench counts ip daddr {{ {hosts} }} drop"
+        ));
     }
 
     pub fn heal(&self) {

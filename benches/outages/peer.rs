@@ -90,8 +90,8 @@ impl Client for Rslock {
         }
     }
 
-    fn is_held(lease: &Lease) -> bool {
-        Instant::now() < lease.deadline
+    fn remaining(lease: &Lease) -> Duration {
+        lease.deadline.saturating_duration_since(Instant::now())
     }
 
     async fn maintain(lease: &mut Lease) -> Result<(), String> {

@@ -1,39 +1,9 @@
-//! Prints each case's verdict, and the summary as a Markdown table.
+//! Prints each case's verdict, and their sum.
 
-use std::collections::BTreeMap;
-
-use crate::case::{Case, Fault};
-use crate::rules::{Breaches, SURVIVABLE};
-use crate::score::Score;
+use crate::case::Case;
+use crate::rules::Breaches;
+use crate::tables::{COLUMNS, Run};
 use crate::trial::Verdict;
-
-const COLUMNS: [&str; 6] = [
-    "second holders",
-    "lost locks",
-    "failed calls",
-    "free but `Contended`",
-    "recovery, s",
-    "connections",
-];
-
-fn cells(scores: [Score; 3]) -> [String; 6] {
-    let count =
-        |figure: fn(Score) -> usize| scores.map(|score| figure(score).to_string()).join(" / ");
-    [
-        count(|score| score.second_holders),
-        count(|score| score.lost_locks),
-        count(|score| score.failed_calls),
-        // rslock has one error for a held lock and for an outage.
-        format!(
-            "{} / {} / –",
-            scores[0].false_refusals, scores[1].false_refusals
-        ),
-        scores
-            .map(|score| format!("{:.1}", score.recovery))
-            .join(" / "),
-        count(|score| score.connections),
-    ]
-}
 
 pub fn print_case(case: &Case, verdict: &Verdict, verbose: bool) {
     let status = if verdict.breaches.is_empty() {
@@ -42,14 +12,19 @@ pub fn print_case(case: &Case, verdict: &Verdict, verbose: bool) {
         "FAILED"
     };
     println!(
-        "{status} {}: repaired at {:.2} s",
-        case.name, verdict.seconds
+        "{status} {}, seed {}: repaired at {:.2} s",
+        case.name, case.seed, verdict.seconds
     );
-    let figures = COLUMNS
-        .iter()
-        .zip(cells(verdict.scores))
-        .map(|(name, cell)| format!("{name} {cell}"));
+    let figures = COLUMNS.iter().map(|column| {
+        let cells = verdict.scores.map(|score| column.cell(score.as_slice()));
+        format!("{} {}", column.title, cells.join(" / "))
+    });
     println!("  {}", Vec::from_iter(figures).join("; "));
+    if let [Some(today), _, Some(rslock)] = &verdict.scores {
+        for figure in today.worse_than(rslock) {
+            println!("  rslock does better: {figure}");
+        }
+    }
     if let Some(sign) = &verdict.disturbance {
         println!("  the machine was busy: {sign}");
     }
@@ -75,49 +50,7 @@ pub fn print_case(case: &Case, verdict: &Verdict, verbose: bool) {
     }
 }
 
-/// The position and the title of the case's row in the summary.
-fn row(case: &Case) -> (u8, &'static str) {
-    match case.fault {
-        Fault::Healthy => (0, "none"),
-        _ if !case.hits_majority() => (1, "a minority fails"),
-        _ if case.wait_for_votes() > 0.0 => (4, "a majority of several nodes restarts"),
-        Fault::Wipe => (5, "the only node loses its data"),
-        fault if fault.needs_replica() => (6, "a failover behind one address"),
-        _ if case.seconds <= SURVIVABLE => (2, "a majority is away for up to 5.5 s"),
-        _ => (3, "a majority is away for up to 30 s"),
-    }
-}
-
-pub fn print_summary(results: &[(&Case, Verdict)]) {
-    let mut rows = BTreeMap::<_, Vec<_>>::new();
-    for (case, verdict) in results {
-        rows.entry(row(case))
-            .or_default()
-            .push((case, verdict.scores));
-    }
-    println!(
-        "\n| fault (cases) | {} | rslock does better |",
-        COLUMNS.join(" | ")
-    );
-    println!("{}|", "|---".repeat(COLUMNS.len() + 2));
-    for ((_, title), cases) in rows {
-        let total = |library: usize| {
-            cases
-                .iter()
-                .map(|(_, scores)| scores[library])
-                .fold(Score::default(), Score::merge)
-        };
-        let behind = cases.iter().filter_map(|(case, [today, _, rslock])| {
-            let worse = today.worse_than(rslock);
-            (!worse.is_empty()).then(|| format!("`{}`: {}", case.name, worse.join(", ")))
-        });
-        let figures = cells(std::array::from_fn(total)).join(" | ");
-        println!(
-            "| {title} ({}) | {figures} | {} |",
-            cases.len(),
-            Vec::from_iter(behind).join("; ")
-        );
-    }
+pub fn print_summary(results: &[Run]) {
     let broken = |of: fn(&Verdict) -> &Breaches| {
         results
             .iter()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::case::{Case, Fault};
+use crate::case::{Case, Fault, Scene, Setting};
 use crate::history::{Call, History, Hold, Kind, Outcome};
 use crate::workload::TURNS;
 
@@ -90,17 +90,20 @@ struct Judge<'a> {
 
 impl Judge<'_> {
     fn exclusion(&mut self) {
-        let is_unguarded = self.case.nodes == 1
+        let is_unguarded = self.case.is_unguarded()
             && (self.case.fault.loses_data() || self.case.fault.needs_replica());
         for hold in self.history.second_holders() {
-            if !(is_unguarded && self.timeline.is_troubled(hold.start)) {
+            let is_accepted = self.case.setting == Setting::Off && self.case.fault.loses_data();
+            if !(is_accepted || is_unguarded && self.timeline.is_troubled(hold.start)) {
                 self.report_hold("rule 0, a second holder", hold, hold.start);
             }
         }
     }
 
     fn losses(&mut self) {
-        let is_survivable = self.case.seconds <= SURVIVABLE && !self.case.fault.loses_data();
+        let is_survivable = self.case.seconds <= SURVIVABLE
+            && !self.case.fault.loses_data()
+            && self.case.scene != Scene::CutOff;
         for hold in self.history.losses() {
             if !self.case.hits_majority() || hold.end < self.timeline.fault.start - PROMPT {
                 self.report_hold("rule 1, a lost lock", hold, hold.end);
@@ -244,6 +247,7 @@ mod tests {
             lock: String::new(),
             start,
             end,
+            deadline: end,
             loss: loss.map(str::to_owned),
         }
     }
@@ -262,6 +266,10 @@ mod tests {
             ("loss-2of3", 18.0),
             ("restart-1of1", 18.0),
             ("restart-2of3", 81.0),
+            ("restart-3of3-direct-tls-short-trustaof", 18.0),
+            ("wipe-2of3-direct-plain-blip-trustaof", 81.0),
+            ("wipe-3of5-proxy-tls-blip-maxttl", 31.0),
+            ("switchover-1of1-sentinel", 81.0),
             ("disconnect", 15.0),
         ] {
             assert!(fails(name, due - 0.1).is_empty(), "{name}");
@@ -312,6 +320,8 @@ mod tests {
         };
         assert!(granted("wipe-1of1", 16.0).is_empty());
         assert_eq!(granted("wipe-1of1", 19.0), ["rule 0, a second holder"]);
-        assert_eq!(granted("wipe-2of3", 16.0), ["rule 0, a second holder"]);
+        for guarded in ["wipe-2of3", "switchover-1of1-sentinel"] {
+            assert_eq!(granted(guarded, 16.0), ["rule 0, a second holder"]);
+        }
     }
 }

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::case::{Case, Fault};
-use crate::history::{Call, History, Kind};
+use crate::history::{Call, History, Kind, Outcome};
+use crate::library::Library;
+use crate::load::Load;
 use crate::rules::Timeline;
 use crate::workload::CLIENTS;
 
@@ -17,14 +19,26 @@ pub struct Score {
     pub lost_locks: usize,
     /// Acquisitions that failed while a majority of the servers was up.
     pub failed_calls: usize,
-    pub false_refusals: usize,
+    /// rslock has none, because it has one error for a held lock and for an outage.
+    pub false_refusals: Option<usize>,
     /// The seconds from the repair to the end of the last acquisition that failed or was slow.
     pub recovery: f64,
-    pub connections: usize,
+    /// The seconds from the repair until a try gets a free lock.
+    pub first_grant: f64,
+    /// Sentinel and Cluster have none, because they send all libraries to the same address.
+    pub connections: Option<usize>,
+    /// Measured only if the library has healthy nodes to itself.
+    pub load: Load,
 }
 
 impl Score {
-    pub fn new(case: &Case, timeline: &Timeline, history: &History, connections: usize) -> Self {
+    pub fn new(
+        case: &Case,
+        timeline: &Timeline,
+        library: Library,
+        history: &History,
+        connections: usize,
+    ) -> Self {
         let fault = &timeline.fault;
         let met_outage =
             |call: &Call| case.hits_majority() && call.start < fault.end && call.end > fault.start;
@@ -39,29 +53,38 @@ impl Score {
                 .iter()
                 .any(|hold| lately.contains(&hold.start) && hold.lock == call.lock)
         });
+        let grants = history.calls.iter().filter(|call| {
+            call.kind == Kind::Try && call.outcome == Outcome::Done && call.end > fault.end
+        });
         Self {
             second_holders: history.second_holders().count(),
             lost_locks: history.losses().count(),
             failed_calls: history.failures().filter(|call| !met_outage(call)).count(),
-            false_refusals: history.false_refusals().count(),
+            false_refusals: (library != Library::Rslock).then(|| history.false_refusals().count()),
             recovery: history
                 .failures()
                 .chain(stuck)
                 .map(|call| call.end - fault.end)
                 .fold(0.0, f64::max),
-            connections,
+            first_grant: grants.map(|call| call.end).fold(timeline.end, f64::min) - fault.end,
+            connections: (!case.route.has_witnesses()).then_some(connections),
+            load: Load::default(),
         }
     }
 
-    /// Adds the counts, and keeps the longer recovery.
+    /// Adds the counts, and keeps the longer times.
     pub fn merge(self, other: Self) -> Self {
         Self {
             second_holders: self.second_holders + other.second_holders,
             lost_locks: self.lost_locks + other.lost_locks,
             failed_calls: self.failed_calls + other.failed_calls,
-            false_refusals: self.false_refusals + other.false_refusals,
+            false_refusals: [self.false_refusals, other.false_refusals]
+                .into_iter()
+                .sum(),
             recovery: self.recovery.max(other.recovery),
-            connections: self.connections + other.connections,
+            first_grant: self.first_grant.max(other.first_grant),
+            connections: [self.connections, other.connections].into_iter().sum(),
+            load: self.load,
         }
     }
 
@@ -92,7 +115,7 @@ impl Score {
     }
 
     pub fn excess_connections(&self, released: &Self, case: &Case) -> Option<String> {
-        let (ours, theirs) = (self.connections, released.connections);
+        let (ours, theirs) = (self.connections?, released.connections?);
         let tolerance = if case.fault == Fault::Healthy {
             theirs / 10
         } else {

@@ -1,13 +1,14 @@
 //! The servers and proxies of one case.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use support::{Probe, Proxy, Server};
+use support::{Probe, Proxy, SentinelService, Server, ShardedCluster};
 use tempfile::TempDir;
 
-use crate::case::{Case, Fault, Route, Security};
+use crate::case::{Case, Fault, Route, Scene, Security};
 use crate::haproxy::Haproxy;
 use crate::library::{Endpoints, Library};
 use crate::network::{Network, run};
@@ -16,40 +17,94 @@ use crate::network::{Network, run};
 pub const CERTIFICATE: &str = "certificate.pem";
 pub const KEY: &str = "key.pem";
 
-pub struct Site {
+/// The servers' defaults for `down-after-milliseconds` and `cluster-node-timeout`.
+const DOWN_AFTER: Duration = Duration::from_secs(30);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub enum Deployment {
+    Independent(Vec<Server>),
+    Sentinel(Box<SentinelService>),
+    Cluster(ShardedCluster),
+}
+
+impl Deployment {
+    fn start(case: &Case, directory: &Path) -> Self {
+        match case.route {
+            Route::Sentinel => {
+                let service = SentinelService::start(&Server::builder(), DOWN_AFTER);
+                service.await_replication();
+                Self::Sentinel(Box::new(service))
+            }
+            Route::Cluster => Self::Cluster(ShardedCluster::start(
+                &Server::builder(),
+                true,
+                CLUSTER_TIMEOUT,
+            )),
+            Route::Direct | Route::Proxy | Route::Uneven => {
+                let count = case.nodes + usize::from(case.fault.needs_replica());
+                let servers =
+                    Vec::from_iter((0..count).map(|node| start_server(case, node, directory)));
+                if let Some(replica) = servers.get(case.nodes) {
+                    follow(replica, &servers[0]);
+                    // The primary streams its writes only after the replica's first acknowledgement.
+                    order(&mut servers[0].probe(), "SET replicated yes");
+                    let is_in_sync =
+                        || replica.probe().command(&["EXISTS", "replicated"]).int() == Some(1);
+                    assert!(
+                        support::eventually(Duration::from_secs(20), is_in_sync),
+                        "{}",
+                        replica.log()
+                    );
+                }
+                Self::Independent(servers)
+            }
+        }
+    }
+
+    /// The primary of each node at the start, and then the replicas.
+    pub fn servers(&self) -> &[Server] {
+        match self {
+            Self::Independent(servers) => servers,
+            Self::Sentinel(service) => &service.servers,
+            Self::Cluster(cluster) => &cluster.servers,
+        }
+    }
+
+    /// The ports at which clients reach the first nodes and their witnesses.
+    pub fn ports(&self, nodes: usize) -> Vec<u16> {
+        match self {
+            Self::Sentinel(service) => {
+                let sentinels = service.sentinels.iter().map(Server::public_port);
+                sentinels.chain([service.announced_port(0)]).collect()
+            }
+            _ => self.servers()[..nodes]
+                .iter()
+                .map(Server::public_port)
+                .collect(),
+        }
+    }
+}
+
+pub struct Site<'a> {
     pub network: Network,
-    pub servers: Vec<Server>,
-    pub replica: Option<Server>,
+    pub deployment: Deployment,
     pub proxy: Option<Haproxy>,
     detours: Vec<Proxy>,
-    security: Security,
+    case: &'a Case,
+    /// Settings for this checkout alone.
+    overrides: &'a [(String, String)],
     directory: TempDir,
 }
 
-impl Site {
-    pub fn start(network: Network, case: &Case) -> Self {
+impl<'a> Site<'a> {
+    pub fn start(network: Network, case: &'a Case, overrides: &'a [(String, String)]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path();
         if case.security != Security::Plain {
             make_certificate(path);
         }
-        let servers: Vec<_> = (0..case.nodes)
-            .map(|node| start_server(case, node, path))
-            .collect();
-        let replica = case.fault.needs_replica().then(|| {
-            let replica = start_server(case, case.nodes, path);
-            follow(&replica, &servers[0]);
-            // The primary streams its writes only after the replica's first acknowledgement.
-            order(&mut servers[0].probe(), "SET replicated yes");
-            let is_in_sync = || replica.probe().command(&["EXISTS", "replicated"]).int() == Some(1);
-            assert!(
-                support::eventually(Duration::from_secs(20), is_in_sync),
-                "{}",
-                replica.log()
-            );
-            replica
-        });
-        let ports = || servers.iter().map(Server::public_port);
+        let deployment = Deployment::start(case, path);
+        let ports = || deployment.ports(case.nodes).into_iter();
         let proxy = (case.route == Route::Proxy).then(|| Haproxy::start(path, ports()));
         let distant = if case.route == Route::Uneven {
             case.nodes - 1
@@ -62,28 +117,57 @@ impl Site {
         }
         Self {
             network,
-            servers,
-            replica,
+            deployment,
             proxy,
             detours,
-            security: case.security,
+            case,
+            overrides,
             directory,
         }
     }
 
     pub fn endpoints(&self, library: Library) -> Endpoints {
-        let has_tls = self.security != Security::Plain;
+        self.endpoints_at(&library.host(), library)
+    }
+
+    pub fn holders_endpoints(&self, library: Library) -> Endpoints {
+        if self.case.scene == Scene::CutOff {
+            self.endpoints_at(&library.holders_host(), library)
+        } else {
+            self.endpoints(library)
+        }
+    }
+
+    /// For the processes that only this checkout has, whose connections must not count against it.
+    pub fn uncounted_endpoints(&self) -> Endpoints {
+        self.endpoints_at("127.0.0.1", Library::Today)
+    }
+
+    fn endpoints_at(&self, host: &str, library: Library) -> Endpoints {
+        let has_tls = self.case.security != Security::Plain;
         let scheme = if has_tls { "rediss" } else { "redis" };
         let url = |node: usize| {
             let port = match self.proxy {
                 Some(_) => Haproxy::port(node),
-                None => self.servers[node].public_port(),
+                None => self.deployment.servers()[node].public_port(),
             };
-            format!("{scheme}://{}:{port}", library.host())
+            format!("{scheme}://{host}:{port}")
         };
+        let mut settings = BTreeMap::new();
+        if let Some((name, value)) = self.case.setting.name_and_value() {
+            settings.insert(name.to_owned(), value.to_owned());
+        }
+        if library == Library::Today {
+            settings.extend(self.overrides.iter().cloned());
+        }
         Endpoints {
-            urls: (0..self.servers.len()).map(url).collect(),
+            urls: match &self.deployment {
+                Deployment::Independent(_) => (0..self.case.nodes).map(url).collect(),
+                Deployment::Sentinel(service) => vec![service.url()],
+                Deployment::Cluster(cluster) => vec![cluster.url()],
+            },
             tls_files: has_tls.then(|| self.directory.path().to_owned()),
+            settings,
         }
     }
 
@@ -113,7 +197,7 @@ pub fn follow(replica: &Server, primary: &Server) {
 fn start_server(case: &Case, node: usize, directory: &Path) -> Server {
     let mut builder = Server::builder()
         .port(7101 + node as u16)
-        .aof(matches!(case.fault, Fault::Restart | Fault::Move))
+        .aof(case.fault.needs_aof())
         .args("--bind 0.0.0.0 --appendfsync no --repl-diskless-sync-delay 0".split(' '));
     if case.security != Security::Plain {
         builder = builder.tls();
@@ -146,7 +230,7 @@ fn start_server(case: &Case, node: usize, directory: &Path) -> Server {
 
 fn make_certificate(directory: &Path) {
     let hosts = Library::ALL
-        .map(|library| format!("IP:{}", library.host()))
+        .map(|library| format!("IP:{},IP:{}", library.host(), library.holders_host()))
         .join(",");
     let arguments = format!(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=outages -keyout {KEY} \

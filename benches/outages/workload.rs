@@ -84,12 +84,12 @@ struct Workload<'a> {
 }
 
 impl Workload<'_> {
-    async fn run<C: Client>(&self, site: &Site) {
+    async fn run<C: Client>(&self, site: &Site<'_>) {
         let (near, far) = (
             &site.endpoints(C::LIBRARY),
             &site.distant_endpoints(C::LIBRARY),
         );
-        let holders = connect::<C>(HOLDERS, &[near]).await;
+        let holders = connect::<C>(HOLDERS, &[&site.holders_endpoints(C::LIBRARY)]).await;
         let triers = connect::<C>(TRIERS, &[near]).await;
         let rivals = connect::<C>(RIVALS, &[far, near]).await;
         let waiters = connect::<C>(WAITERS, &[near]).await;
@@ -137,11 +137,12 @@ impl Workload<'_> {
         {
             // All holders wake together, which saves CPU.
             sleep(POLL - Duration::from_secs_f64(now() % POLL.as_secs_f64())).await;
-            if let Err(loss) = C::maintain(&mut grant.guard).await {
+            let result = C::maintain(&mut grant.guard).await;
+            self.observe(&grant);
+            if let Err(loss) = result {
                 self.history.borrow_mut().holds[grant.hold].loss = Some(loss);
                 return;
             }
-            self.observe(&grant);
         }
         // A release that hangs stays in the history as pending.
         let _ = timeout(TTL, self.release(grant)).await;
@@ -228,13 +229,10 @@ impl Workload<'_> {
         } else {
             self.record(kind, lock, client.try_acquire(lock)).await?
         };
-        let (start, holds) = (now(), &mut self.history.borrow_mut().holds);
-        holds.push(Hold {
-            lock: lock.to_owned(),
-            start,
-            end: start,
-            loss: None,
-        });
+        let mut hold = Hold::new(lock, now());
+        hold.observe(hold.start, C::remaining(&guard));
+        let holds = &mut self.history.borrow_mut().holds;
+        holds.push(hold);
         Some(Grant {
             guard,
             hold: holds.len() - 1,
@@ -242,10 +240,7 @@ impl Workload<'_> {
     }
 
     fn observe<C: Client>(&self, grant: &Grant<C>) {
-        let time = now();
-        if C::is_held(&grant.guard) {
-            self.history.borrow_mut().holds[grant.hold].end = time;
-        }
+        self.history.borrow_mut().holds[grant.hold].observe(now(), C::remaining(&grant.guard));
     }
 
     async fn release<C: Client>(&self, grant: Grant<C>) {
