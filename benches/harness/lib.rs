@@ -1,4 +1,4 @@
-//! The code that all benchmarks share. Each benchmark prints its tables as `docs/performance.md` has them.
+//! The code that all benchmarks share. Each benchmark prints its tables for `docs/performance.md`.
 //!
 //! ```text
 //! library.rs   one interface to this checkout, the last release and rslock

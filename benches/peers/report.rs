@@ -30,20 +30,24 @@ impl Report {
     }
 
     pub fn print(&self, contenders: &[Contender]) {
-        header(
-            "pairs a second (relative to rslock; its quartiles)",
-            "1 task | 64 tasks | 1,000 tasks",
-        );
+        let sizes = "1 task | 64 tasks | 1,000 tasks";
+        header("pairs a second", sizes);
+        for Contender { name, .. } in contenders {
+            let cells = [1, 64, 1_000].map(|tasks| self.cell((Free(tasks), "rate"), name));
+            println!("| {name} | {} |", cells.join(" | "));
+        }
+
+        header("relative to rslock (quartiles)", sizes);
         for Contender { name, .. } in contenders {
             let cells = [1, 64, 1_000].map(|tasks| {
                 let case = (Free(tasks), "rate");
                 match self.ratios(case, name, RSLOCK) {
-                    [_, ratio, _] if ratio.is_nan() || *name == RSLOCK => self.cell(case, name),
+                    [_, ratio, _] if ratio.is_nan() || *name == RSLOCK => "–".to_owned(),
                     [_, ratio, _] if self.values(case, name).len() < ROUNDS_FOR_QUARTILES => {
-                        format!("{} ({ratio:.2})", self.cell(case, name))
+                        format!("{ratio:.2}")
                     }
                     [low, ratio, high] => {
-                        format!("{} ({ratio:.2}; {low:.2}–{high:.2})", self.cell(case, name))
+                        format!("{ratio:.2} ({low:.2}–{high:.2})")
                     }
                 }
             });
