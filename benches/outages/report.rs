@@ -21,7 +21,7 @@ pub fn print_case(case: &Case, verdict: &Verdict, verbose: bool) {
     });
     println!("  {}", Vec::from_iter(figures).join("; "));
     if let [Some(today), _, Some(rslock)] = &verdict.scores {
-        for figure in today.worse_than(rslock) {
+        for figure in today.worse_than(rslock, case) {
             println!("  rslock does better: {figure}");
         }
     }

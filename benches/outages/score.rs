@@ -89,13 +89,19 @@ impl Score {
     }
 
     /// The figures in which callers fare worse than with `other`, beyond the tolerances in `README.md`.
-    pub fn worse_than(&self, other: &Self) -> Vec<String> {
+    pub fn worse_than(&self, other: &Self, case: &Case) -> Vec<String> {
+        // Behind a late address, chance decides whether the challenger moves up to 3 s before the holders, or after them.
+        let chance_grants = if case.fault == Fault::LateAddress {
+            12
+        } else {
+            3
+        };
         let counts = [
             (
                 "second holders",
                 self.second_holders,
                 other.second_holders,
-                3,
+                chance_grants,
             ),
             ("lost locks", self.lost_locks, other.lost_locks, 1),
             ("failed calls", self.failed_calls, other.failed_calls, 20),

@@ -22,6 +22,7 @@ use crate::workload::{self, Cues};
 
 /// A server that waits for a CPU for longer than `node_timeout` is a fault that the case did not ask for.
 const STARVED: f64 = 0.5;
+const WORSE: &str = "rule 5, worse than the release";
 
 #[derive(Default, Deserialize, Serialize)]
 pub struct Verdict {
@@ -39,9 +40,10 @@ pub struct Verdict {
 
 impl Verdict {
     /// A busy machine adds a fault that the case did not ask for, whether or not a rule was broken. But no load excuses
-    /// a second holder.
+    /// a second holder. Jitter alone can separate two versions in one run, so being worse than the release must repeat.
     pub fn is_final(&self) -> bool {
-        self.disturbance.is_none() || self.breaches.keys().any(|rule| rule.starts_with("rule 0"))
+        let is_unsafe = self.breaches.keys().any(|rule| rule.starts_with("rule 0"));
+        is_unsafe || self.disturbance.is_none() && self.breaches.keys().ne([WORSE])
     }
 
     /// Takes over the second holders of the run that this one replaces, if it had more.
@@ -109,8 +111,12 @@ pub fn run(case: &Case, overrides: &[(String, String)]) -> Verdict {
     }
     if let [Some(today), Some(released), _] = verdict.scores {
         let connections = today.excess_connections(&released, case);
-        for figure in today.worse_than(&released).into_iter().chain(connections) {
-            verdict.report("rule 5, worse than the release", figure);
+        for figure in today
+            .worse_than(&released, case)
+            .into_iter()
+            .chain(connections)
+        {
+            verdict.report(WORSE, figure);
         }
     }
     verdict
@@ -208,6 +214,16 @@ mod tests {
                 ..Self::default()
             }
         }
+    }
+
+    #[test]
+    fn only_a_comparison_is_repeated_on_a_quiet_machine() {
+        let mut verdict = Verdict::default();
+        assert!(verdict.is_final());
+        verdict.report(WORSE, String::new());
+        assert!(!verdict.is_final());
+        verdict.report("rule 3, a failed call", String::new());
+        assert!(verdict.is_final());
     }
 
     #[test]
