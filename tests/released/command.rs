@@ -11,14 +11,15 @@ use std::time::Duration;
 use serde_json::Value;
 use support::Cluster;
 
-use crate::side_by_side::{V0_1_4, released_command};
+use crate::side_by_side::{V0_1_5, released_command};
 
-const RECORDS: [&str; 5] = [
+const RECORDS: [&str; 6] = [
     include_str!("samples/command_24c49e4.txt"),
     include_str!("samples/command_cc75394.txt"),
     include_str!("samples/command_011e7c9.txt"),
     include_str!("samples/command_ad8f649.txt"),
     include_str!("samples/command_4d60406.txt"),
+    include_str!("samples/command_2ac959c.txt"),
 ];
 
 /// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
@@ -131,6 +132,11 @@ const SCENARIOS: &[&str] = &[
     "QUORUMLOCK_LONG_LEASES=true $Q run -n --at-least 1h long true",
     "$Q --json status long",
     "$Q --json --node $DOWN --node ${DOWN}2 --node ${DOWN}3 check --restart --wait 1s",
+    // The following scenarios need version 0.1.5 or later.
+    "$Q run -x w true && $Q run -e w true && $Q run --exclusive w true",
+    "$Q run -n -E 7 held true",
+    "QUORUMLOCK_CLIENT_NAME=shop $Q config | grep -q shop",
+    "$Q --json --node $DOWN check --drift",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
@@ -192,13 +198,16 @@ fn observe(program: &Path) -> Vec<(&'static str, BTreeSet<String>)> {
             .set_raw("quorumlock:{split}", format!("a{index}").repeat(20), lasts);
     }
     let directory = tempfile::tempdir().unwrap();
+    // The scenarios do not quote `$Q`, and the program's own path may have a space.
+    let link = directory.path().join("quorumlock");
+    std::os::unix::fs::symlink(program, &link).unwrap();
     std::fs::write(directory.path().join("empty.toml"), "").unwrap();
     let down = format!("unix://{}/down.sock", directory.path().display());
     let run = |scenario: &&'static str| {
         let mut shell = isolated("sh");
         shell.args(["-c", &format!("{PRELUDE}; {scenario}")]);
         shell.env("PRELUDE", PRELUDE).current_dir(&directory);
-        shell.env("Q", program).env("DOWN", &down);
+        shell.env("Q", &link).env("DOWN", &down);
         shell.env("QUORUMLOCK_NODES", nodes.urls().join(","));
         let output = shell.env("QUORUMLOCK_NODE_TIMEOUT", "2s").output().unwrap();
         let mut facts = BTreeSet::from([format!("status {}", output.status.code().unwrap_or(-1))]);
@@ -249,8 +258,8 @@ fn regenerate_cli_snapshot_of_the_last_release() {
             format!("{text}    {fact}\n")
         })
     };
-    let observed = observe(&released_command(V0_1_4));
+    let observed = observe(&released_command(V0_1_5));
     let sections: Vec<String> = observed.into_iter().map(section).collect();
-    let path = format!("../../tests/released/samples/command_{V0_1_4}.txt");
+    let path = format!("../../tests/released/samples/command_{V0_1_5}.txt");
     std::fs::write(path, sections.join("\n")).unwrap();
 }

@@ -72,6 +72,7 @@ fn released_example_files_load_without_warnings() {
         include_str!("samples/config_011e7c9.toml"),
         include_str!("samples/config_ad8f649.toml"),
         include_str!("samples/config_4d60406.toml"),
+        include_str!("samples/config_2ac959c.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();
         config.validate().unwrap();
@@ -153,7 +154,8 @@ fn node_urls_of_release_cc75394_are_still_accepted() {
 
 #[test]
 fn tls_settings_of_release_011e7c9_are_still_accepted() {
-    let certs = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/support/certs");
+    let certs =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/support/certs").replace(' ', "%20");
     let files = |[ca, cert, key]: [&str; 3]| {
         format!("{ca}={certs}/ca.pem&{cert}={certs}/client.pem&{key}={certs}/client.key")
     };

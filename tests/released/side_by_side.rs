@@ -21,6 +21,10 @@ pub const V0_1_1: &str = "cc75394";
 pub const V0_1_2: &str = "011e7c9";
 pub const V0_1_3: &str = "ad8f649";
 pub const V0_1_4: &str = "4d60406";
+pub const V0_1_5: &str = "2ac959c";
+
+/// Sentinel and Cluster came with the second of these.
+const RELEASES: [&str; 6] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5];
 
 /// How often each process takes the lock.
 const RUNS: usize = 10;
@@ -205,14 +209,14 @@ impl Fleet {
         self.assert_mutual_exclusion();
         self.assert_every_node_votes();
         // Scheduled jobs came with 0.1.1, and queues on every store with 0.1.2.
-        let [.., v0_1_1, v0_1_2, v0_1_3, v0_1_4, today] = &self.programs[..] else {
+        let [.., v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5, today] = &self.programs[..] else {
             panic!("too few releases");
         };
-        for released in [v0_1_1, v0_1_2, v0_1_3, v0_1_4] {
+        for released in [v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5] {
             self.assert_jobs_run_once(released, today);
             self.assert_longer_marks_are_understood(released, today);
         }
-        for released in [v0_1_2, v0_1_3, v0_1_4] {
+        for released in [v0_1_2, v0_1_3, v0_1_4, v0_1_5] {
             self.assert_queue_is_shared(released, today);
         }
     }
@@ -222,7 +226,7 @@ impl Fleet {
 #[test]
 fn old_and_new_versions_interoperate_on_redis() {
     let nodes = Cluster::start(3);
-    let fleet = Fleet::new(&[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4], &nodes.urls());
+    let fleet = Fleet::new(&RELEASES, &nodes.urls());
     let marker = |node: &Server| node.probe().get("quorumlock:since");
     let markers = || nodes.iter().map(marker).collect::<Vec<_>>();
     fleet.assert_runs(&fleet.programs[0], &["run", "job", "sleep", "1"]);
@@ -240,40 +244,28 @@ fn old_and_new_versions_interoperate_on_redis() {
 fn old_and_new_versions_interoperate_on_postgres() {
     let server = Postgres::start();
     server.psql(include_str!("samples/lease_24c49e4.sql"));
-    Fleet::new(
-        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4],
-        &[server.url("postgres")],
-    )
-    .assert_compatible();
+    Fleet::new(&RELEASES, &[server.url("postgres")]).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn old_and_new_versions_interoperate_on_etcd() {
     let etcd = start_etcd();
-    Fleet::new(
-        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4],
-        &urls("etcd", &etcd.hosts()),
-    )
-    .assert_compatible();
+    Fleet::new(&RELEASES, &urls("etcd", &etcd.hosts())).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn old_and_new_versions_interoperate_on_zookeeper() {
     let zookeeper = Zookeeper::start(3);
-    Fleet::new(
-        &[V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4],
-        &urls("zookeeper", &zookeeper.hosts()),
-    )
-    .assert_compatible();
+    Fleet::new(&RELEASES, &urls("zookeeper", &zookeeper.hosts())).assert_compatible();
 }
 
 #[support::tier(full, "builds the releases")]
 #[test]
 fn versions_interoperate_across_sentinel_failover() {
     let service = SentinelService::start(&Server::builder(), NEVER);
-    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3, V0_1_4], &[service.url()]);
+    let fleet = Fleet::new(&RELEASES[1..], &[service.url()]);
     fleet.assert_compatible();
     service.fail_over();
     fleet.assert_mutual_exclusion();
@@ -284,7 +276,7 @@ fn versions_interoperate_across_sentinel_failover() {
 #[test]
 fn versions_interoperate_across_cluster_failover() {
     let cluster = ShardedCluster::start(&Server::builder(), true, NEVER);
-    let fleet = Fleet::new(&[V0_1_1, V0_1_2, V0_1_3, V0_1_4], &[cluster.url()]);
+    let fleet = Fleet::new(&RELEASES[1..], &[cluster.url()]);
     fleet.assert_compatible();
     cluster.fail_over(ShardedCluster::SLOTS[0]);
     fleet.assert_mutual_exclusion();

@@ -41,3 +41,8 @@ mod v0_1_3 {
 mod v0_1_4 {
     include!("4d60406.rs");
 }
+
+/// What this release added.
+mod v0_1_5 {
+    include!("2ac959c.rs");
+}

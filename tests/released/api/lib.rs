@@ -1,7 +1,7 @@
 //! The released API as a program sees it that turns on one feature, or none.
 //!
-//! Tests cannot check this, because their dependencies turn features on. `scripts/test --full lints` checks this crate
-//! without features, and `scripts/features` with each.
+//! Tests cannot check this, because their dependencies turn features on. `scripts/features` checks this crate without
+//! features, and with each.
 
 macro_rules! needs {
     ($feature:literal: $item:item) => {
