@@ -13,17 +13,22 @@ pub(crate) async fn missing_quorum(client: &Client) -> Option<String> {
     (nodes.len() - failing.len() <= nodes.len() / 2).then(|| by_cause(failing))
 }
 
-/// Describes the first node with each fault, and only names the others.
+/// Describes the first node with each fault, or that waits for its vote, and only names the others.
 fn by_cause(mut nodes: Vec<&NodeStatus>) -> String {
     let mut groups = Vec::new();
     while !nodes.is_empty() {
         let first = nodes.remove(0);
         groups.push(first.to_string());
         let fault = first.state().why();
-        let alike = nodes.extract_if(.., |node| fault.is_some() && node.state().why() == fault);
+        let alike = nodes.extract_if(.., |node| node.state().why() == fault);
         let names: Vec<_> = alike.map(NodeStatus::name).collect();
         if !names.is_empty() {
-            groups.push(format!("likewise {}", names.join(", ")));
+            let link = if fault.is_some() {
+                "likewise"
+            } else {
+                "also without a vote:"
+            };
+            groups.push(format!("{link} {}", names.join(", ")));
         }
     }
     groups.join("; ")

@@ -1,5 +1,7 @@
 //! The plan of a run: all arguments and settings, validated before anything is sent.
 
+use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
@@ -144,14 +146,21 @@ impl<'a> Plan<'a> {
         let grace = self.grace();
         let outage = notice(&self.lock).saturating_sub(grace + self.kill_margin);
         let ttl = effective(&self.config, "ttl").unwrap_or_default();
-        let doubled = self.lock.clone().ttl(ttl * 2);
-        let is_capped = notice(&doubled) < notice(&doubled.long_leases(true));
+        let is_capped = |ttl| {
+            let lock = self.lock.clone().ttl(ttl);
+            notice(&lock) < notice(&lock.long_leases(true))
+        };
+        let remedy = if is_capped(ttl) {
+            "add --long-leases, since --ttl exceeds max_ttl".to_owned()
+        } else if is_capped(ttl * 2) {
+            format!("raise --ttl ({ttl:?}), above max_ttl with --long-leases")
+        } else {
+            format!("raise --ttl ({ttl:?})")
+        };
         let mut text = format!(
-            "these settings let a job survive an outage of about {outage:.1?}; for more, raise --ttl ({ttl:?})"
+            "these settings let a job survive an outage of about {:.1}s, or less in a failover; for more, {remedy}",
+            outage.as_secs_f64()
         );
-        if is_capped {
-            text.push_str(", above max_ttl with --long-leases");
-        }
         if !grace.is_zero() {
             text.push_str(&format!(", or lower --grace ({grace:.1?})"));
         }
@@ -175,15 +184,18 @@ impl<'a> Plan<'a> {
 
     /// The resource names, for messages.
     pub(super) fn name(&self) -> String {
-        let also = self.args.also.iter().map(|name| format!(", {name:?}"));
-        format!("{:?}{}", self.args.resource, also.collect::<String>())
+        let quoted = names(self.args).map(|name| format!("{:?}", OsStr::from_bytes(name)));
+        quoted.collect::<Vec<_>>().join(", ")
     }
 }
 
-/// The names of the locks to acquire: the resource, followed by each `--also`.
+/// The names of the locks to acquire: the resource, followed by each `--also` that is new.
 fn names(args: &Run) -> impl Iterator<Item = &[u8]> {
     let also = args.also.iter().map(|name| name.as_bytes());
-    std::iter::once(args.resource.as_bytes()).chain(also)
+    let mut seen = HashSet::new();
+    std::iter::once(args.resource.as_bytes())
+        .chain(also)
+        .filter(move |name| seen.insert(*name))
 }
 
 fn lock(client: &Client, args: &Run) -> Lock {

@@ -84,16 +84,27 @@ fn child_gets_its_grace_period_after_sigterm() {
 
 #[test]
 fn ended_job_is_told_what_limits_its_lease() {
-    let site = Site::with(3, TTL);
-    let mut command = site.command(&["run", "job", "-c", "touch up; sleep 60"]);
-    command.env("QUORUMLOCK_MAX_TTL", "2s");
-    command.env("QUORUMLOCK_EXTEND_EVERY", "600ms");
-    let run = Running::start(command);
-    site.await_file("up");
-    site.cluster.iter().for_each(Server::kill);
-    let done = run.finish();
-    for advice in ["with --long-leases", "lower extend_every"] {
-        assert!(done.err.contains(advice), "{done:?}");
+    for (ttl, remedy) in [("2s", "with --long-leases"), ("4s", "add --long-leases")] {
+        let site = Site::with(3, TTL);
+        let mut command = site.command(&[
+            "run",
+            "--ttl",
+            ttl,
+            "--also",
+            "job",
+            "job",
+            "-c",
+            "touch up; sleep 60",
+        ]);
+        command.env("QUORUMLOCK_MAX_TTL", "2s");
+        command.env("QUORUMLOCK_EXTEND_EVERY", "600ms");
+        let run = Running::start(command);
+        site.await_file("up");
+        site.cluster.iter().for_each(Server::kill);
+        let done = run.finish();
+        for advice in [remedy, "lower extend_every", "lock \"job\" was"] {
+            assert!(done.err.contains(advice), "{done:?}");
+        }
     }
 }
 

@@ -258,8 +258,8 @@ fn unsettled(report: &Report, steady: Duration) -> Obstacle {
     if let Some(left) = node.votes_in {
         return Obstacle::passing(format!("{name} waits for its vote"), left + SETTLE);
     }
-    let remedy = "repair that node first, and leave the others running. If it is down for all clients, start it \
-                  without asking, empty if its data is in doubt";
+    let remedy = "wait if it has just started. Otherwise repair that node first, and leave the others running. If it \
+                  is down for all clients, start it without asking, empty if its data is in doubt";
     Finding::warning(format!("{name} serves no locks"), remedy).into()
 }
 
