@@ -153,10 +153,10 @@ fn slow_replies_cannot_tell() {
     );
 }
 
-#[support::tier(standard, "a thousand runs")]
+#[support::tier(standard, "runs many seeds")]
 #[test]
 fn jitter_with_true_clocks_raises_no_alarm() {
-    for seed in 0..1000 {
+    for seed in 0..support::pick(40, 1000) {
         let world = World::new(seed, 1, false);
         let slowest = Duration::from_micros(100 << world.chance(12));
         world

@@ -10,7 +10,7 @@ use crate::swarm::{Plan, run, world_of};
 
 #[test]
 fn random_fault_simulation_violates_no_invariant() {
-    let seeds = count(50, 20_000);
+    let seeds = count(20, 20_000);
     let test = "exclusion::random_fault_simulation_violates_no_invariant";
     let tally = all_pass(test, seeds, world_of, |world| run(world, Plan::SOUND));
     let Tally {

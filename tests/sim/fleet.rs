@@ -173,7 +173,7 @@ fn measure(world: &World, span: Duration) -> Load {
     }
 }
 
-#[support::tier(standard, "hundreds of clients")]
+#[support::tier(full, "hundreds of clients")]
 #[test]
 fn short_stall_costs_no_lock() {
     let (fleet, load) = Fleet::healthy();

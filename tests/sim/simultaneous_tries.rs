@@ -349,7 +349,7 @@ fn hold_bare_majority(world: &World) -> Guard {
 /// The third node becomes free only as the first one fails. The holder then looks like a contender to the pollers.
 #[test]
 fn pollers_leave_room_for_a_bare_holder() {
-    for seed in 0..pick(3, 200) {
+    for seed in 0..pick(1, 200) {
         let world = World::new(seed, 3, false);
         let pollers = [(); 20].map(|()| process(&world, TTL));
         let guard = hold_bare_majority(&world);

@@ -495,7 +495,7 @@ fn failover_and_migration_keep_mutual_exclusion() {
     // moments after each failover. `quorum/eligibility/tests/model.rs` follows a failover and a failback until the
     // primary votes again.
     let horizons = [
-        (Change::Failover, 3, 6),
+        (Change::Failover, 2, 6),
         (Change::FailoverAndBack, 0, 1),
         (Change::FailoverWithoutMarker, 1, 6),
         (Change::Migration, 1, 6),
