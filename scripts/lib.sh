@@ -120,7 +120,7 @@ unpack() {
     system=$(cc -print-multiarch 2>/dev/null) || system=$(uname -m)-linux-gnu
     mkdir "$new/bin" "$new/programs"
     ln -s "root/usr/lib/$system" "$new/lib"
-    for file in "$new"/root/{,usr/}{bin,sbin}/* "$new"/root/usr/lib/{postgresql,jvm}/*/bin/*; do
+    for file in "$new/root"/{,usr/}{bin,sbin}/* "$new/root"/usr/lib/{postgresql,jvm}/*/bin/*; do
         [ -f "$file" ] || continue
         ln -sf "..${file#"$new"}" "$new/programs"
         cat >"$new/bin/${file##*/}" <<TEXT

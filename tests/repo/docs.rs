@@ -164,7 +164,7 @@ fn members_named_in_the_docs_exist() {
         .iter()
         .flat_map(|(_, text)| unknown_members(text, &files));
     let is_foreign = |name: &str| {
-        ["LockManager::", "LockError::", "Duration::"]
+        ["ClientConfig::", "LockManager::", "LockError::"]
             .iter()
             .any(|owner| name.starts_with(owner))
     };
