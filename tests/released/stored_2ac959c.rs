@@ -63,6 +63,8 @@ async fn default_label_names_the_holder() {
 #[tokio::test]
 async fn report_of_a_missing_node_reaches_check() {
     let (nodes, client) = held_lock().await;
+    // A report from before the server's start is ignored, and uptime is known only to the second.
+    tokio::time::sleep(Duration::from_secs(4)).await;
     let node = nodes.urls()[0].replace("redis://", "");
     store(
         &nodes,
