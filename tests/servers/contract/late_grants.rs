@@ -1,17 +1,17 @@
 //! A request whose packets are lost must not arrive after the client has given up its connection. The rollback has gone
 //! out on the next connection by then, so a late grant would block a lock that nobody holds (P3).
 //!
-//! The packets are dropped by a socket filter, which needs no privileges, so the client's kernel really retransmits.
+//! The packets are dropped by the relay's kernel, so the client's kernel really retransmits.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
 
 use quorumlock::Config;
-use socket2::{SockFilter, SockRef};
 use support::helpers::{MS, block_on, open};
 
 /// The relay's end of a connection from the client.
@@ -34,6 +34,25 @@ fn relay(client: &Accepted, server: &str) -> io::Result<()> {
     })
 }
 
+/// Drops the incoming packets whose IP TTL is below `ttl`. A socket filter would need privileges on recent kernels.
+fn set_min_ttl(socket: &TcpStream, ttl: libc::c_int) {
+    let (value, length) = (
+        (&raw const ttl).cast(),
+        size_of_val(&ttl) as libc::socklen_t,
+    );
+    // SAFETY: the socket is open, and `value` points to `length` bytes.
+    let status = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_IP,
+            libc::IP_MINTTL,
+            value,
+            length,
+        )
+    };
+    assert_eq!(status, 0, "{}", io::Error::last_os_error());
+}
+
 /// `url` has the placeholder `HOST`, which stands for a relay to `server`.
 fn assert_no_late_request(url: &str, server: String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -53,20 +72,16 @@ fn assert_no_late_request(url: &str, server: String) {
     take("job");
 
     let old = connections.lock().unwrap().clone();
-    let drop_all = [SockFilter::new(
-        (libc::BPF_RET | libc::BPF_K) as u16,
-        0,
-        0,
-        0,
-    )];
     for connection in &old {
-        SockRef::from(&connection.socket)
-            .attach_filter(&drop_all)
-            .unwrap();
+        set_min_ttl(&connection.socket, 255);
     }
     let lost_since = Instant::now();
     drop(block_on(client.lock("job").try_acquire()));
     take("on the next connection");
+    assert!(
+        connections.lock().unwrap().len() > old.len(),
+        "no packet was lost"
+    );
 
     let received = || {
         old.iter()
@@ -75,7 +90,7 @@ fn assert_no_late_request(url: &str, server: String) {
     };
     let before = received();
     for connection in &old {
-        SockRef::from(&connection.socket).detach_filter().unwrap();
+        set_min_ttl(&connection.socket, 0);
     }
     // The pause between retransmissions doubles, so the next one comes within the time that has passed.
     thread::sleep(lost_since.elapsed() + 1_000 * MS);
