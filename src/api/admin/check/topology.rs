@@ -133,7 +133,7 @@ pub(super) fn unrecovered(nodes: &[NodeReport]) -> Option<Finding> {
     nodes.iter().find_map(|node| {
         let primary = node.primary.as_ref()?;
         let replica = node.awaits_replica.then(|| {
-            let remedy = "start the replica, and wait until it is in sync. One that was removed for good is \
+            let remedy = "start the replica, and wait until it is in sync. One that was removed permanently is \
                           forgotten after the primary's repl-backlog-ttl";
             Finding::warning(format!("a replica of {primary} is missing or not in sync"), remedy)
         });
