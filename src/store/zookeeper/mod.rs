@@ -257,10 +257,12 @@ async fn identify(session: &Session, root: &mut Root) -> Result<NodeIdentity, Er
     if watched.await == Err(Error::Code(UNIMPLEMENTED)) {
         return Err(Error::Code(UNIMPLEMENTED));
     }
-    // The zxid and time of the root's creation are the same on all servers of an ensemble, and differ between
-    // ensembles.
-    let (zxid, time) = opened?.created;
-    Ok(members::identity(format!("{zxid:x}-{time:x}")))
+    // The zxid and time of the root's creation are the same on all servers of an ensemble. Two new ensembles can
+    // share both, because a client creates their roots at once, so the root's random id is added. It comes last, since
+    // clients of all releases compare the beginning in their shared settings.
+    let root = opened?;
+    let ((zxid, time), id) = (root.stat.created, String::from_utf8_lossy(&root.data));
+    Ok(members::identity(format!("{zxid:x}-{time:x}{id:.16}")))
 }
 
 /// Deletes this client's locks when their TTL has run out.

@@ -5,7 +5,7 @@ use futures::future::join;
 use super::error::{Error, NO_AUTH, NODE_EXISTS};
 use super::format::name_of;
 use super::jute::{Reader, Writer};
-use super::messages::{Acl, CreateMode, Multi, Stat, opcode};
+use super::messages::{Acl, CreateMode, Multi, Node, opcode};
 use super::session::Session;
 use crate::proto::{Fault, FaultKind};
 
@@ -37,7 +37,7 @@ impl Root {
     }
 
     /// Reads the root node and its ACL. If the root is missing, it is created first.
-    pub(super) async fn open(&mut self, session: &Session) -> Result<Stat, Error> {
+    pub(super) async fn open(&mut self, session: &Session) -> Result<Node, Error> {
         let read = async || join(session.get(&self.path), self.read_acl(session)).await;
         let (mut node, mut acl) = read().await;
         if matches!(node, Ok(None)) {
@@ -47,9 +47,9 @@ impl Root {
             created?;
         }
         let deleted = || Fault::new(FaultKind::Busy, format!("{} was deleted", self.path));
-        let stat = node?.ok_or_else(deleted)?.stat;
+        let node = node?.ok_or_else(deleted)?;
         self.acl = acl_below(&acl.unwrap_or_default(), self.has_account);
-        Ok(stat)
+        Ok(node)
     }
 
     pub(super) fn read_acl(
@@ -60,19 +60,20 @@ impl Root {
         async { Ok(Acl::read_list(Reader(&reply.await?))?) }
     }
 
-    /// Creates the root and its missing ancestors.
+    /// Creates the root, with a random id as its data, and its missing ancestors.
     pub(super) async fn create(&self, session: &Session) -> Result<(), Error> {
-        let create = |path| {
-            let multi = Multi::new().create(path, "", CreateMode::Persistent, &self.acl);
+        let id = format!("{:016x}", getrandom::u64().unwrap_or(0));
+        let create = |path, data| {
+            let multi = Multi::new().create(path, data, CreateMode::Persistent, &self.acl);
             session.commit(multi)
         };
         // Each ancestor is created by a separate request, whose result is ignored. ZooKeeper checks the parent's ACL
         // before it checks for existence, so even an ancestor that already exists fails with `NO_AUTH` if `/` is not
         // writable.
         for (end, _) in self.path.match_indices('/').skip(1) {
-            drop(create(&self.path[..end]));
+            drop(create(&self.path[..end], ""));
         }
-        match create(&self.path).await {
+        match create(&self.path, &id).await {
             Ok(_) | Err(Error::Code(NODE_EXISTS)) => Ok(()),
             Err(error) if error.is_conflict() || error == Error::Code(NO_AUTH) => {
                 let detail = format!(

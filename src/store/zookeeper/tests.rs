@@ -1,16 +1,17 @@
-//! Tests against a mock that gives one reply to every request, for cases that a real server cannot produce.
+//! Tests against a mock, for cases that a real server cannot produce on demand.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
+use super::error::NO_NODE;
 use super::jute::{Reader, Writer};
+use super::messages::opcode;
 use super::*;
 
-/// Opens a session on a server that answers each request with `code` and no body. Also returns a counter of the `sync`
-/// requests that the server has received.
-async fn mock(code: i32) -> (Session, Arc<AtomicU64>) {
-    let syncs = Arc::new(AtomicU64::new(0));
-    let counted = Arc::clone(&syncs);
+/// Opens a session on a server that turns each request's opcode and body into an error code and a body.
+async fn serve(
+    mut answer: impl FnMut(i32, Reader<'_>) -> (i32, Writer) + Send + 'static,
+) -> Session {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = Endpoint::plain(listener.local_addr().unwrap());
     tokio::spawn(async move {
@@ -19,22 +20,63 @@ async fn mock(code: i32) -> (Session, Arc<AtomicU64>) {
         while let Ok(length) = client.read_u32().await {
             let mut request = vec![0; length as usize];
             client.read_exact(&mut request).await?;
-            let mut header = Reader(&request);
-            let xid = header.int().unwrap();
-            if header.int() == Ok(messages::opcode::SYNC) {
-                counted.fetch_add(1, Relaxed);
-            }
-            let reply = session
-                .take()
-                .unwrap_or(Writer::new().int(xid).long(1).int(code));
+            let reply = session.take().unwrap_or_else(|| {
+                let mut request = Reader(&request);
+                let xid = request.int().unwrap();
+                let (code, body) = answer(request.int().unwrap(), request);
+                Writer::new().int(xid).long(1).int(code).record(&body)
+            });
             client.write_all(&reply.framed()).await?;
         }
         std::io::Result::Ok(())
     });
-    let session = Session::open(&endpoint, None, Duration::from_secs(4))
-        .await
-        .unwrap();
-    (session, syncs)
+    let opened = Session::open(&endpoint, None, Duration::from_secs(4));
+    opened.await.unwrap()
+}
+
+/// Opens a session on a server that answers each request with `code` and no body. Also returns a counter of the `sync`
+/// requests that the server has received.
+async fn mock(code: i32) -> (Session, Arc<AtomicU64>) {
+    let syncs = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&syncs);
+    let session = serve(move |operation, _| {
+        counted.fetch_add((operation == opcode::SYNC).into(), Relaxed);
+        (code, Writer::new())
+    });
+    (session.await, syncs)
+}
+
+/// Opens a session on a server whose root has this data, or is missing. The root's zxid and time are always 2.
+async fn ensemble(mut root: Option<Vec<u8>>) -> Session {
+    serve(move |operation, mut request| match (operation, &root) {
+        (opcode::MULTI, _) => {
+            let _header = (request.int(), request.flag(), request.int());
+            let _path = request.buffer();
+            root = Some(request.buffer().unwrap().to_vec());
+            (0, Writer::new().int(opcode::CREATE).flag(false).int(0))
+        }
+        (opcode::GET_DATA, Some(data)) => {
+            let stat = (0..9).fold(Writer::new(), |stat, _| stat.long(2));
+            (0, Writer::new().buffer(data).record(&stat))
+        }
+        _ => (NO_NODE, Writer::new()),
+    })
+    .await
+}
+
+#[tokio::test]
+async fn ensembles_differ_even_if_their_roots_were_created_at_once() {
+    let id = async |session| {
+        let identity = identify(session, &mut Root::new("", false)).await;
+        identity.unwrap().run_id.unwrap()
+    };
+    let (one, other) = (ensemble(None).await, ensemble(None).await);
+    assert_ne!(id(&one).await, id(&other).await);
+    assert_eq!(id(&one).await, id(&one).await);
+    // Administrators and clients up to 0.1.5 create a root without data.
+    let without_id = ensemble(Some(Vec::new())).await;
+    assert_eq!(&*id(&without_id).await, "2-2");
+    assert!(id(&one).await.starts_with("2-2"));
 }
 
 async fn identify_mock(code: i32) -> Fault {
@@ -63,7 +105,7 @@ async fn concurrent_syncs_share_one_request_only_until_it_is_sent() {
     let (session, syncs) = mock(0).await;
     let (first, second) = (session.sync(), session.sync());
     // Replies come in order, so once this request is answered, the `sync` has been sent although nobody has awaited it.
-    let ping = session.call(messages::opcode::GET_ACL, Writer::new());
+    let ping = session.call(opcode::GET_ACL, Writer::new());
     ping.await.unwrap();
     assert_eq!(syncs.load(Relaxed), 1);
     tokio::try_join!(first, second, session.sync()).unwrap();
