@@ -59,7 +59,8 @@ async fn ensemble(mut root: Option<Vec<u8>>) -> Session {
             let stat = (0..9).fold(Writer::new(), |stat, _| stat.long(2));
             (0, Writer::new().buffer(data).record(&stat))
         }
-        _ => (NO_NODE, Writer::new()),
+        (opcode::GET_DATA, None) => (NO_NODE, Writer::new()),
+        _ => (0, Writer::new()),
     })
     .await
 }
