@@ -130,12 +130,12 @@ repeat_races() {
     return $status
 }
 
-# on_version STORE VERSION [EXCEPTIONS]: repeats the store's tests on that version of its server.
+# on_version STORE VERSION: repeats the store's tests on that version of its server.
 on_version() {
     local found tests=(step "$1 $2" run_tests "$WAITING")
     if [ "$1" = Redis ] && found=$(find_conda "redis-server=$2"); then
         local -x QUORUMLOCK_SERVER=$found/redis-server
-        "${tests[@]}" "$ON_REDIS - ${3:-none()}"
+        "${tests[@]}" "$ON_REDIS"
         "${tests[@]}" 'test(/^contract::on_(sentinel|cluster)::/)' --run-ignored all
     elif [ "$1" = PostgreSQL ] && [ -n "$QUORUMLOCK_POSTGRES_BIN" ] && found=$(find_conda "postgresql=$2"); then
         QUORUMLOCK_POSTGRES_BIN=$found "${tests[@]}" "$ON_POSTGRES"
@@ -200,8 +200,7 @@ run_part() {
             ;;
         etcd-proxy) QUORUMLOCK_ETCD_PROXY=1 step "$1" run_tests "$WAITING" 'test(etcd::)' ;;
         oldest)
-            # The in-memory server words a script's errors as Redis 7 does.
-            on_version Redis 6.2.5 'test(in_memory_server_replies_like_a_real_one)'
+            on_version Redis 6.2.5
             on_version PostgreSQL 12.2
             on_version etcd 3.5.16
             ;;

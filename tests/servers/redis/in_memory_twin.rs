@@ -340,11 +340,17 @@ fn between(first: &Real, real: &Real, second: &Real, slack: i64) -> bool {
             first.len() == real.len() && first.len() == second.len() && (0..real.len()).all(alike)
         }
         // Error texts differ between versions, so only the error code is compared.
-        (Real::Error(first), Real::Error(real), _) => {
-            first.split(' ').next() == real.split(' ').next()
-        }
+        (Real::Error(first), Real::Error(real), _) => error_code(first) == error_code(real),
         _ => real == first || real == second,
     }
+}
+
+/// The first word of an error. Redis 6 wraps that of a script's command: `ERR … @user_script:4: WRONGTYPE …`.
+fn error_code(text: &str) -> Option<&str> {
+    let wrapped = text.split_once("): @user_script:");
+    let inner = wrapped.and_then(|(_, rest)| rest.split(' ').nth(1));
+    let code = inner.filter(|word| word.bytes().all(|it| it.is_ascii_uppercase()));
+    code.or(text.split(' ').next())
 }
 
 fn number_between(first: i64, real: i64, second: i64, slack: i64) -> bool {
