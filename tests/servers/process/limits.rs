@@ -162,7 +162,8 @@ fn child_process_holds_locks_at_a_size_limit() {
             assert_eq!(guard.loss(), None);
         }
         assert!((1..=MAX_LISTED).contains(&listing.locks.len()), "{shown}");
-        assert_eq!(listing.complete, listing.locks.len() == held, "{shown}");
+        // The converse does not hold: a scan can reach its limit with the last lock, while other keys are still unread.
+        assert!(!listing.complete || listing.locks.len() == held, "{shown}");
         let may_be_cut = matches!(&*case, "count" | "bytes");
         assert!(listing.complete || may_be_cut, "{shown}");
         soon(async || client.check().await.votes == client.nodes().await.len()).await;
