@@ -52,23 +52,29 @@ fn idle_client_does_not_count_the_old_servers() {
 /// A lease that is never extended gets no later check, so it must end before the new servers vote.
 #[test]
 fn lease_on_the_old_servers_ends_in_time() {
-    for (ttl, pause) in [
+    let cases = [
         (60_000, 500),
         (60_000, 5_000),
         (30_000, 14_000),
         (50_000, 14_000),
-    ] {
+    ];
+    // Reports are requests, and cause probes. Only a holder without them is silent.
+    let cases = ["auto", "off"].map(|name| cases.map(|case| (name, case)));
+    for (name, (ttl, pause)) in cases.concat() {
         let world = world(3);
         drop(process(&world, ms(60_000)));
         run(&world, ms(70_000));
         let config = settings(&world, ms(60_000)).ttl(ms(ttl));
-        let me = connected(&world, config.auto_extend(false));
+        let me = connected(&world, config.auto_extend(false).client_name(name));
         move_two_names(&world);
         let rival = process(&world, ms(60_000));
         run(&world, ms(pause));
         let mine = acquiring(&world, &me, ms(0));
         let _theirs = acquiring(&world, &rival, ms(100_000)).unwrap();
-        assert!(!mine.is_ok_and(|guard| guard.is_held()), "{ttl} {pause}");
+        assert!(
+            !mine.is_ok_and(|guard| guard.is_held()),
+            "{name} {ttl} {pause}"
+        );
     }
 }
 
