@@ -73,6 +73,12 @@ macro_rules! on_stores {
 
             #[support::tier(full, "takes many round trips of 250 ms")]
             #[test]
+            fn distant_call_does_not_time_out_on_a_free_lock() {
+                queues::distant_call_does_not_time_out_on_a_free_lock(&$on_tcp);
+            }
+
+            #[support::tier(full, "takes many round trips of 250 ms")]
+            #[test]
             fn distant_waiter_keeps_its_turn() {
                 super::distant_waiter_keeps_its_turn(&$on_tcp);
             }
@@ -290,7 +296,7 @@ pub fn through_proxies(fixture: &Fixture) -> (Vec<String>, Vec<Proxy>) {
 }
 
 /// A client whose round trips take 250 ms, and the proxies that delay them.
-fn distant_client(fixture: &Fixture) -> (Client, Vec<Proxy>) {
+pub fn distant_client(fixture: &Fixture) -> (Client, Vec<Proxy>) {
     let (urls, proxies) = through_proxies(fixture);
     proxies.iter().for_each(|proxy| proxy.delay(125 * MS));
     (open(config(urls, prefix(fixture))), proxies)

@@ -77,6 +77,12 @@ impl Refusal {
             && self.votes.iter().filter(is_held).count() <= Quorum::of(self.votes.len()).spare()
     }
 
+    /// Whether only the queue or other contenders were in the way.
+    pub(crate) fn shows_no_holder(&self) -> bool {
+        let is_split = matches!(self.contest, Some(Contested::Split { .. }));
+        self.why == Shortfall::Contended && (self.is_by_queue() || is_split)
+    }
+
     pub(crate) fn why(&self) -> Shortfall {
         self.why
     }

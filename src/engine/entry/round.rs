@@ -512,6 +512,12 @@ impl PendingRound {
         self.bid()?.place
     }
 
+    /// Whether clients in the nodes' queue can be a reason to refuse the round.
+    pub(crate) fn respects_queue(&self) -> bool {
+        self.bid()
+            .is_some_and(|bid| bid.place.is_some() || bid.yields)
+    }
+
     /// The nodes that have refused the round and kept the client in their queue.
     pub(crate) fn queued_on(&self) -> NodeSet {
         self.bid().map_or(NodeSet::EMPTY, |bid| bid.queued_on)

@@ -56,6 +56,17 @@ impl LockContext<'_> {
             self.set_overdue_timers();
             return self.sleep_until(rematch.start);
         }
+        // A caller does not time out on a lock without a holder, so it gets the last try that `on_deadline` would have
+        // given it between two rounds. That try bypasses the queue, and so is not repeated.
+        let has_last_try = |first: &Waiter| {
+            !first.can_queue_later && (first.deadline..first.answer_by).contains(&now)
+        };
+        if round.respects_queue() && refusal.shows_no_holder() && self.first_is(has_last_try) {
+            self.with_waiting(now, |waiting, _| waiting.on_no_holder());
+            self.entry.refusal = Some(Box::new(refusal));
+            self.set_overdue_timers();
+            return self.schedule_round(now);
+        }
         self.on_refused(refusal, now);
     }
 

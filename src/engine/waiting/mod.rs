@@ -207,6 +207,11 @@ impl Waiting {
         self.queue.saw_no_holder()
     }
 
+    /// Records that a round has found the lock without a holder.
+    pub(crate) fn on_no_holder(&mut self) {
+        self.queue.on_refused(true, None);
+    }
+
     pub(crate) fn has_intent(&self) -> bool {
         self.has_intent
     }

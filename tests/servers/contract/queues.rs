@@ -9,7 +9,9 @@ use support::Proxy;
 use support::helpers::*;
 
 use super::fixture::{Fixture, TTL, soon};
-use crate::order::{LONG, await_waiters, config, prefix, tcp_urls, through_proxies};
+use crate::order::{
+    LONG, await_waiters, config, distant_client, prefix, tcp_urls, through_proxies,
+};
 
 const MAX_IDLE: Duration = Duration::from_secs(2);
 
@@ -176,6 +178,23 @@ pub fn call_does_not_time_out_on_a_free_lock(fixture: &Fixture) {
             tokio::time::sleep(TTL).await;
             let outcome = kind.live(&live, "late").wait(1_100 * MS).acquire().await;
             assert!(outcome.is_ok(), "{kind:?}: {outcome:?}");
+        }
+    });
+}
+
+/// The rounds take so long that some of these waits end during one that goes through the queue.
+pub fn distant_call_does_not_time_out_on_a_free_lock(fixture: &Fixture) {
+    let (holder, (live, _proxies)) = (client(fixture), distant_client(fixture));
+    block_on(async {
+        drop(take(&live, "connected").await);
+        for wait in [1_100, 1_300, 1_500] {
+            let (kind, case) = (Kind::Plain, &format!("distant-{wait}"));
+            let mut guards = kind.occupy(&holder, case).await;
+            let _worker = stopped_waiters(fixture, kind, case, 6, libc::SIGSTOP).await;
+            release_one(&mut guards).await;
+            tokio::time::sleep(TTL).await;
+            let outcome = kind.live(&live, case).wait(wait * MS).acquire().await;
+            assert!(outcome.is_ok(), "{outcome:?}");
         }
     });
 }
