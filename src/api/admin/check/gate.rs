@@ -217,7 +217,7 @@ impl Client {
         if !reports.is_complete(report) {
             return Some(unreadable("the clients' reports"));
         }
-        let measured = "many clients lacked a node a moment ago, and some still may";
+        let measured = "at least one client lacked a node a moment ago, and still may";
         Some(Obstacle::passing(measured, reports.crowded_for()?))
     }
 }
