@@ -73,6 +73,15 @@ quietly() {
 # may_use INSTALLER: whether that program is here, and QUORUMLOCK_INSTALL allows its use.
 may_use() { [ "${QUORUMLOCK_INSTALL:-}" != no ] && command -v "$1" >/dev/null; }
 
+# in_turn COMMAND...: keeps the installers of simultaneous scripts apart, where the system has flock.
+in_turn() {
+    mkdir -p "$TOOLS"
+    {
+        flock 9 2>/dev/null || true
+        "$@"
+    } 9<"$TOOLS"
+}
+
 # Homebrew is the only installer here that writes outside the clone.
 brew_install() {
     [ "${QUORUMLOCK_INSTALL:-}" != local ] && may_use brew || return 1
@@ -101,10 +110,11 @@ TEXT
 
 # unpack NAME PACKAGE...: unpacks packages of Debian or Ubuntu into $UNPACKED/NAME/root, unless they are there. Each
 # program gets a launcher in NAME/bin, so that no other program loads these libraries.
-unpack() {
+unpack() { [ -O "$UNPACKED/$1" ] || { may_use apt-get && in_turn unpack_now "$@"; }; }
+
+unpack_now() {
     local dir=$UNPACKED/$1 new=$UNPACKED/$1.new file target system
     [ ! -O "$dir" ] || return 0
-    may_use apt-get || return 1
     say "Unpacking ${*:2} into target/tools."
     rm -rf "$dir" "$new"
     download_packages "$new/packages" "${@:2}" || return 1
@@ -196,9 +206,11 @@ find_server() {
 
 # conda_install NAME[=VERSION]...: installs conda-forge's packages into a folder of target/tools/conda that is named
 # after the first, where micromamba is at hand.
-conda_install() {
+conda_install() { may_use micromamba && in_turn conda_install_now "$@"; }
+
+conda_install_now() {
     local dir=$TOOLS/conda/${1/=/-}
-    may_use micromamba || return 1
+    [ ! -e "$dir/complete" ] || return 0
     say "Installing $1 into target/tools by micromamba."
     rm -rf "$dir"
     quietly micromamba create --yes --root-prefix "$TOOLS/mamba" --prefix "$dir" --channel conda-forge "$@" &&

@@ -2,4 +2,6 @@
 
 mod docs;
 mod imports;
+#[cfg(target_os = "linux")]
+mod scripts;
 mod tidy;
