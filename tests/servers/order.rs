@@ -249,6 +249,12 @@ fn new_caller_waits_for_the_first_waiters_turn(fixture: &Fixture) {
     block_on(async {
         // This also connects the new caller's client.
         await_waiters(&newcomer, "newcomer", 1).await;
+        // PostgreSQL shows the entry before the waiter's round has ended. Its last transaction marks the lease.
+        #[cfg(feature = "postgres")]
+        if let Fixture::Postgres(server) = fixture {
+            let marked = "SELECT wanted FROM quorumlock_lease WHERE name LIKE '%{newcomer}'";
+            soon(async || server.psql(marked) == "t").await;
+        }
         worker.signal(libc::SIGSTOP);
         soon(async || support::state_of(worker.pid()) == Some('T')).await;
         let releasing = Instant::now();
