@@ -78,7 +78,8 @@ in_turn() {
     mkdir -p "$TOOLS"
     {
         flock 9 2>/dev/null || true
-        "$@"
+        # A daemon that the installer starts, such as a compiler cache, must not inherit the lock.
+        "$@" 9<&-
     } 9<"$TOOLS"
 }
 
@@ -171,7 +172,12 @@ find_python_package() {
     local dir=$TOOLS/python/${1%%=*}
     export PATH=$PATH:$dir/bin PYTHONPATH=${PYTHONPATH:+$PYTHONPATH:}$dir
     [ ! -d "$dir" ] || return 0
-    may_use python3 && python3 -m pip --version >/dev/null 2>&1 || return 1
+    may_use python3 && python3 -m pip --version >/dev/null 2>&1 && in_turn pip_install_now "$1" "$dir"
+}
+
+pip_install_now() {
+    local dir=$2
+    [ ! -d "$dir" ] || return 0
     say "Installing $1 into target/tools by pip."
     rm -rf "$dir.new"
     quietly python3 -m pip install --quiet --no-compile --target "$dir.new" "$1" && mv "$dir.new" "$dir"
@@ -228,11 +234,16 @@ nextest_here() { (cd "$ROOT" && "$(find_cargo)" nextest show-config version) >/d
 
 # Puts a cargo-nextest that is new enough on PATH, installing it into target/tools where there is none.
 find_nextest() {
-    local version
     # Cargo prefers the programs in its own directory unless that is on PATH.
     export PATH=$TOOLS/nextest/bin:$TOOLS/conda/cargo-nextest/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
     if nextest_here || { conda_install cargo-nextest && nextest_here; }; then return; fi
     [ "${QUORUMLOCK_INSTALL:-}" != no ] || die "cargo-nextest is missing or too old: see https://nexte.st"
+    in_turn build_nextest_now
+}
+
+build_nextest_now() {
+    local version
+    if nextest_here; then return; fi
     # Unlike the newest version, this one builds on the oldest Rust that we support.
     version=$(sed -n 's/^nextest-version = "\(.*\)"$/\1/p' "$ROOT/.config/nextest.toml")
     say "Building the test runner cargo-nextest $version into target/tools, once. To save these minutes, install it"

@@ -19,18 +19,41 @@ fn simultaneous_scripts_install_in_turn_and_once() {
         wait
         cat "$TOOLS/log"
     "#;
+    // Each of the two names needs an update and a download.
+    assert_prints(
+        script,
+        &("unpacked\n".repeat(3) + &"begin\nend\n".repeat(4)),
+    );
+}
+
+#[test]
+fn simultaneous_scripts_install_their_tools_once() {
+    let script = r#"
+        . scripts/lib.sh
+        TOOLS=$(mktemp -d) || exit
+        trap 'rm -r "$TOOLS"' EXIT
+        install() { echo "$1" >>"$TOOLS/log" && sleep 0.1 && mkdir -p "$2"; }
+        python3() { [ "$3" = --version ] || install ruff "$TOOLS/python/ruff.new"; }
+        cargo() { if [ "$1" = install ]; then install nextest "$TOOLS/nextest"; else [ -d "$TOOLS/nextest" ]; fi; }
+        micromamba() { false; }
+        for _ in 1 2; do find_python_package ruff && CARGO=cargo find_nextest && echo found & done
+        wait
+        cat "$TOOLS/log"
+    "#;
+    assert_prints(script, "found\nfound\nruff\nnextest\n");
+}
+
+fn assert_prints(script: &str, expected: &str) {
     let output = Command::new("bash")
         .args(["-c", script])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .env_remove("QUORUMLOCK_INSTALL")
         .output()
         .unwrap();
-
-    // Each of the two names needs an update and a download.
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(
         String::from_utf8_lossy(&output.stdout),
-        "unpacked\n".repeat(3) + &"begin\nend\n".repeat(4),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
+        expected,
+        "{errors}"
     );
 }
