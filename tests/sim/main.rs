@@ -53,6 +53,7 @@ mod holders;
 mod idle_connections;
 mod invariants;
 mod jobs;
+mod late_keys;
 mod load;
 mod messages;
 mod moved_names;

@@ -16,6 +16,7 @@ use quorumlock::{AcquireError, AttachError, Client, Guard, LeaseTicket, Lock, Re
 
 use crate::common::{heal, ms, served, settings};
 use crate::invariants::{Seen, true_errors};
+use crate::late_keys::LateKeys;
 use crate::seeds::{Tally, all_pass, count, is_replay};
 use crate::swarm::{LOSSLESS_FAULTS, NAMES, Plan, lossless_fault};
 
@@ -54,6 +55,7 @@ fn drive(world: &World) -> Result<Tally, String> {
     let seen = Rc::new(Seen::new(world, Plan::SOUND, TTL, TTL));
     let watched = Rc::clone(&seen);
     world.always(move |_| watched.after_each_step());
+    let late = LateKeys::of(world);
     let (tickets, calm) = (Rc::default(), world.chance(2) == 0);
     let closes = calm && world.chance(2) == 0;
     // Reports of failed nodes would hide a short leak, so half of the worlds with faults go without them.
@@ -73,6 +75,7 @@ fn drive(world: &World) -> Result<Tally, String> {
                 process,
                 client: client.clone(),
                 tickets: Rc::clone(&tickets),
+                late: Rc::clone(&late),
                 calm,
                 closes,
             };
@@ -96,6 +99,8 @@ fn drive(world: &World) -> Result<Tally, String> {
         // A waiting writer's intent key may be left behind after a fault. The key is harmless and expires by itself
         // (P20). So does the default label of an attached lease, whose removal is not retried.
         keys.retain(|key| calm || !(key.ends_with(":wish") || key.ends_with(":label")));
+        // No release follows a key that a slow node sets after another client has released its ticket (P2).
+        keys.retain(|key| calm || !late.contains(node, key));
         if !keys.is_empty() {
             return Err(format!("left on node {node}: {keys:?}"));
         }
@@ -168,6 +173,7 @@ struct Program {
     process: ProcessId,
     client: Client,
     tickets: Tickets,
+    late: Rc<LateKeys>,
     /// No faults are injected.
     calm: bool,
     /// Whether programs may close their clients. If so, they create no tickets, because closing would end an attached
@@ -293,8 +299,10 @@ impl Program {
                 return Some((guard, alone));
             }
             5 if guard.resources().len() == 1 && !self.closes => {
-                let ticket = guard.detach().await;
-                self.tickets.borrow_mut().extend(ticket);
+                if let Ok(ticket) = guard.detach().await {
+                    self.late.watch(world, &ticket);
+                    self.tickets.borrow_mut().push(ticket);
+                }
             }
             _ => {
                 let moment = pin!(world.sleep(world.span(ms(0), ms(50))));
