@@ -374,9 +374,11 @@ impl ShardedCluster {
         node_timeout: Duration,
     ) -> Self {
         let shards = ranges.len();
+        // `cluster-allow-replica-migration` must stay on. In a new Valkey cluster a crashed primary may take its successor
+        // for a member of another shard, and would then come back as an empty primary instead of a replica.
         let options = format!(
             "--cluster-enabled yes --cluster-node-timeout {} \
-             --cluster-replica-validity-factor 0 --cluster-allow-replica-migration no",
+             --cluster-replica-validity-factor 0",
             node_timeout.as_millis()
         );
         let start = |_| start_member(data_server(base).args(options.split(' ')));
