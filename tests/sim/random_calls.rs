@@ -100,7 +100,7 @@ fn drive(world: &World) -> Result<Tally, String> {
         // (P20). So does the default label of an attached lease, whose removal is not retried.
         keys.retain(|key| calm || !(key.ends_with(":wish") || key.ends_with(":label")));
         // No release follows a key that a slow node sets after another client has released its ticket (P2).
-        keys.retain(|key| calm || !late.contains(node, key));
+        keys.retain(|key| !late.contains(node, key));
         if !keys.is_empty() {
             return Err(format!("left on node {node}: {keys:?}"));
         }
@@ -300,7 +300,9 @@ impl Program {
             }
             5 if guard.resources().len() == 1 && !self.closes => {
                 if let Ok(ticket) = guard.detach().await {
-                    self.late.watch(world, &ticket);
+                    if !self.calm {
+                        self.late.watch(world, &ticket);
+                    }
                     self.tickets.borrow_mut().push(ticket);
                 }
             }
