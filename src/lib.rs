@@ -189,7 +189,6 @@ pub mod metrics;
 mod net;
 mod proto;
 mod quorum;
-mod sort;
 #[cfg_attr(
     not(any(feature = "etcd", feature = "postgres", feature = "zookeeper")),
     allow(dead_code)

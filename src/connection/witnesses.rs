@@ -15,7 +15,6 @@ use crate::proto::{
     Cause, Fault, FaultKind, HostPort, Locator, Source, WitnessReply, WitnessState,
 };
 use crate::quorum::eligibility::SentinelReports;
-use crate::sort::SortFew;
 
 /// Witnesses that were replaced together with their primary still agree with each other. So a client that is in use
 /// dials each again after this time, and up to half as much again.
@@ -104,7 +103,7 @@ impl Witnesses {
             .iter()
             .filter(|witness| self.names_chosen(witness, now));
         let mut times: Vec<_> = confirming.filter_map(|witness| witness.dialled).collect();
-        times.sort_few();
+        times.sort_unstable();
         if let Some(dialled) = times.iter().nth_back(self.majority() - 1) {
             self.stale_at = dialled.after(STALE_AFTER);
         }
@@ -170,7 +169,7 @@ impl Witnesses {
         let names_chosen = |witness: &&Witness| self.names_chosen(witness, now);
         let naming = self.witnesses.iter().filter(names_chosen);
         let mut reports: Vec<_> = naming.filter_map(|it| it.report.as_ref()).collect();
-        reports.sort_few_by_key(|report| std::cmp::Reverse(report.tenure));
+        reports.sort_by_key(|report| std::cmp::Reverse(report.tenure));
         let mut run_ids = reports.iter().filter_map(|it| it.run_id.as_ref());
         SentinelReports {
             majority_tenure: reports.get(self.majority() - 1).map(|it| it.tenure),

@@ -20,7 +20,6 @@ use crate::clock::Clock;
 use crate::connection::{Connection, Settings};
 use crate::net::attempts::{DialAttempts, Lookups, spawn};
 use crate::proto::Event;
-use crate::sort::SortFew;
 use crate::store::StoreKind;
 
 /// The most addresses of one name that are compared.
@@ -84,7 +83,7 @@ impl Survey {
             .zip(addresses)
             .filter_map(|(id, address)| Some((id?, address)));
         let mut servers: Servers = found.collect::<BTreeMap<_, _>>().into_values().collect();
-        servers.sort_few();
+        servers.sort_unstable();
         servers
     }
 

@@ -19,7 +19,6 @@ use crate::proto::{
 use crate::quorum::clock_rate::Reading;
 use crate::quorum::eligibility::Reason;
 use crate::quorum::{ClockMonitor, NoVote, NodeSet, Quorum, Roster, Standing};
-use crate::sort::SortFew;
 
 mod clock_rates;
 
@@ -302,7 +301,7 @@ impl Nodes {
         }
         let from = |node| Some((self.roster.counts_from(node)?, node));
         let mut votes: Vec<_> = self.usable(now).iter().filter_map(from).collect();
-        votes.sort_few();
+        votes.sort_unstable();
         if let Some(&(until, node)) = votes.get(self.quorum.needed() - 1)
             && let Some(PendingVote { why, .. }) = self.pending_vote(node, now)
         {

@@ -5,7 +5,6 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use crate::proto::{Cause, Fault, FaultKind, NoVote, Reason, Source};
-use crate::sort::SortFew;
 
 /// The further nodes of a group are counted instead of named if their names are longer than this.
 const MAX_NAMES: usize = 40;
@@ -31,7 +30,7 @@ impl<'a> Failures<'a> {
                 None => groups.push(vec![(node, fault)]),
             }
         }
-        groups.sort_few_by_key(|group| std::cmp::Reverse(group.len()));
+        groups.sort_by_key(|group| std::cmp::Reverse(group.len()));
         Failures {
             groups,
             nodes,
@@ -52,7 +51,7 @@ impl<'a> Failures<'a> {
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         let pending = self.faults().filter_map(pending_vote);
         let mut waits: Vec<_> = pending.map(|(_, left)| left).collect();
-        waits.sort_few();
+        waits.sort_unstable();
         waits.get(self.missing().checked_sub(1)?).copied()
     }
 

@@ -24,7 +24,6 @@ use super::no_signal::NoSignal;
 use super::socket::Socket;
 use super::tls::{self, TlsOptions};
 use crate::proto::{Credentials, DialStep, Fault, FaultKind};
-use crate::sort::SortFew;
 
 /// Reads the password, or says why it cannot be read.
 pub(crate) type ReadPassword = dyn Fn() -> Result<Option<String>, Fault> + Send + Sync;
@@ -240,7 +239,7 @@ impl Dialler {
     /// Resolves a host name. The lookup may block for a long time, and the attempt counts as running until it returns.
     fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Fault> {
         let mut addresses = self.attempts.lookups().resolve(host, port)?;
-        addresses.sort_few_by_key(|address| Some(*address) != self.preferred);
+        addresses.sort_by_key(|address| Some(*address) != self.preferred);
         Ok(addresses)
     }
 

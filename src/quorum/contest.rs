@@ -15,7 +15,6 @@ use smallvec::SmallVec;
 use super::nodes::{NodeSet, Quorum};
 use super::round::{Round, Shortfall};
 use crate::clock::Instant;
-use crate::sort::SortFew;
 
 /// Identifies a contender by the first four bytes of its owner token.
 pub(crate) type ContenderId = u32;
@@ -125,7 +124,7 @@ impl Contest {
     pub(crate) fn standing(&self, granted: NodeSet) -> Contested {
         let refusals = self.refusals_outside(granted);
         let mut ids: SmallVec<[_; 5]> = refusals.iter().map(|refusal| refusal.contender).collect();
-        ids.sort_few();
+        ids.sort_unstable();
         let by_rival = ids.chunk_by(ContenderId::eq);
         let rivals: SmallVec<[_; 5]> = by_rival.map(|same| (same.len(), same[0])).collect();
         let best = rivals.iter().copied().max().unwrap_or((0, 0));
@@ -289,7 +288,7 @@ impl Contest {
     /// expire after the times in `left`.
     fn free(&self, ours: usize, left: impl Iterator<Item = Option<Duration>>) -> Option<Duration> {
         let mut left: SmallVec<[Duration; 5]> = left.flatten().collect();
-        left.sort_few();
+        left.sort_unstable();
         let missing = self.quorum.needed().saturating_sub(ours);
         left.get(missing.checked_sub(1)?).copied()
     }

@@ -26,7 +26,6 @@
 use smallvec::SmallVec;
 
 use super::{NodeSet, Quorum};
-use crate::sort::SortFew;
 
 mod token;
 
@@ -210,7 +209,7 @@ impl Fence {
         let mut values: SmallVec<[u64; 10]> = known
             .flat_map(|known| [known.below, known.stored])
             .collect();
-        values.sort_few();
+        values.sort_unstable();
         values.dedup();
         values
     }

@@ -11,7 +11,6 @@ use smallvec::SmallVec;
 use super::Quorum;
 use super::fence::LARGEST;
 use crate::clock::Instant;
-use crate::sort::SortFew;
 
 /// Bounds on the offset of a node's clock: node time minus boot time, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +80,7 @@ impl NodeClocks {
     fn sorted_offsets(&self) -> SmallVec<[i64; 5]> {
         let mut offsets: SmallVec<[i64; 5]> =
             self.offsets.iter().flatten().map(Offset::middle).collect();
-        offsets.sort_few();
+        offsets.sort_unstable();
         offsets
     }
 

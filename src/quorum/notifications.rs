@@ -15,7 +15,6 @@ use thin_vec::ThinVec;
 
 use super::contest::ContenderId;
 use super::nodes::{NodeSet, Quorum};
-use crate::sort::SortFew;
 
 /// What a quorum of nodes has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +116,7 @@ impl Notifications {
         self.taken.push((node, contender, left));
         let theirs = self.taken.iter().filter(|&&(_, of, _)| of == contender);
         let mut lefts: SmallVec<[Duration; 5]> = theirs.map(|&(.., left)| left).collect();
-        lefts.sort_few();
+        lefts.sort_unstable();
         // The keys expire one by one, and the lock is free once a quorum of the keys has expired.
         let left = *lefts.get(self.quorum.needed().checked_sub(1)?)?;
         self.due = false;

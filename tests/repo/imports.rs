@@ -9,7 +9,6 @@ use crate::tidy::files;
 const IMPORTS: &[(&str, &[&str])] = &[
     ("clock", &[]),
     ("hash", &[]),
-    ("sort", &[]),
     ("metrics", &[]),
     ("quorum", &["clock"]),
     ("proto", &["clock", "quorum"]),
@@ -87,7 +86,6 @@ fn module_of(path: &[&str]) -> String {
 fn may_import(module: &str, imported: &str) -> bool {
     let row = |name: &str| IMPORTS.iter().find(|(row, _)| *row == name);
     module == imported
-        || imported == "sort"
         || match OUTER.iter().position(|outer| *outer == module) {
             Some(place) => !OUTER[place..].contains(&imported),
             None => row(module).is_some_and(|(_, allowed)| allowed.contains(&imported)),

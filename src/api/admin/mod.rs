@@ -25,7 +25,6 @@ use crate::proto::record::done_key;
 use crate::proto::reports::is_default_label;
 use crate::proto::{AdminOp, AdminReply, Fault, FaultKind, key};
 use crate::quorum::Quorum;
-use crate::sort::SortFew;
 
 mod check;
 mod force;
@@ -130,7 +129,7 @@ impl Client {
             _ => None,
         };
         let mut counts: Vec<_> = replies.into_iter().filter_map(count).collect();
-        counts.sort_few();
+        counts.sort_unstable();
         counts.into_iter().nth_back(self.quorum().needed() - 1)
     }
 

@@ -8,7 +8,6 @@ use crate::api::jobs::LastRun;
 use crate::proto::reports::is_default_label;
 use crate::proto::{Fault, KeyState, OwnerId};
 use crate::quorum::Quorum;
-use crate::sort::SortFew;
 
 /// The state of one lock, both as a quorum sees it and for each node. Returned by
 /// [`Client::status`](crate::Client::status).
@@ -195,7 +194,7 @@ pub(super) fn owners(keys: &[KeyState]) -> Vec<(OwnerId, usize)> {
             None => owners.push((owner, 1)),
         }
     }
-    owners.sort_few_by_key(|(_, count)| Reverse(*count));
+    owners.sort_by_key(|(_, count)| Reverse(*count));
     owners
 }
 
@@ -214,7 +213,7 @@ pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
             .map(|(_, left)| left)
             .collect();
         // A key that never expires sorts as the longest.
-        lefts.sort_few_by_key(|left| Reverse(left.unwrap_or(Duration::MAX)));
+        lefts.sort_by_key(|left| Reverse(left.unwrap_or(Duration::MAX)));
         let left = lefts[needed - 1];
         if owner != OwnerId::SHARED {
             return LockState::Held { owner, nodes, left };
@@ -224,7 +223,7 @@ pub(in crate::api) fn judge(keys: &[KeyState]) -> LockState {
             _ => None,
         };
         let mut counts: Vec<usize> = keys.iter().filter_map(count).collect();
-        counts.sort_few_by_key(|count| Reverse(*count));
+        counts.sort_by_key(|count| Reverse(*count));
         // Each holder is normally listed on a quorum, so report the largest count that at least a quorum of nodes has.
         let holders = counts.get(needed - 1).copied();
         LockState::Shared {

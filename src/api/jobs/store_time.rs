@@ -7,7 +7,6 @@ use crate::api::broadcast::{Broadcaster, Patience};
 use crate::clock::{Clock, Instant};
 use crate::proto::{AdminOp, AdminReply};
 use crate::quorum::Quorum;
-use crate::sort::SortFew;
 
 /// A point in time, as read from this machine's monotonic clock and from its wall clock.
 #[derive(Clone, Copy)]
@@ -49,7 +48,7 @@ impl Moment {
 /// Returns a lower and an upper bound on the median of all nodes' clocks, or `None` with fewer than a quorum of
 /// `times`. A quorum of clocks is at or above the lower bound, and a quorum is at or below the upper bound.
 fn median_bounds(times: &mut [u64], quorum: Quorum) -> Option<(u64, u64)> {
-    times.sort_few();
+    times.sort_unstable();
     let low = times.len().checked_sub(quorum.needed())?;
     Some((times[low], times[quorum.needed() - 1]))
 }

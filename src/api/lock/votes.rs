@@ -9,7 +9,6 @@ use crate::api::broadcast::Broadcaster;
 use crate::error::Attempt;
 use crate::proto::{NodeState, NodeStatus};
 use crate::quorum::Quorum;
-use crate::sort::SortFew;
 
 /// Extra time to sleep after a node's restart delay, so that its vote is back before the next attempt.
 const MARGIN: Duration = Duration::from_millis(50);
@@ -61,7 +60,7 @@ fn time_to_quorum(nodes: &[NodeStatus], quorum: Quorum) -> Option<Duration> {
         _ => None,
     };
     let mut known: Vec<_> = nodes.iter().filter_map(left).collect();
-    known.sort_few();
+    known.sort_unstable();
     let waiting = known.iter().filter(|left| !left.is_zero()).count();
     let left = known.get(quorum.needed() - 1).copied();
     left.filter(|_| waiting > quorum.spare())

@@ -9,7 +9,6 @@ use humantime::format_duration;
 
 use super::{Entry, Member, SharedSettings};
 use crate::quorum::Quorum;
-use crate::sort::SortFew;
 
 /// What a client knows about one of its nodes.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +53,7 @@ impl SharedSettings {
         let mut others: Vec<&Entry> = entries
             .filter(|entry| entry.settings.id != self.id)
             .collect();
-        others.sort_few_by_key(|entry| (&entry.settings.id, entry.last_seen));
+        others.sort_by_key(|entry| (&entry.settings.id, entry.last_seen));
         others.dedup_by_key(|entry| &entry.settings.id);
         let others = others.into_iter();
         others

@@ -9,7 +9,8 @@ use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
 use crate::quorum::{Quorum, RestartGuard};
-use crate::sort::SortFew;
+
+mod clocks;
 
 /// The inputs of the checks below, and their findings so far.
 struct Case<'a> {
@@ -97,7 +98,7 @@ fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration
             .iter()
             .map(|sample| sample.trip)
             .collect();
-        trips.sort_few();
+        trips.sort_unstable();
         // The percentile by the nearest-rank method.
         let rank = |percent: usize| trips.get((trips.len() * percent).div_ceil(100).max(1) - 1);
         // A server that turns out to be a replica during the handshake is not inspected, so its primary's address is
@@ -175,7 +176,7 @@ impl Case<'_> {
             };
             // Waits that have not begun come last, since time alone does not end them.
             let mut waits: Vec<_> = self.nodes.iter().filter_map(wait).collect();
-            waits.sort_few();
+            waits.sort_unstable();
             let remedy = match waits.get(needed - votes - 1) {
                 Some(&(false, wait)) => {
                     format!("wait for {}, or fix the nodes named below", short(wait))
@@ -362,32 +363,6 @@ impl Case<'_> {
             );
             self.findings
                 .push(Finding::note(measured, "ACL SETUSER its-user +info"));
-        }
-    }
-
-    /// Reports each node whose clock is more than `max_ttl` / 2 from the median. Fencing tokens are derived from the
-    /// nodes' clocks, so nodes that far apart cannot agree on a token (P9).
-    fn clocks_apart(&mut self) {
-        let most = self.settings.max_ttl / 2;
-        let off = |node: &NodeReport| {
-            let clock = node.clock.filter(|_| self.settings.fencing)?;
-            let apart = seconds((clock.offset_ms.abs() - clock.offset_doubt_ms) / 1e3);
-            let ahead = clock.offset_ms > 0.0;
-            let way = if ahead { "ahead of" } else { "behind" };
-            (apart > most).then(|| format!("{} {way} the others'", short(apart)))
-        };
-        let agrees = |node: &&NodeReport| node.votes && off(node).is_none();
-        let severity = self.severity(agrees);
-        for node in self.nodes {
-            let Some(off) = off(node) else { continue };
-            let limit = show(most);
-            let measured = format!(
-                "its clock is {off}. Beyond max_ttl / 2 ({limit}) nodes agree on no fencing token, \
-                 and without a quorum that agrees no lock can be had"
-            );
-            let remedy =
-                "synchronise the clocks of the nodes (NTP), or raise max_ttl on every client";
-            self.find(severity, node, measured, remedy);
         }
     }
 

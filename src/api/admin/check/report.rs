@@ -5,7 +5,6 @@ use std::time::Duration;
 
 #[cfg(feature = "serde")]
 use crate::proto::json;
-use crate::sort::SortFew;
 use crate::store::StoreKind;
 
 pub use crate::proto::{ClockReading, Finding, NodeReport, Severity};
@@ -53,8 +52,7 @@ pub struct Report {
 impl Report {
     pub(super) fn add(&mut self, findings: impl IntoIterator<Item = Finding>) {
         self.findings.extend(findings);
-        self.findings
-            .sort_few_by_key(|found| Reverse(found.severity));
+        self.findings.sort_by_key(|found| Reverse(found.severity));
         self.good = self.findings.iter().all(|it| it.severity == Severity::Note);
     }
 }
