@@ -58,6 +58,8 @@ impl Client {
     /// A URL is invalid, the list is empty, or a node is listed twice. Nothing is sent, so the call succeeds even if
     /// nodes are down.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Client;
     ///
@@ -74,6 +76,8 @@ impl Client {
     ///
     /// # Errors
     /// As for [`Client::open`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::Client;
@@ -92,6 +96,8 @@ impl Client {
     /// # Errors
     /// A setting is invalid. The error names it, its value, its origin and the fix. Nothing is
     /// sent.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
@@ -151,6 +157,8 @@ impl Client {
     /// One if all locks are free, occasionally two. If one lock is held: the round trips to acquire that lock, and one
     /// or two for the remaining locks.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -187,6 +195,8 @@ impl Client {
     /// One or two while at least half of the permits are free, and more when few are. A caller that waits for a permit
     /// is woken by a release, and also reads the permits regularly.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -217,6 +227,8 @@ impl Client {
     ///
     /// # Round trips
     /// None. The call only queries the client's own thread.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -265,6 +277,8 @@ impl Client {
     ///
     /// # Cancel safety
     /// The client is closed from the first poll on; a drop only stops the waiting.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -30,6 +30,8 @@ impl Client {
     /// One read on each node, and only a quorum is awaited. Without a quorum it takes about one
     /// `node_timeout`, plus the time limit for connecting while a node is not connected.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

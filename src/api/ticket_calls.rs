@@ -33,6 +33,8 @@ impl Client {
     /// Two on Redis: a read of the fencing token that `detach` stored, and an extension that does not restore missing
     /// keys. If no token is stored, the extension also reads the fencing register, which has the highest token granted.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -81,6 +83,8 @@ impl Client {
     /// # Round trips
     /// Two: a read of the fencing token that `detach` stored, and the extension.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -119,6 +123,8 @@ impl Client {
     ///
     /// # Round trips
     /// One.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -26,6 +26,8 @@ impl Config {
     /// # Errors
     /// As for [`Config::with_env`], and if `QUORUMLOCK_NODES` is not set.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///
@@ -57,6 +59,8 @@ impl Config {
     /// # Errors
     /// A value that cannot be read.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///
@@ -74,6 +78,8 @@ impl Config {
     ///
     /// # Errors
     /// As for [`Config::with_env`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::Config;

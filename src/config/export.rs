@@ -23,6 +23,8 @@ impl Config {
     /// As for [`Config::validate`], and a value from code that a file cannot express, such as a
     /// fraction of a millisecond.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///

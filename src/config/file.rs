@@ -25,6 +25,8 @@ impl Config {
     /// The TOML is invalid or larger than 1 MiB, a key is unknown, or a value cannot be read. An error in the text
     /// names its line, and for an unknown key the setting that was most likely meant.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///
@@ -53,6 +55,8 @@ impl Config {
     ///
     /// # Errors
     /// As for [`Config::from_toml`], and if the file cannot be read.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::Config;
@@ -84,6 +88,8 @@ impl Config {
     ///
     /// # Errors
     /// As for [`Config::from_file`], and if the file has no such table.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::Config;

@@ -31,6 +31,8 @@ impl Config {
     /// # Errors
     /// As for [`Config::validate`].
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///

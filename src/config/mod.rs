@@ -138,6 +138,8 @@ impl Config {
     /// # Errors
     /// An error becomes the node's [`Fault`](crate::Fault), and its text appears in errors and logs.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -183,6 +185,8 @@ impl Config {
     /// An error becomes the node's [`Fault`](crate::Fault) of the kind `Auth`. Its text appears in
     /// errors and logs, so put no secret there.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::{Config, Credentials};
     ///
@@ -209,6 +213,8 @@ impl Config {
     ///
     /// # Errors
     /// The first setting that cannot be used.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::Config;
@@ -268,6 +274,8 @@ impl Config {
     /// # Errors
     /// A value that cannot be read, or no setting of that name.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///
@@ -291,6 +299,8 @@ impl Config {
     /// # Errors
     /// The text is not a duration, or is ambiguous, like `10` or `5M`.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::Config;
     ///
@@ -308,6 +318,8 @@ impl Config {
     ///
     /// # Errors
     /// As for [`Config::validate`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::{Config, Origin};

@@ -42,6 +42,8 @@ impl Config {
     /// A setting cannot be copied: certificates that were loaded into the `redis` client, or TLS without the feature
     /// `tls`. For certificates, see [`Node::ca_file`].
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::{Client, Config};
     ///
@@ -61,6 +63,8 @@ impl Config {
     ///
     /// # Errors
     /// As for [`Config::from_redis`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::{Client, Config};

@@ -16,6 +16,8 @@ impl Cluster {
     /// # Panics
     /// If `client` is not a client of this cluster.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::testing::Cluster;
     ///
@@ -49,6 +51,8 @@ impl Cluster {
     ///
     /// # Panics
     /// If `client` is not a client of this cluster.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use quorumlock::{Loss, testing::Cluster};

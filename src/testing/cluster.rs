@@ -83,6 +83,8 @@ impl Cluster {
     /// # Panics
     /// Outside a tokio runtime.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use std::time::Duration;
     /// use quorumlock::testing::Cluster;
@@ -145,6 +147,8 @@ impl Cluster {
     ///
     /// # Errors
     /// If a setting is invalid.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;

@@ -81,6 +81,8 @@ impl Client {
     /// # Round trips
     /// One. With `plain_keys`, one more if a key is left alone.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

@@ -26,6 +26,8 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future has no effect.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -69,6 +71,8 @@ impl Client {
     ///
     /// # Guarantee
     /// No client gets the lock for the duration `left`, measured on the nodes' clocks, minus the drift allowance.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

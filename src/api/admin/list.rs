@@ -103,6 +103,8 @@ impl Client {
     /// A complete listing has every lock that was held throughout the call. Locks that were acquired or released during
     /// the call may be missing.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

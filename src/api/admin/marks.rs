@@ -121,6 +121,8 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future ends the search.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

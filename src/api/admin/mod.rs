@@ -73,6 +73,8 @@ impl Client {
     /// # Round trips
     /// One. On Redis, a second one names the clients of a held lock.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

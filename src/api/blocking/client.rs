@@ -36,6 +36,8 @@ impl Client {
     /// # Errors
     /// A URL is invalid, the list is empty, or a node is listed twice.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use quorumlock::blocking::Client;
     ///
@@ -52,6 +54,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::open`].
     ///
+    /// # Examples
+    ///
     /// ```
     /// let client = quorumlock::blocking::Client::open_url("redis://localhost")?;
     /// # Ok::<(), quorumlock::ConfigError>(())
@@ -64,6 +68,8 @@ impl Client {
     ///
     /// # Errors
     /// A setting is invalid. The error names it, its value, its origin and the fix.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
@@ -144,6 +150,8 @@ impl Client {
     /// [`AttachError::Lost`] if the lease has ended. [`AttachError::Unavailable`] if no quorum
     /// answered; the ticket stays valid then. See [`Client::attach`](crate::Client::attach).
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # (|| {
@@ -184,6 +192,8 @@ impl Client {
     /// # Errors
     /// Fewer than a quorum of nodes are both reachable and allowed to vote, or the client is closed.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")]
     /// assert!(quorumlock::blocking::Client::in_memory(3).ready().is_ok());
@@ -198,6 +208,8 @@ impl Client {
     ///
     /// # Errors
     /// Some releases were not confirmed by a quorum. Their keys expire with their TTL.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

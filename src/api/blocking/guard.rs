@@ -193,6 +193,8 @@ impl Guard {
     /// # Errors
     /// As for [`Guard::extend`](crate::Guard::extend).
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # (|| {
@@ -209,6 +211,8 @@ impl Guard {
     ///
     /// # Errors
     /// As for [`Guard::extend`], and [`ExtendError::Invalid`] for a TTL that cannot be used.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -230,6 +234,8 @@ impl Guard {
     ///
     /// # Errors
     /// As for the async call: [`ExtendError::Unconfirmed`], [`ExtendError::Lost`], [`ExtendError::Invalid`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -254,6 +260,8 @@ impl Guard {
     /// # Errors
     /// As for [`Guard::detach`](crate::Guard::detach).
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// let lock = quorumlock::blocking::Client::in_memory(3).lock("seat/12a");
@@ -272,6 +280,8 @@ impl Guard {
     /// # Errors
     /// As for [`Guard::release`](crate::Guard::release): the lock was lost earlier, or the release was not confirmed in
     /// time.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

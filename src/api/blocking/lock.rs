@@ -44,6 +44,8 @@ impl Lock {
     /// # Guarantee
     /// As for [the async call](crate::Lock::acquire): check [`Guard::is_held`] before each step that matters.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # (|| {
@@ -62,6 +64,8 @@ impl Lock {
     ///
     /// # Errors
     /// The same errors as [`Lock::acquire`], within the time limit of [the async call](crate::Lock::try_acquire).
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -85,6 +89,8 @@ impl Lock {
     ///
     /// # Errors
     /// As for [the async call](crate::Lock::run). After [`RunError::Lost`] the result of the work is discarded.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -244,6 +250,8 @@ impl Lock {
     ///
     /// # Errors
     /// A setting of this lock is invalid.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::time::Duration;

@@ -23,6 +23,8 @@ impl Guard {
     /// # Round trips
     /// One, after any extension in progress has finished.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -48,6 +50,8 @@ impl Guard {
     ///
     /// # Cancel safety
     /// As for [`Guard::extend`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
@@ -94,6 +98,8 @@ impl Guard {
     ///
     /// # Round trips
     /// As for [`Guard::extend`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

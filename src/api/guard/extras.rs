@@ -112,6 +112,8 @@ impl Guard {
     /// One if `minimum` is longer than [`Guard::remaining`], and otherwise none. A few more if a node that answers
     /// lacks the key, as for [`Guard::detach`].
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

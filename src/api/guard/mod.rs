@@ -134,6 +134,8 @@ impl Guard {
     /// Tasks of one client that hand a lock over to each other share one grant. Their tokens increase with each
     /// handover, and are all below the token of the next grant.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -200,6 +202,8 @@ impl Guard {
     /// # Cancel safety
     /// Dropping the future has no effect.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -252,6 +256,8 @@ impl Guard {
     /// One, which stores the fencing token for `attach` to verify. If the nodes do not answer within
     /// `node_timeout`, the ticket is returned all the same. Before that, the call briefly waits until the key is on all
     /// nodes that answer, which can take a few more after a contested acquisition.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -35,6 +35,8 @@ impl Guard {
     /// # Round trips
     /// One. None if the lock is lost already, or is handed over.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

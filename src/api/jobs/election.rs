@@ -40,6 +40,8 @@ impl Leader {
     /// # Cancel safety
     /// The value is published even if the future is dropped after its first poll.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -90,6 +92,8 @@ impl Lock {
     ///
     /// # Cancel safety
     /// Dropping the future drops the work and resigns.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -43,6 +43,8 @@ impl Lock {
     /// # Cancel safety
     /// Dropping the future has no effect.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -79,6 +81,8 @@ impl Lock {
     ///
     /// # Round trips
     /// None on a hit.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

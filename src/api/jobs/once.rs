@@ -265,6 +265,8 @@ impl Job {
     /// # Cancel safety
     /// As for [`Job::run`].
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -401,6 +403,8 @@ impl Job {
     ///
     /// # Cancel safety
     /// With [`Job::mark_first`] the tick may be marked already. Otherwise dropping the future counts as a failed run.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -76,6 +76,8 @@ impl Client {
     /// The name is invalid, the client is closed, or its thread cannot be started. Failing nodes are
     /// reported as [`Leadership::Unknown`].
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

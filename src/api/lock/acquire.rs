@@ -55,6 +55,8 @@ impl Lock {
     /// exceptions](crate#guarantees). A process that is paused may wake up after that: check
     /// [`Guard::is_held`] before each step that matters.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -96,6 +98,8 @@ impl Lock {
     /// remaining time. A semaphore or [`Lock::any`] requests twice as many locks in each batch as in the previous one,
     /// which makes twenty round trips if all of a thousand permits are held. A set with some free locks and one held
     /// lock takes three.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")] {

@@ -36,6 +36,8 @@ impl Lock {
     /// [`Guard::extend_to`]: crate::Guard::extend_to
     /// [`Guard::remaining`]: crate::Guard::remaining
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

@@ -131,6 +131,8 @@ impl Lock {
     /// # Errors
     /// A setting of this lock is invalid.
     ///
+    /// # Examples
+    ///
     /// ```
     /// use std::time::Duration;
     /// use quorumlock::Client;

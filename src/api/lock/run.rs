@@ -26,6 +26,8 @@ impl Lock {
     /// # Round trips
     /// Those of [`Lock::acquire`], and one for the release.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -63,6 +65,8 @@ impl Lock {
     ///
     /// # Cancel safety
     /// Dropping the future, or aborting its task, drops the work and releases the lock.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # #[cfg(feature = "test-util")]

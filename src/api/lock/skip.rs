@@ -52,6 +52,8 @@ impl Lock {
     /// # Round trips
     /// Those of [`Lock::acquire`], and one more after a refusal.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {

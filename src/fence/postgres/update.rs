@@ -199,7 +199,7 @@ impl<'a> Update<'a> {
     /// The row's token never decreases, and no update is lost, as long as every writer of these columns uses the same
     /// conditions.
     ///
-    /// # Example
+    /// # Examples
     /// See [`Update`].
     pub async fn execute(&self, client: &impl GenericClient) -> Result<(), UpdateError> {
         let fence = match self.fence {

@@ -76,6 +76,8 @@ impl Client {
     /// # Round trips
     /// Those of [`Client::check`] once a second, and after the five seconds also those of [`Client::list`].
     ///
+    /// # Examples
+    ///
     /// ```no_run
     /// # async fn example(client: quorumlock::Client) -> Result<(), quorumlock::AcquireError> {
     /// let report = client.check_restart(std::time::Duration::from_secs(300)).await?;

@@ -48,6 +48,8 @@ impl Client {
     /// done marks of jobs, takes up to another
     /// second.
     ///
+    /// # Examples
+    ///
     /// ```
     /// # #[cfg(feature = "test-util")] {
     /// # futures::executor::block_on(async {
@@ -69,6 +71,8 @@ impl Client {
     ///
     /// # Cancel safety
     /// Dropping the future ends the measurement.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), quorumlock::ConfigError> {

@@ -47,6 +47,8 @@ impl Client {
     /// # Round trips
     /// About a hundred to each node.
     ///
+    /// # Examples
+    ///
     /// ```no_run
     /// # async fn example(client: quorumlock::Client) -> Result<(), quorumlock::AcquireError> {
     /// let report = client.check_drift(std::time::Duration::from_secs(10)).await?;
