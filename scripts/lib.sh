@@ -2,6 +2,8 @@
 # What the other scripts share. Answers go to stdout, and what a person should read to stderr.
 # Written for bash 3.2, which macOS still ships.
 
+# With CDPATH, cd may choose another directory, and prints its choice.
+unset CDPATH
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 # Programs that a script fetched. `cargo clean` takes them away with the rest.

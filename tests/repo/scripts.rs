@@ -43,6 +43,12 @@ fn simultaneous_scripts_install_their_tools_once() {
     assert_prints(script, "found\nfound\nruff\nnextest\n");
 }
 
+#[test]
+fn root_is_found_despite_cdpath() {
+    let script = r#"export CDPATH=. && . scripts/lib.sh && [ "$ROOT" -ef . ] && echo found"#;
+    assert_prints(script, "found\n");
+}
+
 fn assert_prints(script: &str, expected: &str) {
     let output = Command::new("bash")
         .args(["-c", script])

@@ -42,6 +42,8 @@ impl Live {
         programs.splice(0..0, named);
         let start = |program| {
             let mut server = Command::new(program);
+            // Redis 7.2 and newer refuse to start under a locale that is not installed.
+            server.env("LC_ALL", "C");
             server.args(["--port", "0", "--unixsocket", "socket", "--save", ""]);
             server.args(options).current_dir(&dir).stdout(Stdio::null());
             server.spawn().ok()

@@ -309,6 +309,8 @@ impl Server {
 
     fn command(&self) -> Command {
         let mut command = Command::new(server_program());
+        // Redis 7.2 and newer refuse to start under a locale that is not installed.
+        command.env("LC_ALL", "C");
         if let Some(config) = &self.options.sentinel {
             // A sentinel keeps its state in this file, so a restart must not replace it.
             let file = self.dir.path().join("sentinel.conf");
