@@ -18,21 +18,27 @@ die() {
     exit "${2:-1}"
 }
 
+# usage_exit ARGUMENT: answers --help with the script's function `usage`, and refuses any other argument.
+usage_exit() {
+    case $1 in -h | --help) usage && exit ;; esac
+    die "unexpected argument: $1 (see $0 --help)" 2
+}
+
 # Prints the path of cargo. A shell that was open while rustup ran has it outside PATH.
 find_cargo() {
     command -v "${CARGO:-cargo}" || command -v "${CARGO_HOME:-$HOME/.cargo}/bin/cargo" ||
         die "cargo was not found: install Rust (https://rustup.rs), then run this again"
 }
 
+# Goes to the root and sets CARGO. That cargo may stand outside PATH, where it looks for its companions.
+enter_workspace() {
+    cd "$ROOT" && CARGO=$(find_cargo) || exit
+    export CARGO PATH=${CARGO%/*}:$PATH
+}
+
 # Prints the directory that cargo builds into.
 target_dir() {
     "$1" metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
-}
-
-# features_but NAME...: all public features of the manifest but these and `default`, in one line.
-features_but() {
-    sed -n '/^\[features\]/,/^\[[^f]/s/^\([a-z][a-z0-9_-]*\) *=.*/\1/p' "$ROOT/Cargo.toml" |
-        grep -vx -e default "${@/#/-e}" | paste -sd, -
 }
 
 # Prints the image of the nodes in docker-compose.yml.
