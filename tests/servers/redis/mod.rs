@@ -13,7 +13,7 @@ mod fencing;
 mod in_memory_twin;
 mod inspect;
 mod loss;
-pub mod matrix;
+mod matrix;
 pub mod nodes;
 mod plain_keys;
 mod queue_twin;

@@ -8,7 +8,6 @@ use super::history::{History, How, Notes};
 use super::linearizability::{Promise, Violation, What, check};
 use super::nemesis::{NODES, Scene};
 use super::worker::{NAME, TTL, WORKER, leave, look, token};
-use crate::redis::matrix::clock::Clock;
 use support::helpers::*;
 use support::*;
 
@@ -65,7 +64,7 @@ fn history_is_linearizable_under_faults() {
 
 #[test]
 fn tokens_increase_despite_clock_jumps() {
-    let clocks = (0..NODES).map(|_| Clock::new()).collect();
+    let clocks = (0..NODES).map(|_| ServerClock::default()).collect();
     let book = Book::new();
     let mut scene = Scene::new(WORKER, 4, book.path(), Some(clocks));
     scene.run_until(span(), |scene| {

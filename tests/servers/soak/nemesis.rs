@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::redis::matrix::clock::Clock;
 use support::helpers::*;
 use support::*;
 
@@ -34,7 +33,7 @@ enum Cure {
 pub struct Scene {
     pub cluster: Cluster,
     pub proxies: Vec<Proxy>,
-    clocks: Option<Vec<Clock>>,
+    clocks: Option<Vec<ServerClock>>,
     /// The path of the test that the workers run.
     job: &'static str,
     notes: PathBuf,
@@ -54,7 +53,7 @@ impl Scene {
         job: &'static str,
         workers: usize,
         notes: PathBuf,
-        clocks: Option<Vec<Clock>>,
+        clocks: Option<Vec<ServerClock>>,
     ) -> Scene {
         let cluster = Cluster::with(NODES, |node, server| {
             let server = server.aof(true);

@@ -13,6 +13,7 @@ pub mod fuzz;
 pub mod helpers;
 pub mod nodes;
 
+mod clock;
 mod cluster;
 mod cluster_probe;
 mod etcd;
@@ -36,6 +37,7 @@ mod stub_reply;
 mod witness;
 mod zookeeper;
 
+pub use clock::{ServerClock, running_fast};
 pub use cluster::Cluster;
 pub use cluster_probe::{ClusterProbe, Owner};
 pub use etcd::Etcd;

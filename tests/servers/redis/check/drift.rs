@@ -5,9 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorumlock::admin::DriftVerdict;
 use quorumlock::{Client, Config, Loss};
-use support::Cluster;
-
-use crate::redis::matrix::clock::running_fast;
+use support::{Cluster, running_fast};
 
 const SPAN: Duration = Duration::from_secs(5);
 

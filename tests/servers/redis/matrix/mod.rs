@@ -5,7 +5,6 @@
 //! rival, and `rolling.rs` a rolling restart under load.
 
 mod cell;
-pub mod clock;
 mod expected;
 mod fault;
 mod grid;

@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 use quorumlock::{Client, Config, RestartGuard};
 use tokio::task::spawn_blocking;
 
-use super::clock::Clock;
 use super::fault::Fault;
-use support::{Cluster, ClusterProbe, Probe, Proxy, Reply, Server, eventually};
+use support::{Cluster, ClusterProbe, Probe, Proxy, Reply, Server, ServerClock, eventually};
 
 pub const NODES: usize = 5;
 
@@ -32,7 +31,7 @@ const OF_AGE: Duration = RESTART_DELAY.saturating_add(Duration::from_millis(200)
 pub struct Site {
     cluster: Cluster,
     proxies: Vec<Proxy>,
-    clocks: Vec<Clock>,
+    clocks: Vec<ServerClock>,
     /// The offset of a healthy clock from real time, in seconds.
     base: i64,
     /// Connections that were opened before any password change, and so stay authenticated.
@@ -46,7 +45,7 @@ impl Site {
     /// computes the age of the node's data.
     pub async fn start() -> Site {
         let start = || {
-            let clocks: Vec<_> = (0..NODES).map(|_| Clock::new()).collect();
+            let clocks: Vec<_> = (0..NODES).map(|_| ServerClock::default()).collect();
             let cluster = Cluster::with(NODES, |node, server| clocks[node].of(server.aof(true)));
             (clocks, cluster)
         };

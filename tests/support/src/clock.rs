@@ -4,13 +4,15 @@
 //! initialized. `clock.c` is a minimal replacement.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
-use support::ServerBuilder;
+use super::ServerBuilder;
 
 /// Compiles `clock.c` on the first call, and returns the path of the preload library.
 fn library() -> &'static PathBuf {
@@ -18,10 +20,7 @@ fn library() -> &'static PathBuf {
     let (_, library) = BUILT.get_or_init(|| {
         let dir = tempfile::tempdir().expect("a directory");
         let library = dir.path().join("clock.so");
-        let source = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/servers/redis/matrix/clock.c"
-        );
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src/clock.c");
         let built = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])
             .arg(&library)
@@ -41,18 +40,20 @@ pub fn running_fast(server: ServerBuilder, millionths: i32) -> ServerBuilder {
 }
 
 /// The clock of one server.
-pub struct Clock {
+pub struct ServerClock {
     dir: TempDir,
 }
 
-impl Clock {
-    pub fn new() -> Clock {
+impl Default for ServerClock {
+    fn default() -> ServerClock {
         let dir = tempfile::tempdir().expect("a directory");
-        let clock = Clock { dir };
+        let clock = ServerClock { dir };
         fs::write(clock.file(), 0i64.to_ne_bytes()).expect("a file for the clock");
         clock
     }
+}
 
+impl ServerClock {
     fn file(&self) -> PathBuf {
         self.dir.path().join("offset")
     }
@@ -65,9 +66,17 @@ impl Clock {
 
     /// Sets the clock's offset from real time, in seconds.
     pub fn set(&self, seconds: i64) {
-        use std::os::unix::fs::FileExt;
+        self.write(seconds * 1_000_000);
+    }
+
+    /// Sets the clock ahead of real time, to the microsecond.
+    pub fn set_ahead(&self, offset: Duration) {
+        self.write(offset.as_micros() as i64);
+    }
+
+    fn write(&self, micros: i64) {
         let file = fs::OpenOptions::new().write(true).open(self.file());
-        let written = file.and_then(|file| file.write_all_at(&seconds.to_ne_bytes(), 0));
+        let written = file.and_then(|file| file.write_all_at(&micros.to_ne_bytes(), 0));
         written.expect("the clock's file");
     }
 }
