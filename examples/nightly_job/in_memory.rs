@@ -24,34 +24,34 @@ pub async fn run() -> Result<(), Box<dyn Error>> {
     if !matches!(second.try_acquire().await, Err(AcquireError::Contended(_))) {
         return Err("worker 2 was not told that the lock is held".into());
     }
-    say("worker 1 has the job, and worker 2 is refused");
+    say("Worker 1 gets the lock, and worker 2 is refused.");
 
     nodes.crash(&workers[0]);
-    say("worker 1 crashes");
+    say("Worker 1 crashes.");
     let guard = second.acquire().await?;
     if guard.fencing_token() <= crashed.fencing_token() {
         return Err("the fencing token did not grow".into());
     }
-    say("worker 2 takes over, with a larger fencing token");
+    say("Worker 2 takes over, with a larger fencing token.");
 
     nodes.node(0).kill();
     nodes.node(1).kill();
-    say("nodes 1 and 2 are killed");
+    say("Nodes 1 and 2 are killed.");
     sleep(TTL + TTL / 2).await;
     if !guard.is_held() {
         return Err("worker 2 lost the lock although three nodes are up".into());
     }
-    say("worker 2 is still at work, more than a lease later");
+    say("Worker 2 still runs the job, and extends its lock on the other three nodes.");
 
     nodes.node(2).kill();
-    say("node 3 is killed, which leaves no majority");
+    say("Node 3 is killed. The two remaining nodes are not a majority.");
     let lost = timeout(2 * TTL, guard.lost()).await;
     lost.map_err(|_| "worker 2 kept the lock without a majority")?;
-    say("worker 2 has lost the lock, and stops");
+    say("Worker 2 has lost the lock, and stops the job.");
 
     (0..3).for_each(|index| nodes.node(index).restart_empty());
-    say("the three nodes come back empty, and must wait for their votes");
+    say("The three nodes come back empty. They do not count until all earlier locks have expired.");
     third.acquire().await?.release().await?;
-    say("worker 3 gets the job, and finishes it");
+    say("Worker 3 gets the lock, and finishes the job.");
     Ok(())
 }

@@ -45,7 +45,7 @@ async fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("\nNot as it should be: {failure}");
+            eprintln!("\nThe demo failed: {failure}");
             ExitCode::FAILURE
         }
     }

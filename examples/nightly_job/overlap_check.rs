@@ -89,7 +89,7 @@ impl OverlapCheck {
             if first.to.is_none_or(|end| second.from < end) {
                 let (first, second) = (first.worker + 1, second.worker + 1);
                 return Err(format!(
-                    "workers {first} and {second} were at work together"
+                    "workers {first} and {second} ran the job at the same time"
                 ));
             }
         }

@@ -39,7 +39,7 @@ pub async fn run() -> Result<(), String> {
         witness: OverlapCheck::default(),
         nodes,
     };
-    scenario.say("three workers start; five nodes are up");
+    scenario.say("Five nodes are up. Three workers start, and compete for one lock.");
     let first = named("one worker wins", scenario.one_wins().await)?;
     let second = named(
         "another takes over",
@@ -71,7 +71,10 @@ struct Scenario {
 impl Scenario {
     async fn one_wins(&mut self) -> Result<usize, String> {
         let (worker, _) = self.somebody_wins(SLACK).await?;
-        self.say(&format!("worker {} has the job", worker + 1));
+        self.say(&format!(
+            "Worker {} gets the lock, and runs the job.",
+            worker + 1
+        ));
         self.stays_at_work(worker, Duration::from_millis(1500))
             .await?;
         Ok(worker)
@@ -86,7 +89,7 @@ impl Scenario {
         let left = lease_ends.saturating_sub(killed).as_secs_f64();
         let dead_name = dead + 1;
         self.say(&format!(
-            "worker {dead_name} is killed (SIGKILL), with {left:.1} s of its lease left"
+            "Worker {dead_name} is killed with SIGKILL. Its lock is valid for another {left:.1} s."
         ));
         let (worker, won) = self.somebody_wins(TTL + RETRY + SLACK).await?;
         if worker == dead || won < lease_ends {
@@ -97,23 +100,23 @@ impl Scenario {
         }
         let after = (won - lease_ends).as_secs_f64();
         self.say(&format!(
-            "worker {} takes over, {after:.1} s after the end of that lease",
+            "Worker {} takes over, {after:.1} s after that lock expired.",
             worker + 1
         ));
         self.workers.restart(dead)?;
         self.say(&format!(
-            "worker {dead_name} is started again, and waits like the others"
+            "Worker {dead_name} is restarted, and waits for the lock."
         ));
         Ok(worker)
     }
 
     async fn two_nodes_die(&mut self, worker: usize) -> Result<(), String> {
         self.nodes.kill(&["1", "2"]).await?;
-        self.say("nodes 1 and 2 are killed");
+        self.say("Nodes 1 and 2 are killed.");
         self.stays_at_work(worker, TTL + TTL / 2).await?;
         let name = worker + 1;
         self.say(&format!(
-            "worker {name} is still at work, more than a lease later"
+            "Worker {name} still runs the job, and extends its lock on the other three nodes."
         ));
         Ok(())
     }
@@ -126,7 +129,7 @@ impl Scenario {
             self.workers.restart(waiter)?;
             let name = waiter + 1;
             self.say(&format!(
-                "worker {name} starts anew while two nodes are down"
+                "Worker {name} is restarted while two nodes are down."
             ));
         }
         // Keep the lock held until the new workers have had time to connect.
@@ -140,7 +143,7 @@ impl Scenario {
         let both = |who: usize, news: &WorkerEvent| {
             match news.what {
                 EventKind::Done if who == worker => {
-                    say(began, &format!("worker {} is done, and lets go", who + 1));
+                    say(began, &format!("Worker {} releases the lock.", who + 1));
                     done = true;
                 }
                 EventKind::Won(_) => next = Some(who),
@@ -151,7 +154,7 @@ impl Scenario {
         let within = RETRY + SLACK;
         let next = self.wait_for("the next winner", within, both).await?;
         self.say(&format!(
-            "worker {} takes the next one, from three nodes",
+            "Worker {} gets the lock from the three remaining nodes, and runs the job.",
             next + 1
         ));
         self.stays_at_work(next, Duration::from_millis(800)).await?;
@@ -160,7 +163,7 @@ impl Scenario {
 
     async fn third_node_dies(&mut self, holder: usize) -> Result<(), String> {
         self.nodes.kill(&["3"]).await?;
-        self.say("node 3 is killed: two of five are left, which is no quorum");
+        self.say("Node 3 is killed. The two remaining nodes are not a majority.");
         let budget = WAIT + NODE_TIMEOUT;
         let mut lost = false;
         let mut told = [false; WORKERS];
@@ -173,26 +176,28 @@ impl Scenario {
                 _ => None,
             };
             match self
-                .wait_for("a word from each worker", within, wanted)
+                .wait_for("a report from each worker", within, wanted)
                 .await?
             {
                 (who, EventKind::Lost { spare, why }) if who == holder => {
                     lost = true;
                     let spare = spare.as_millis();
                     self.say(&format!(
-                        "worker {} stops, {spare} ms before its keys could run out: {why}",
+                        "Worker {} stops the job {spare} ms before its lock can expire: {why}.",
                         who + 1
                     ));
                 }
                 (who, EventKind::Unavailable { after, why }) => {
                     if after > budget + SLACK {
                         let who = who + 1;
-                        return Err(format!("worker {who} heard of it only after {after:.2?}"));
+                        return Err(format!(
+                            "worker {who} noticed the outage only after {after:.2?}"
+                        ));
                     }
                     if !std::mem::replace(&mut told[who], true) {
                         let (who, after) = (who + 1, after.as_secs_f64());
                         self.say(&format!(
-                            "worker {who}: Unavailable after {after:.2} s, {why}"
+                            "Worker {who} gets the error Unavailable after {after:.2} s, because {why}."
                         ));
                     }
                 }
@@ -201,7 +206,7 @@ impl Scenario {
         }
         match self.witness.at_work() {
             None => Ok(()),
-            Some(who) => Err(format!("worker {} is at work without a quorum", who + 1)),
+            Some(who) => Err(format!("worker {} runs the job without a quorum", who + 1)),
         }
     }
 
@@ -210,7 +215,7 @@ impl Scenario {
         self.nodes.restart(&["1", "2", "3"]).await?;
         let delay = restart_delay();
         self.say(&format!(
-            "nodes 1, 2 and 3 are back; they may have forgotten leases, so they have no vote for {} s",
+            "Nodes 1, 2 and 3 are back. They may have forgotten a lock, so they do not count for {} s.",
             delay.as_secs()
         ));
         let (worker, won) = self.somebody_wins(delay + RETRY + SLACK).await?;
@@ -218,7 +223,10 @@ impl Scenario {
         if waited < delay {
             return Err(format!("a restarted node had a vote after {waited:.1?}"));
         }
-        self.say(&format!("worker {} has the job", worker + 1));
+        self.say(&format!(
+            "Worker {} gets the lock, and runs the job.",
+            worker + 1
+        ));
         self.stays_at_work(worker, Duration::from_millis(500))
             .await?;
         Ok(worker)
@@ -229,13 +237,13 @@ impl Scenario {
         let done =
             |who, news: &WorkerEvent| (who == worker && news.what == EventKind::Done).then_some(());
         self.wait_for("the end of the report", SLACK, done).await?;
-        self.say(&format!("worker {} is done", worker + 1));
+        self.say(&format!("Worker {} finishes the job.", worker + 1));
         let began = self.began;
         self.workers.go_home().await?;
         let shifts = self.witness.verdict()?;
         say(
             began,
-            &format!("{shifts} times somebody was at work, and never two together"),
+            &format!("The job ran {shifts} times, and never on two workers at once."),
         );
         Ok(())
     }
