@@ -64,6 +64,17 @@ impl Client {
     /// recently restarted node that has no key. If those nodes could change the result, the state is
     /// [`LockState::Unknown`](crate::LockState::Unknown), never `Free`.
     ///
+    /// # Names of clients
+    /// A holder publishes its `client_name`, host and process after about five seconds. On Redis, readers do so too,
+    /// and so do clients that have waited for ten seconds. A name can be missing or out of date in these cases:
+    ///
+    /// - A lock lists at most eight readers and eight waiters. One client reports at most eight locks that it reads,
+    ///   and eight that it waits for. A wait for a semaphore is shown only at permit 0.
+    /// - A detached lease may still show the client that detached it.
+    /// - For an attached lease, and for every lock on PostgreSQL, etcd and ZooKeeper, the name is stored in place of a
+    ///   label. A client writes at most 320 such names a second. If the application has set a label of its own, those
+    ///   three stores show no name, and Redis shows it within the limits for readers.
+    ///
     /// # Errors
     /// The resource name is empty, or longer than 64 KiB.
     ///
