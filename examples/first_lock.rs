@@ -9,14 +9,7 @@ use std::time::Duration;
 use quorumlock::{Client, Config, RestartGuard};
 
 #[tokio::main]
-async fn main() {
-    if let Err(error) = report().await {
-        eprintln!("{error}");
-        std::process::exit(1);
-    }
-}
-
-async fn report() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let nodes = [std::env::var("QUORUMLOCK_NODES").map_err(|_| "set QUORUMLOCK_NODES")?];
     let client = Client::with_config(Config::new(nodes).restart_guard(RestartGuard::TrustAof))?;
     if let Err(why) = client.ready().await {
