@@ -1,15 +1,15 @@
-# Five independent nodes: no replication and no shared volume, so that each has a vote of its own.
+# Five independent nodes. They share no volume and do not replicate each other, so each can fail alone.
 #
-#   docker compose up -d --wait      brings them up on 127.0.0.1:7101 to 7105
-#   scripts/cluster kill 1 2         breaks them; scripts/cluster --help knows more
-#   scripts/cluster down             ends them and any workers, and removes their data
+#   docker compose up -d --wait      starts the nodes on 127.0.0.1:7101 to 7105
+#   scripts/cluster kill 1 2         kills two nodes; scripts/cluster --help lists other faults
+#   scripts/cluster down             stops the nodes and any workers, and removes their data
 #
-# With "docker compose up worker" three workers compete for one job on them.
-# "docker compose up sentinel" and "docker compose up sharded" start the other kinds of set-up.
+# "docker compose up worker" adds three workers that compete for one job.
+# "docker compose up sentinel" starts a Sentinel set-up, and "docker compose up sharded" starts a cluster.
 x-node: &node
   image: valkey/valkey:8.1.10-alpine
-  # A lock must outlive a crash of its node, hence the append-only file. Every eviction policy but
-  # noeviction may drop a lock that is held. The ports are open to this machine only, hence no password.
+  # The append-only file keeps a node's locks over a restart. Every eviction policy but noeviction may drop a
+  # held lock. There is no password, because the ports are open only to this machine.
   command: >-
     valkey-server --appendonly yes --appendfsync everysec --save "" --maxmemory-policy noeviction
     --protected-mode no
@@ -20,8 +20,8 @@ x-node: &node
     timeout: 2s
     retries: 5
 
-# Sentinels and cluster members tell clients each other's addresses, which must be the same inside and outside. So the
-# six servers of such a set-up share one container, and its ports are published under their own numbers.
+# Sentinels and cluster members tell clients each other's addresses, which must be the same inside and outside Docker.
+# So the six servers of such a set-up share one container, and its ports are published under their own numbers.
 x-six-servers: &six-servers
   image: valkey/valkey:8.1.10-alpine
   init: true
@@ -72,12 +72,12 @@ services:
     environment: { KIND: sharded, BASE: "7301" }
     ports: ["127.0.0.1:7301-7306:7301-7306"]
 
-  # One of the three has the job. Break things, and watch who goes on with it:
+  # One of the three workers runs the job at a time. Try these faults, and watch the workers' output:
   #
-  #   docker kill ID                        a worker: another takes over within 3 s
-  #   scripts/cluster kill 1 2              two nodes: work goes on
-  #   scripts/cluster kill 3                a third: the job is stopped, since there is no quorum
-  #   scripts/cluster restart 1 2 3         after 7 s a worker has the job again
+  #   docker kill ID                   If you kill the active worker, another takes over within 3 s.
+  #   scripts/cluster kill 1 2         With two nodes down, the job goes on.
+  #   scripts/cluster kill 3           With a third node down there is no majority, so the job is stopped.
+  #   scripts/cluster restart 1 2 3    The nodes return with their data and count at once, so the job runs again.
   worker:
     profiles: [demo]
     build: { context: ., dockerfile: crates/cli/Dockerfile }
