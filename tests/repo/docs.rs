@@ -7,13 +7,13 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The path and the text of each Markdown page in docs/, and of the page on adding a store.
+/// The path and the text of each Markdown page in docs/, and of the pages on adding a store and on cron.
 fn pages() -> Vec<(PathBuf, String)> {
     let pages = fs::read_dir(root().join("docs")).unwrap();
     let pages = pages.map(|page| page.unwrap().path());
     let pages = pages.filter(|path| path.extension().is_some_and(|end| end == "md"));
     pages
-        .chain([root().join(".github/ADDING_A_STORE.md")])
+        .chain([".github/ADDING_A_STORE.md", "examples/crontab.md"].map(|page| root().join(page)))
         .map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
         .collect()
 }
@@ -257,4 +257,43 @@ fn quoted_log_lines_exist_in_the_source() {
         }
     }
     assert!(quoted >= 5, "the lines are not read");
+}
+
+/// The headings other than "Examples" under which the documentation of an item in `source` has an example.
+fn headings_over_stray_examples(source: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    let mut heading = None;
+    let mut in_code = false;
+    for line in source.lines() {
+        let Some(text) = line.trim().strip_prefix("///").map(str::trim) else {
+            heading = None;
+            continue;
+        };
+        if let Some(language) = text.strip_prefix("```") {
+            in_code = !in_code;
+            if in_code && !["text", "toml", "sql"].contains(&language) {
+                found.extend(heading.filter(|title| *title != "Examples"));
+            }
+        } else if !in_code {
+            heading = text.strip_prefix("# ").or(heading);
+        }
+    }
+    found
+}
+
+/// Without a heading of its own, an example reads as part of the section before it, such as "Errors".
+#[test]
+fn api_examples_have_their_own_heading() {
+    let example = "/// ```\n/// # hidden();\n/// ```\n";
+    let stray = format!("/// # Errors\n{example}");
+    assert_eq!(headings_over_stray_examples(&stray), ["Errors"]);
+    let proper = format!("/// # Errors\n/// # Examples\n{example}{example}");
+    assert!(headings_over_stray_examples(&proper).is_empty());
+
+    for (name, text) in crate::tidy::files() {
+        if name.starts_with("src/") {
+            let headings = headings_over_stray_examples(&text);
+            assert!(headings.is_empty(), "{name}: examples under {headings:?}");
+        }
+    }
 }
