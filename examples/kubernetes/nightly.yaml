@@ -4,7 +4,7 @@
 #
 #     COPY --from=registry.example/quorumlock:1 /usr/local/bin/quorumlock /usr/local/bin/
 #
-# It needs five machines, since no two nodes may be on one; with three, write three nodes everywhere.
+# It needs five machines, since no two nodes may share one. If you have three, change the file to three nodes.
 # Both pod templates meet the Pod Security level "restricted".
 #
 # The nodes accept two passwords, and clients use the first. Begin with the same value for both:
@@ -22,7 +22,7 @@ kind: Service
 metadata:
   name: lock
 spec:
-  # No common address: every node is asked by its own name.
+  # The service has no common address, because clients must reach each node by its own name.
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
@@ -51,7 +51,7 @@ spec:
     spec:
       affinity:
         podAntiAffinity:
-          # Two nodes on one machine would go together.
+          # Two nodes on one machine would fail together.
           requiredDuringSchedulingIgnoredDuringExecution:
             - labelSelector:
                 matchLabels:
@@ -171,14 +171,14 @@ kind: CronJob
 metadata:
   name: nightly
 spec:
-  # The command below repeats both, so that all clusters agree on the night that a run is for.
+  # The command below repeats the schedule and the time zone, so that all clusters agree on which run is due.
   schedule: "0 3 * * *"
   timeZone: Europe/Berlin
   # The lock keeps other jobs out; this only keeps pods from piling up.
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      # A second try belongs to the same night.
+      # A retried pod counts for the same scheduled time.
       backoffLimit: 2
       template:
         spec:
