@@ -183,7 +183,7 @@ impl Scenario {
                     lost = true;
                     let spare = spare.as_millis();
                     self.say(&format!(
-                        "Worker {} stops the job {spare} ms before its lock can expire: {why}.",
+                        "Worker {} stops the job {spare} ms before another could get the lock. Its error says: {why}.",
                         who + 1
                     ));
                 }
