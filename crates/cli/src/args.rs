@@ -4,7 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args, Parser, Subcommand, ValueEnum, value_parser};
+use clap::{
+    ArgGroup, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum, value_parser,
+};
 use clap_complete::Shell;
 use quorumlock::Config;
 
@@ -24,6 +26,34 @@ pub(crate) struct Cli {
     pub(crate) action: Action,
 }
 
+impl Cli {
+    /// Parses a command line, whose first word is the program.
+    ///
+    /// clap keeps the values of a global option from only one side of the subcommand. For `--node` that would change
+    /// the quorum, so each side is parsed as an option of its own.
+    pub(crate) fn from_words(
+        words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        const NODE: &str = "node";
+        let command = Cli::command().mut_arg(NODE, |node| node.global(false));
+        let node = command
+            .get_arguments()
+            .find(|arg| arg.get_id() == NODE)
+            .cloned();
+        let command = command.mut_subcommands(|subcommand| subcommand.args(node.clone()));
+        let matches = command.try_get_matches_from(words)?;
+        let mut cli = Cli::from_arg_matches(&matches)?;
+        let after = matches
+            .subcommand()
+            .and_then(|(_, matches)| matches.get_many(NODE));
+        let after: Vec<String> = after.into_iter().flatten().cloned().collect();
+        // A line may repeat the nodes that an alias has already given.
+        cli.common.node.retain(|url| !after.contains(url));
+        cli.common.node.extend(after);
+        Ok(cli)
+    }
+}
+
 #[derive(Args)]
 pub(crate) struct Common {
     /// The configuration file
@@ -32,8 +62,8 @@ pub(crate) struct Common {
     /// Read only this table of the file, such as locks in a service's own settings
     #[arg(long, global = true, display_order = LAST, value_name = "TABLE")]
     pub(crate) section: Option<String>,
-    /// A node's URL, instead of the configured ones. Repeat it for each node, all before or all
-    /// after the subcommand. Passwords are refused, since other users can read the command line
+    /// A node's URL, instead of the configured ones. Repeat it for each node. Passwords are refused,
+    /// since other users can read the command line
     #[arg(long, global = true, display_order = LAST, value_name = "URL")]
     pub(crate) node: Vec<String>,
     /// Print JSON

@@ -4,8 +4,6 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use clap::Parser;
-
 use crate::args::{Action, Cli};
 use crate::settings::{effective, find, redact};
 
@@ -18,7 +16,7 @@ pub(crate) fn arguments(data: &[u8]) {
         .into_iter()
         .chain(words)
         .collect();
-    let mut cli = match Cli::try_parse_from(&words) {
+    let mut cli = match Cli::from_words(&words) {
         Ok(cli) => cli,
         Err(error) => {
             let message = error.to_string();

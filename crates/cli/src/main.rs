@@ -43,7 +43,6 @@ use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
-use clap::Parser;
 use quorumlock::Client;
 
 use args::{Action, Cli, Keys};
@@ -55,7 +54,7 @@ fn main() -> ExitCode {
         run::watchdog::watch();
         return ExitCode::SUCCESS;
     }
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::from_words(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
             // clap returns `--help` and `--version` as errors. They go to standard output, and exit with 0.

@@ -286,3 +286,21 @@ fn default_guard_of_one_node_is_shown_as_auto() {
     );
     assert_eq!(line(&["--toml"]), "# restart_guard = \"auto\"");
 }
+
+#[test]
+fn node_flags_count_on_both_sides_of_the_subcommand() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [a, b, c] = [1, 2, 3].map(|port| format!("--node=redis://127.0.0.1:{port}"));
+    for line in [
+        format!("{a} {b} {c} config --json"),
+        format!("{a} {b} config {c} --json"),
+        format!("{a} {b} config {b} {c} --json"),
+        format!("config {a} {b} {c} --json"),
+    ] {
+        let shown = shown(command(dir.path(), &Vec::from_iter(line.split(' '))));
+        for index in 0..3 {
+            let node = &row(&shown, &format!("nodes[{index}]"))["value"];
+            assert_eq!(*node, format!("127.0.0.1:{}", index + 1), "{line}");
+        }
+    }
+}
