@@ -302,7 +302,47 @@ pub(crate) struct Run {
     command: Vec<OsString>,
 }
 
+/// A value from the command line that replaces a setting.
+pub(crate) struct Override {
+    pub(crate) flag: &'static str,
+    pub(crate) setting: &'static str,
+    /// `None` if the flag is not given.
+    pub(crate) value: Option<String>,
+}
+
+impl Override {
+    fn new(flag: &'static str, setting: &'static str, value: Option<String>) -> Self {
+        Override {
+            flag,
+            setting,
+            value,
+        }
+    }
+
+    /// For a flag that can only turn its setting on.
+    fn switch(flag: &'static str, setting: &'static str, is_given: bool) -> Self {
+        Override::new(flag, setting, is_given.then(|| "true".to_owned()))
+    }
+}
+
+impl Keys {
+    pub(crate) fn overrides(&self) -> Vec<Override> {
+        vec![Override::switch("--plain", "plain_keys", self.plain)]
+    }
+}
+
 impl Run {
+    pub(crate) fn overrides(&self) -> Vec<Override> {
+        vec![
+            Override::new("--ttl", "ttl", self.ttl.clone()),
+            Override::new("--wait", "wait", self.wait()),
+            Override::switch("--plain", "plain_keys", self.plain),
+            Override::switch("--long-leases", "long_leases", self.long_leases),
+            // The child cannot extend the lock itself, so extension is always automatic.
+            Override::switch("run", "auto_extend", true),
+        ]
+    }
+
     /// The value for the `wait` setting, from `--nonblock`, `--timeout` or `--wait`.
     pub(crate) fn wait(&self) -> Option<String> {
         let seconds = |text: &String| match text.parse::<f64>() {

@@ -29,16 +29,13 @@ pub(crate) fn arguments(data: &[u8]) {
     if cli.common.node.is_empty() {
         cli.common.node.push("redis://127.0.0.1:1".to_owned());
     }
-    let wait;
     let mut flags = Vec::new();
     if let Action::Run(run) = &cli.action {
         assert!(
             !run.command().is_empty(),
             "run was parsed without a command"
         );
-        flags.push(("ttl", run.ttl.as_deref()));
-        wait = run.wait();
-        flags.push(("wait", wait.as_deref()));
+        flags = run.overrides();
     }
     let said = match find(&cli.common, &flags, |_| ()) {
         Ok(found) => {

@@ -88,7 +88,7 @@ fn act(cli: Cli, out: Out) -> Result<u8, Failure> {
     let common = &cli.common;
     let settings = || settings::find(common, &[], out.warner());
     let client = |keys: Keys| {
-        let config = settings::with_plain_keys(settings()?.config, keys.plain)?;
+        let config = settings::find(common, &keys.overrides(), out.warner())?.config;
         Ok::<_, Failure>(Client::with_config(config)?)
     };
     match cli.action {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorumlock::{Config, ConfigError};
 
-use super::args::Common;
+use super::args::{Common, Override};
 use super::exit::{self, Failure};
 
 /// The variable that names the configuration file.
@@ -23,10 +23,10 @@ pub(crate) struct Loaded {
     pub(crate) file: Option<PathBuf>,
 }
 
-/// Reads the settings. `flags` are the subcommand's options that override the setting of the same name.
+/// Reads the settings, applies the subcommand's `overrides`, and validates the result.
 pub(crate) fn find(
     common: &Common,
-    flags: &[(&str, Option<&str>)],
+    overrides: &[Override],
     warn: impl Fn(&ConfigError),
 ) -> Result<Loaded, Failure> {
     let file = file(common);
@@ -55,9 +55,14 @@ pub(crate) fn find(
         }
         config = config.with_flag("--node", "nodes", &join(&common.node)?)?;
     }
-    for (setting, value) in flags {
+    for Override {
+        flag,
+        setting,
+        value,
+    } in overrides
+    {
         if let Some(value) = value {
-            config = config.with_flag(&format!("--{setting}"), setting, value)?;
+            config = config.with_flag(flag, setting, value)?;
         }
     }
     config.warnings().iter().for_each(warn);
@@ -183,15 +188,4 @@ pub(crate) fn effective(config: &Config, name: &str) -> Result<Duration, Failure
     let text = row.map_or("", |row| row.value().trim_matches('"'));
     Config::parse_duration(text)
         .map_err(|error| Failure::new(exit::USAGE, format!("{name}: {error}")))
-}
-
-/// Applies `--plain`. Without it, `plain_keys` stays as configured.
-///
-/// # Errors
-/// The nodes cannot have plain keys.
-pub(crate) fn with_plain_keys(config: Config, plain: bool) -> Result<Config, Failure> {
-    Ok(match plain {
-        true => config.with_flag("--plain", "plain_keys", "true")?,
-        false => config,
-    })
 }

@@ -12,7 +12,7 @@ use super::super::exit::{self, Failure};
 use super::super::grace::Grace;
 use super::super::holder::program_name;
 use super::super::out::Out;
-use super::super::settings::{effective, find, with_plain_keys};
+use super::super::settings::{effective, find};
 use super::job::Call;
 
 /// The longest wait for restarted nodes to count towards a quorum again. By default that takes 62 s.
@@ -53,14 +53,8 @@ impl<'a> Plan<'a> {
     /// A setting or an argument is invalid.
     pub(super) fn of(common: &Common, args: &'a Run, out: Out) -> Result<Self, Failure> {
         let wait_flag = args.wait();
-        let flags = [("ttl", args.ttl.as_deref()), ("wait", wait_flag.as_deref())];
-        // The child cannot extend the lock itself, so extension is always automatic.
-        let config = find(common, &flags, out.warner())?.config.auto_extend(true);
-        let mut config = with_plain_keys(config, args.plain)?;
+        let mut config = find(common, &args.overrides(), out.warner())?.config;
         let program = config.name_after(&program_name(&args.command()));
-        if args.long_leases {
-            config = config.long_leases(true);
-        }
         let client = Client::with_config(config.clone())?;
         let lock = lock(&client, args);
         let max_hold = effective(&config, "max_hold").ok();

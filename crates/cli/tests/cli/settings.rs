@@ -304,3 +304,19 @@ fn node_flags_count_on_both_sides_of_the_subcommand() {
         }
     }
 }
+
+/// A service that extends its locks by hand may not have a TTL above `max_ttl`, but `run` extends automatically.
+#[test]
+fn settings_are_validated_with_the_overrides_of_run() {
+    let site = Site::start(3);
+    let file = site.read("quorumlock.toml");
+    for (line, flags, code) in [
+        ("auto_extend = false", &["--ttl=5m"][..], 0),
+        ("min_validity = '1m'", &["--ttl=5m", "--long-leases"], 0),
+        ("min_validity = '1m'", &["--ttl=5m"], 64),
+    ] {
+        fs::write(site.path("quorumlock.toml"), format!("{line}\n{file}")).expect("a file");
+        let done = site.run(&[&["run"], flags, &["job", "true"]].concat());
+        assert_eq!(done.code(), code, "{line}: {done:?}");
+    }
+}
