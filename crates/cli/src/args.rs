@@ -198,9 +198,13 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DURATION")]
     pub(crate) ttl: Option<String>,
     /// How long to wait for the lock: a duration, or "forever" [default: 30s, or as configured; 0s
-    /// with --if-held skip and with --at-least]
+    /// with --if-held skip and with --at-least, unless --attempts is given]
     #[arg(long, value_name = "DURATION")]
     wait: Option<String>,
+    /// How often to try for the lock within the wait: a number, or "unlimited" [default: retry.attempts as
+    /// configured; unlimited for a scheduled job]
+    #[arg(long, value_name = "NUMBER", conflicts_with = "nonblock")]
+    pub(crate) attempts: Option<String>,
     /// Do not wait for the lock, as with flock: the same as --wait 0s
     #[arg(long, short, alias = "nonblocking", alias = "nb", conflicts_with_all = ["wait", "timeout"])]
     nonblock: bool,
@@ -336,6 +340,7 @@ impl Run {
         vec![
             Override::new("--ttl", "ttl", self.ttl.clone()),
             Override::new("--wait", "wait", self.wait()),
+            Override::new("--attempts", "retry.attempts", self.attempts.clone()),
             Override::switch("--plain", "plain_keys", self.plain),
             Override::switch("--long-leases", "long_leases", self.long_leases),
             // The child cannot extend the lock itself, so extension is always automatic.

@@ -56,7 +56,7 @@ pub(crate) const RUN: Sections = &[
       every host starts it hourly: one runs it, and another if that one fails
   quorumlock run --schedule '0 3 * * 1-5' --time-zone UTC backup ./backup
       the same for a crontab line, here 03:00 on working days
-  quorumlock run --signal-main --wait forever worker celery -A shop worker
+  quorumlock run --signal-main --wait forever --attempts unlimited mail ./mail
       run a daemon on one host, while the others stand by
   quorumlock run --also stock orders ./move-orders
       hold two locks, or wait for both

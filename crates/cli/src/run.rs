@@ -23,7 +23,7 @@ pub(crate) mod watchdog;
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorumlock::{AcquireError, JobError};
+use quorumlock::{AcquireError, JobError, WaitLimit};
 
 use self::acquire::{Outcome, wait_for_lock};
 use self::child::Child;
@@ -155,15 +155,20 @@ async fn failed(plan: &Plan<'_>, error: &JobError, out: Out) -> u8 {
         out.report("unavailable", explained(error, &plan.client).await);
         return exit::UNAVAILABLE;
     };
+    acquire::warn_of_attempts(plan, error, out);
     match error {
         AcquireError::Contended(_) if plan.args.skips_if_held() => {
             skipped::report_held(plan, out).await;
             exit::OK
         }
-        AcquireError::Contended(_) => {
+        AcquireError::Contended(attempt) => {
             if !plan.args.quiet {
                 let name = plan.name();
-                let text = |holder: &str| format!("did not get lock {name}: {holder}");
+                let limit = match attempt.limit() {
+                    Some(limit @ WaitLimit::Attempts(_)) => format!(" (limit: {limit})"),
+                    _ => String::new(),
+                };
+                let text = |holder: &str| format!("did not get lock {name}: {holder}{limit}");
                 acquire::report_holder(plan, out, "held", text).await;
             }
             plan.args.conflict_exit_code.unwrap_or(exit::HELD)

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use nix::sys::signal::Signal;
 use quorumlock::{
     AcquireError, ExtendError, FaultKind, Guard, JobError, JobRun, JobStart, NodeState, Skip,
-    Status,
+    Status, WaitLimit,
 };
 
 use super::super::causes::missing_quorum;
@@ -96,8 +96,14 @@ async fn explain(plan: &Plan<'_>, out: Out) -> Infallible {
                 format!("waits up to {MAX_VOTE_WAIT:?} for their votes")
             }
             Some(Duration::ZERO) => "gives up now".to_owned(),
-            Some(left) => format!("gives up in {left:.0?}"),
-            None => "waits for as long as it takes".to_owned(),
+            left => match (left, &plan.attempts) {
+                (Some(left), None) => format!("gives up in {left:.0?}"),
+                (Some(left), Some((most, _))) => {
+                    format!("gives up in {left:.0?}, or after attempt {most}")
+                }
+                (None, Some((most, _))) => format!("gives up after attempt {most}"),
+                (None, None) => "waits for as long as it takes".to_owned(),
+            },
         };
         report_holder(plan, out, "waiting", |holder| {
             format!("waiting for lock {}: {holder}; {end}", plan.name())
@@ -171,6 +177,23 @@ pub(super) async fn report_holder(
     let obstacle = obstacle(plan, status.as_ref()).await;
     let more = serde_json::json!({"holder": status.as_ref().and_then(Holder::of_status)});
     out.report_with(kind, text(&obstacle), more);
+}
+
+/// Warns if a configured `retry.attempts` has ended the wait that the command line asked for.
+pub(super) fn warn_of_attempts(plan: &Plan<'_>, error: &AcquireError, out: Out) {
+    if let (Some(wait), None) = (plan.args.wait(), &plan.args.attempts)
+        && let (Some(attempt), Some((_, origin))) = (error.attempt(), &plan.attempts)
+        && let Some(limit @ WaitLimit::Attempts(_)) = attempt.limit()
+        && plan.wait.is_none_or(|wait| attempt.waited() < wait)
+    {
+        let text = format!(
+            "{limit} ({origin}) ended the wait for lock {} after {:.1?}, despite --wait {wait}; \
+             add --attempts unlimited to wait that long",
+            plan.name(),
+            attempt.waited()
+        );
+        out.report("warning", text);
+    }
 }
 
 /// Acquires the lock, and extends it to the `--at-least` duration before the child starts. The minimum then holds even

@@ -36,6 +36,8 @@ pub(super) struct Plan<'a> {
     pub(super) once: bool,
     /// The `wait` setting, or `None` for "forever".
     pub(super) wait: Option<Duration>,
+    /// The limit on attempts that applies to this run, and where it was set.
+    pub(super) attempts: Option<(u32, Origin)>,
     /// Whether the run waits for the votes of restarted nodes beyond `wait`.
     pub(super) waits_for_votes: bool,
     /// How long a single try is repeated while too few nodes can be reached.
@@ -93,7 +95,14 @@ impl<'a> Plan<'a> {
         // `wait = "forever"` does not parse as a duration, and so becomes `None`.
         let wait = effective(&config, "wait").ok();
         let at_once = wait.is_some_and(|wait| wait.is_zero());
-        let once = at_once || (wait_flag.is_none() && !patient);
+        let has_limit_flag = wait_flag.is_some() || args.attempts.is_some();
+        let once = at_once || (!has_limit_flag && !patient);
+        // A scheduled job ignores the configured limit, so that it can take a failed run over.
+        let attempts =
+            attempts(&config).filter(|_| args.attempts.is_some() || !args.is_scheduled());
+        if let Some((most, _)) = attempts {
+            lock = lock.retry_attempts(most);
+        }
         if once {
             lock = lock.wait(Duration::ZERO);
         }
@@ -107,9 +116,10 @@ impl<'a> Plan<'a> {
         // A job may start before its proxy or its network. It must not get the lock so late that the `--at-least` of
         // another host's run is over.
         let limits = wait.into_iter().chain(args.at_least.map(|span| span / 2));
-        let connect_wait = match wait_flag {
-            Some(_) => Duration::ZERO,
-            None => limits.fold(MAX_CONNECT_WAIT, Duration::min),
+        let connect_wait = if has_limit_flag {
+            Duration::ZERO
+        } else {
+            limits.fold(MAX_CONNECT_WAIT, Duration::min)
         };
         Ok(Plan {
             args,
@@ -120,6 +130,7 @@ impl<'a> Plan<'a> {
             program,
             once,
             wait,
+            attempts,
             waits_for_votes,
             connect_wait,
             max_hold,
@@ -181,6 +192,13 @@ impl<'a> Plan<'a> {
         let quoted = names(self.args).map(|name| format!("{:?}", OsStr::from_bytes(name)));
         quoted.collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The value and the origin of `retry.attempts`, unless it is unlimited.
+fn attempts(config: &Config) -> Option<(u32, Origin)> {
+    let rows = config.effective().ok()?;
+    let row = rows.iter().find(|row| row.name() == "retry.attempts")?;
+    Some((row.value().parse().ok()?, row.origin().clone()))
 }
 
 /// The names of the locks to acquire: the resource, followed by each `--also` that is new.

@@ -3,6 +3,7 @@
 //! Each case runs once by default. The full tier adds repetitions and longer runs.
 
 mod at_least;
+mod attempts;
 mod blocked_output;
 mod common;
 mod container;

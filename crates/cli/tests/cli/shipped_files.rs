@@ -75,7 +75,8 @@ fn example_command_lines_work() {
     let mut all = lines(&example("crontab.md"));
     assert_eq!(all.len(), 3);
     all.extend(lines(&example("systemd/nightly.service")));
-    assert_eq!(all.len(), 4);
+    all.extend(lines(&example("systemd/indexer.service")));
+    assert_eq!(all.len(), 5);
     all.push(kubernetes_run());
     for (number, mut words) in all.into_iter().enumerate() {
         // Several examples name their job "nightly", and each must run.
