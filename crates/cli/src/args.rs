@@ -221,12 +221,13 @@ pub(crate) struct Run {
     /// and rslock. It does not exclude a run without this option
     #[arg(long)]
     pub(crate) plain: bool,
-    /// How long the command has between TERM and KILL when the lock is being lost [default: about
-    /// 0.3 times the TTL, up to 10s]
+    /// How long the command has between TERM and KILL when the lock is being lost, or when the main
+    /// process has ended under --signal-main [default: about 0.3 times the TTL, up to 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
     /// Signal only the command's main process, for a daemon that manages its workers. The other processes
-    /// get TERM once it has ended, and KILL reaches all. HUP, USR1 and USR2 do not end the wait for the lock
+    /// get TERM once it has ended, and KILL after --grace. With -c, start the daemon with exec.
+    /// HUP, USR1 and USR2 do not end the wait for the lock
     #[arg(long)]
     pub(crate) signal_main: bool,
     /// Keep the lock for at least this long, even if the command ends sooner: so only one of many hosts

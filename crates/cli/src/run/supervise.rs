@@ -105,7 +105,7 @@ pub(super) async fn supervise(
         supervisor.reap();
         supervisor.check();
         supervisor.note_exit();
-        supervisor.report_leftovers();
+        supervisor.handle_leftovers();
         supervisor.report_watchdog();
     }
     if !supervisor.child.is_gone() {
@@ -193,19 +193,30 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Reports, once, which descendants keep the lock held after the child has exited. Without this report, later runs
-    /// of a cron job would be skipped with no explanation.
-    fn report_leftovers(&mut self) {
-        let Some(exited) = self.exited.filter(|_| !self.leftovers_reported) else {
-            return;
+    /// Deals with descendants that keep the lock held after the child has exited. With `--signal-main` they are killed
+    /// after the grace. That is no loss of the lock, so the phase and the exit status stay as they are.
+    fn handle_leftovers(&mut self) {
+        let kills = self.plan.args.signal_main;
+        let patience = if kills {
+            self.grace
+        } else {
+            REPORT_LEFTOVERS_AFTER
         };
-        if exited.elapsed() < REPORT_LEFTOVERS_AFTER
-            || !matches!(self.phase, Phase::Running)
-            || self.child.is_gone()
-        {
+        if self.exited.is_none_or(|exited| exited.elapsed() < patience) || self.child.is_gone() {
             return;
         }
-        self.leftovers_reported = true;
+        if !self.leftovers_reported && matches!(self.phase, Phase::Running) {
+            self.leftovers_reported = true;
+            self.report_leftovers();
+        }
+        if kills {
+            self.child.signal(Signal::SIGKILL);
+        }
+    }
+
+    /// Names the leftover processes. Without this report, later runs of a cron job would be skipped with no
+    /// explanation.
+    fn report_leftovers(&mut self) {
         let survivors = self.child.survivors();
         let named = match survivors.split_at_checked(NAMED_LEFTOVERS) {
             Some((first, rest)) if !rest.is_empty() => {
@@ -215,10 +226,18 @@ impl Supervisor<'_> {
             _ => survivors.join(", "),
         };
         let name = self.plan.name();
-        let text = format!(
-            "the command has ended, but lock {name} stays held for what it left running: {named}; \
-             start a daemon with setsid if it should not keep the lock"
-        );
+        let text = if self.plan.args.signal_main {
+            format!(
+                "the main process has ended, and what it left running gets KILL to free lock {name}: {named}; \
+                 raise --grace ({:.1?}) if that needs more time after TERM",
+                self.grace
+            )
+        } else {
+            format!(
+                "the command has ended, but lock {name} stays held for what it left running: {named}; \
+                 start a daemon with setsid if it should not keep the lock"
+            )
+        };
         self.out.report("leftover", text);
     }
 

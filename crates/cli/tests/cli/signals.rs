@@ -205,6 +205,24 @@ fn signal_main_ends_the_workers_of_a_crashed_daemon() {
     assert!(!is_alive(pid_in(&site, "worker")));
 }
 
+/// The worker tidies up after TERM, for which it must get its grace, and then hangs.
+#[test]
+fn signal_main_kills_a_stuck_worker_of_a_crashed_daemon() {
+    let site = Site::start(1);
+    let script = "echo $$ > main; (trap 'sleep 0.2; : > tidied' TERM; \
+                  for i in $(seq 600); do : > up; sleep 0.1; done) & wait";
+    let run = site.spawn_patient(&["run", "--signal-main", "job", "sh", "-c", script]);
+    site.await_file("up");
+    send_signal(pid_in(&site, "main"), libc::SIGKILL).expect("it runs");
+    let done = run.finish();
+    assert_eq!(done.code(), 128 + libc::SIGKILL, "{done:?}");
+    assert!(
+        site.exists("tidied") && done.err.contains("gets KILL"),
+        "{done:?}"
+    );
+    assert!(site.no_key("job", TTL));
+}
+
 #[test]
 fn standby_ignores_reloads_but_not_a_stop() {
     let site = Site::start(1);
