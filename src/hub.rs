@@ -124,6 +124,7 @@ impl Hub {
         self.nodes
             .iter_mut()
             .for_each(|node| node.set_activity(activity));
+        self.report_releases(now);
         !self.engine.is_over() || self.lingers(now)
     }
 
@@ -175,6 +176,16 @@ impl Hub {
                 node.on_last_chance(recently, now);
             }
             node.set_lacks_quorum(lacks_quorum, now);
+        }
+    }
+
+    /// Answers [`Command::AwaitReleases`] once no released lock is blocked any more, or no node will be asked again.
+    fn report_releases(&mut self, now: Instant) {
+        if self.engine.shutdown().is_watched() {
+            let are_released = self.unconfirmed_releases(now) == 0;
+            if are_released || !self.nodes.iter().any(Connection::is_releasing) {
+                self.engine.shutdown().answer_watchers(are_released);
+            }
         }
     }
 

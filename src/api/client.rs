@@ -260,6 +260,18 @@ impl Client {
         self.core.source().names.iter().map(idle).collect()
     }
 
+    /// Waits while the client repeats the releases that were reported as unconfirmed. Returns `true` once they have
+    /// succeeded or their leases have expired, and `false` if the nodes refuse them permanently.
+    #[doc(hidden)] // For the command.
+    pub async fn await_releases(&self) -> bool {
+        let (reply, outcome) = oneshot::channel();
+        let Some(handle) = self.core.running() else {
+            return false;
+        };
+        handle.send(Command::AwaitReleases(reply));
+        outcome.await.unwrap_or(false)
+    }
+
     /// Closes the client: releases the locks that its guards hold, makes waiting acquisitions fail with
     /// [`AcquireError::Closed`](crate::AcquireError::Closed), and waits for the nodes to confirm.
     /// The guards report [`Loss::Closed`](crate::Loss::Closed).

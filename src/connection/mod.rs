@@ -365,16 +365,20 @@ impl Connection {
             .collect()
     }
 
+    /// Whether a release that may still find its key is in flight, or will be sent again.
+    pub(crate) fn is_releasing(&self) -> bool {
+        self.pending_releases.may_delete_a_key()
+            || self
+                .channel
+                .all_releases()
+                .any(|release| !release.is_confirmed)
+    }
+
     /// Whether the process can exit now. Returns `false` while waiting longer could still deliver a release to the
     /// store.
     pub(crate) fn has_sent(&self) -> bool {
         let connecting = !self.is_ready() && !self.is_down();
-        let is_unanswered = || {
-            self.channel
-                .all_releases()
-                .any(|release| !release.is_confirmed)
-        };
-        if connecting && (self.pending_releases.may_delete_a_key() || is_unanswered()) {
+        if connecting && self.is_releasing() {
             return false;
         }
         match &self.channel {

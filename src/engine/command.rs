@@ -118,6 +118,8 @@ pub(crate) enum Command {
         admin_op: AdminOp,
         reply: oneshot::Sender<Reply>,
     },
+    /// Waits for the releases that have failed, and that the connections repeat. The reply says whether they succeeded.
+    AwaitReleases(oneshot::Sender<bool>),
     /// Releases all locks, refuses new callers, and ends the engine. The reply is the number of releases that
     /// no quorum has confirmed.
     Close(oneshot::Sender<usize>),

@@ -199,6 +199,7 @@ impl Engine {
                 admin_op,
                 reply,
             } => self.query(node, admin_op, reply, now),
+            Command::AwaitReleases(reply) => self.parts.shutdown.watch(reply),
             Command::Close(reply) => self.close(reply, now),
         }
     }

@@ -12,11 +12,27 @@ pub(crate) struct Shutdown {
     pending: usize,
     /// The number of releases that have ended without a quorum since the client began to close.
     unconfirmed: usize,
+    /// The callers that wait for failed releases before they close the client.
+    watchers: Vec<oneshot::Sender<bool>>,
 }
 
 impl Shutdown {
     pub(super) fn begin(&mut self, reply: oneshot::Sender<usize>) {
         self.replies.push(reply);
+    }
+
+    pub(super) fn watch(&mut self, reply: oneshot::Sender<bool>) {
+        self.watchers.push(reply);
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        !self.watchers.is_empty()
+    }
+
+    pub(crate) fn answer_watchers(&mut self, are_released: bool) {
+        for reply in self.watchers.drain(..) {
+            answer(reply, are_released);
+        }
     }
 
     pub(super) fn is_closing(&self) -> bool {

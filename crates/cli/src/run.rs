@@ -101,7 +101,7 @@ async fn under_lock(
         Ok(child) => child,
         Err(failure) => {
             // The command never ran, so the lock is released even with --at-least.
-            finish::release(&plan.client, guard, out).await;
+            finish::release(plan, guard, &mut signals, out).await;
             out.report(failure.kind(), failure.text);
             return Ok(failure.code);
         }
@@ -127,10 +127,10 @@ async fn under_lock(
             text = format!("{text}; {}", plan.outage_advice());
         }
         out.report("lost", text);
-        finish::close(&plan.client, guard, &run_label).await;
+        finish::close(plan, guard, &run_label, &mut signals, out).await;
         return Ok(exit::LOST);
     }
-    match finish::release_or_leave(plan, guard, &run_label, out).await {
+    match finish::release_or_leave(plan, guard, &run_label, &mut signals, out).await {
         Some(loss) => {
             out.report("lost", format!("lock {resource} was lost: {loss}"));
             Ok(exit::LOST)

@@ -5,7 +5,6 @@ use std::future::pending;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use nix::sys::signal::Signal;
 use quorumlock::{
     AcquireError, ExtendError, FaultKind, Guard, JobError, JobRun, JobStart, NodeState, Skip,
     Status, WaitLimit,
@@ -45,14 +44,17 @@ pub(super) enum Outcome {
 pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: Out) -> Outcome {
     let outcome = tokio::select! {
         biased;
-        signal = ending_signal(plan, signals) => return Outcome::Signal(signal),
+        signal = signals.next_ending(plan.args.signal_main) => return Outcome::Signal(signal),
         outcome = keep_from_new_threads(acquire_and_keep(plan, out)) => outcome,
         never = explain(plan, out) => match never {},
     };
     // Yield once, so that the runtime delivers a signal that arrived together with the grant. The child must not start
     // once a signal has arrived.
     tokio::task::yield_now().await;
-    match (ending_signal(plan, signals).now_or_never(), outcome) {
+    match (
+        signals.next_ending(plan.args.signal_main).now_or_never(),
+        outcome,
+    ) {
         (Some(signal), outcome) => {
             if let Ok(Outcome::Held(guard, _)) = outcome {
                 waive_minimum(&guard).await;
@@ -61,19 +63,6 @@ pub(super) async fn wait_for_lock(plan: &Plan<'_>, signals: &mut Signals, out: O
         }
         (None, Ok(outcome)) => outcome,
         (None, Err(error)) => Outcome::Failed(error),
-    }
-}
-
-/// Waits for a signal that ends the wait. A standby has no settings to reload and no log to reopen, so with
-/// `--signal-main` it discards the signals that ask a daemon for that.
-async fn ending_signal(plan: &Plan<'_>, signals: &mut Signals) -> i32 {
-    use Signal::{SIGHUP, SIGUSR1, SIGUSR2};
-    loop {
-        let signal = signals.next().await;
-        let is_reload = matches!(signal.try_into(), Ok(SIGHUP | SIGUSR1 | SIGUSR2));
-        if !(plan.args.signal_main && is_reload) {
-            return signal;
-        }
     }
 }
 

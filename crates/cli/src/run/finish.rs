@@ -5,11 +5,16 @@ use std::time::{Duration, SystemTime};
 
 use quorumlock::{Client, Guard, JobError, JobRun, Label, Loss, ReleaseError};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::super::causes::explained;
 use super::super::holder::Holder;
 use super::super::out::Out;
 use super::plan::Plan;
+use super::signals::Signals;
+
+/// The longest time for which the command tries to release its lock.
+const MAX_RELEASE_TIME: Duration = Duration::from_secs(10);
 
 /// How long the command waits for slow nodes after the job has finished. A key that stays on a slow node expires with
 /// its TTL.
@@ -81,6 +86,7 @@ pub(super) async fn release_or_leave(
     plan: &Plan<'_>,
     guard: Guard,
     run_label: &RunLabel,
+    signals: &mut Signals,
     out: Out,
 ) -> Option<Loss> {
     let left = guard.minimum_left();
@@ -101,7 +107,7 @@ pub(super) async fn release_or_leave(
             }
         };
     }
-    let loss = released(guard, out).await;
+    let loss = released(plan, guard, signals, out).await;
     clean_up(&plan.client, run_label).await;
     loss
 }
@@ -115,27 +121,58 @@ pub(super) async fn waive_minimum(guard: &Guard) {
 }
 
 /// Releases the lock and closes the client when the child never started.
-pub(super) async fn release(client: &Client, guard: Guard, out: Out) {
+pub(super) async fn release(plan: &Plan<'_>, guard: Guard, signals: &mut Signals, out: Out) {
     waive_minimum(&guard).await;
-    released(guard, out).await;
-    let _ = timeout(CLEANUP_TIMEOUT, client.close()).await;
+    released(plan, guard, signals, out).await;
+    let _ = timeout(CLEANUP_TIMEOUT, plan.client.close()).await;
 }
 
-async fn released(guard: Guard, out: Out) -> Option<Loss> {
-    match guard.release().await {
-        Ok(()) => None,
-        Err(ReleaseError::Lost(loss)) => Some(loss),
-        Err(error) => {
-            out.report("unconfirmed", error);
-            None
-        }
+/// Releases the lock, and keeps trying while its lease lasts. Returns the cause if the lock turns out to be lost.
+///
+/// The release may wait behind an extension that is stuck in the network. If the process exited, the kernel would still
+/// deliver that extension, but answer its reply with a reset that discards the release. The lock would get a new TTL.
+async fn released(plan: &Plan<'_>, guard: Guard, signals: &mut Signals, out: Out) -> Option<Loss> {
+    let until = Instant::now() + guard.remaining().min(MAX_RELEASE_TIME);
+    let error = match guard.release().await {
+        Ok(()) => return None,
+        Err(ReleaseError::Lost(loss)) => return Some(loss),
+        Err(error) => error,
+    };
+    let (name, left) = (plan.name(), until.saturating_duration_since(Instant::now()));
+    if !left.is_zero() {
+        let text = format!("{error}; trying for up to {left:.1?} more, or until a signal arrives");
+        out.report("unconfirmed", text);
     }
+    let is_released = tokio::select! {
+        _ = signals.next_ending(plan.args.signal_main) => false,
+        outcome = timeout_at(until, plan.client.await_releases()) => outcome == Ok(true),
+    };
+    if is_released {
+        out.report("released", format!("lock {name} is now released"));
+    } else {
+        let text = format!(
+            "lock {name} may stay taken until its TTL ends, since its release is not confirmed"
+        );
+        out.report("unconfirmed", explained(text, &plan.client).await);
+    }
+    None
 }
 
-/// Deletes the remaining keys of a lost lock.
-pub(super) async fn close(client: &Client, guard: Guard, run_label: &RunLabel) {
-    drop(guard);
-    clean_up(client, run_label).await;
+/// Deletes the remaining keys of a lock that counts as lost. If the job has ended within its grace, the lease is still
+/// valid, and needs a release like any other.
+pub(super) async fn close(
+    plan: &Plan<'_>,
+    guard: Guard,
+    run_label: &RunLabel,
+    signals: &mut Signals,
+    out: Out,
+) {
+    if guard.minimum_left().is_zero() {
+        released(plan, guard, signals, out).await;
+    } else {
+        drop(guard);
+    }
+    clean_up(&plan.client, run_label).await;
 }
 
 async fn clean_up(client: &Client, run_label: &RunLabel) {

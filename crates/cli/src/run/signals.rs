@@ -96,6 +96,19 @@ impl Signals {
         poll_fn(|context| self.poll(context)).await
     }
 
+    /// Waits for a signal that ends a wait for the nodes, before or after the job. A daemon that is not running has no
+    /// settings to reload and no log to reopen, so the signals that ask for that are discarded.
+    pub(super) async fn next_ending(&mut self, is_daemon: bool) -> i32 {
+        use Signal::{SIGHUP, SIGUSR1, SIGUSR2};
+        loop {
+            match Signal::try_from(self.next().await) {
+                Ok(SIGHUP | SIGUSR1 | SIGUSR2) if is_daemon => {}
+                Ok(signal) if ENDING.contains(&signal) => return signal as i32,
+                _ => {}
+            }
+        }
+    }
+
     /// Returns a signal that has already been delivered, without waiting.
     pub(super) fn pending(&mut self) -> Option<i32> {
         self.next().now_or_never()

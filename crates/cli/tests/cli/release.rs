@@ -1,0 +1,80 @@
+//! The release of a job that ends while its nodes cannot be reached.
+
+use std::fs::{self, File};
+
+use crate::common::*;
+use support::helpers::*;
+use support::*;
+
+/// Runs a job that ends with status 3 after `fault`, and returns once the command has said that it keeps trying.
+fn end_after(site: &Site, ttl: &str, fault: impl FnOnce()) -> Running {
+    let script = "touch up; until [ -e end ]; do sleep 0.05; done; exit 3";
+    let mut command = site.command(&[
+        "run",
+        "--long-leases",
+        "--ttl",
+        ttl,
+        "job",
+        "sh",
+        "-c",
+        script,
+    ]);
+    command.stderr(File::create(site.path("errors")).expect("a file"));
+    let run = Running::start(command);
+    site.await_file("up");
+    fault();
+    fs::write(site.path("end"), "").expect("a file");
+    let is_trying = eventually(LIMIT, || site.read("errors").contains("trying for up to"));
+    assert!(is_trying, "{}", site.read("errors"));
+    run
+}
+
+#[test]
+fn release_is_repeated_until_the_nodes_are_back() {
+    for fault in [Proxy::blackhole, Proxy::refuse] {
+        let site = Site::start(3);
+        let proxies = Proxy::in_front_of_all(site.cluster.ports());
+        site.configure(
+            "quorumlock.toml",
+            &Vec::from_iter(proxies.iter().map(Proxy::url)),
+        );
+        let mut run = end_after(&site, "5m", || proxies.iter().for_each(fault));
+        run.signal(libc::SIGWINCH);
+        assert!(!eventually(1500 * MS, || run.has_ended()));
+        // A quorum is enough.
+        proxies[..2].iter().for_each(Proxy::heal);
+        assert_eq!(run.finish().code(), 3);
+        assert!(site.read("errors").contains("is now released"));
+        assert!(copies(&site.cluster.probe(), &key("job")) <= 1);
+    }
+}
+
+#[test]
+fn release_is_given_up_with_the_lease_or_after_ten_seconds() {
+    for (ttl, limit) in [("3s", 7_000 * MS), ("5m", LIMIT)] {
+        let site = Site::start(1);
+        let run = end_after(&site, ttl, || site.cluster[0].kill());
+        assert_eq!(run.finish_within(limit).code(), 3);
+        assert!(site.read("errors").contains("may stay taken"));
+    }
+}
+
+#[test]
+fn signal_ends_the_release_and_keeps_the_status() {
+    let site = Site::start(1);
+    let run = end_after(&site, "5m", || site.cluster[0].kill());
+    run.signal(libc::SIGTERM);
+    assert_eq!(run.finish_within(5_000 * MS).code(), 3);
+}
+
+#[test]
+fn forbidden_release_is_not_waited_for() {
+    let site = Site::start(1);
+    let run = end_after(&site, "5m", || {
+        site.cluster[0]
+            .probe()
+            .command(&["ACL", "SETUSER", "default", "-del"]);
+    });
+    assert_eq!(run.finish_within(5_000 * MS).code(), 3);
+    assert!(site.read("errors").contains("may stay taken"));
+}
