@@ -8,6 +8,7 @@
 
 mod acquire;
 mod child;
+mod countdown;
 mod descendants;
 mod finish;
 mod job;

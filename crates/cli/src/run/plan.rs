@@ -44,6 +44,8 @@ pub(super) struct Plan<'a> {
     pub(super) connect_wait: Duration,
     /// The `max_hold` setting, or `None` for "forever".
     pub(super) max_hold: Option<Duration>,
+    /// How long an extension may take.
+    pub(super) node_timeout: Duration,
     /// The time from SIGTERM to SIGKILL.
     grace: Duration,
     /// SIGKILL is sent this long before the lock's validity ends.
@@ -124,6 +126,7 @@ impl<'a> Plan<'a> {
         Ok(Plan {
             args,
             call: Call::of(&client, &lock, args, out)?,
+            node_timeout: effective(&config, "node_timeout")?,
             config,
             client,
             lock,

@@ -7,6 +7,7 @@
 //!      └── lost without notice (deleted, taken, a pause): KILL ───────────┘
 //! ```
 //!
+//! After a pause or a clock step, TERM may [wait for an extension](super::countdown). KILL never waits.
 //! Supervision ends when the child and all its descendants have exited.
 
 use std::pin::pin;
@@ -18,6 +19,7 @@ use quorumlock::{Guard, Loss};
 use super::super::exit;
 use super::super::out::Out;
 use super::child::Child;
+use super::countdown::Countdown;
 use super::plan::Plan;
 use super::signals::Signals;
 use super::terminal::{Interrupt, Stop, Terminal};
@@ -60,6 +62,7 @@ struct Supervisor<'a> {
     child: Child,
     terminal: Terminal,
     phase: Phase,
+    countdown: Countdown,
     /// How often the child has stopped because it needs a terminal that it can never get.
     refused: usize,
     begun: Instant,
@@ -77,6 +80,7 @@ pub(super) async fn supervise(
     out: Out,
 ) -> End {
     let terminal = Terminal::of(child.group());
+    let until_kill = guard.remaining().saturating_sub(plan.kill_margin);
     let mut supervisor = Supervisor {
         plan,
         grace: plan.grace(),
@@ -84,6 +88,7 @@ pub(super) async fn supervise(
         child,
         terminal,
         phase: Phase::Running,
+        countdown: Countdown::new(plan.grace(), plan.node_timeout, until_kill, Instant::now()),
         refused: 0,
         begun: Instant::now(),
         exited: None,
@@ -93,6 +98,7 @@ pub(super) async fn supervise(
     let mut lost = pin!(guard.lost());
     let mut loss = None;
     while !supervisor.over() {
+        let pause = supervisor.pause();
         tokio::select! {
             biased;
             why = &mut lost, if loss.is_none() => {
@@ -100,10 +106,10 @@ pub(super) async fn supervise(
                 supervisor.kill();
             }
             signal = signals.next() => supervisor.signal(signal),
-            () = tokio::time::sleep(supervisor.pause()) => {}
+            () = tokio::time::sleep(pause) => {}
         }
         supervisor.reap();
-        supervisor.check();
+        supervisor.check(pause);
         supervisor.note_exit();
         supervisor.handle_leftovers();
         supervisor.report_watchdog();
@@ -147,7 +153,7 @@ impl Supervisor<'_> {
         // the last deadline that it received.
         let tell = watchdog::TICK.min(left / 8);
         let due = match self.phase {
-            Phase::Running => left.saturating_sub(self.grace + plan.kill_margin).min(tell),
+            Phase::Running => self.countdown.until_term().min(tell),
             Phase::Ending { since } => {
                 let over = self.grace.saturating_sub(since.elapsed());
                 over.min(left.saturating_sub(plan.kill_margin)).min(tell)
@@ -161,15 +167,15 @@ impl Supervisor<'_> {
     }
 
     /// Updates the watchdog's deadline, and sends SIGTERM or SIGKILL if the remaining validity or grace period requires
-    /// it.
-    fn check(&mut self) {
+    /// it. `pause` is how long the main loop meant to sleep.
+    fn check(&mut self, pause: Duration) {
         let (left, plan) = (self.guard.remaining(), self.plan);
-        self.child
-            .watchdog
-            .allow(left.saturating_sub(plan.kill_margin));
+        let until_kill = left.saturating_sub(plan.kill_margin);
+        self.child.watchdog.allow(until_kill);
+        self.countdown.update(until_kill, pause, Instant::now());
         match self.phase {
             Phase::Running if left <= plan.kill_margin => self.kill(),
-            Phase::Running if left <= self.grace + plan.kill_margin => self.terminate(left),
+            Phase::Running if self.countdown.until_term().is_zero() => self.terminate(left),
             Phase::Ending { since }
                 if left <= plan.kill_margin || since.elapsed() >= self.grace =>
             {

@@ -126,6 +126,33 @@ fn job_survives_an_outage_of_half_its_ttl() {
     assert_eq!(done.code(), 0, "{done:?}");
 }
 
+/// The pause leaves less of the lease than the grace. The job goes on if the lease can then be extended, and otherwise
+/// still gets TERM before KILL.
+#[test]
+fn pause_into_the_grace_ends_the_job_only_in_an_outage() {
+    for is_outage in [false, true] {
+        let site = Site::start(1);
+        let script = "trap 'touch told; exit' TERM; touch up; until [ -e end ]; do sleep 0.1; done";
+        let mut run = site.spawn_patient(&["run", "--grace", "6s", "job", "sh", "-c", script]);
+        site.await_file("up");
+        await_turn(run.pid());
+        run.signal(libc::SIGSTOP);
+        // The node answers late, so that the extension cannot win the race with the first look at the lease.
+        site.cluster[0].pause();
+        std::thread::sleep(4_500 * MS);
+        run.signal(libc::SIGCONT);
+        if !is_outage {
+            std::thread::sleep(200 * MS);
+            site.cluster[0].resume();
+            assert!(!eventually(2_500 * MS, || run.has_ended()));
+            std::fs::write(site.path("end"), "").expect("a file");
+        }
+        let done = run.finish();
+        assert_eq!(done.code(), if is_outage { 76 } else { 0 }, "{done:?}");
+        assert_eq!(site.exists("told"), is_outage, "{done:?}");
+    }
+}
+
 #[test]
 fn reaching_max_hold_is_reported_as_the_cause() {
     let site = Site::with(3, TTL);
