@@ -129,10 +129,7 @@ pub(super) fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> 
     {
         deleted = int(&script.call(&[b"ZREM", readers, argv[0]])?);
         let now = script.millis()?;
-        let last = match script.call(&[b"ZRANGE", readers, b"-1", b"-1", b"WITHSCORES"])? {
-            Reply::Array(parts) => parts.get(1).map_or(0.0, double),
-            _ => 0.0,
-        };
+        let last = last_share(script, readers)?;
         if last >= now {
             let left = last - now + 1.0;
             let sooner = script.left(key)? as f64 - left > 1000.0;
@@ -158,6 +155,15 @@ pub(super) fn release(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> 
         let _ = script.call(&[b"PUBLISH", key, note.as_bytes()]);
     }
     Ok(Reply::Int(deleted + 2 * listeners))
+}
+
+/// When the last share in the set `readers` expires, or zero if the set is empty.
+fn last_share(script: &mut Call<'_>, readers: &[u8]) -> Result<f64, Error> {
+    let last = script.call(&[b"ZRANGE", readers, b"-1", b"-1", b"WITHSCORES"])?;
+    Ok(match last {
+        Reply::Array(parts) => parts.get(1).map_or(0.0, double),
+        _ => 0.0,
+    })
 }
 
 /// Takes the path of Redis 6.2, which has the same effect as that with `PEXPIRE GT`.
@@ -295,7 +301,20 @@ fn label(script: &mut Call<'_>, keys: &[&[u8]], argv: &[&[u8]]) -> Answer {
             _ => Ok(Reply::Int(0)),
         };
     }
-    if script.owner(keys[0]).ok().as_deref() != Some(argv[0]) {
+    let owner = script.owner(keys[0]).unwrap_or_default();
+    if argv[3] == b"1" && owner == SHARED {
+        let (readers, now) = (keys[2], script.millis()?);
+        if double(&script.call(&[b"ZSCORE", readers, argv[0]])?) < now {
+            return Ok(Reply::Int(0));
+        }
+        let until = format!("{:.0}", now + number(argv[2]));
+        script.call(&[b"ZADD", readers, until.as_bytes(), argv[0]])?;
+        let left = format!("{:.0}", last_share(script, readers)? - now + 1.0);
+        script.call(&[b"PEXPIRE", keys[0], left.as_bytes()])?;
+        script.call(&[b"PEXPIRE", readers, left.as_bytes()])?;
+        let _ = script.call(&[b"PUBLISH", keys[0], b"1 freed"]);
+        return Ok(Reply::Int(1));
+    } else if owner != argv[0] {
         return Ok(Reply::Int(0));
     }
     if argv[3] == b"1" {

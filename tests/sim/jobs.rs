@@ -339,3 +339,21 @@ fn cancelling_one_waiter_keeps_the_subscription_shared_with_another() {
         assert!(finish(&world, &stays, ms(50)), "after the {leaves} left");
     }
 }
+
+#[test]
+fn leaving_reader_shortens_only_its_own_share() {
+    let world = world(3);
+    let [first, second, writer] = [(); 3].map(|()| process(&world, ms(30_000)));
+    let started = world.elapsed();
+    for ((id, client), left) in [(&first, ms(2_000)), (&second, ms(500))] {
+        let client = client.clone();
+        let task = world.spawn(*id, async move {
+            let guard = client.lock(JOB).shared().acquire().await.unwrap();
+            client.leave(guard, left, "done").await.unwrap()
+        });
+        assert_eq!(finish(&world, &task, TTL), 3);
+    }
+    let task = world.spawn(writer.0, writer.1.lock(JOB).acquire());
+    let _guard = finish(&world, &task, ms(2_500)).unwrap();
+    assert!(world.elapsed() - started >= ms(2_000));
+}

@@ -115,11 +115,12 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             leave,
         } => {
             let lasts = digits(lasts.as_millis().max(1) as u64);
-            let leave = digits((*leave).into());
+            let expires = digits((*leave).into());
             for (key, owner) in locks.iter() {
                 let label = label_key(key);
-                let keys = [Some(&**key), Some(&label[..])];
-                let arguments = [&owner.hex()[..], text.as_bytes(), &lasts, &leave];
+                let readers = leave.then(|| readers_key(key));
+                let keys = [Some(&**key), Some(&label[..]), readers.as_deref()];
+                let arguments = [&owner.hex()[..], text.as_bytes(), &lasts, &expires];
                 to.call(Script::Label, &keys, &arguments);
             }
             locks.len()

@@ -277,7 +277,7 @@ impl Pair {
                 b"quorumlock:clients",
             ]),
             _ => {
-                let start: [&[u8]; 5] = [b"EVAL", label, b"2", KEYS[0], KEYS[2]];
+                let start: [&[u8]; 6] = [b"EVAL", label, b"3", KEYS[0], KEYS[2], SHARED[0]];
                 self.check(&[&start[..], &[owner, text, ttl, leaves]].concat());
                 self.check(&[b"GETRANGE", KEYS[2], b"0", b"300"]);
             }

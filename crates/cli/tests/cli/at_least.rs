@@ -195,3 +195,18 @@ fn single_try_waits_for_its_proxy() {
     assert_eq!(job.finish().code(), 0);
     assert!(site.exists("ran"));
 }
+
+/// The second reader's shorter minimum must not cut the share of the first.
+#[test]
+fn readers_keep_the_lock_for_their_longest_minimum() {
+    let site = Site::start(1);
+    let began = std::time::Instant::now();
+    for minimum in ["--at-least=60s", "--at-least=20s"] {
+        let args = ["run", "--shared", "--ttl=5m", minimum, "job", "true"];
+        let done = site.spawn_patient(&args).finish();
+        assert_eq!((done.code(), &*done.err), (0, ""), "{done:?}");
+        let left = site.cluster[0].probe().pttl(key("job"));
+        let least = 60_000 - began.elapsed().as_millis() as i64;
+        assert!((least..65_000).contains(&left), "{minimum}: {left} ms");
+    }
+}
