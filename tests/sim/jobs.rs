@@ -357,3 +357,31 @@ fn leaving_reader_shortens_only_its_own_share() {
     let _guard = finish(&world, &task, ms(2_500)).unwrap();
     assert!(world.elapsed() - started >= ms(2_000));
 }
+
+/// `at_least` keeps the lock beyond the other host's wait. That host fails only if the work is still unfinished then.
+#[test]
+fn finished_work_is_found_behind_a_kept_lock() {
+    for (work, failures) in [(ms(500), 0), (ms(5_000), 1)] {
+        let world = world(3);
+        let cache = Rc::new(Cell::new(None));
+        let hosts = [(); 2].map(|()| process(&world, PERIOD));
+        let tasks = hosts.each_ref().map(|(id, client)| {
+            let lock = |name| client.lock(name).at_least(PERIOD).wait(ms(2_000));
+            let (prices, job) = (lock("prices"), lock(JOB).once_per(PERIOD));
+            let (clock, cache) = (world.clone(), Rc::clone(&cache));
+            world.spawn(*id, async move {
+                let look = || async { Ok::<_, ()>(cache.get()) };
+                let compute = async |_held| {
+                    clock.sleep(work).await;
+                    cache.set(Some(42));
+                    Ok(42)
+                };
+                let (filled, ran) =
+                    futures::future::join(prices.fill_once(look, compute), job.run(compute)).await;
+                [filled.is_err(), ran.is_err()].map(usize::from)
+            })
+        });
+        let [one, other] = tasks.map(|task| finish(&world, &task, PERIOD));
+        assert_eq!([one[0] + other[0], one[1] + other[1]], [failures; 2]);
+    }
+}

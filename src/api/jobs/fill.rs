@@ -70,6 +70,9 @@ impl Lock {
     /// call `look` again. If `fill` fails or its process dies, one of those callers takes over. The value itself never
     /// passes through the lock's store.
     ///
+    /// A caller whose wait fails calls `look` once more before it gives up. With [`Lock::at_least`] the lock stays taken
+    /// after the fill, so waiting callers get the value only when that time or their wait ends.
+    ///
     /// The call ends in `await??`: the first `?` is for the lock, the second for the closures.
     ///
     /// # Errors
@@ -121,14 +124,18 @@ impl Lock {
                     // several callers tried the lock at once and none got it. A random pause lets one caller win.
                     retries.pause().await?;
                 }
-                match lock.try_acquire().await {
+                let waited = match lock.try_acquire().await {
                     Ok(guard) => break guard,
                     Err(error) if error.is_retryable() && !retries.left().is_zero() => {
-                        retries.note(&error)
+                        retries.note(&error);
+                        wait_until_free(&resource, retries.left()).await
                     }
-                    Err(error) => return Err(error.into()),
+                    Err(error) => Err(error),
+                };
+                if let Err(error) = waited {
+                    // The lock can outlast the fill: it may have `at_least`, or its release may have failed.
+                    return look().await.transpose().ok_or(error.into());
                 }
-                wait_until_free(&resource, retries.left()).await?;
                 has_waited = true;
             };
             let look_or_fill = |held| async move {

@@ -235,7 +235,7 @@ impl Job {
     ///
     /// # Errors
     /// - [`JobError::Acquire`]: the lock was not acquired. [`JobError::is_contended`] means that
-    ///   another host was still running the job at the end of [`Lock::wait`].
+    ///   the lock was still taken at the end of [`Lock::wait`], and the tick was not known to be done.
     /// - [`JobError::Lost`]: the lock was lost before the run was recorded.
     /// - [`JobError::Unavailable`]: the mark could not be checked, and the work did not start.
     /// - [`JobError::Unrecorded`]: the work succeeded, but no quorum stored the mark.
@@ -331,7 +331,16 @@ impl Job {
         if let Some(skip) = self.known_skip().await? {
             return Ok(JobStart::Skipped(skip));
         }
-        let guard = self.lock.claim_unless_held().await?;
+        let guard = match self.lock.claim_unless_held().await {
+            Err(error) if error.is_contended() => {
+                // The lock can outlast the run: it may have `at_least`, or its release may have failed.
+                let (tick, nodes) = self.connect()?;
+                let reading = tick.read(&nodes).await;
+                let skip = reading.and_then(|reading| reading.call.decide(&reading.last).err());
+                return skip.map(JobStart::Skipped).ok_or(error.into());
+            }
+            outcome => outcome?,
+        };
         match self.decide(&guard).await? {
             Ok(run) => Ok(JobStart::Due(guard, Box::new(run))),
             Err(skip) => {
