@@ -252,10 +252,12 @@ impl Server {
         self.redis.data.unexpired(millis)
     }
 
-    /// The key and the entry of the lock on `resource`, under any prefix.
+    /// The key and the entry of the lock on `resource`, under any prefix or as a plain key.
     pub(super) fn find(&mut self, resource: &[u8], now: Instant) -> Option<(Vec<u8>, Entry)> {
         let ending = key::lock_key("", resource);
-        let (key, entry) = self.keys(now).find(|(key, _)| key.ends_with(&ending))?;
+        let (key, entry) = self
+            .keys(now)
+            .find(|(key, _)| key.ends_with(&ending) || *key == resource)?;
         Some((key.clone(), entry.clone()))
     }
 

@@ -552,3 +552,15 @@ fn lock_any_skips_a_lock_whose_nodes_refuse_authentication() {
     let rejected = block_on(Lock::any([bad.lock("gpu")]).acquire()).unwrap_err();
     assert!(matches!(rejected, AcquireError::Rejected(_)), "{rejected}");
 }
+
+#[test]
+fn copies_counts_plain_keys() {
+    let cluster = Cluster::new(1);
+    let client = cluster
+        .client_with(cluster.config().plain_keys(true))
+        .unwrap();
+    let guard = block_on(client.lock("night-job").acquire()).unwrap();
+    assert_eq!((cluster.copies("night-job"), cluster.copies("job")), (1, 0));
+    block_on(guard.release()).unwrap();
+    assert_eq!(cluster.copies("night-job"), 0);
+}
