@@ -6,7 +6,8 @@ use super::keywords::{is_keyword_string, keyword_pairs};
 use super::node::Node;
 use super::password::{Password, is_any_password, is_node_password};
 use super::table::Values;
-use super::value::quote;
+use super::text::unquote;
+use super::value::{quote, whole_millis};
 use super::{Config, NODES, misread, topology};
 use crate::error::{ConfigError, Origin};
 use crate::net::url::{UrlParts, query_pairs, split_query};
@@ -33,7 +34,10 @@ impl Config {
     /// # Ok::<(), quorumlock::ConfigError>(())
     /// ```
     pub fn to_toml(&self) -> Result<String, ConfigError> {
-        self.write_toml(Some(self.check()?.values()?))
+        let mut effective = self.check()?.values()?;
+        // A derived timeout may have a fraction of a millisecond, which a file cannot express.
+        effective.node_timeout = effective.node_timeout.map(whole_millis);
+        self.write_toml(Some(effective))
     }
 
     /// Only the settings that were set, as TOML. The settings need not form a complete configuration.
@@ -62,6 +66,7 @@ impl Config {
             text.push_str("]\n");
         }
         let effective = effective.map_or(Vec::new(), |values| values.rows());
+        let mut uncommented = self.clone();
         // The file must state the values as the user gave them, because the effective `restart_guard` can differ.
         for (index, given) in self.values.rows().iter().enumerate() {
             let (name, value) = (given.name(), given.value());
@@ -71,7 +76,13 @@ impl Config {
             } else if let Some(effective) = effective.get(index) {
                 let unused = self.unused_value(effective);
                 let default = unused.as_deref().unwrap_or(effective.value());
-                text.push_str(&format!("# {name} = {default}\n"));
+                // With only a few milliseconds to spare, a rounded value may not fit. Its line is then left out.
+                let mut trial = uncommented.clone();
+                trial.set(name, unquote(default), &Origin::Code)?;
+                if trial.validate().is_ok() {
+                    uncommented = trial;
+                    text.push_str(&format!("# {name} = {default}\n"));
+                }
             }
         }
         match super::prefix::stray_characters(&self.values.prefix) {
@@ -173,6 +184,27 @@ fn without_password(text: &str) -> (String, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(feature = "serde")]
+    fn every_commented_line_loads() {
+        for ttl in [3, 4, 5, 7, 50, 100, 101, 1_001, 10_000, 600_000] {
+            for nodes in ["redis://a", "redis://a,b,c"] {
+                let config = Config::new([nodes]).ttl(std::time::Duration::from_millis(ttl));
+                let text = config.to_toml().unwrap();
+                let comments = Vec::from_iter(text.lines().filter(|line| line.starts_with("# ")));
+                assert!(
+                    ttl < 5 || comments.len() == Values::default().rows().len() - 1,
+                    "{text}"
+                );
+                let singly = comments.iter().map(|line| text.replace(line, &line[2..]));
+                for text in singly.chain([text.replace("# ", "")]) {
+                    let loaded = Config::from_toml(&text).and_then(|config| config.validate());
+                    assert!(loaded.is_ok(), "{loaded:?}\n{text}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn password_is_removed_from_login_query_and_keywords() {
