@@ -28,11 +28,15 @@ const CODES: [(&str, FaultKind); 18] = [
 ];
 
 /// The wordings, across server versions, of errors that have no code of their own.
-const WORDINGS: [(&str, FaultKind); 6] = [
+const WORDINGS: [(&str, FaultKind); 7] = [
     ("can't run this command", FaultKind::Permission),
     ("ACL failure in script", FaultKind::Permission),
     ("unknown command", FaultKind::ServerError),
     ("max number of clients reached", FaultKind::ServerError),
+    (
+        "max number of clients + cluster connections reached",
+        FaultKind::ServerError,
+    ),
     ("without any password configured", FaultKind::Auth),
     ("DB index is out of range", FaultKind::ServerError),
 ];
@@ -156,7 +160,7 @@ fn known_fault(error: &ServerError) -> Option<Fault> {
         "DENIED" => Cause::ProtectedMode,
         "NOREPLICAS" => Cause::TooFewReplicas,
         "unknown command" => Cause::UnknownCommand,
-        "max number of clients reached" => Cause::TooManyClients,
+        _ if words.starts_with("max number of clients") => Cause::TooManyClients,
         "DB index is out of range" => Cause::NoSuchDatabase,
         _ => return Some(Fault::new(kind, words)),
     };
@@ -179,6 +183,13 @@ fn classify(error: &ServerError) -> Option<(&'static str, FaultKind)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_cluster_member_has_too_many_clients() {
+        let reply = b"-ERR max number of clients + cluster connections reached\r\n";
+        let fault = fault(&redis::parse_redis_value(reply).unwrap());
+        assert_eq!(fault.known_cause(), Some(&Cause::TooManyClients));
+    }
 
     #[test]
     fn script_error_of_an_old_server_names_the_version() {
