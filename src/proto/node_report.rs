@@ -55,7 +55,7 @@ pub struct NodeReport {
     /// How many replicas are connected to the server.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub replicas: Option<usize>,
-    /// Whether a replica is still copying the server's data, or the last one has left.
+    /// Whether a replica is still copying or loading the server's data, or is silent, or the last one has left.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) awaits_replica: bool,
     /// Whether a client has recorded that the server had a replica, or was one.

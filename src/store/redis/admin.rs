@@ -8,6 +8,7 @@ use super::encoding::digits;
 use super::errors::fault;
 use super::identity::Info;
 use super::pipeline::Pipeline;
+use super::replicas::count_in_sync;
 use super::restricted::{optional_commands, read_clock};
 use super::{Script, plain};
 use crate::proto::queue::all_clients_channel;
@@ -333,10 +334,7 @@ impl NodeReport {
     fn read(info: &Value, save: &Value, fsync: &Value, min_replicas: &Value) -> NodeReport {
         let setting = |value| Some(parse::<(String, String)>(value).ok()?.1);
         let info = parse::<String>(info).unwrap_or_default();
-        let (replicas, online) = (
-            Info(&info).replicas(),
-            info.matches(",state=online").count(),
-        );
+        let (replicas, in_sync) = (Info(&info).replicas(), count_in_sync(&info));
         let info = InfoDict::new(&info);
         let text = |name: &str| {
             let text = info.get::<String>(name).map(|text| printable(&text));
@@ -373,7 +371,7 @@ impl NodeReport {
             replicas: info.get("connected_slaves"),
             // A server keeps its backlog for an hour after its last replica has left.
             awaits_replica: flag("repl_backlog_active") == Some(true)
-                && (online as u64) < replicas.max(1),
+                && (in_sync as u64) < replicas.max(1),
             // `INFO` has this line only while `min-replicas-to-write` is in force. So if `CONFIG` is not available, the
             // value is known to be at least 1.
             min_replicas: text("min_slaves_good_slaves").map(|_| {

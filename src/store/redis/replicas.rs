@@ -12,6 +12,23 @@ use crate::proto::Op;
 /// A replica acknowledges once a second. After this many seconds without that, it counts as gone.
 const MAX_LAG: u64 = 3;
 
+/// How many of the replicas in a primary's `INFO` could take over.
+///
+/// `state=online` only means that the primary has sent its data. While the replica loads that, it keeps its lag low, but
+/// acknowledges no offset.
+pub(super) fn count_in_sync(info: &str) -> usize {
+    let is_in_sync = |line: &&str| {
+        let number = |name| {
+            line.split(',')
+                .find_map(|field| field.strip_prefix(name)?.parse::<u64>().ok())
+        };
+        line.contains(",state=online")
+            && number("offset=") != Some(0)
+            && number("lag=").is_none_or(|lag| lag <= MAX_LAG)
+    };
+    info.lines().filter(is_in_sync).count()
+}
+
 pub(super) struct Replicas {
     /// How many replicas followed the server at the last check.
     pub(super) count: u64,

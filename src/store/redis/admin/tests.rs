@@ -203,3 +203,18 @@ fn null_replies_are_neither_a_free_lock_nor_an_empty_listing() {
     };
     assert!(answer(&list, b"", &[page]).is_err());
 }
+
+#[test]
+fn loading_or_silent_replica_is_awaited() {
+    for (replica, is_awaited) in [
+        ("state=online,offset=70,lag=1", false),
+        ("state=online,offset=0,lag=0", true),
+        ("state=online,offset=70,lag=9", true),
+        ("state=wait_bgsave,offset=0,lag=0", true),
+    ] {
+        let info = format!(
+            "connected_slaves:1\r\nslave0:ip=a,port=1,{replica}\r\nrepl_backlog_active:1\r\n"
+        );
+        assert_eq!(read(&info, "").awaits_replica, is_awaited, "{replica}");
+    }
+}
