@@ -200,7 +200,9 @@ settings! {
     /// How long a guard may hold its lock, however often the lease is extended. Default: no limit,
     /// `"forever"` in files.
     ///
-    /// Use it to get a lock back from a worker that is stuck but still running.
+    /// Use it to get a lock back from a worker that is stuck but still running. Under `quorumlock run` the limit includes
+    /// the grace, so the job gets TERM that much earlier. The count ends at [`Guard::detach`](crate::Guard::detach), and a
+    /// guard that attaches the ticket starts a new one.
     "max_hold" max_hold(Duration): Limit = Limit(None), Positive, [];
 
     /// How many times in a row a released lock goes directly to the next caller of the same client, without a round
@@ -230,7 +232,7 @@ settings! {
     /// Whether clients that wait for a lock queue for it in order of arrival. Default: yes.
     ///
     /// Without the queue every release wakes all waiting clients, and a random one wins. Clients with and
-    /// without it can share a lock.
+    /// without it can share a lock. On PostgreSQL, a newcomer can overtake a waiter that is still in its first round.
     "queue" queue(bool): bool = true, OrZero, ["fairness", "fifo"];
 
     /// Whether a lock's key on Redis is its bare name, as with redsync, node-redlock, redis-py and rslock. The lock is

@@ -25,8 +25,9 @@ use crate::clock::Instant;
 #[cfg_attr(test, derive(Hash))]
 #[non_exhaustive]
 pub enum RestartGuard {
-    /// A node votes only after `restart_delay` has passed, unless all nodes are new. If only one node is configured, it
-    /// votes at once: a server that lost its data has lost its locks, and waiting would not bring them back.
+    /// A node votes only after `restart_delay` has passed, unless all nodes are new. If the only node is a server at a
+    /// fixed address, it votes at once, and may then grant a lock that it has forgotten. A single Sentinel service does
+    /// wait, after a restart and after a failover.
     #[default]
     Auto,
     /// A node votes only after `restart_delay` has passed, even if all nodes are new.

@@ -20,8 +20,8 @@ impl Lock {
     /// Waits for the lock and returns the guard that holds it. The wait is limited by [`Lock::wait`] or the setting
     /// `wait`, 30 seconds by default, and by [`Lock::retry_attempts`] or the setting `retry.attempts`, if one is given.
     /// Tasks of one client are served in order of arrival, and so are clients that
-    /// wait in the store's queue. The lock is not reentrant: a task that acquires a lock it already holds waits for
-    /// itself.
+    /// wait in the store's queue. On PostgreSQL, a newcomer can overtake a client that is still in its first round.
+    /// The lock is not reentrant: a task that acquires a lock it already holds waits for itself.
     ///
     /// For a single try see [`Lock::try_acquire`]; for work that must stop when the lock is lost see
     /// [`Lock::run`].

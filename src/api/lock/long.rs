@@ -19,6 +19,7 @@ impl Lock {
     /// | the same with this option | as asked | as asked |
     ///
     /// A fixed lease comes from `auto_extend(false)`, [`Lock::at_least`], [`Guard::detach`] or [`Guard::extend_to`].
+    /// A ticket carries this option to its next holder only if the ticket's TTL is above `max_ttl`.
     ///
     /// With shorter leases the guard still holds the lock for as long as it lives. A dead holder's lock is free sooner,
     /// and a live holder survives only a shorter pause or outage. [`Guard::remaining`] reports the true validity, and

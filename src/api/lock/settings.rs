@@ -41,7 +41,8 @@ impl Lock {
         self
     }
 
-    /// Sets the longest time for which the guard may hold the lock, overriding the client's `max_hold`.
+    /// Sets the longest time for which the guard may hold the lock, overriding the client's `max_hold`. The limit
+    /// ends at [`Guard::detach`](crate::Guard::detach), since a ticket does not carry it.
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.overrides.max_hold = Some(limit);
         self
