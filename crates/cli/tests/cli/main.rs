@@ -20,6 +20,7 @@ mod operator;
 mod postgres;
 mod procedures;
 mod pty;
+mod recommended;
 mod release;
 mod schedules;
 mod screen;

@@ -49,9 +49,10 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
     }
     let pause = short(settings.vote_delay());
     if settings.restart_guard == RestartGuard::Off {
-        let measured = "a failover stops no new locks, because restart_guard is off: the new primary may grant a \
-                        lock that is held";
-        findings.push(Finding::warning(measured, "set restart_guard to auto"));
+        // The user has chosen this risk, so it is only a note.
+        let measured = "restart_guard is off: a new or restarted primary votes at once, and may grant a lock that is held";
+        let remedy = "none if you accept that; otherwise set restart_guard to auto";
+        findings.push(Finding::note(measured, remedy));
     } else if let Some((_, locator)) = with_witnesses().find(|(node, _)| is_needed(node)) {
         let held = held_locks(settings, grace);
         let crash = match locator {

@@ -8,7 +8,7 @@ use super::{drift, failover, remedies, restarts, topology, versions};
 use crate::api::admin::text::short;
 use crate::config::{Settings, show};
 use crate::proto::{Cause, Fault, FaultKind};
-use crate::quorum::{Quorum, RestartGuard};
+use crate::quorum::Quorum;
 
 mod clocks;
 
@@ -45,7 +45,6 @@ pub(super) fn judge(
         case.fault(node);
         case.server(node);
         case.memory(node);
-        case.forgets(node);
     }
     case.without_info();
     let found = case.findings.len();
@@ -233,6 +232,9 @@ impl Case<'_> {
                 )
             };
             let remedy = match vote.has_begun {
+                true if restarts::is_delay_short(self.settings) => {
+                    "wait, and start any missing nodes"
+                }
                 true => {
                     "wait, and start any missing nodes. Afterwards, a lower max_ttl shortens such waits"
                 }
@@ -323,29 +325,6 @@ impl Case<'_> {
             };
             let measured = format!("maxmemory-policy {policy}: {effect}");
             let remedy = "set maxmemory-policy to noeviction on the server";
-            self.find(severity, node, measured, remedy);
-        }
-    }
-
-    /// Reports a node that can lose a held lock in a restart while `restart_guard` is off. Only an append-only file
-    /// with `appendfsync always` keeps all locks across a restart.
-    fn forgets(&mut self, node: &NodeReport) {
-        let (severity, measured) = match (node.aof, node.fsync.as_deref()) {
-            (None, _) | (Some(true), Some("always")) => return,
-            (Some(true), None) => (
-                Severity::Warning,
-                "restart_guard is off, which needs appendfsync always, and that setting cannot be read",
-            ),
-            _ => (
-                Severity::Critical,
-                "restart_guard is off, and a restart of this node can forget a lock",
-            ),
-        };
-        // Skip a single node: `restart_guard = auto` also means off there, and `size` already reports that risk.
-        let off = self.settings.restart_guard == RestartGuard::Off && self.quorum.nodes() > 1;
-        if off {
-            let remedy = "set restart_guard to auto; or, on the server, appendonly to yes and \
-                          appendfsync to always";
             self.find(severity, node, measured, remedy);
         }
     }

@@ -12,13 +12,15 @@ pub(super) fn are_independent(settings: &Settings) -> bool {
     !settings.is_store() && nodes.len() > 1 && nodes.iter().all(|node| node.topology.is_none())
 }
 
-/// Returns the findings about restarts. Other findings cover a single node, replicated set-ups and a guard that is off.
+/// Returns the findings about restarts. Other findings cover a single node and replicated set-ups.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding> {
     // The persistence of a node that has not answered is unknown, and that node has a finding of its own.
     let nodes: Vec<_> = nodes.iter().filter(|node| node.round_trips > 0).collect();
-    if !are_independent(settings) || nodes.is_empty() || settings.restart_guard == RestartGuard::Off
-    {
+    if !are_independent(settings) || nodes.is_empty() {
         return Vec::new();
+    }
+    if settings.restart_guard == RestartGuard::Off {
+        return vec![unguarded(&nodes)];
     }
     let mut findings = vec![cost(settings, &nodes)];
     findings.extend(without_aof(settings, &nodes));
@@ -26,6 +28,23 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport]) -> Vec<Finding
         findings.extend(misplaced_trust(settings, node));
     }
     findings
+}
+
+/// States the risk of `restart_guard = "off"`. The user has chosen it, so it is only a note.
+fn unguarded(nodes: &[&NodeReport]) -> Finding {
+    let keeps_all =
+        |node: &&NodeReport| node.aof == Some(true) && node.fsync.as_deref() == Some("always");
+    let lacking = if nodes.iter().all(keeps_all) {
+        "their append-only files"
+    } else {
+        "their latest writes"
+    };
+    let measured = format!(
+        "restart_guard is off: restarted nodes vote at once, so a held lock can be granted again if they come back \
+         without {lacking}"
+    );
+    let remedy = "none if you accept that; otherwise set restart_guard to auto";
+    Finding::note(measured, remedy)
 }
 
 /// Reports a node whose append-only file will not be trusted after a restart, or should not be.
@@ -65,6 +84,11 @@ pub(super) fn probe_rate(settings: &Settings) -> Option<Finding> {
     (is_probed && rate > 5.0).then(|| Finding::note(measured, remedy))
 }
 
+/// Whether [`probe_rate`] advises a higher `max_ttl`, so that no other finding may advise a lower one.
+pub(super) fn is_delay_short(settings: &Settings) -> bool {
+    probe_rate(settings).is_some()
+}
+
 fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
     let delay = show(settings.restart_delay);
     let can_be_trusted = |node: &&NodeReport| {
@@ -88,8 +112,9 @@ fn cost(settings: &Settings, nodes: &[&NodeReport]) -> Finding {
         ),
         (RestartGuard::Auto, true) => (
             waits,
-            "leave that much time between restarts, lower max_ttl, or set restart_guard to trust-aof",
+            "leave that much time between restarts; for efficiency locks, set restart_guard to trust-aof",
         ),
+        _ if is_delay_short(settings) => (waits, "leave that much time between restarts"),
         _ => (
             waits,
             "leave that much time between restarts, or lower max_ttl",

@@ -326,28 +326,35 @@ fn eviction_permissions_and_replicas_are_checked() {
     );
 }
 
+/// The user has chosen the risk, and an alert on the check's result must stay quiet while the nodes are healthy.
 #[test]
-fn restart_guard_off_requires_fsync_always() {
+fn restart_guard_off_is_one_note() {
     let off = config(3).restart_guard(RestartGuard::Off);
-    let report = judged(&off, 3, |measurements| {
-        measurements[0].report.fsync = Some("always".into());
-        measurements[1].report.aof = Some(false);
-    });
-    let forgets = report
-        .findings
-        .iter()
-        .filter(|it| it.measured.contains("can forget a lock"));
-    let nodes: Vec<_> = forgets.map(|finding| finding.node.as_deref()).collect();
-    assert_eq!(nodes, [Some("n2:6379"), Some("n3:6379")]);
+    for (fsync, risk) in [
+        (Some("always"), "without their append-only files"),
+        (Some("everysec"), "without their latest writes"),
+        (None, "without their latest writes"),
+    ] {
+        let report = judged(&off, 3, |measurements| {
+            for measurement in measurements {
+                measurement.report.fsync = fsync.map(str::to_owned);
+            }
+        });
+        found(&report, risk);
+        assert!(report.good && report.findings.len() == 1, "{report}");
+    }
 }
 
 #[test]
-fn restart_guard_off_warns_if_appendfsync_is_unreadable() {
-    let off = config(3).restart_guard(RestartGuard::Off);
-    let report = judged(&off, 3, |measurements| measurements[0].report.fsync = None);
-    let finding = found(&report, "that setting cannot be read");
-    assert_eq!(finding.severity, Severity::Warning);
-    assert_eq!(finding.node.as_deref(), Some("n1:6379"));
+fn advice_on_max_ttl_has_one_direction() {
+    for (seconds, advice, opposite) in [(10, "raise", "lower"), (60, "lower", "raise")] {
+        let config = config(3).max_ttl(Duration::from_secs(seconds));
+        let report = judged(&config, 3, |measurements| {
+            measurements[0].report.aof = Some(false)
+        });
+        let advises = |verb| report.to_string().contains(&format!("{verb} max_ttl"));
+        assert!(advises(advice) && !advises(opposite), "{report}");
+    }
 }
 
 #[test]
