@@ -298,6 +298,7 @@ impl Witnesses {
     pub(super) fn states(&self) -> Vec<WitnessState> {
         let state = |witness: &Witness| WitnessState {
             name: Arc::clone(&witness.name),
+            down_after: witness.report.as_ref().and_then(|report| report.down_after),
             primary: match &witness.fault {
                 Some(fault) => Some(Err(fault.clone())),
                 None => witness.named.clone().map(|(primary, _)| Ok(primary)),
@@ -325,6 +326,7 @@ mod tests {
                 tenure: Duration::ZERO,
                 failovers,
                 run_id: None,
+                down_after: None,
             }),
         };
         let mut witnesses = Witnesses::new(&["sentinel".into()], CONFIRMED_FOR);

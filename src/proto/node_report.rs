@@ -67,6 +67,9 @@ pub struct NodeReport {
     /// How many replicas the server needs to accept writes.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) min_replicas: Option<usize>,
+    /// The server's `cluster-node-timeout`.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) cluster_node_timeout: Option<Duration>,
     /// For a Sentinel service or a cluster slot, the primary that a majority of the configured sentinels or cluster
     /// members reports.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]

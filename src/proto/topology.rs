@@ -45,6 +45,8 @@ pub(crate) struct SentinelReport {
     pub(crate) failovers: u64,
     /// The `run_id` of the process that the sentinel last saw at the primary's address.
     pub(crate) run_id: Option<Arc<str>>,
+    /// The sentinel's `down-after-milliseconds` for the service.
+    pub(crate) down_after: Option<Duration>,
 }
 
 /// The answer of one witness (a sentinel or cluster member) when it is asked for a node's primary.
@@ -66,4 +68,6 @@ pub(crate) struct WitnessState {
     pub(crate) name: Arc<str>,
     /// The primary that the witness named, or the fault of the query. `None` before the witness's first reply.
     pub(crate) primary: Option<Result<HostPort, Fault>>,
+    /// See [`SentinelReport::down_after`].
+    pub(crate) down_after: Option<Duration>,
 }

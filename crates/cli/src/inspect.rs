@@ -98,19 +98,18 @@ pub(crate) async fn check(
     out: Out,
 ) -> Result<u8, Failure> {
     let client = Client::with_config(config.clone())?;
-    // Compute the grace period as `run` would, which always extends its lock. If the settings do not allow extension,
-    // the grace period is zero.
-    let notice = client.lock("check").auto_extend(true).notice();
     let max_hold = effective(&config, "max_hold").ok();
-    let grace = notice.map(|notice| Grace::new(notice, max_hold));
-    let grace = grace.map_or(Duration::ZERO, |it| it.default + it.kill_margin);
+    let grace_of_run = |notice| {
+        let grace = Grace::new(notice, max_hold);
+        grace.default + grace.kill_margin
+    };
     let report = match restart_wait {
         Some(wait) => {
             client
                 .check_restart_with(wait, progress::of_restart_check(wait, out))
                 .await?
         }
-        None => client.check_with_grace(grace).await,
+        None => client.check_with_grace_rule(grace_of_run).await,
     };
     // The findings are sorted by severity, worst first.
     let colour = match report.findings.first().map(|finding| finding.severity) {

@@ -183,6 +183,7 @@ impl World {
                     tenure: Duration::from_secs(tenure),
                     failovers: failovers.into(),
                     run_id: None,
+                    down_after: None,
                 }),
             });
         }

@@ -131,6 +131,7 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
             to.write(&[b"CONFIG", b"GET", b"save"]);
             to.write(&[b"CONFIG", b"GET", b"appendfsync"]);
             to.write(&[b"CONFIG", b"GET", b"min-replicas-to-write"]);
+            to.write(&[b"CONFIG", b"GET", b"cluster-node-timeout"]);
             // Nobody listens on this channel.
             to.publish(key, b"");
             to.write(&[b"SUBSCRIBE"]);
@@ -140,7 +141,7 @@ pub(super) fn write(admin_op: &AdminOp, prefix: &[u8], to: &mut Pipeline) -> usi
                 to.write(&words);
             }
             to.write(&[b"PTTL", &origin_key(prefix)]);
-            7 + DRY_RUN.len()
+            8 + DRY_RUN.len()
         }
         AdminOp::CountWaiters(key) => {
             to.write(&[b"ZCARD", &queue_key(key)]);
@@ -225,6 +226,7 @@ pub(super) fn answer(
                 save,
                 fsync,
                 min_replicas,
+                cluster_timeout,
                 publish,
                 subscribe,
                 dry_run @ ..,
@@ -232,6 +234,9 @@ pub(super) fn answer(
             ],
         ) => {
             let mut server = NodeReport::read(info, save, fsync, min_replicas);
+            let cluster_timeout = parse::<(String, u64)>(cluster_timeout).ok();
+            server.cluster_node_timeout =
+                cluster_timeout.map(|(_, millis)| Duration::from_millis(millis));
             server.has_origin = *origin == Value::Int(-1);
             (server.findings).extend(optional_commands(save, publish, subscribe));
             for ((name, _), reply) in DRY_RUN.iter().zip(dry_run) {

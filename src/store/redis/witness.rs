@@ -110,7 +110,11 @@ pub(crate) fn read_report(reply: &Value, primary: &HostPort) -> Option<SentinelR
     let run_id = record
         .get("runid")
         .filter(|id| !id.is_empty() && is_word(id));
+    let down_after = record
+        .get("down-after-milliseconds")
+        .and_then(|millis| millis.parse().ok());
     is_primary.then_some(SentinelReport {
+        down_after: down_after.map(Duration::from_millis),
         tenure: Duration::from_millis(millis),
         failovers: record.get("config-epoch")?.parse().ok()?,
         run_id: run_id.map(|id| id.as_str().into()),

@@ -100,3 +100,50 @@ fn jobs_survive_a_primary_outage_that_check_calls_tolerable() {
         );
     }
 }
+
+/// Returns the TTL that `check` proposes for the nodes of `url`, whose timeout it must name as `setting`.
+fn proposed_ttl(url: &str, setting: &str) -> String {
+    let dir = tempfile::tempdir().expect("a directory");
+    let done = Running::start(command(dir.path(), &["check", "--node", url])).finish();
+    assert!(done.out.contains(setting), "{done:?}");
+    let (_, rest) = done.out.split_once("set ttl to ").expect(&done.out);
+    rest.split_whitespace().next().expect("a TTL").to_owned()
+}
+
+#[test]
+fn check_reads_the_failover_time_from_the_servers() {
+    let service = SentinelService::start(&Server::builder(), 30_000 * MS);
+    assert_eq!(
+        proposed_ttl(&service.url(), "down-after-milliseconds 30000"),
+        "55s"
+    );
+    let cluster = support::ShardedCluster::one_shard(&Server::builder(), 15_000 * MS);
+    assert_eq!(
+        proposed_ttl(&cluster.url(), "cluster-node-timeout 15000"),
+        "45s"
+    );
+}
+
+#[support::tier(full, "waits for a failover and a TTL")]
+#[test]
+fn job_survives_a_crash_only_with_the_proposed_ttl() {
+    let site = Site {
+        service: SentinelService::start(&Server::builder(), 8_000 * MS),
+        dir: tempfile::tempdir().expect("a directory"),
+    };
+    let proposed = proposed_ttl(&site.service.url(), "down-after-milliseconds 8000");
+    let jobs = ["10s", &proposed].map(|ttl| {
+        let script = format!("touch {ttl}; sleep 30");
+        let job = Running::start(site.command(&["run", "--ttl", ttl, ttl, "sh", "-c", &script]));
+        assert!(support::eventually(TTL, || site
+            .dir
+            .path()
+            .join(ttl)
+            .exists()));
+        job
+    });
+    site.service.await_replication();
+    site.service.servers[0].kill();
+    let done = jobs.map(|job| job.finish_within(3 * TTL));
+    assert_eq!(done.each_ref().map(Done::code), [76, 0], "{done:?}");
+}

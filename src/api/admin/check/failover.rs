@@ -7,7 +7,11 @@ use super::topology::locator;
 use crate::api::admin::text::short;
 use crate::config::Settings;
 use crate::proto::Locator;
-use crate::quorum::{Quorum, RestartGuard};
+use crate::quorum::{Quorum, RestartGuard, Timing};
+
+mod crash;
+
+pub(super) use crash::finding as crash_finding;
 
 /// How long a client may take to find a primary that is available again. At least this often, the client asks the
 /// sentinels or cluster members for the primary's address, and retries a failed connection.
@@ -16,16 +20,12 @@ const RECONNECT: Duration = Duration::from_millis(500);
 /// Returns the findings about failovers. `grace` is how long before a lock's expiry its holder stops working.
 pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duration) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let shares = |one: &NodeReport, other: &NodeReport| {
-        one.primary.is_some() && one.primary == other.primary
-    };
-    // Whether every quorum needs this node's primary, because the nodes on other servers are too few.
-    let is_needed = |node: &NodeReport| {
-        let votes = nodes.iter().filter(|other| shares(node, other)).count();
-        votes.max(1) > Quorum::of(nodes.len()).spare()
-    };
+    let is_needed = |node| is_needed(node, nodes);
     for (index, node) in nodes.iter().enumerate() {
-        if nodes[..index].iter().any(|other| shares(node, other)) {
+        if nodes[..index]
+            .iter()
+            .any(|other| share_primary(node, other))
+        {
             continue;
         }
         findings.extend(min_replicas(node, is_needed(node)));
@@ -78,30 +78,49 @@ pub(super) fn findings(settings: &Settings, nodes: &[NodeReport], grace: Duratio
     findings
 }
 
+fn share_primary(one: &NodeReport, other: &NodeReport) -> bool {
+    one.primary.is_some() && one.primary == other.primary
+}
+
+/// Whether every quorum needs the primary of `node`, because the nodes on other servers are too few.
+fn is_needed(node: &NodeReport, nodes: &[NodeReport]) -> bool {
+    let votes = nodes
+        .iter()
+        .filter(|other| share_primary(node, other))
+        .count();
+    votes.max(1) > Quorum::of(nodes.len()).spare()
+}
+
 /// The longest outage of the primary that a held lock survives, regardless of when the outage begins.
 ///
 /// In the worst case the outage begins just before an extension. After the outage, the client must reconnect, and wait
 /// for the switchover, during which a new primary's replies do not count. Its next attempt to extend may then be
 /// another half `node_timeout` away.
-fn tolerated_outage(settings: &Settings, grace: Duration) -> Duration {
-    let Ok((timing, every)) = settings.terms(None, true) else {
-        return Duration::ZERO;
-    };
+fn tolerated_outage(
+    settings: &Settings,
+    timing: &Timing,
+    every: Duration,
+    grace: Duration,
+) -> Duration {
     let recovery = RECONNECT + settings.switchover() + timing.node_timeout() / 2;
-    let every = settings.extension_period(every.unwrap_or_default(), grace);
+    let every = settings.extension_period(every, grace);
     timing
         .whole()
         .saturating_sub(grace.saturating_add(every + recovery))
 }
 
 fn held_locks(settings: &Settings, grace: Duration) -> String {
-    let outage = tolerated_outage(settings, Duration::ZERO);
+    let tolerated = |grace| match settings.terms(None, true) {
+        Ok((timing, Some(every))) => tolerated_outage(settings, &timing, every, grace),
+        _ => Duration::ZERO,
+    };
+    let outage = tolerated(Duration::ZERO);
     if outage.is_zero() {
         return "can end held locks, since ttl is too short for the switchover".to_owned();
     }
     let survive = "held locks survive if the primary is unavailable for less than about";
     let (whole, early) = (short(outage), short(grace));
-    match tolerated_outage(settings, grace) {
+    match tolerated(grace) {
         _ if grace.is_zero() => format!("{survive} {whole}"),
         Duration::ZERO => format!(
             "can stop the command of `run`, whose grace of {early} leaves no time for the switchover. Without a grace, \

@@ -84,6 +84,19 @@ impl Client {
     /// # }
     /// ```
     pub async fn check_with_grace(&self, grace: Duration) -> Report {
+        self.check_with_grace_rule(|_| grace).await
+    }
+
+    /// [`Client::check_with_grace`] for the command, whose grace follows from a lock's [notice](crate::Lock::notice),
+    /// and so grows with a TTL that the report proposes.
+    #[doc(hidden)]
+    pub async fn check_with_grace_rule(&self, rule: impl Fn(Duration) -> Duration) -> Report {
+        let grace = rule(
+            self.lock("check")
+                .auto_extend(true)
+                .notice()
+                .unwrap_or_default(),
+        );
         let mut measurements = self.all(|node| self.measure(node)).await;
         // Read the nodes' states only after the measurements, when each node has either answered or failed.
         for (measurement, status) in measurements.iter_mut().zip(self.nodes().await) {
@@ -91,6 +104,11 @@ impl Client {
             measurement.report.record_state(status.state);
         }
         let mut report = findings::judge(self.core().settings(), measurements, grace);
+        report.add(failover::crash_finding(
+            self.core().settings(),
+            &report.nodes,
+            rule,
+        ));
         let (clients, marks) = join(self.other_clients(&report), self.check_marks(&report)).await;
         report.add(clients.into_iter().chain(marks));
         report
