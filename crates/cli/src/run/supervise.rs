@@ -62,6 +62,8 @@ struct Supervisor<'a> {
     child: Child,
     terminal: Terminal,
     phase: Phase,
+    /// The remaining validity at the last check, which the watchdog has been told.
+    left: Duration,
     countdown: Countdown,
     /// How often the child has stopped because it needs a terminal that it can never get.
     refused: usize,
@@ -80,7 +82,9 @@ pub(super) async fn supervise(
     out: Out,
 ) -> End {
     let terminal = Terminal::of(child.group());
-    let until_kill = guard.remaining().saturating_sub(plan.kill_margin);
+    let left = guard.remaining();
+    let until_kill = left.saturating_sub(plan.kill_margin);
+    child.watchdog.allow(until_kill);
     let mut supervisor = Supervisor {
         plan,
         grace: plan.grace(),
@@ -88,6 +92,7 @@ pub(super) async fn supervise(
         child,
         terminal,
         phase: Phase::Running,
+        left,
         countdown: Countdown::new(plan.grace(), plan.node_timeout, until_kill, Instant::now()),
         refused: 0,
         begun: Instant::now(),
@@ -107,6 +112,8 @@ pub(super) async fn supervise(
             }
             signal = signals.next() => supervisor.signal(signal),
             () = tokio::time::sleep(pause) => {}
+            // A gain of the nodes' clocks cuts the lease, so the validity that ends this sleep can come early.
+            () = guard.expiring(supervisor.left.saturating_sub(pause)), if loss.is_none() => {}
         }
         supervisor.reap();
         supervisor.check(pause);
@@ -148,7 +155,7 @@ impl Supervisor<'_> {
 
     /// How long the main loop may sleep before it must call `check` again.
     fn pause(&self) -> Duration {
-        let (left, plan) = (self.guard.remaining(), self.plan);
+        let (left, plan) = (self.left, self.plan);
         // Wake up often enough to keep the watchdog's deadline current. After a system suspend, the watchdog acts on
         // the last deadline that it received.
         let tell = watchdog::TICK.min(left / 8);
@@ -172,6 +179,7 @@ impl Supervisor<'_> {
         let (left, plan) = (self.guard.remaining(), self.plan);
         let until_kill = left.saturating_sub(plan.kill_margin);
         self.child.watchdog.allow(until_kill);
+        self.left = left;
         self.countdown.update(until_kill, pause, Instant::now());
         match self.phase {
             Phase::Running if left <= plan.kill_margin => self.kill(),
