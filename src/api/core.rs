@@ -248,6 +248,7 @@ impl Core {
                 restart_delay: settings.vote_delay(),
                 drift: settings.drift,
                 fencing: settings.fencing,
+                ttl: settings.ttl,
                 max_ttl: settings.max_ttl,
                 node_timeout,
                 patience: MIN_CONNECT_TIMEOUT.max(node_timeout * 2),

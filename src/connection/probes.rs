@@ -150,6 +150,10 @@ impl HeldReplies {
                     reply: Granted { .. } | Renewed | Restored,
                     ..
                 } => self.replies.push_back(event),
+                // A clock reading applies to the replies before it, and so must not overtake them (P5).
+                event @ Event::Time { .. } if !self.replies.is_empty() => {
+                    self.replies.push_back(event)
+                }
                 Event::Wiped => {
                     // The held replies are from before the loss of data, so they must not count.
                     self.fail(&FaultKind::Restarting.into());
@@ -166,5 +170,32 @@ impl HeldReplies {
                 *reply = Reply::Failed(why.clone());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_reading_stays_behind_held_replies() {
+        let time = Event::Time {
+            sent: Instant::default(),
+            time: Duration::ZERO,
+        };
+        let renewed = Event::Reply {
+            id: 1,
+            reply: Reply::Renewed,
+        };
+        let mut events = VecDeque::from([time.clone(), renewed.clone(), time.clone()]);
+        let mut held = HeldReplies {
+            period: Some(Instant::default()..Instant::FAR),
+            ..HeldReplies::default()
+        };
+        assert_eq!(held.next_event(&mut events), Some(time.clone()));
+        assert_eq!(held.next_event(&mut events), None);
+        held.period = None;
+        assert_eq!(held.next_event(&mut events), Some(renewed));
+        assert_eq!(held.next_event(&mut events), Some(time));
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread;
+use std::time::Duration;
 
 use tracing::level_filters::LevelFilter;
 use tracing::{debug, debug_span, info, warn};
@@ -10,6 +11,7 @@ use tracing::{debug, debug_span, info, warn};
 use crate::engine::LogEvent;
 use crate::error::Printable;
 use crate::proto::Notice;
+use crate::quorum::Gain;
 
 /// The capacity of the queue. Further lines are dropped, and the next queued line reports how many.
 const MAX_QUEUED: usize = 1024;
@@ -79,8 +81,16 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
         LogEvent::NodeLostData { node } => {
             warn!(node = %names[node], "the node has lost its data");
         }
+        LogEvent::ClockGained { node, gain, ttl } => {
+            let remedy = remedy_for_gain(gain, ttl);
+            let (gain, within) = (
+                format!("{:.1?}", gain.at_most),
+                format!("{:.1?}", gain.within),
+            );
+            warn!(node = %names[node], %gain, %within, %remedy, "the node's clock gained on this machine's, so its keys expire earlier");
+        }
         LogEvent::ClockSet { node } => {
-            warn!(node = %names[node], "the node's clock was set forward, or runs faster than drift.factor allows: no vote for now");
+            warn!(node = %names[node], "the node's clock jumped forward by over a second: no vote for now");
         }
         LogEvent::Drift { node, at_least } => {
             let at_least = format!("{:+.2}%", at_least * 100.0);
@@ -124,6 +134,21 @@ fn write(event: LogEvent, names: &[Arc<str>]) {
     }
 }
 
+/// Two readings cannot tell a step from steady drift, so this names the setting for each. Like `check --drift`, it
+/// proposes no allowance that takes over half of a lease.
+fn remedy_for_gain(gain: Gain, ttl: Duration) -> String {
+    let mut remedy = "correct the clocks, unless this machine was paused".to_owned();
+    if gain.at_most <= ttl / 2 {
+        let millis = gain.at_most.as_millis() + 1;
+        remedy += &format!("; drift.margin = \"{millis}ms\" would cover such a step");
+    }
+    if gain.at_most <= gain.within / 2 {
+        let factor = (gain.at_most.div_duration_f64(gain.within) * 100.0).ceil() / 100.0;
+        remedy += &format!("; drift.factor = {factor} would cover such a steady drift");
+    }
+    remedy
+}
+
 fn write_notice(notice: Notice, node: &str) {
     match notice {
         Notice::SeveralServers => warn!(
@@ -143,12 +168,32 @@ fn write_notice(notice: Notice, node: &str) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tracing::subscriber::with_default;
     use tracing_subscriber::layer::SubscriberExt;
 
     use super::*;
+
+    #[test]
+    fn remedy_names_only_usable_settings() {
+        let remedy = |millis, within| {
+            let [at_most, within, ttl] = [millis, within, 10_000].map(Duration::from_millis);
+            remedy_for_gain(
+                Gain {
+                    at_most,
+                    unexplained: at_most,
+                    within,
+                },
+                ttl,
+            )
+        };
+        let small = remedy(45, 1_000);
+        assert!(
+            small.contains("margin = \"46ms\"") && small.contains("factor = 0.05 "),
+            "{small}"
+        );
+        assert!(!remedy(400, 100).contains("drift.factor"));
+        assert!(!remedy(3_600_000, 1_000).contains("drift."));
+    }
 
     #[test]
     fn filtered_log_line_is_not_queued() {

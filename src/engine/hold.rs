@@ -106,6 +106,12 @@ impl Hold {
         })
     }
 
+    /// Moves the deadline to `deadline` if that is earlier. An ended hold keeps its reason, which is a lower value.
+    pub(crate) fn shorten(&self, deadline: Instant) {
+        self.deadline
+            .fetch_min(deadline.as_nanos().max(OVER), SeqCst);
+    }
+
     fn replace(&self, present: u64, new: u64) -> bool {
         let replaced = self.deadline.compare_exchange(present, new, SeqCst, SeqCst);
         replaced.is_ok()

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::error::Loss;
 use crate::proto::shared_settings::Disagreement;
 use crate::proto::{Fault, Notice};
+use crate::quorum::Gain;
 
 /// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]
@@ -16,7 +17,13 @@ pub(crate) enum LogEvent {
     NodeBack { node: usize },
     /// A node has lost its data while its connection stayed open.
     NodeLostData { node: usize },
-    /// A node's clock was set forward or runs too fast, so its grants do not count until the restart delay has passed.
+    /// A node's clock has gained beyond the drift allowance. `ttl` limits the allowance that is worth proposing.
+    ClockGained {
+        node: usize,
+        gain: Gain,
+        ttl: Duration,
+    },
+    /// A node's clock has jumped, so its grants do not count until the restart delay has passed.
     ClockSet { node: usize },
     /// A node's clock uses over half of the drift allowance. `at_least` is its rate, which is negative if it is slow.
     Drift { node: usize, at_least: f64 },

@@ -33,12 +33,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Instant};
-use crate::error::{AcquireError, Loss};
+use crate::error::AcquireError;
 use crate::hash::FastMap;
 use crate::proto::queue::{QueueMessage, QueueOp};
 use crate::proto::{
     AdminOp, Event, NodeIdentity, NodeState, NodeStatus, Op, OwnerToken, Reply, Request, RequestId,
 };
+use crate::quorum::clock_rate::Reading;
 
 mod alarms;
 mod announcer;
@@ -668,26 +669,46 @@ impl Engine {
         self.parts.outbox.log(LogEvent::NodeLostData { node });
     }
 
-    /// Compares a node's clock with ours, to detect a pause that our own clock did not count (P5).
+    /// Treats what a node's clock has gained on ours as time that has passed on that node (P5). The gain concerns only
+    /// the replies that came before this reading, because the node has set later expiries by its new time.
     fn on_node_time(&mut self, node: usize, time: Duration, sent: Instant, now: Instant) {
         let received = self.parts.latest(now);
         self.parts.proposals.clocks.read(node, time, sent, received);
-        let Parts { nodes, outbox, .. } = &mut self.parts;
-        if !nodes.is_clock_ahead(node, time, sent, received, outbox) {
+        let reading = Reading {
+            sent,
+            received,
+            time,
+        };
+        let Some(gain) = self
+            .parts
+            .nodes
+            .read_clock(node, reading, &mut self.parts.outbox)
+        else {
             return;
-        }
+        };
         // This process may have been paused. A round that spans the pause cannot know how long the keys that it set
-        // earlier will last, so every open round starts again.
-        for id in self.table.ids_where(LockEntry::is_acquiring) {
+        // earlier will last, on any node, so it starts again.
+        let has_grants = |entry: &LockEntry| {
+            entry
+                .round()
+                .is_some_and(|round| !round.tally().granted().is_empty())
+        };
+        for id in self.table.ids_where(has_grants) {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
         self.renewals.restart(&mut self.parts, now);
-        let holds_locks = self.parts.leases > 0;
-        if self.parts.nodes.was_paused(node, holds_locks, sent, now) {
-            for id in self.table.ids_where(|entry| entry.lease().is_some()) {
-                self.with_lock(id, now, |lock| lock.lose(Loss::Frozen, now));
+        let (mut had_key, mut cuts) = (false, Vec::new());
+        for lease in self.table.leases_mut() {
+            had_key |= lease.relies_on(node, received);
+            let cut = lease.on_gain(node, gain.at_most, received);
+            if !cut.is_zero() {
+                cuts.push((lease.hold_id().lock(), cut));
             }
         }
+        for (id, cut) in cuts {
+            self.with_lock(id, now, |lock| lock.cut_lease(cut, received));
+        }
+        self.parts.nodes.on_gain(node, gain, had_key, now);
     }
 
     /// Evaluates every open round again, because the set of nodes whose grants count has changed.

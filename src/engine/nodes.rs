@@ -1,31 +1,31 @@
-//! What a client knows about its nodes: whether they answer, whether their replies count towards a quorum (they then
-//! "have a vote"), and how their clocks move.
+//! Which of a client's nodes answer, and whose replies count towards a quorum (they then "have a vote").
+//!
+//! | module | its job |
+//! |---|---|
+//! | [`clocks`] | gains of the nodes' clocks, and the votes that they cost |
+//! | [`clock_rates`] | how much of the drift allowance the clocks use |
+//! | [`logs`] | when an outage or a wait for votes is worth a log line |
+//! | [`status`] | the nodes' states for callers and metrics |
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::clock_rates::ClockRates;
+use self::clocks::Clocks;
+use self::logs::OutageLog;
 use super::id::LockId;
 use super::log_event::LogEvent;
-use super::meters::Meter;
 use super::outbox::Outbox;
 use super::spec::EngineConfig;
 use crate::clock::Instant;
-use crate::error::{NodeVote, Vote};
-use crate::proto::{
-    AdminReply, Fault, FaultKind, NodeIdentity, NodeState, NodeStatus, Op, PendingVote, Reply,
-    Source,
-};
-use crate::quorum::clock_rate::Reading;
-use crate::quorum::eligibility::Reason;
-use crate::quorum::{ClockMonitor, NoVote, NodeSet, Quorum, Roster, Standing};
+use crate::proto::{AdminReply, Fault, FaultKind, NodeIdentity, Op, PendingVote, Reply, Source};
+use crate::quorum::{NoVote, NodeSet, Quorum, Roster, Standing};
 
 mod clock_rates;
+mod clocks;
+mod logs;
+mod status;
 
-/// If a node goes down again within this time of reconnecting, it is the same outage.
-const FLAP: Duration = Duration::from_secs(2);
-
-/// The shortest interval between two warnings about a flapping node.
+/// The shortest interval between two warnings of one kind about a node.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// How long a node still counts as out of memory if it receives only extensions, whose success does not show that it
@@ -44,9 +44,7 @@ pub(crate) struct Nodes {
     last_voters: NodeSet,
     /// The nodes that are being reconnected while their old connection is still open.
     stalled: NodeSet,
-    /// Compares the nodes' clocks with ours (P5).
-    pace: ClockMonitor,
-    rates: ClockRates,
+    clocks: Clocks,
     /// When the client began to connect, or `None` once the start-up is over.
     starting_since: Option<Instant>,
     /// The time at which the start-up stops waiting for the slower nodes. It is set when a quorum has connected.
@@ -63,15 +61,11 @@ struct Node {
     since: Instant,
     /// When the node's most recent connection became ready.
     connected_at: Option<Instant>,
-    /// When the node's clock was last found ahead.
-    jumped_at: Option<Instant>,
     /// When the node last served a request.
     served_at: Option<Instant>,
     /// The error with which the node currently answers requests, and the time at which its errors began.
     error: Option<(Fault, Instant)>,
-    /// When an outage of this node was last logged. `outage_logged` says whether the current outage has been logged.
-    warned_at: Option<Instant>,
-    outage_logged: bool,
+    outages: OutageLog,
     /// The state that the metrics last reported.
     reported_state: &'static str,
 }
@@ -140,11 +134,9 @@ impl Nodes {
             primary: None,
             since: now,
             connected_at: None,
-            jumped_at: None,
             served_at: None,
             error: None,
-            warned_at: None,
-            outage_logged: false,
+            outages: OutageLog::default(),
             reported_state: "",
         };
         Nodes {
@@ -156,13 +148,7 @@ impl Nodes {
             roster: Roster::new(quorum, config.guard, config.restart_delay),
             last_voters: NodeSet::EMPTY,
             stalled: NodeSet::EMPTY,
-            pace: ClockMonitor::new(
-                quorum,
-                config.drift,
-                config.node_timeout,
-                config.restart_delay,
-            ),
-            rates: ClockRates::new(config),
+            clocks: Clocks::new(config, quorum),
             starting_since: Some(now),
             starting_until: None,
             wait_logged_until: now,
@@ -291,24 +277,6 @@ impl Nodes {
             .and(self.roster.with_own_data(now))
             .or(connecting)
             == self.quorum.all()
-    }
-
-    /// Logs that callers wait for nothing but votes, once for each such period.
-    pub(super) fn report_wait(&mut self, outbox: &mut Outbox, now: Instant) {
-        let has_young_node = self.roster.next_change() < Instant::FAR;
-        if !has_young_node || now < self.wait_logged_until || !self.is_unavailable(now) {
-            return;
-        }
-        let from = |node| Some((self.roster.counts_from(node)?, node));
-        let mut votes: Vec<_> = self.usable(now).iter().filter_map(from).collect();
-        votes.sort_unstable();
-        if let Some(&(until, node)) = votes.get(self.quorum.needed() - 1)
-            && let Some(PendingVote { why, .. }) = self.pending_vote(node, now)
-        {
-            self.wait_logged_until = until;
-            let left = until.since(now);
-            outbox.log(LogEvent::AwaitingVotes { node, why, left });
-        }
     }
 
     pub(super) fn quorum_answers(&self) -> bool {
@@ -461,39 +429,8 @@ impl Nodes {
         let node = &mut self.nodes[index];
         node.connected_at = Some(now);
         node.error = None;
-        if std::mem::take(&mut node.outage_logged) {
-            outbox.log(LogEvent::NodeBack { node: index });
-        }
-        for node in self.quorum.all().iter() {
-            if let Standing::Twin { of: other } = self.roster.standing(node, now)
-                && (node == index || other == index)
-            {
-                outbox.log(LogEvent::SameServer { node, other });
-            }
-        }
+        self.report_connection(index, outbox, now);
         lost_data
-    }
-
-    /// Records a failed attempt to connect. Returns whether this failure begins an outage.
-    pub(super) fn on_connect_failed(
-        &mut self,
-        index: usize,
-        why: Fault,
-        outbox: &mut Outbox,
-        now: Instant,
-    ) -> bool {
-        let node = &mut self.nodes[index];
-        let is_new = !matches!(node.link, ConnectionState::Down(_));
-        let began = if is_new { now } else { node.since };
-        // A flapping node is not logged each time it goes down. If the node then stays down, a later failed attempt
-        // logs the outage.
-        let is_flapping = node.connected_at.is_some_and(|it| began.since(it) < FLAP)
-            && node.warned_at.is_some_and(|it| now.since(it) < WARN_EVERY);
-        if !node.outage_logged && !is_flapping {
-            (node.warned_at, node.outage_logged) = (Some(now), true);
-            outbox.log(LogEvent::NodeDown { node: index, why });
-        }
-        is_new
     }
 
     /// Tracks whether a node answers requests with errors. Returns `true` if this reply starts or ends a run of errors.
@@ -546,58 +483,7 @@ impl Nodes {
 
     /// Stops counting a node's grants for the restart delay, because the node has lost its data (P10).
     pub(super) fn suspend(&mut self, node: usize, now: Instant) {
-        self.roster.suspend(node, Reason::LostData, now);
-    }
-
-    /// Records a reading of a node's clock. Returns whether that clock has advanced further than this client's clock
-    /// can explain.
-    pub(super) fn is_clock_ahead(
-        &mut self,
-        node: usize,
-        time: Duration,
-        sent: Instant,
-        received: Instant,
-        outbox: &mut Outbox,
-    ) -> bool {
-        let reading = Reading {
-            sent,
-            received,
-            time,
-        };
-        self.rates.add(node, reading, outbox);
-        self.roster.heard(node, sent);
-        self.pace.is_ahead(node, time, sent, received)
-    }
-
-    /// Decides whether this process was paused, given that a node's clock is ahead of this client's (P5). `sent` is the
-    /// time of the request that read the node's clock.
-    pub(super) fn was_paused(
-        &mut self,
-        node: usize,
-        holds_locks: bool,
-        sent: Instant,
-        now: Instant,
-    ) -> bool {
-        if !holds_locks && self.pace.due() == Instant::FAR {
-            // The client holds no lease that a pause could have ended, so it need not wait for the other nodes to
-            // confirm the jump.
-            self.pace.forget_before(sent);
-            return false;
-        }
-        self.pace.is_local_pause(node, now)
-    }
-
-    /// Takes the vote from each node whose clock was set forward. Keys expired early on such a node, so it may grant a
-    /// lock that is still held.
-    pub(super) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
-        for node in self.pace.take_jumped(now).iter() {
-            self.roster.suspend(node, Reason::ClockSet, now);
-            // A fast clock is found ahead at every extension, and is logged only the first time.
-            let last = self.nodes[node].jumped_at.replace(now);
-            if last.is_none_or(|last| now.since(last) > self.restart_delay.max(WARN_EVERY)) {
-                outbox.log(LogEvent::ClockSet { node });
-            }
-        }
+        self.roster.suspend(node, now);
     }
 
     /// Whether the set of nodes with a vote has changed since the last call.
@@ -616,81 +502,11 @@ impl Nodes {
     /// The next time at which a node's vote, a clock check or the start-up wait changes without any event.
     pub(super) fn next_change(&self) -> Option<Instant> {
         let started = self.starting_until.unwrap_or(Instant::FAR);
-        let next = self.roster.next_change().min(self.pace.due()).min(started);
+        let next = self
+            .roster
+            .next_change()
+            .min(self.clocks.due())
+            .min(started);
         (next < Instant::FAR).then_some(next)
-    }
-}
-
-/// Reports for callers and operators.
-impl Nodes {
-    pub(super) fn with_names(&self, mut votes: Box<[Vote]>) -> Vec<NodeVote> {
-        for (vote, node) in votes.iter_mut().zip(&self.nodes) {
-            if let Vote::Failed(fault) = vote {
-                fault.attribute(node.primary.as_ref());
-            }
-        }
-        let votes = self.names.iter().cloned().zip(votes);
-        votes.map(|(node, vote)| NodeVote { node, vote }).collect()
-    }
-
-    pub(super) fn statuses(&self, now: Instant) -> Vec<NodeStatus> {
-        let status = |(index, name): (usize, &Arc<str>)| {
-            let (state, since) = self.state(index, now);
-            NodeStatus {
-                name: Arc::clone(name),
-                no_vote: match state {
-                    NodeState::Restarting { .. } => self.pending_vote(index, now),
-                    _ => None,
-                },
-                state,
-                since: now.since(since),
-            }
-        };
-        self.names.iter().enumerate().map(status).collect()
-    }
-
-    /// Updates the metrics of the nodes whose state has changed.
-    pub(super) fn report_states(&mut self, now: Instant, outbox: &mut Outbox) {
-        for node in self.quorum.all().iter() {
-            let state = self.state(node, now).0.word();
-            if std::mem::replace(&mut self.nodes[node].reported_state, state) != state {
-                outbox.count(Meter::NodeState { node, state });
-            }
-        }
-    }
-
-    /// Returns a node's state, and the time at which the node entered that state.
-    fn state(&self, index: usize, now: Instant) -> (NodeState, Instant) {
-        let node = &self.nodes[index];
-        let failed = |why: &Fault| match why.is_permanent() {
-            true => NodeState::Excluded { why: why.clone() },
-            false => NodeState::Down { why: why.clone() },
-        };
-        let mut since = node.since;
-        let state = match (&node.link, &node.error) {
-            (ConnectionState::Connecting(why), _) => NodeState::Connecting { why: why.clone() },
-            (ConnectionState::Silent, _) => NodeState::Suspect {
-                why: self.silence(index, now),
-            },
-            (ConnectionState::Down(why), _) => failed(why),
-            (ConnectionState::Ready, Some((why, began))) => return (failed(why), *began),
-            (ConnectionState::Ready, None) => match self.roster.standing(index, now) {
-                Standing::Counts => {
-                    let votes_from = self.roster.counts_from(index).filter(|from| *from <= now);
-                    since = since.max(votes_from.unwrap_or(since));
-                    NodeState::Ready
-                }
-                Standing::Young { until } => {
-                    since = until.before(self.restart_delay);
-                    let left = until.since(now);
-                    NodeState::Restarting { left }
-                }
-                Standing::Twin { .. } => NodeState::Excluded {
-                    why: self.no_vote_reason(index, now),
-                },
-                Standing::Unread => NodeState::Connecting { why: None },
-            },
-        };
-        (state, since)
     }
 }

@@ -104,10 +104,16 @@ impl Renewals {
         }
     }
 
-    /// Starts all rounds again, because this process may have been paused without its clock noticing (P5).
+    /// Starts again the rounds that have renewed a key, because a clock has gained since (P5).
     pub(super) fn restart(&mut self, parts: &mut Parts, now: Instant) {
-        for (_, id) in mem::take(&mut self.timeouts) {
-            if let Some((call, _)) = self.rounds.remove(&id) {
+        for (at, id) in mem::take(&mut self.timeouts) {
+            if self
+                .rounds
+                .get(&id)
+                .is_some_and(|(_, round)| round.tally().granted().is_empty())
+            {
+                self.timeouts.insert((at, id));
+            } else if let Some((call, _)) = self.rounds.remove(&id) {
                 self.send(call, parts, now);
             }
         }

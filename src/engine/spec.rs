@@ -84,6 +84,8 @@ pub(crate) struct EngineConfig {
     pub(crate) restart_delay: Duration,
     pub(crate) drift: Drift,
     pub(crate) fencing: bool,
+    /// The TTL of a lock without one of its own.
+    pub(crate) ttl: Duration,
     pub(crate) max_ttl: Duration,
     /// A node that leaves a request unanswered for this long counts as silent.
     pub(crate) node_timeout: Duration,

@@ -175,9 +175,9 @@ pub enum Loss {
         "another owner holds the lock's key: ours was deleted, lost with a server's data, or expired early (drift.factor)"
     )]
     Taken,
-    /// The clocks of a quorum of nodes have advanced further than this machine's clock and the drift allowance explain,
-    /// so the keys may have expired early. This machine was paused without its clock noticing, as happens to a suspended
-    /// virtual machine; or the nodes' clocks were set forward; or they run faster than `drift.factor` allows.
+    /// The nodes' clocks have gained more on this machine's clock than the lease had left, so its keys may have expired.
+    /// This machine was paused without its clock noticing, as happens to a suspended virtual machine; or the nodes'
+    /// clocks were set forward; or they run faster than `drift.factor` allows. A smaller gain only shortens the lease.
     #[error(
         "the servers' clocks gained on this machine's: it was paused, they were set forward, or they run faster \
          than drift.factor allows (see `quorumlock check --drift`)"

@@ -289,8 +289,8 @@ pub(crate) enum Event {
     /// The client is writing the server's restart marker, which it had left unwritten while it only inspected locks.
     /// [`Event::Ready`] follows with the final identity.
     Identifying,
-    /// The node's clock showed `time` (since the Unix epoch) at some moment between `sent` and now. This event precedes
-    /// the replies that arrived together with the clock reading.
+    /// The node's clock showed `time` (since the Unix epoch) at some moment between `sent` and now. This event follows
+    /// the grants and extensions that the node executed before the reading, and precedes the later ones (P5).
     Time { sent: Instant, time: Duration },
     /// Notifications for the key arrive from now on, for as long as this connection lasts.
     Subscribed(Arc<[u8]>),

@@ -1,10 +1,13 @@
 //! One extension of a held lease (P7): turns the nodes' votes into an outcome, within the current validity.
 
+use std::time::Duration;
+
 use super::{NodeSet, Quorum, Timing};
 use crate::clock::Instant;
 
 /// One node's reply to an extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Hash))]
 pub(crate) enum Renewal {
     /// The key is ours and has the new expiry, or it was absent and has been set again.
     Renewed,
@@ -59,6 +62,7 @@ pub(crate) struct Extension {
     foreign: NodeSet,
     deleted: NodeSet,
     failed: NodeSet,
+    gained: Duration,
 }
 
 impl Extension {
@@ -75,6 +79,7 @@ impl Extension {
             foreign: NodeSet::EMPTY,
             deleted: NodeSet::EMPTY,
             failed: NodeSet::EMPTY,
+            gained: Duration::ZERO,
         }
     }
 
@@ -103,6 +108,18 @@ impl Extension {
             Renewal::Deleted => self.deleted.insert(node),
             Renewal::Uncounted | Renewal::Failed => self.failed.insert(node),
         }
+    }
+
+    /// Records a gain of the clock of `node`. A node that replies later sets its expiry by the new time (P5).
+    pub(crate) fn on_gain(&mut self, node: usize, gain: Duration) {
+        if self.renewed.or(self.inherited).contains(node) {
+            self.gained = self.gained.saturating_add(gain);
+        }
+    }
+
+    /// The sum of the gains that have shortened keys of this extension.
+    pub(crate) fn gained(&self) -> Duration {
+        self.gained
     }
 
     /// The nodes that have the key, with its new expiry.
@@ -161,7 +178,6 @@ mod tests {
     use crate::quorum::Drift;
     use crate::quorum::tests::at;
     use Renewal::{Deleted, Failed, Renewed, Taken};
-    use std::time::Duration;
 
     fn timing(ttl: u64) -> Timing {
         let ms = Duration::from_millis;

@@ -21,7 +21,8 @@
 //!               │                   NodeClocks    readings → the nodes' time
 //!               │                   Proposals     which fencing token to propose
 //!               │                   Fence         registers → fencing token
-//!               │                   ClockMonitor  was the client paused, or was a clock set?
+//!               │                   ClockMonitor  readings → how much a clock has gained
+//!               │                   ClockJumps    gains → which nodes lose their votes
 //!               │                   clock_rate    readings → how fast a clock runs
 //!               ▼
 //!  verdicts, deadlines, what to do next
@@ -33,6 +34,7 @@
 
 pub(crate) mod acquisition;
 pub(crate) mod backoff;
+pub(crate) mod clock_jumps;
 pub(crate) mod clock_monitor;
 pub(crate) mod clock_rate;
 pub(crate) mod contest;
@@ -56,7 +58,8 @@ pub(crate) mod timing;
 pub(crate) use acquisition::{Acquisition, Failed, Next, Wait, check_interval, next_check};
 pub use backoff::Jitter;
 pub(crate) use backoff::Retry;
-pub(crate) use clock_monitor::ClockMonitor;
+pub(crate) use clock_jumps::ClockJumps;
+pub(crate) use clock_monitor::{ClockMonitor, Gain};
 pub(crate) use contest::{Contest, Contested, Move, Rematch};
 pub(crate) use extension::{Extension, Outcome, Renewal};
 pub use fence::FencingToken;

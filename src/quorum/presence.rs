@@ -13,6 +13,11 @@
 //!
 //! A client that attaches a ticket does not know on which quorum the key has been continuously ours. If it finds the key
 //! on every node, that quorum is among them, whichever it is. So such a lease is also extended when all nodes renew it.
+//!
+//! A node whose clock gains expires the key that much earlier (P5). The lease is then cut to the time that a quorum of
+//! its keys still reaches.
+
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -36,6 +41,9 @@ pub(crate) struct Presence {
     ours_until: SmallVec<[Instant; 5]>,
     /// For a lease that was attached on all nodes, those on which the key has not been deleted or taken since.
     inherited: NodeSet,
+    /// The nodes on which a gain has used up the lease, since the last successful extension. The other nodes may be
+    /// about to report the same gain, so a key that is restored here must not hide that the lock was free meanwhile.
+    lapsed: NodeSet,
 }
 
 /// Earlier than any deadline. It marks a node on which the key is not known to be ours.
@@ -60,6 +68,7 @@ impl Presence {
             silent: NodeSet::EMPTY,
             touched: acknowledged,
             inherited: NodeSet::EMPTY,
+            lapsed: NodeSet::EMPTY,
             ours_until,
         }
     }
@@ -119,6 +128,56 @@ impl Presence {
             *ours = until.max(*ours);
         }
         counts
+    }
+
+    /// Whether the lease may rest on a key on `node`.
+    pub(crate) fn relies_on(&self, node: usize, now: Instant) -> bool {
+        self.is_inherited(node) || self.ours_until.get(node).is_some_and(|until| now < *until)
+    }
+
+    /// Records that the clock of `node` has gained up to `gain`. Returns by how much that cuts a lease that needs its
+    /// keys until `deadline`.
+    pub(crate) fn on_gain(
+        &mut self,
+        node: usize,
+        gain: Duration,
+        deadline: Instant,
+        now: Instant,
+    ) -> Duration {
+        let matters = self.relies_on(node, now);
+        let Some(ours) = self.ours_until.get_mut(node) else {
+            return Duration::ZERO;
+        };
+        let until = if now < *ours { *ours } else { deadline };
+        if until.before(gain) <= now {
+            self.lapsed.insert(node);
+        }
+        *ours = ours.before(gain);
+        if matters {
+            self.shortfall(deadline, gain)
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Records that a quorum has extended the lease until `deadline`. Returns by how much that deadline is cut, given
+    /// that the nodes' clocks have `gained` this much in total since their replies.
+    pub(crate) fn on_extended(&mut self, deadline: Instant, gained: Duration) -> Duration {
+        self.lapsed = NodeSet::EMPTY;
+        self.shortfall(deadline, gained)
+    }
+
+    /// How long before `deadline` the keys cease to be a quorum. The result is at most `gain`, because the lease was
+    /// valid until `deadline` before, also if it rests on keys whose times only the previous holder knew.
+    fn shortfall(&self, deadline: Instant, gain: Duration) -> Duration {
+        if gain.is_zero() {
+            return gain;
+        }
+        let mut times = SmallVec::<[Instant; 5]>::from_slice(&self.ours_until);
+        self.lapsed.iter().for_each(|node| times[node] = NEVER);
+        times.sort_unstable();
+        let quorum_until = times[Quorum::of(times.len()).spare()];
+        deadline.since(quorum_until).min(gain)
     }
 
     /// Records that the key is missing on `node`. If the node has a vote, it has kept its other data, and may have

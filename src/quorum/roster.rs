@@ -144,6 +144,8 @@ struct Entry {
     is_reloaded: bool,
     /// The time by which every lease that the node may have forgotten has ended.
     safe_from: Instant,
+    /// The end of the node's wait after a jump of its clock. Unlike `safe_from`, that wait can be called off.
+    jump_wait_until: Instant,
     /// Since when the node has had a vote despite `safe_from`, because it belongs to a new set.
     new_from: Option<Instant>,
     /// `restart_delay` after the set was founded, according to this node's data.
@@ -183,7 +185,7 @@ impl Entry {
         };
         // The two times are measured by different clocks, so a slight excess is no overlap.
         let overlap = age.saturating_sub(absence + absence / 50);
-        if overlap > longest_overlap || self.reason == Reason::ClockSet && now < self.safe_from {
+        if overlap > longest_overlap || now < self.jump_wait_until {
             return Duration::ZERO;
         }
         age.min(absence).saturating_sub(overlap)
@@ -192,6 +194,7 @@ impl Entry {
     fn counts_from(&self) -> Instant {
         self.new_from
             .map_or(self.safe_from, |new| new.min(self.safe_from))
+            .max(self.jump_wait_until)
     }
 }
 
@@ -286,6 +289,7 @@ impl Roster {
         let young_until = now.after(self.delay.saturating_sub(age));
         Entry {
             safe_from: kept.map_or(young_until, |entry| entry.safe_from),
+            jump_wait_until: known.map(|entry| entry.jump_wait_until).unwrap_or_default(),
             new_from: kept.and_then(|entry| entry.new_from),
             new_until: now.after(self.delay.saturating_sub(reading.founded)),
             changed: has_lost_data || known.is_some_and(|entry| entry.changed),
@@ -340,13 +344,29 @@ impl Roster {
         }
     }
 
-    /// Takes away the vote of `node` for `restart_delay`. The node has lost its data while connected, or its clock was
-    /// set forward, so it might grant a lock that is still held.
-    pub(crate) fn suspend(&mut self, node: usize, reason: Reason, now: Instant) {
+    /// Takes away the vote of `node` for `restart_delay`. The node has lost its data while connected, so it might
+    /// grant a lock that is still held.
+    pub(crate) fn suspend(&mut self, node: usize, now: Instant) {
         if let Some(Some(entry)) = self.entries.get_mut(node) {
             entry.safe_from = entry.safe_from.max(now.after(self.delay));
-            (entry.new_from, entry.changed, entry.reason) = (None, true, reason);
+            (entry.new_from, entry.changed, entry.reason) = (None, true, Reason::LostData);
             entry.is_reloaded = false;
+        }
+        self.recount(now);
+    }
+
+    /// Takes away the vote of `node` for `restart_delay`, because its clock has jumped (P5).
+    pub(crate) fn begin_jump_wait(&mut self, node: usize, now: Instant) {
+        if let Some(Some(entry)) = self.entries.get_mut(node) {
+            entry.jump_wait_until = now.after(self.delay);
+        }
+        self.recount(now);
+    }
+
+    /// Calls off the waits for jumps. A wait for a restart or a loss of data goes on.
+    pub(crate) fn end_jump_waits(&mut self, now: Instant) {
+        for entry in self.entries.iter_mut().flatten() {
+            entry.jump_wait_until = entry.jump_wait_until.min(now);
         }
         self.recount(now);
     }
@@ -373,7 +393,9 @@ impl Roster {
     /// The nodes that have a vote, or lack it only because they have restarted with their own data.
     pub(crate) fn with_own_data(&mut self, now: Instant) -> NodeSet {
         let is_young = |node: &usize| matches!(self.standing(*node, now), Standing::Young { .. });
-        let reloaded = self.select(|entry| entry.is_reloaded).iter();
+        let reloaded = self
+            .select(|entry| entry.is_reloaded && entry.jump_wait_until <= now)
+            .iter();
         let waiting: NodeSet = reloaded.filter(is_young).collect();
         self.counted(now).or(waiting)
     }
@@ -406,6 +428,9 @@ impl Roster {
     /// Why `node` is [`Standing::Young`].
     pub(crate) fn why_young(&self, node: usize, now: Instant) -> Option<NoVote> {
         let entry = self.entries.get(node)?.as_ref()?;
+        if now < entry.jump_wait_until && entry.jump_wait_until == entry.counts_from() {
+            return Some(NoVote::MayHaveMissed(Reason::ClockSet));
+        }
         if !self.looks_new(now) || !self.may_be_founder(entry, now) {
             return Some(NoVote::MayHaveMissed(entry.reason));
         }

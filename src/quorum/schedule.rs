@@ -7,8 +7,9 @@
 //!                └─────────────────────────────────────────────────┘
 //! ```
 //!
-//! The deadline moves only while it has not passed, and only to a later moment. A failed extension changes nothing: the
-//! old deadline still applies, and the extension is retried until that deadline.
+//! The deadline moves only while it has not passed. An extension moves it to a later moment, and a gain of the nodes'
+//! clocks to an earlier one (P5). A failed extension changes nothing: the old deadline still applies, and the extension
+//! is retried until that deadline.
 
 use std::time::Duration;
 
@@ -48,9 +49,10 @@ pub(crate) enum Step {
 #[derive(Clone, Debug)]
 #[cfg_attr(test, derive(Hash))]
 pub(crate) struct Schedule {
-    deadline: Instant,
+    /// The deadline without regard to `max_hold`, which belongs to one holder and changes in a handover.
+    valid_until: Instant,
     hold_until: Instant,
-    /// When the next extension is due. This is the deadline if the holder extends manually, and `Instant::FAR` while an
+    /// When the next extension is due. This is `valid_until` if the holder extends manually, and `Instant::FAR` while an
     /// extension is in flight.
     next: Instant,
 }
@@ -65,18 +67,31 @@ impl Schedule {
         max_hold: Option<Duration>,
     ) -> Self {
         let hold_until = max_hold.map_or(Instant::FAR, |most| started.after(most));
-        let deadline = deadline.before(LEAD).min(hold_until);
+        let valid_until = deadline.before(LEAD);
         Schedule {
-            deadline,
+            valid_until,
             hold_until,
-            next: extend_every.map_or(deadline, |every| due(started, every)),
+            next: extend_every.map_or(valid_until, |every| due(started, every)),
         }
     }
 
     /// The end of validity as the holder sees it. It lies [`LEAD`] before the keys may pass to another owner,
     /// so that the holder is notified in time (P8).
     pub(crate) fn deadline(&self) -> Instant {
-        self.deadline
+        self.valid_until.min(self.hold_until)
+    }
+
+    /// The time until which the lease relies on its keys.
+    pub(crate) fn keys_needed_until(&self) -> Instant {
+        self.valid_until.after(LEAD)
+    }
+
+    /// Takes `span` off the validity, and brings the next extension forward by as much.
+    pub(crate) fn cut(&mut self, span: Duration) {
+        self.valid_until = self.valid_until.before(span);
+        if !self.extending() {
+            self.next = self.next.before(span);
+        }
     }
 
     /// When `max_hold` ends, if it is set.
@@ -87,9 +102,9 @@ impl Schedule {
     /// When [`Schedule::step`] has something to do.
     pub(crate) fn due(&self) -> Instant {
         // Once the deadline has reached `max_hold`, no extension can move it.
-        match self.deadline >= self.hold_until {
-            true => self.deadline,
-            false => self.deadline.min(self.next),
+        match self.deadline() >= self.hold_until {
+            true => self.deadline(),
+            false => self.deadline().min(self.next),
         }
     }
 
@@ -101,8 +116,8 @@ impl Schedule {
     /// Returns the action to take at `now`. The deadline is always checked first, because a task that wakes after the
     /// deadline must not send an extension (P5).
     pub(crate) fn step(&self, now: Instant) -> Step {
-        if now >= self.deadline {
-            let over = self.deadline >= self.hold_until;
+        if now >= self.deadline() {
+            let over = self.deadline() >= self.hold_until;
             return Step::Lost(if over { Cause::MaxHold } else { Cause::Expired });
         }
         match self.due() {
@@ -118,7 +133,7 @@ impl Schedule {
 
     /// Brings the first extension forward by `span`. `every` is the extension period.
     pub(crate) fn bring_forward(&mut self, span: Duration, every: Duration) {
-        if self.next < self.deadline {
+        if self.next < self.valid_until {
             self.next = self.next.before(span).floor(tick(every));
         }
     }
@@ -133,36 +148,34 @@ impl Schedule {
         deadline: Instant,
         extend_every: Option<Duration>,
     ) -> bool {
-        let in_time = now < self.deadline;
+        let in_time = now < self.deadline();
         if in_time {
-            let deadline = deadline.before(LEAD).min(self.hold_until);
-            self.deadline = self.deadline.max(deadline);
+            self.valid_until = self.valid_until.max(deadline.before(LEAD));
         }
-        self.next = extend_every.map_or(self.deadline, |every| due(started, every));
+        self.next = extend_every.map_or(self.valid_until, |every| due(started, every));
         in_time
     }
 
     /// Whether the lease is worth handing over at `now`. If less than half of its validity is left, extensions
     /// are failing, and the next waiter is better off with a lease of its own.
     pub(crate) fn is_sound(&self, now: Instant, timing: &Timing) -> bool {
-        let left = self.deadline.since(now);
-        now < self.deadline && left >= timing.min_validity() && left >= timing.whole() / 2
+        let left = self.valid_until.since(now);
+        now < self.deadline() && left >= timing.min_validity() && left >= timing.whole() / 2
     }
 
     /// Hands the lease over to a new holder at `now`, with that holder's own `max_hold`. Automatic extension stops
     /// unless `extends` is set.
     pub(crate) fn handed_over(&mut self, now: Instant, extends: bool, max_hold: Option<Duration>) {
         if !extends && !self.extending() {
-            self.next = self.deadline;
+            self.next = self.valid_until;
         }
         self.hold_until = max_hold.map_or(Instant::FAR, |most| now.after(most));
-        self.deadline = self.deadline.min(self.hold_until);
     }
 
     /// Records that the extension reached no quorum. It is retried after `pause`, or only on the holder's request if
     /// `pause` is `None`.
     pub(crate) fn unknown(&mut self, now: Instant, pause: Option<Duration>) {
-        self.next = pause.map_or(self.deadline, |pause| now.after(pause));
+        self.next = pause.map_or(self.valid_until, |pause| now.after(pause));
     }
 }
 
@@ -260,6 +273,29 @@ mod tests {
             at(1200),
             "the former one's does not count"
         );
+    }
+
+    #[test]
+    fn handover_lifts_the_previous_max_hold() {
+        let mut lease = lease(Some(200));
+        lease.handed_over(at(100), true, None);
+        assert_eq!(lease.deadline(), at(900));
+        assert_eq!(lease.step(at(300)), Step::Extend);
+    }
+
+    #[test]
+    fn cut_moves_deadline_and_extension() {
+        let mut lease = lease(None);
+        lease.cut(ms(100));
+        assert_eq!(lease.deadline(), at(800));
+        assert_eq!(lease.step(at(0)), Step::Sleep(at(200)));
+    }
+
+    #[test]
+    fn cut_beyond_max_hold_costs_nothing() {
+        let mut lease = lease(Some(500));
+        lease.cut(ms(100));
+        assert_eq!(lease.step(at(0)), Step::Sleep(at(500)));
     }
 
     #[test]

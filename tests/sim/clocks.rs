@@ -7,7 +7,7 @@ use quorumlock::{Client, Guard};
 
 use quorumlock::testing::world::{ProcessId, World};
 
-use crate::common::{JOB, acquire, finish, ms, process, run, settings, world};
+use crate::common::{JOB, acquire, finish, ms, process, run, settings, votes, world};
 
 const TTL: Duration = ms(3_000);
 
@@ -58,13 +58,6 @@ fn together(world: &World, me: &(ProcessId, Client)) -> [Guard; 2] {
         world.spawn(me.0, async move { lock.acquire().await })
     });
     tasks.map(|task| finish(world, &task, ms(1_000)).unwrap())
-}
-
-fn votes(world: &World, me: &(ProcessId, Client)) -> usize {
-    let client = me.1.clone();
-    let task = world.spawn(me.0, async move { client.nodes().await });
-    let nodes = finish(world, &task, ms(100));
-    nodes.iter().filter(|node| node.votes()).count()
 }
 
 /// Fencing tokens are derived from the nodes' clocks. A new client hears from a node with a correct clock and from one

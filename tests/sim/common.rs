@@ -108,6 +108,14 @@ pub fn events(world: &World) -> u64 {
         .sum()
 }
 
+/// How many nodes have a vote in the process `me`.
+pub fn votes(world: &World, me: &(ProcessId, Client)) -> usize {
+    let client = me.1.clone();
+    let task = world.spawn(me.0, async move { client.nodes().await });
+    let nodes = finish(world, &task, ms(100));
+    nodes.iter().filter(|node| node.votes()).count()
+}
+
 /// The remaining TTL of the lock's key on each server.
 pub fn time_left(world: &World) -> Vec<Option<Duration>> {
     (0..world.nodes())

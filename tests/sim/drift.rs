@@ -175,7 +175,8 @@ fn jitter_with_true_clocks_raises_no_alarm() {
 
 #[test]
 fn loss_by_drift_names_the_setting() {
-    let world = all_fast(80_000);
+    // Only a drift that uses up the lease before its first extension loses it.
+    let world = all_fast(2_500_000);
     let me = world.client(world.cluster().config()).unwrap();
     let guard = acquire(&world, &me);
     run(&world, ms(5_000));
@@ -186,7 +187,8 @@ fn loss_by_drift_names_the_setting() {
 #[test]
 fn vote_withdrawn_by_drift_names_the_setting() {
     let world = world(3);
-    world.server(2).run_fast(80_000);
+    // Only a gain of over a second between two readings costs the vote.
+    world.server(2).run_fast(1_500_000);
     let me = world.client(world.cluster().config()).unwrap();
     let _guard = acquire(&world, &me);
     run(&world, ms(5_000));

@@ -121,7 +121,7 @@ fn paused_process_sees_loss_at_first_check() {
 }
 
 /// Simulates a suspended virtual machine: the clocks of a quorum of nodes have advanced, and the client's clock has
-/// not. The holder must report the lock as lost.
+/// not. The pause has outlasted the lease, so the holder must report the lock as lost.
 #[test]
 fn vm_pause_is_detected_by_a_quorum_of_clocks() {
     let world = world(5);
@@ -129,7 +129,7 @@ fn vm_pause_is_detected_by_a_quorum_of_clocks() {
     let guard = acquire(&world, &me);
     run(&world, TTL);
     for node in 0..3 {
-        world.server(node).step_forward(ms(500));
+        world.server(node).step_forward(TTL);
     }
     let lost = world.spawn(me.0, guard.lost());
     assert_eq!(finish(&world, &lost, TTL / 2), Loss::Frozen);
@@ -144,7 +144,7 @@ fn clock_jumps_on_two_of_five_nodes_do_not_lose_the_lock() {
     let guard = acquire(&world, &me);
     run(&world, TTL);
     for node in 0..2 {
-        world.server(node).step_forward(ms(500));
+        world.server(node).step_forward(TTL);
     }
     run(&world, TTL * 2);
     assert_eq!(guard.loss(), None, "{}", world.log());
@@ -158,7 +158,7 @@ fn staggered_node_clock_jumps_are_not_mistaken_for_a_vm_pause() {
     let me = process(&world, TTL);
     let guard = acquire(&world, &me);
     for node in 0..3 {
-        world.server(node).step_forward(ms(500));
+        world.server(node).step_forward(TTL);
         run(&world, restart_delay(TTL).mul_f64(0.9));
     }
     assert_eq!(guard.loss(), None);
@@ -173,7 +173,7 @@ fn vm_pause_before_the_first_extension_loses_the_lock() {
     let guard = acquire(&world, &me);
     run(&world, ms(50));
     for node in 0..5 {
-        world.server(node).step_forward(TTL / 2);
+        world.server(node).step_forward(TTL);
     }
     run(&world, TTL / 2);
     assert_eq!(guard.loss(), Some(Loss::Frozen), "{}", world.log());

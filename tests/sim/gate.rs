@@ -311,7 +311,8 @@ fn flapping_node_is_spared_the_reports() {
 fn fast_clock_is_named_until_it_is_corrected() {
     let world = world(3);
     let config = settings(&world, ms(10_000));
-    world.server(0).run_fast(20_000);
+    // Only a gain of over a second between two readings costs the vote.
+    world.server(0).run_fast(500_000);
     let _held = acquire(&world, &connected(&world, config.clone()));
     run(&world, ms(20_000));
     let report = ask(&world, &config, 0);
@@ -326,6 +327,7 @@ fn fast_clock_is_named_until_it_is_corrected() {
         "{report}"
     );
     world.server(0).run_fast(0);
+    world.server(0).step_back(ms(10_000));
     assert_answer(&ask(&world, &config, 25), true, "");
 }
 

@@ -361,3 +361,19 @@ fn lease_extended_beyond_its_ttl_is_not_handed_over() {
     let left = time_left(&world);
     assert!(left.iter().flatten().all(|left| *left <= TTL), "{left:?}");
 }
+
+/// The first holder's `max_hold` ends before the lease's first extension is due.
+#[test]
+fn next_holder_outlasts_the_previous_max_hold() {
+    let world = world(3);
+    let config = settings(&world, TTL).extend_every(ms(2_100));
+    let me = world.client(config).unwrap();
+    let lock = me.1.lock(JOB).max_hold(ms(1_800));
+    let first = finish(&world, &world.spawn(me.0, lock.into_future()), TTL).unwrap();
+    let second = waiter(&world, &me);
+    run(&world, ms(1));
+    drop(first);
+    let second = finish(&world, &second, ms(1));
+    run(&world, TTL * 2);
+    assert_eq!(second.loss(), None);
+}

@@ -36,6 +36,7 @@
 mod acquire;
 mod availability;
 mod cancel;
+mod clock_steps;
 mod clocks;
 mod close;
 mod common;

@@ -165,6 +165,9 @@ impl Guard {
     }
 
     /// The time left unless the lock is extended; zero once it is lost. Does no I/O.
+    ///
+    /// The value can drop suddenly: if the nodes' clocks gain on this machine's, the lease is shortened by as much.
+    /// [`Guard::expiring`] follows such a change, and a timer that was set from this value does not.
     #[must_use]
     #[doc(alias("validity"))]
     pub fn remaining(&self) -> Duration {

@@ -306,6 +306,29 @@ fn node_time_is_read_after_an_idle_time() {
 }
 
 #[test]
+fn restores_share_a_fresh_clock_reading() {
+    let mut bench = Bench::ready();
+    bench.wait(Duration::from_millis(1));
+    bench.ask(1, grant());
+    bench.ask(2, extend());
+    bench.ask(3, extend());
+    assert_eq!(
+        bench.commands(),
+        ["SET", "TIME", "EVAL", "EVALSHA", "GETRANGE"]
+    );
+    // The grant waits for the marker, and the reading must not overtake it.
+    bench.says(&format!("+OK\r\n{TIME}:2\r\n:1\r\n{}", bulk(MARKER)));
+    let events = bench.events();
+    assert!(
+        matches!(
+            events[..2],
+            [Event::Reply { id: 1, .. }, Event::Time { .. }]
+        ),
+        "{events:?}"
+    );
+}
+
+#[test]
 fn admin_queries_await_connection_and_report_errors() {
     let mut bench = Bench::new(0);
     let read = |keys: &[&str]| {

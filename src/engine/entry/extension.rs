@@ -3,6 +3,8 @@
 //! An extension needs no timeout of its own. Each node answers, or is reported as silent, or its connection ends.
 //! If it fails because nodes are silent, it is retried, and their late replies can still complete it.
 
+use std::time::Duration;
+
 use crate::clock::Instant;
 use crate::engine::command::ExtendReply;
 use crate::engine::meters::Meter;
@@ -106,6 +108,14 @@ impl PendingExtension {
 
     pub(super) fn on_data_loss(&mut self, node: usize) {
         self.intact.remove(node);
+    }
+
+    pub(super) fn on_gain(&mut self, node: usize, gain: Duration) {
+        self.votes.on_gain(node, gain);
+    }
+
+    pub(super) fn gained(&self) -> Duration {
+        self.votes.gained()
     }
 
     /// The outcome so far, for a lease that ends at `deadline`.

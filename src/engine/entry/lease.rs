@@ -4,6 +4,7 @@
 //! | module | its job |
 //! |---|---|
 //! | [`calls`] | the holder's calls that wait for the lease |
+//! | [`gains`] | shortening the lease when the nodes' clocks gain |
 //! | [`outage`] | when to ask silent nodes and to reconnect, while no quorum answers |
 //! | [`reporting`] | when the lease needs a default label |
 //! | [`spread`] | setting the key on the nodes that lack it |
@@ -38,6 +39,7 @@ use crate::quorum::{
 };
 
 mod calls;
+mod gains;
 mod outage;
 mod reporting;
 mod spread;
@@ -484,10 +486,13 @@ impl Lease {
             Outcome::Renewed { deadline } => {
                 let (left, is_retrying) = (self.deadline().since(now), self.schedule.extending());
                 let every = self.hold.spec().terms.extend_every;
-                if self
-                    .schedule
-                    .renewed(now, extension.started(), deadline, every)
-                    && self.hold.extend(self.deadline())
+                let cut = self.presence.on_extended(deadline, extension.gained());
+                if self.schedule.renewed(
+                    now,
+                    extension.started().before(cut),
+                    deadline.before(cut),
+                    every,
+                ) && self.hold.extend(self.deadline())
                 {
                     parts.outbox.count(Meter::Renewed { left });
                 }
@@ -518,9 +523,13 @@ impl Lease {
                 if self.repair == Repair::Begun {
                     self.repair = Repair::Done;
                 }
-                self.schedule
-                    .renewed(now, started, deadline, terms.extend_every)
-                    && self.hold.extend(self.schedule.deadline())
+                let cut = self.presence.on_extended(deadline, extension.gained());
+                self.schedule.renewed(
+                    now,
+                    started.before(cut),
+                    deadline.before(cut),
+                    terms.extend_every,
+                ) && self.hold.extend(self.schedule.deadline())
             }
             Outcome::Deleted | Outcome::Taken | Outcome::Unknown => {
                 let retries = terms.extend_every.is_some() || self.repair != Repair::Done;

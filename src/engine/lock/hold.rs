@@ -32,6 +32,17 @@ impl LockContext<'_> {
         }
     }
 
+    /// Shortens the lease because the nodes' clocks have gained, and ends it if that leaves no time (P5).
+    pub(in crate::engine) fn cut_lease(&mut self, span: Duration, now: Instant) {
+        if let Some(loss) = self
+            .entry
+            .lease_mut()
+            .and_then(|lease| lease.cut(span, now))
+        {
+            self.lose(loss, now);
+        }
+    }
+
     /// Queues an extension that the holder has requested, with another TTL if `timing` is given.
     pub(in crate::engine) fn extend(
         &mut self,

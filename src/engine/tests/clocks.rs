@@ -2,6 +2,39 @@
 
 use super::*;
 
+/// Nodes lose their votes only under a restart guard.
+fn guarded() -> Scene {
+    let mut scene = Scene::with_guard(RestartGuard::Auto);
+    (0..3).for_each(|node| scene.connect(node));
+    scene
+}
+
+#[test]
+fn lone_jump_is_logged_if_it_costs_the_vote() {
+    for (mut scene, expected) in [(guarded(), 1), (Scene::new(), 0)] {
+        let _won = scene.held();
+        for seconds in [1_005, 1_010] {
+            let (sent, time) = (scene.now(), Duration::from_secs(seconds));
+            scene.event(0, Event::Time { sent, time });
+            scene.after(ms(100));
+        }
+        let events = std::iter::from_fn(|| scene.engine.poll_log_event());
+        let suspensions = events.filter(|event| matches!(event, LogEvent::ClockSet { .. }));
+        assert_eq!(suspensions.count(), expected);
+    }
+}
+
+#[test]
+fn gain_before_the_first_grant_restarts_no_round() {
+    let mut scene = Scene::new();
+    let mut outcome = scene.acquire(Wait::Forever);
+    let round = scene.requests();
+    let (sent, time) = (scene.now(), Duration::from_secs(1_002));
+    scene.event(0, Event::Time { sent, time });
+    scene.answer(&round, took);
+    assert!(outcome.try_recv().unwrap().is_ok());
+}
+
 #[test]
 fn lease_is_lost_when_a_quorum_of_clocks_shows_a_pause() {
     let mut scene = Scene::new();
@@ -123,7 +156,7 @@ fn pause_is_detected_when_one_node_reports_late() {
 
 #[test]
 fn client_pause_without_leases_suspends_no_node() {
-    let mut scene = Scene::new();
+    let mut scene = guarded();
     scene.after(ms(5000));
     let (sent, time) = (scene.now(), Duration::from_secs(1_100));
     (0..2).for_each(|node| scene.event(node, Event::Time { sent, time }));
@@ -155,7 +188,7 @@ fn acquire_succeeds_after_own_lease_expired_in_a_pause() {
 /// for a jump of that node's own clock.
 #[test]
 fn node_that_reports_a_client_pause_late_is_not_suspended() {
-    let mut scene = Scene::new();
+    let mut scene = guarded();
     let _lost = scene.held();
     scene.after(ms(100));
     let (sent, time) = (scene.now(), Duration::from_secs(1_005));
@@ -176,7 +209,7 @@ fn node_that_reports_a_client_pause_late_is_not_suspended() {
 /// node's clock may be reported as set forward.
 #[test]
 fn release_during_pause_detection_suspends_no_node() {
-    let mut scene = Scene::new();
+    let mut scene = guarded();
     let won = scene.held();
     scene.after(ms(100));
     let (sent, time) = (scene.now(), Duration::from_secs(1_005));
@@ -201,7 +234,7 @@ fn fast_clock_is_logged_once() {
     let events = std::iter::from_fn(|| scene.engine.poll_log_event());
     assert_eq!(
         events
-            .filter(|event| matches!(event, LogEvent::ClockSet { .. }))
+            .filter(|event| matches!(event, LogEvent::ClockGained { .. }))
             .count(),
         1
     );

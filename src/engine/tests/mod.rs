@@ -69,16 +69,21 @@ impl Scene {
     }
 
     fn unconnected() -> Self {
+        Scene::with_guard(RestartGuard::Off)
+    }
+
+    fn with_guard(guard: RestartGuard) -> Self {
         let clock = ManualClock::new(Instant::from_nanos(1_000_000_000));
         let rules = EngineConfig {
             shared: None,
             reporter: None,
             names: ["a", "b", "c"].map(Arc::from).into(),
             queue_prefix: None,
-            guard: RestartGuard::Off,
+            guard,
             restart_delay: ms(5000),
             drift: Drift::new(0.0, ms(0)).expect("no drift"),
             fencing: true,
+            ttl: ms(1000),
             max_ttl: ms(60_000),
             node_timeout: ms(50),
             patience: ms(2000),

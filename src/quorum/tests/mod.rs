@@ -1,6 +1,7 @@
 //! Exhaustive checks of the rules. The models of single rules are in `eligibility/tests`, `fence/tests` and
 //! `roster/tests`.
 
+mod gains;
 mod protocol;
 pub(crate) mod search;
 mod single_try;

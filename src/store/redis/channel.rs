@@ -308,7 +308,10 @@ impl RedisChannel {
         if op.peek().is_some() {
             return;
         }
-        if (self.time_asked).is_none_or(|last| now.since(last) >= TIME_EVERY) {
+        // A restored key would hide that a gain has expired the old one, so it always follows a fresh reading (P5).
+        let restores = matches!(op, Op::Extend { restore: true, .. });
+        let is_stale = |last| now.since(last) >= TIME_EVERY || restores && last < now;
+        if self.time_asked.is_none_or(is_stale) {
             self.ask_time(now);
         }
         if op.depends_on_data() {
@@ -514,8 +517,9 @@ impl RedisChannel {
             // every identification reads the time again.
             Purpose::Time if !self.identification.has_succeeded() => {}
             Purpose::Time => {
-                let time = restricted::read_clock(replies);
-                events.extend(time.map(|time| Event::Time { sent, time }));
+                if let Some(time) = restricted::read_clock(replies) {
+                    self.emit(Event::Time { sent, time }, false, events);
+                }
             }
             Purpose::Replication => {
                 let is_lost = self

@@ -62,7 +62,7 @@ impl OutageTimers {
     fn last_chance_due(&self, schedule: &Schedule) -> Option<Instant> {
         let deadline = schedule.deadline();
         let can_be_saved = schedule.hold_until() != Some(deadline);
-        (can_be_saved && self.last_chance_for != deadline)
+        (can_be_saved && self.last_chance_for < deadline)
             .then(|| deadline.before(self.last_chance_lead))
     }
 }

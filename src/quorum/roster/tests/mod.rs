@@ -91,7 +91,7 @@ fn promoted_replica_waits_despite_its_uptime() {
 fn flushed_node_waits_despite_its_uptime() {
     let mut roster = settled(RestartGuard::Auto);
     roster.read(0, reading("a", 3600), at(1));
-    roster.suspend(0, Reason::LostData, at(5));
+    roster.suspend(0, at(5));
     assert_eq!(counted(&mut roster, at(5)), [1, 2]);
     assert_eq!(counted(&mut roster, at(67)), [0, 1, 2]);
 }
@@ -107,7 +107,7 @@ fn node_that_lost_data_between_connections_loses_its_vote() {
 #[test]
 fn suspended_node_waits_for_the_restart_delay() {
     let mut roster = settled(RestartGuard::Auto);
-    roster.suspend(1, Reason::LostData, at(5));
+    roster.suspend(1, at(5));
     assert_eq!(counted(&mut roster, at(5)), [0, 2]);
     assert_eq!(counted(&mut roster, at(67)), [0, 1, 2]);
 }
@@ -264,7 +264,7 @@ fn data_age_decides_the_vote_when_info_is_forbidden() {
 #[test]
 fn node_that_lost_data_does_not_regain_its_vote_by_a_reconnect() {
     let mut roster = settled(RestartGuard::Auto);
-    roster.suspend(1, Reason::LostData, at(5));
+    roster.suspend(1, at(5));
     // The client reconnects, for example after an idle timeout, and finds the same server with the same data.
     roster.read(1, reading("b", 3606), at(6));
     assert_eq!(counted(&mut roster, at(6)), [0, 2]);

@@ -174,8 +174,7 @@ impl Client {
         let wiped = marker != self.links[node].marker && scenario.rule != Rule::MarkerUnread;
         if wiped {
             // The marker has changed on an open connection, so the node has lost its data.
-            self.roster
-                .suspend(node, crate::quorum::eligibility::Reason::LostData, at(now));
+            self.roster.suspend(node, at(now));
             if let Phase::Holding(hold) = &mut self.phase {
                 hold.forget(node);
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorumlock::admin::DriftVerdict;
-use quorumlock::{Client, Config, Loss};
+use quorumlock::{Client, Config};
 use support::{Cluster, running_fast};
 
 const SPAN: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ async fn true_rate_lies_within_the_stated_error() {
 
 #[cfg(feature = "serde")]
 #[tokio::test]
-async fn proposed_lines_keep_a_lock_that_drift_loses() {
+async fn proposed_lines_cover_the_drift() {
     let cluster = cluster([80_000; 3]);
     let client = |lines: &[String]| {
         let text = format!("nodes = {:?}\n{}", cluster.urls(), lines.join("\n"));
@@ -65,10 +65,12 @@ async fn proposed_lines_keep_a_lock_that_drift_loses() {
     };
     let report = client(&[]).check_drift(SPAN).await.unwrap();
     let (before, after) = (client(&[]), client(&report.config));
-    let lost = before.lock("before").acquire().await.unwrap();
+    assert!(!report.good, "{report}");
+    let cut = before.lock("before").acquire().await.unwrap();
     let kept = after.lock("after").acquire().await.unwrap();
     // The measurement lasts for two extensions.
     let report = after.check_drift(Duration::from_secs(8)).await.unwrap();
     assert!(report.good, "{report}");
-    assert_eq!((lost.loss(), kept.loss()), (Some(Loss::Frozen), None));
+    // Drift beyond the allowance shortens a lease, which its extensions make up for.
+    assert_eq!((cut.loss(), kept.loss()), (None, None));
 }

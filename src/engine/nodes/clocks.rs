@@ -1,0 +1,84 @@
+//! Compares the nodes' clocks with the client's, warns of gains, and suspends the nodes whose clocks jump (P5).
+
+use std::time::Duration;
+
+use super::clock_rates::ClockRates;
+use super::{Nodes, WARN_EVERY};
+use crate::clock::Instant;
+use crate::engine::log_event::LogEvent;
+use crate::engine::outbox::Outbox;
+use crate::engine::spec::EngineConfig;
+use crate::quorum::clock_rate::Reading;
+use crate::quorum::{ClockJumps, ClockMonitor, Gain, Quorum};
+
+pub(super) struct Clocks {
+    monitor: ClockMonitor,
+    jumps: ClockJumps,
+    rates: ClockRates,
+    /// For each node, the time from which its next gain is logged.
+    next_warning: Vec<Instant>,
+    ttl: Duration,
+}
+
+impl Clocks {
+    pub(super) fn new(config: &EngineConfig, quorum: Quorum) -> Self {
+        Clocks {
+            monitor: ClockMonitor::new(quorum.nodes(), config.drift),
+            jumps: ClockJumps::new(quorum, config.node_timeout, config.restart_delay),
+            rates: ClockRates::new(config),
+            next_warning: vec![Instant::default(); quorum.nodes()],
+            ttl: config.ttl,
+        }
+    }
+
+    /// When [`Nodes::suspend_jumped_clocks`] must be called.
+    pub(super) fn due(&self) -> Instant {
+        self.jumps.due()
+    }
+}
+
+impl Nodes {
+    /// Records a reading of a node's clock, and returns the gain that it shows.
+    pub(in crate::engine) fn read_clock(
+        &mut self,
+        node: usize,
+        reading: Reading,
+        outbox: &mut Outbox,
+    ) -> Option<Gain> {
+        self.roster.heard(node, reading.sent);
+        let clocks = &mut self.clocks;
+        clocks.rates.add(node, reading, outbox);
+        let gain = clocks.monitor.read(node, reading)?;
+        if reading.received >= clocks.next_warning[node] {
+            clocks.next_warning[node] = reading.received.after(WARN_EVERY);
+            let ttl = clocks.ttl;
+            outbox.log(LogEvent::ClockGained { node, gain, ttl });
+        }
+        Some(gain)
+    }
+
+    /// Decides what a gain means for the nodes' votes. See [`ClockJumps::record`].
+    pub(in crate::engine) fn on_gain(
+        &mut self,
+        node: usize,
+        gain: Gain,
+        had_key: bool,
+        now: Instant,
+    ) {
+        if self.clocks.jumps.record(node, gain, had_key, now) {
+            self.roster.end_jump_waits(now);
+        }
+    }
+
+    /// Takes the vote from each node whose jump no quorum has shared.
+    pub(in crate::engine) fn suspend_jumped_clocks(&mut self, outbox: &mut Outbox, now: Instant) {
+        for node in self.clocks.jumps.take_due(now).iter() {
+            let voters = self.voters(now);
+            self.roster.begin_jump_wait(node, now);
+            // The node may be waiting already, and without a restart guard it keeps its vote.
+            if self.voters(now) != voters {
+                outbox.log(LogEvent::ClockSet { node });
+            }
+        }
+    }
+}
