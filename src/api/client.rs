@@ -253,6 +253,7 @@ impl Client {
         }
         let idle = |name: &Arc<str>| NodeStatus {
             no_vote: None,
+            clock_lag: None,
             name: Arc::clone(name),
             state: NodeState::Idle,
             since: Duration::ZERO,

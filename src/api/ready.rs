@@ -1,6 +1,7 @@
 //! The readiness probe: checks that a quorum of nodes answers and has a vote, which means that their grants count.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use futures::future::{join_all, select};
 
@@ -15,6 +16,8 @@ impl Client {
     /// Checks whether this client can take locks now: a quorum of nodes must answer and have a vote (a node that has
     /// just restarted has none). The call connects if necessary, and takes no lock. Use it for a readiness probe; to
     /// diagnose a set-up, use [`Client::check`].
+    ///
+    /// With fencing, a node does not count if its clock is more than half of `max_ttl` behind the others.
     ///
     /// A server that answers reads but refuses writes, because it is out of memory for example, is
     /// noticed only after it has refused a lock.
@@ -85,11 +88,12 @@ impl Client {
     }
 
     /// Returns the engine's state of each node. A node that the engine considers ready is reported as failing if its
-    /// entry in `results` is a fault.
+    /// entry in `results` is a fault, or if its clock is too far behind.
     async fn observed(&self, results: &[Result<(), Fault>]) -> Vec<NodeStatus> {
         let mut nodes = self.nodes().await;
         for (node, result) in nodes.iter_mut().zip(results) {
-            if let (true, Err(why)) = (node.votes(), result.clone()) {
+            let fault = result.clone().err().or(node.clock_lag.map(lagging_clock));
+            if let (true, Some(why)) = (node.votes(), fault) {
                 node.since = Default::default();
                 node.state = match why.kind() {
                     FaultKind::Timeout => NodeState::Suspect { why },
@@ -104,4 +108,11 @@ impl Client {
 
 fn voters(nodes: &[NodeStatus]) -> usize {
     nodes.iter().filter(|node| node.votes()).count()
+}
+
+fn lagging_clock(lag: Duration) -> Fault {
+    let detail = format!(
+        "its clock is {lag:.0?} behind the others', which is over max_ttl / 2; synchronise the clocks"
+    );
+    Fault::new(FaultKind::Register, detail)
 }

@@ -194,7 +194,7 @@ impl Engine {
             Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.parts),
             // The hub passes this on to the connections, so the engine has nothing to do.
             Command::Prepare => {}
-            Command::Nodes(reply) => answer(reply, self.parts.nodes.statuses(now)),
+            Command::Nodes(reply) => answer(reply, self.statuses(now)),
             Command::Query {
                 node,
                 admin_op,
@@ -266,6 +266,17 @@ impl Engine {
             announcer.send_if_due(&mut self.parts);
         }
         self.parts.outbox.has_requests()
+    }
+
+    /// The nodes' states, with the clocks that are too far behind for fencing.
+    fn statuses(&self, now: Instant) -> Vec<NodeStatus> {
+        let mut statuses = self.parts.nodes.statuses(now);
+        if self.parts.config.fencing {
+            for (node, status) in statuses.iter_mut().enumerate() {
+                status.clock_lag = self.parts.proposals.lag(node, now);
+            }
+        }
+        statuses
     }
 
     /// Whether rounds must wait for another node's clock reading. Fencing tokens are proposed from the nodes'

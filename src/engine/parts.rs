@@ -63,7 +63,7 @@ impl Parts {
         Parts {
             nodes: Nodes::new(&config, quorum, clock.now()),
             inbox: (config.queue_prefix.clone()).map(|prefix| Inbox::new(prefix, quorum)),
-            proposals: Proposals::new(quorum.nodes(), config.max_ttl),
+            proposals: Proposals::new(quorum.nodes(), config.max_ttl, config.wall_clock),
             scheduler: Scheduler::new(quorum.nodes(), config.node_timeout),
             config,
             quorum,

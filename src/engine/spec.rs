@@ -10,6 +10,7 @@ use crate::proto::key::lock_key;
 use crate::proto::reports::{Identity, Stamp};
 use crate::proto::shared_settings::SharedSettings;
 use crate::proto::{slot_of, tag};
+use crate::quorum::node_clocks::WallClock;
 use crate::quorum::{Cohort, Drift, RestartGuard, Retry, Timing};
 
 /// A lock's key and terms. It is small and cheap to clone.
@@ -80,6 +81,7 @@ pub(crate) struct EngineConfig {
     pub(crate) shared: Option<SharedSettings>,
     /// `None` if the client publishes nothing about itself.
     pub(crate) reporter: Option<ReporterConfig>,
+    pub(crate) wall_clock: WallClock,
     pub(crate) guard: RestartGuard,
     pub(crate) restart_delay: Duration,
     pub(crate) drift: Drift,
@@ -110,8 +112,6 @@ pub(crate) struct ReporterConfig {
     pub(crate) client: u64,
     /// Whether the nodes keep reports. The other stores keep only labels.
     pub(crate) is_redis: bool,
-    /// Reads the Unix time.
-    pub(crate) wall_clock: fn() -> Duration,
 }
 
 impl ReporterConfig {

@@ -50,7 +50,7 @@ pub enum FaultKind {
     /// The server replied with an error that no other kind covers.
     ServerError,
     /// The node granted the lock, but could not store its fencing token. Either the lock's key was gone by then, or the
-    /// node's clock is more than `max_ttl` behind the other nodes' clocks.
+    /// node's clock is more than half of `max_ttl` behind the other nodes' clocks.
     Register,
     /// More requests wait for the node than its queue holds.
     Overloaded,

@@ -115,7 +115,7 @@ impl NodeReport {
 #[non_exhaustive]
 pub struct ClockReading {
     /// How many milliseconds the node's clock is ahead of the median of all nodes' clocks. This machine's wall clock
-    /// does not affect the value, just as it does not affect the protocol.
+    /// matters only if those disagree too much for a quorum, and then breaks the tie as it does for fencing tokens.
     pub offset_ms: f64,
     /// The uncertainty of the offset, in either direction: half of the shortest round trip.
     pub offset_doubt_ms: f64,

@@ -139,6 +139,8 @@ pub struct NodeStatus {
     pub(crate) since: Duration,
     /// Why the node's grants do not count yet. It is set only while the node is [`NodeState::Restarting`].
     pub(crate) no_vote: Option<PendingVote>,
+    /// How far the node's clock is behind the others, if that is too far to store their fencing tokens (P9).
+    pub(crate) clock_lag: Option<Duration>,
 }
 
 /// Why a node must wait before its grants count towards a quorum (P10).
@@ -230,6 +232,7 @@ mod tests {
             state,
             since: Duration::from_millis(1500),
             no_vote: None,
+            clock_lag: None,
         };
         let why = Fault::new(FaultKind::Timeout, "no answer for 80 ms");
         let suspect = status(NodeState::Suspect { why });

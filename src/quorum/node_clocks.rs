@@ -12,6 +12,9 @@ use super::Quorum;
 use super::fence::LARGEST;
 use crate::clock::Instant;
 
+/// Reads the client's Unix time. It is given the present moment, from which a simulation derives that time.
+pub(crate) type WallClock = fn(Instant) -> Duration;
+
 /// Bounds on the offset of a node's clock: node time minus boot time, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 struct Offset {
@@ -71,10 +74,23 @@ impl NodeClocks {
     }
 
     /// The time since 1970 at the moment `at`, by the median of the nodes' clocks.
-    pub(super) fn median(&self, at: Instant) -> Option<i64> {
+    fn median(&self, at: Instant) -> Option<i64> {
         let offsets = self.sorted_offsets();
         let median = offsets.get(offsets.len() / 2)?;
         Some(signed(at.as_nanos()).saturating_add(*median))
+    }
+
+    /// The time since 1970 at the moment `at`, by the [`reference_clock`].
+    pub(super) fn reference(
+        &self,
+        at: Instant,
+        tolerance: Duration,
+        wall_clock: WallClock,
+    ) -> Option<i64> {
+        let (quorum, nanos) = (Quorum::of(self.offsets.len()), signed(at.as_nanos()));
+        let own = || signed(wall_clock(at).as_nanos() as u64) - nanos;
+        let offset = reference_clock(&self.sorted_offsets(), quorum, tolerance, own)?;
+        Some(nanos.saturating_add(offset))
     }
 
     fn sorted_offsets(&self) -> SmallVec<[i64; 5]> {
@@ -107,6 +123,28 @@ impl NodeClocks {
     }
 }
 
+/// Chooses the clock that fencing tokens follow, from the `sorted` offsets of the known clocks, in nanoseconds.
+///
+/// That is the median, unless it is more than `tolerance` ahead of the time that a quorum has reached, as it can be
+/// while nodes are missing. No quorum could store such a token, and the attempt would leave registers far in the future.
+/// The quorum's time can always be stored, but if it lies in the past, a token could fall below one that a node has lost.
+/// So it is taken only if the client's `own` clock confirms it.
+pub(crate) fn reference_clock(
+    sorted: &[i64],
+    quorum: Quorum,
+    tolerance: Duration,
+    own: impl FnOnce() -> i64,
+) -> Option<i64> {
+    let median = *sorted.get(sorted.len() / 2)?;
+    let agree = |one: i64, other| u128::from(one.abs_diff(other)) <= tolerance.as_nanos();
+    let reached = sorted.iter().copied().nth_back(quorum.needed() - 1);
+    Some(
+        reached
+            .filter(|&time| !agree(time, median) && agree(time, own()))
+            .unwrap_or(median),
+    )
+}
+
 impl Offset {
     /// The bounds at `now`, which widen as the reading ages.
     fn bounds(&self, now: Instant) -> (i64, i64) {
@@ -131,6 +169,35 @@ fn signed(nanos: u64) -> i64 {
 mod tests {
     use super::*;
     use crate::quorum::tests::ms;
+
+    /// Takes every mix of slow, right and fast clocks on up to seven nodes of which a quorum is known. With a right clock
+    /// on the client, the result is slow only if the median is, and a fast minority never moves it.
+    #[test]
+    fn own_clock_overrules_only_fast_clocks() {
+        const WRONG: i64 = 1_000_000_000;
+        for (nodes, mix) in (1..=7).flat_map(|nodes| (0..512).map(move |mix| (nodes, mix))) {
+            let (quorum, [slow, right, fast]) =
+                (Quorum::of(nodes), [mix % 8, mix / 8 % 8, mix / 64]);
+            let clocks = [vec![-WRONG; slow], vec![0; right], vec![WRONG; fast]].concat();
+            if !(quorum.needed()..=nodes).contains(&clocks.len()) {
+                continue;
+            }
+            let chosen = |own| reference_clock(&clocks, quorum, ms(1), || own).unwrap();
+            assert!(
+                [0, clocks[clocks.len() / 2]].contains(&chosen(0)),
+                "{clocks:?}"
+            );
+            assert!(
+                slow > 0 || fast >= quorum.needed() || chosen(0) == 0,
+                "{clocks:?}"
+            );
+            // A quorum of right clocks overrules any client.
+            assert!(
+                right < quorum.needed() || [-WRONG, WRONG].map(chosen) == [0, 0],
+                "{clocks:?}"
+            );
+        }
+    }
 
     #[test]
     fn most_precise_clock_reading_is_kept_until_the_clock_jumps() {

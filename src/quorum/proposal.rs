@@ -1,12 +1,12 @@
 //! Chooses the number to propose as the next fencing token (P9), which is the time on the nodes' clocks.
 //!
-//! The client's wall clock plays no part. A bad estimate of the nodes' time costs round trips but never breaks the
-//! order of tokens, because the nodes refuse a proposal that is too low.
+//! The client's wall clock only breaks a tie between them. A bad estimate of the nodes' time costs round trips but never
+//! breaks the order of tokens, because the nodes refuse a proposal that is too low.
 
 use std::time::Duration;
 
 use super::fence::{BLOCK, LARGEST, SECOND};
-use super::node_clocks::NodeClocks;
+use super::node_clocks::{NodeClocks, WallClock};
 use crate::clock::Instant;
 
 /// The number of fencing registers on a node: one for each slot of a Redis Cluster.
@@ -16,6 +16,7 @@ pub(crate) const REGISTERS: usize = 16_384;
 #[derive(Debug)]
 pub(crate) struct Proposals {
     pub(crate) clocks: NodeClocks,
+    wall_clock: WallClock,
     /// How far a proposal may be ahead of the clock of the node that it is sent to.
     max_ahead: Duration,
     /// The largest value known for each register.
@@ -25,18 +26,31 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
-    pub(crate) fn new(nodes: usize, max_ttl: Duration) -> Self {
+    pub(crate) fn new(nodes: usize, max_ttl: Duration, wall_clock: WallClock) -> Self {
         Proposals {
             clocks: NodeClocks::new(nodes),
+            wall_clock,
             max_ahead: max_ttl / 2,
             known: vec![0; REGISTERS],
             seen: 0,
         }
     }
 
+    fn time(&self, now: Instant) -> Option<i64> {
+        self.clocks.reference(now, self.max_ahead, self.wall_clock)
+    }
+
+    /// How far the clock of `node` is behind the proposals, if that is too far for it to be sent any.
+    pub(crate) fn lag(&self, node: usize, now: Instant) -> Option<Duration> {
+        let lag = self
+            .time(now)?
+            .saturating_sub(self.clocks.time_of(node, now)?);
+        Some(Duration::from_nanos(lag.try_into().ok()?)).filter(|lag| *lag > self.max_ahead)
+    }
+
     /// The next proposal for a register. Returns zero, meaning no proposal, before any node has reported its time.
     pub(crate) fn next(&mut self, register: u16, now: Instant) -> u64 {
-        let Some(time) = self.clocks.median(now).map(number) else {
+        let Some(time) = self.time(now).map(number) else {
             return 0;
         };
         let known = &mut self.known[usize::from(register) % REGISTERS];
@@ -103,7 +117,7 @@ mod tests {
     }
 
     fn proposals() -> Proposals {
-        Proposals::new(3, ms(60_000))
+        Proposals::new(3, ms(60_000), |_| Duration::ZERO)
     }
 
     #[test]

@@ -18,6 +18,11 @@ pub(crate) struct WallClock {
 /// The initial time, an arbitrary date in late 2026.
 const START: u64 = 1_795_000_000_000_000_000;
 
+/// The Unix time on a simulated clock that has neither drifted nor been stepped.
+pub(super) fn true_time(now: Instant) -> Duration {
+    Duration::from_nanos(START) + now.since(super::Clock::START)
+}
+
 impl WallClock {
     pub(crate) fn new(now: Instant) -> Self {
         WallClock {

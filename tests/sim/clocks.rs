@@ -7,7 +7,7 @@ use quorumlock::{Client, Guard};
 
 use quorumlock::testing::world::{ProcessId, World};
 
-use crate::common::{JOB, acquire, finish, ms, process, run, settings, votes, world};
+use crate::common::{JOB, acquire, acquiring, finish, ms, process, run, settings, votes, world};
 
 const TTL: Duration = ms(3_000);
 
@@ -81,4 +81,52 @@ fn one_clock_that_is_ahead_does_not_move_the_fencing_token() {
     let after = token(world.client(settings(&world, TTL)).unwrap());
     let seconds = (after - before) >> 20;
     assert!(seconds < 60, "the token jumped by {seconds} s");
+}
+
+const HOUR: Duration = ms(3_600_000);
+
+/// A minority is down, and as many of the other nodes are an hour ahead.
+#[test]
+fn clocks_ahead_refuse_no_lock_before_or_after_correction() {
+    for nodes in [3, 5] {
+        let world = world(nodes);
+        for node in 0..nodes / 2 {
+            world.server(node).step_forward(HOUR);
+            world.server(nodes - 1 - node).kill();
+        }
+        let before = acquire(&world, &process(&world, TTL)).fencing_token();
+        run(&world, TTL);
+        (0..nodes / 2).for_each(|node| world.server(node).step_back(HOUR));
+        assert!(acquire(&world, &process(&world, TTL)).fencing_token() > before);
+    }
+}
+
+#[test]
+fn ready_names_a_clock_that_is_behind() {
+    let world = world(3);
+    world.server(0).step_back(HOUR);
+    let ready = |who: &(ProcessId, Client)| {
+        let client = who.1.clone();
+        finish(
+            &world,
+            &world.spawn(who.0, async move { client.ready().await }),
+            TTL,
+        )
+    };
+    let old = process(&world, TTL);
+    ready(&old).unwrap();
+    world.server(2).kill();
+    let clients = [old, process(&world, TTL)];
+    for who in &clients {
+        assert!(acquiring(&world, who, TTL).is_err());
+        let error = ready(who).unwrap_err().to_string();
+        assert!(error.contains("its clock is 3600s behind"), "{error}");
+    }
+    ready(&world.client(settings(&world, TTL).fencing(false)).unwrap()).unwrap();
+    world.server(0).step_forward(HOUR);
+    for who in &clients {
+        run(&world, ms(150));
+        ready(who).unwrap();
+        drop(acquiring(&world, who, Duration::ZERO).unwrap());
+    }
 }

@@ -32,6 +32,7 @@ impl Nodes {
                 },
                 state,
                 since: now.since(since),
+                clock_lag: None,
             }
         };
         self.names.iter().enumerate().map(status).collect()

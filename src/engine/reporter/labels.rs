@@ -62,7 +62,7 @@ impl Labels {
         if self.due().is_none_or(|due| due > now) {
             return;
         }
-        let (nodes, wall) = (parts.nodes.usable(now), (config.wall_clock)());
+        let (nodes, wall) = (parts.nodes.usable(now), (parts.config.wall_clock)(now));
         let (mut holds, mut locks, mut terms) = (Vec::new(), Vec::new(), None);
         self.queue.retain(|&hold| {
             if locks.len() == BATCH {

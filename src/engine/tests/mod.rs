@@ -77,6 +77,7 @@ impl Scene {
         let rules = EngineConfig {
             shared: None,
             reporter: None,
+            wall_clock: |_| Duration::ZERO,
             names: ["a", "b", "c"].map(Arc::from).into(),
             queue_prefix: None,
             guard,

@@ -83,8 +83,8 @@ impl Process {
                     *program = "simulated-executable".to_owned();
                 }
                 reporter.identity.process = 1;
-                reporter.wall_clock = Default::default;
             }
+            setup.rules.wall_clock = crate::testing::wall_clock::true_time;
             let hub = Hub::new(setup.rules, settings, setup.clock, random(&mut self.rng));
             self.running.push(Running {
                 hub,

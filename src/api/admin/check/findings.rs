@@ -28,7 +28,10 @@ pub(super) fn judge(
 ) -> Report {
     let quorum = Quorum::of(measurements.len());
     let of_drift = drift::findings(settings, &measurements);
-    let (mut nodes, clock_spread) = measured(measurements);
+    let (mut nodes, clock_spread) = measured(settings, measurements);
+    for node in &mut nodes {
+        node.votes &= !clocks::is_behind(settings, node);
+    }
     let mut of_stores = Vec::new();
     for node in &mut nodes {
         of_stores.extend(node.findings.drain(..).map(|found| found.about(&node.name)));
@@ -75,7 +78,10 @@ pub(super) fn judge(
 }
 
 /// Returns each node's report with its round trips and clock offset, and a lower bound on the spread of the clocks.
-fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration>) {
+fn measured(
+    settings: &Settings,
+    measurements: Vec<Measurement>,
+) -> (Vec<NodeReport>, Option<Duration>) {
     // The shortest round trip gives the most precise clock offset.
     let best = |measurement: &Measurement| {
         let timed = measurement
@@ -87,7 +93,7 @@ fn measured(measurements: Vec<Measurement>) -> (Vec<NodeReport>, Option<Duration
     let offsets: Vec<_> = measurements.iter().map(best).collect();
     let mut sorted: Vec<_> = offsets.iter().flatten().copied().collect();
     sorted.sort_by(|one, other| one.0.total_cmp(&other.0));
-    let median = sorted.get(sorted.len() / 2).map_or(0.0, |middle| middle.0);
+    let median = clocks::reference(settings, &measurements, &sorted);
     let latest = sorted.iter().map(|(offset, doubt)| offset - doubt);
     let earliest = sorted.iter().map(|(offset, doubt)| offset + doubt);
     let apart = latest.fold(f64::MIN, f64::max) - earliest.fold(f64::MAX, f64::min);

@@ -1,7 +1,7 @@
 //! Inspects one node: its server information, our permissions, the round-trip time and its clock.
 //! Nothing is stored.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::report::NodeReport;
 use crate::api::client::Client;
@@ -19,6 +19,8 @@ pub(super) struct Measurement {
     pub(super) samples: Vec<Sample>,
     /// The rate of the node's clock against ours.
     pub(super) rate: Option<Bounds>,
+    /// The offset that this machine's wall clock would have as a [`Sample::offset`].
+    pub(super) own_offset: f64,
 }
 
 /// One round trip, with a reading of the node's clock that was taken during it.
@@ -36,6 +38,8 @@ const SPAN: Duration = Duration::from_secs(1);
 impl Client {
     pub(super) async fn measure(&self, node: usize) -> Measurement {
         let mut measurement = Measurement::new(self.names()[node].to_string());
+        let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
+        measurement.own_offset = wall.as_secs_f64() - self.now().as_nanos() as f64 / 1e9;
         if let Err(fault) = self.examine(node, &mut measurement).await {
             measurement.report.fault = Some(fault);
         } else if let Some(survey) = self.core().survey(node) {
@@ -117,6 +121,7 @@ impl Measurement {
             },
             samples: Vec::new(),
             rate: None,
+            own_offset: 0.0,
         }
     }
 }

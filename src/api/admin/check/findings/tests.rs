@@ -425,6 +425,19 @@ fn skewed_clock_is_reported() {
 }
 
 #[test]
+fn own_clock_tells_which_of_two_is_wrong() {
+    for (ahead, words, votes) in [(40, "40.0 s ahead", 2), (-40, "40.0 s behind", 1)] {
+        let report = judged(&config(3), 3, |measurements| {
+            measurements[0].own_offset = 1_795_000_000.0;
+            measurements[1].samples = samples(MS / 2, ahead);
+            measurements[2] = failed(3, FaultKind::Timeout);
+        });
+        assert_eq!(found(&report, words).node.as_deref(), Some("n2:6379"));
+        assert_eq!(report.votes, votes);
+    }
+}
+
+#[test]
 fn check_reports_extreme_node_clock_without_panic() {
     let report = judged(&config(3), 3, |measurements| {
         let far = Some(Duration::from_secs(u64::MAX));
