@@ -711,7 +711,7 @@ impl Engine {
         let (mut had_key, mut cuts) = (false, Vec::new());
         for lease in self.table.leases_mut() {
             had_key |= lease.relies_on(node, received);
-            let cut = lease.on_gain(node, gain.at_most, received);
+            let cut = lease.on_gain(node, gain.at_most);
             if !cut.is_zero() {
                 cuts.push((lease.hold_id().lock(), cut));
             }

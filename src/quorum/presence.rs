@@ -41,8 +41,8 @@ pub(crate) struct Presence {
     ours_until: SmallVec<[Instant; 5]>,
     /// For a lease that was attached on all nodes, those on which the key has not been deleted or taken since.
     inherited: NodeSet,
-    /// The nodes on which a gain has used up the lease, since the last successful extension. The other nodes may be
-    /// about to report the same gain, so a key that is restored here must not hide that the lock was free meanwhile.
+    /// The nodes on which the key has come back after a gap, with no successful extension since. The other nodes may be
+    /// about to report a gain that has expired their keys too, and these keys must not hide that the lock was free.
     lapsed: NodeSet,
 }
 
@@ -130,6 +130,13 @@ impl Presence {
         counts
     }
 
+    /// Must precede [`Presence::stands`] for a reply to an extension that has no quorum yet.
+    pub(crate) fn note_gap(&mut self, node: usize, now: Instant) {
+        if !self.relies_on(node, now) {
+            self.lapsed.insert(node);
+        }
+    }
+
     /// Whether the lease may rest on a key on `node`.
     pub(crate) fn relies_on(&self, node: usize, now: Instant) -> bool {
         self.is_inherited(node) || self.ours_until.get(node).is_some_and(|until| now < *until)
@@ -137,27 +144,11 @@ impl Presence {
 
     /// Records that the clock of `node` has gained up to `gain`. Returns by how much that cuts a lease that needs its
     /// keys until `deadline`.
-    pub(crate) fn on_gain(
-        &mut self,
-        node: usize,
-        gain: Duration,
-        deadline: Instant,
-        now: Instant,
-    ) -> Duration {
-        let matters = self.relies_on(node, now);
-        let Some(ours) = self.ours_until.get_mut(node) else {
-            return Duration::ZERO;
-        };
-        let until = if now < *ours { *ours } else { deadline };
-        if until.before(gain) <= now {
-            self.lapsed.insert(node);
+    pub(crate) fn on_gain(&mut self, node: usize, gain: Duration, deadline: Instant) -> Duration {
+        if let Some(ours) = self.ours_until.get_mut(node) {
+            *ours = ours.before(gain);
         }
-        *ours = ours.before(gain);
-        if matters {
-            self.shortfall(deadline, gain)
-        } else {
-            Duration::ZERO
-        }
+        self.shortfall(deadline, gain)
     }
 
     /// Records that a quorum has extended the lease until `deadline`. Returns by how much that deadline is cut, given

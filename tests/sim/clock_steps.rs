@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorumlock::testing::world::{ProcessId, World};
-use quorumlock::{Client, Guard, Loss};
+use quorumlock::{Client, Guard, Loss, RestartGuard};
 
 use crate::common::{JOB, acquire, connected, finish, ms, run, time_left, votes, world};
 use crate::seeds::{Tally, all_pass, count};
@@ -226,7 +226,8 @@ fn pending_extension_keeps_the_cut() {
 #[test]
 fn restored_keys_do_not_hide_a_pause() {
     let world = world(3);
-    let guard = acquire(&world, &client(&world));
+    let config = world.cluster().config().restart_guard(RestartGuard::Off);
+    let guard = acquire(&world, &connected(&world, config));
     run(&world, NOTICED);
     (0..3).for_each(|node| world.server(node).restart_with_data());
     step_all(&world, HOUR);

@@ -67,6 +67,9 @@ impl PendingExtension {
         let has_vote = parts.nodes.voters(now).contains(node);
         let renewal = match reply {
             Reply::Renewed | Reply::Restored => {
+                if !parts.quorum.reached_by(self.votes.renewed()) {
+                    presence.note_gap(node, now);
+                }
                 let was_missing = presence.is_missing(node);
                 match presence.stands(node, self.until, has_vote, now) {
                     false if presence.is_inherited(node) => Renewal::Inherited,

@@ -73,8 +73,8 @@ struct State {
     extension: Option<Extension>,
     /// Whether an extension has begun while no node had the key.
     is_hopeless: bool,
-    /// Whether the client can know the keys' expiries: it has had every reply, no key has expired, and none was renewed
-    /// between a gain and its reading.
+    /// Whether the client can know the keys' expiries: it has had every reply before the old key ran out, and no key was
+    /// renewed between a gain and its reading.
     is_knowable: bool,
     gains: u8,
     extensions: u8,
@@ -112,15 +112,12 @@ impl State {
             extension.on_gain(node, gain);
         }
         let before = self.schedule.keys_needed_until();
-        let cut = self.presence.on_gain(node, gain, before, at(self.now));
+        let cut = self.presence.on_gain(node, gain, before);
         self.schedule.cut(if rule == Rule::EveryGainCuts {
             gain
         } else {
             cut
         });
-        if rule == Rule::RestoredKeyCountsAtOnce {
-            self.presence.on_extended(before, ms(0));
-        }
         let knows = self.is_knowable && self.nodes.iter().all(|node| node.reply.is_none());
         if knows && self.schedule.keys_needed_until() < before.min(at(self.quorum_expires())) {
             return Err("a needless cut".into());
@@ -144,10 +141,13 @@ impl State {
         Ok(())
     }
 
-    fn hear(&mut self, node: usize) -> Result<(), String> {
+    fn hear(&mut self, node: usize, rule: Rule) -> Result<(), String> {
         let (now, reply) = (at(self.now), self.nodes[node].reply.take().unwrap());
         let extension = self.extension.as_mut().unwrap();
         if reply == Renewal::Renewed {
+            if !quorum().reached_by(extension.renewed()) && rule != Rule::RestoredKeyCountsAtOnce {
+                self.presence.note_gap(node, now);
+            }
             self.presence
                 .stands(node, timing().deadline(extension.started()), true, now);
         } else {
@@ -237,9 +237,10 @@ impl World for State {
                 }
             }
             Step::Serve(node) => next.serve(node, scenario)?,
-            Step::Hear(node) => next.hear(node)?,
+            Step::Hear(node) => next.hear(node, scenario.rule)?,
         }
         next.is_knowable &= next.nodes.iter().all(|node| next.now < node.expires);
+        next.is_knowable &= (0..NODES).all(|node| next.presence.relies_on(node, at(next.now)));
         let has_read_all = next.nodes.iter().all(|node| node.unread == 0);
         if has_read_all && next.is_held() && next.schedule.deadline() > at(next.quorum_expires()) {
             return Err("the lease outlasts its keys".into());

@@ -12,12 +12,12 @@ impl Lease {
     }
 
     /// Records that the key on `node` expires up to `gain` earlier. Returns the span to pass to [`Lease::cut`].
-    pub(crate) fn on_gain(&mut self, node: usize, gain: Duration, now: Instant) -> Duration {
+    pub(crate) fn on_gain(&mut self, node: usize, gain: Duration) -> Duration {
         for extension in self.overdue.iter_mut().chain(self.extension.as_deref_mut()) {
             extension.on_gain(node, gain);
         }
         self.presence
-            .on_gain(node, gain, self.schedule.keys_needed_until(), now)
+            .on_gain(node, gain, self.schedule.keys_needed_until())
     }
 
     /// Takes `span` off the validity. Returns a loss if that has used it up. The lease's timer wakes the callers of
