@@ -7,7 +7,7 @@ use harness::measure::NodeWork;
 use harness::rounds::quantile;
 use harness::table::{count, header, number};
 use harness::{SECOND, sized};
-use support::Cluster;
+use support::{Cluster, running_fast};
 use tokio::task::JoinSet;
 
 use crate::network::{FAST, Network};
@@ -66,8 +66,24 @@ pub async fn beside_held_locks() {
         "on loopback",
         &format!("held locks | a node's commands a second | its CPU | {RATE_COLUMNS} | locks lost"),
     );
-    for library in [Library::Today, Library::Released] {
-        let servers = Cluster::start(5);
+    // Each gain of a node's clock visits every lease, so steady drift is the most work for the client.
+    for (library, drifts) in [
+        (Library::Today, false),
+        (Library::Released, false),
+        (Library::Today, true),
+    ] {
+        let servers = Cluster::with(5, |_, server| {
+            if drifts {
+                running_fast(server, 50_000)
+            } else {
+                server
+            }
+        });
+        let clocks = if drifts {
+            ", with all nodes 5 % fast"
+        } else {
+            ""
+        };
         let client = library.connect(&servers.urls(), TIMEOUT).await;
         let locks = client.hold_many(sized(100_000, 1_000)).await;
         // A TTL is a whole number of the intervals between extensions.
@@ -77,7 +93,7 @@ pub async fn beside_held_locks() {
             .minus(before)
             .per(span.as_secs_f64());
         println!(
-            "| {library} | {} | {} | {:.1} % | {} | {} |",
+            "| {library}{clocks} | {} | {} | {:.1} % | {} | {} |",
             count(locks.len()),
             number(work.commands),
             work.cpu_millis / 10.0,

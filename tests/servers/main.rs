@@ -4,6 +4,7 @@
 //! `contract` is the suite that every store must pass, and each store has a module for its specific behaviour.
 //! `process` kills, stops and forks clients, and `soak` checks long histories under random faults.
 
+mod clock_steps;
 mod connections;
 mod contract;
 #[cfg(feature = "etcd")]

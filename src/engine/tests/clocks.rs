@@ -48,6 +48,25 @@ fn lease_is_lost_when_a_quorum_of_clocks_shows_a_pause() {
     assert_eq!(won.claim.hold.loss(), Some(Loss::Frozen));
 }
 
+/// After a failover, a server whose clock is 60 ms ahead decides when the replicated key expires.
+#[test]
+fn new_server_that_is_ahead_shortens_the_lease() {
+    let mut scene = Scene::new();
+    let won = scene.held();
+    let before = won.claim.hold.remaining();
+    let (sent, time) = (scene.now(), ms(1_000_060));
+    for node in 0..3 {
+        let identity = NodeIdentity {
+            run_id: Some(format!("replica {node}").into()),
+            ..NodeIdentity::default()
+        };
+        scene.event(node, Event::Disconnected(refused()));
+        scene.event(node, Event::Ready(identity.into()));
+        scene.event(node, Event::Time { sent, time });
+    }
+    assert_eq!(won.claim.hold.remaining(), before - ms(60));
+}
+
 #[test]
 fn descheduled_thread_is_not_taken_for_a_pause() {
     let mut scene = Scene::new();

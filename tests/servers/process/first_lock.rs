@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorumlock::Client;
-use support::{Cluster, Reply, Server, eventually, spawn_tied};
+use support::{Cluster, Reply, Server, ServerClock, eventually, spawn_tied};
 
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| super::examples::program("first_lock"));
 
@@ -146,4 +146,27 @@ fn explains_flushall_beside_a_holder() {
         .iter()
         .all(is_recorded)));
     Run::start(&nodes).assert_explains("lost data");
+}
+
+/// The program exits with an error if it has lost its lock.
+#[support::tier(full, "runs the program twice to its end")]
+#[test]
+fn two_programs_take_turns_under_stepping_clocks() {
+    LazyLock::force(&PROGRAM);
+    let clock = ServerClock::default();
+    let nodes = Cluster::with(5, |_, server| clock.of(server));
+    let first = Run::start(&nodes);
+    first.assert_locks();
+    let second = Run::start(&nodes);
+    for step in 1..=6 {
+        thread::sleep(Duration::from_secs(2));
+        // The first program works for 15 s.
+        assert!(step > 3 || second.1.try_recv().is_err(), "two holders");
+        clock.set_ahead(Duration::from_millis(400) * step);
+        thread::sleep(Duration::from_secs(3));
+    }
+    second.assert_locks();
+    for mut run in [first, second] {
+        assert!(run.0.wait().unwrap().success());
+    }
 }

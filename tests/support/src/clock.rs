@@ -60,8 +60,16 @@ impl ServerClock {
 
     /// Configures `server` to use this clock.
     pub fn of(&self, server: ServerBuilder) -> ServerBuilder {
-        let server = server.env("TEST_CLOCK_OFFSET", self.file());
-        server.env("LD_PRELOAD", library())
+        self.variables()
+            .into_iter()
+            .fold(server, |server, (name, value)| server.env(name, value))
+    }
+
+    pub(crate) fn variables(&self) -> [(&'static str, PathBuf); 2] {
+        [
+            ("TEST_CLOCK_OFFSET", self.file()),
+            ("LD_PRELOAD", library().clone()),
+        ]
     }
 
     /// Sets the clock's offset from real time, in seconds.

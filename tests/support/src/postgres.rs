@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use super::clock::ServerClock;
 use super::eventually;
 use super::ports::ReservedPort;
 use super::process::{send_signal, spawn_tied};
@@ -86,12 +87,13 @@ impl Postgres {
                 .account
                 .take(file, &server.dir.path().join("data").join(name));
         }
-        server.launch();
+        server.launch(None);
         server
     }
 
-    fn launch(&self) {
+    fn launch(&self, clock: Option<&ServerClock>) {
         let mut postgres = self.account.command(&self.program, self.dir.path());
+        postgres.envs(clock.into_iter().flat_map(ServerClock::variables));
         postgres.args(["-D", "data", "-k"]).arg(self.dir.path());
         for setting in [
             "listen_addresses=",
@@ -139,7 +141,13 @@ impl Postgres {
     /// Kills the server if it runs, and starts it with the data that it had.
     pub fn restart(&self) {
         self.kill();
-        self.launch();
+        self.launch(None);
+    }
+
+    /// Restarts the server on a clock that the test can step.
+    pub fn restart_on(&self, clock: &ServerClock) {
+        self.kill();
+        self.launch(Some(clock));
     }
 
     /// Stalls the server and all its sessions by SIGSTOP. Its kernel still accepts connections.
@@ -213,7 +221,7 @@ impl Postgres {
             child: Mutex::default(),
             port: None,
         };
-        standby.launch();
+        standby.launch(None);
         standby
     }
 
