@@ -11,15 +11,16 @@ use std::time::Duration;
 use serde_json::Value;
 use support::Cluster;
 
-use crate::side_by_side::{V0_1_5, released_command};
+use crate::side_by_side::{V0_1_6, released_command};
 
-const RECORDS: [&str; 6] = [
+const RECORDS: [&str; 7] = [
     include_str!("samples/command_24c49e4.txt"),
     include_str!("samples/command_cc75394.txt"),
     include_str!("samples/command_011e7c9.txt"),
     include_str!("samples/command_ad8f649.txt"),
     include_str!("samples/command_4d60406.txt"),
     include_str!("samples/command_2ac959c.txt"),
+    include_str!("samples/command_2d4f44d.txt"),
 ];
 
 /// Defines the shell function `await WORD FILE` for the scenarios. It waits up to 30 s for the word to appear in the
@@ -137,6 +138,10 @@ const SCENARIOS: &[&str] = &[
     "$Q run -n -E 7 held true",
     "QUORUMLOCK_CLIENT_NAME=shop $Q config | grep -q shop",
     "$Q --json --node $DOWN check --drift",
+    // The following scenarios need version 0.1.6 or later.
+    "$Q run --signal-main x -c 'exit 7'",
+    "$Q run -n --also y y -c 'exit 7'",
+    "$Q run --at-least 60s unlabelled true && $Q --json status unlabelled",
 ];
 
 /// Fields whose values are keywords that scripts compare, so the values are recorded too.
@@ -258,8 +263,8 @@ fn regenerate_cli_snapshot_of_the_last_release() {
             format!("{text}    {fact}\n")
         })
     };
-    let observed = observe(&released_command(V0_1_5));
+    let observed = observe(&released_command(V0_1_6));
     let sections: Vec<String> = observed.into_iter().map(section).collect();
-    let path = format!("../../tests/released/samples/command_{V0_1_5}.txt");
+    let path = format!("../../tests/released/samples/command_{V0_1_6}.txt");
     std::fs::write(path, sections.join("\n")).unwrap();
 }

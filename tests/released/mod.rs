@@ -12,6 +12,7 @@ mod side_by_side;
 mod stored;
 mod stored_011e7c9;
 mod stored_2ac959c;
+mod stored_2d4f44d;
 mod stored_4d60406;
 mod stored_ad8f649;
 mod stored_cc75394;

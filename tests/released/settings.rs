@@ -72,6 +72,7 @@ fn released_example_files_load_without_warnings() {
         include_str!("samples/config_011e7c9.toml"),
         include_str!("samples/config_ad8f649.toml"),
         include_str!("samples/config_4d60406.toml"),
+        // Version 0.1.6 has the same file.
         include_str!("samples/config_2ac959c.toml"),
     ] {
         let config = Config::from_toml(file).unwrap();

@@ -22,9 +22,10 @@ pub const V0_1_2: &str = "011e7c9";
 pub const V0_1_3: &str = "ad8f649";
 pub const V0_1_4: &str = "4d60406";
 pub const V0_1_5: &str = "2ac959c";
+pub const V0_1_6: &str = "2d4f44d";
 
 /// Sentinel and Cluster came with the second of these.
-const RELEASES: [&str; 6] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5];
+const RELEASES: [&str; 7] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6];
 
 /// How often each process takes the lock.
 const RUNS: usize = 10;
@@ -209,14 +210,14 @@ impl Fleet {
         self.assert_mutual_exclusion();
         self.assert_every_node_votes();
         // Scheduled jobs came with 0.1.1, and queues on every store with 0.1.2.
-        let [.., v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5, today] = &self.programs[..] else {
+        let [.., v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5, v0_1_6, today] = &self.programs[..] else {
             panic!("too few releases");
         };
-        for released in [v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5] {
+        for released in [v0_1_1, v0_1_2, v0_1_3, v0_1_4, v0_1_5, v0_1_6] {
             self.assert_jobs_run_once(released, today);
             self.assert_longer_marks_are_understood(released, today);
         }
-        for released in [v0_1_2, v0_1_3, v0_1_4, v0_1_5] {
+        for released in [v0_1_2, v0_1_3, v0_1_4, v0_1_5, v0_1_6] {
             self.assert_queue_is_shared(released, today);
         }
     }

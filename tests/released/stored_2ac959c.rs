@@ -11,10 +11,10 @@ use support::{Cluster, eventually_async};
 use crate::stored::{KEY, LABEL_KEY, OWNER, RESOURCE, open};
 use crate::stored_cc75394::{LIMIT, get};
 
-const REPORTS: &str = "quorumlock:{3638}:reports";
+pub const REPORTS: &str = "quorumlock:{3638}:reports";
 
 /// Returns nodes on which `OWNER` holds the sample lock, and their client.
-async fn held_lock() -> (Cluster, Client) {
+pub async fn held_lock() -> (Cluster, Client) {
     let nodes = Cluster::start(3);
     let client = open(nodes.urls());
     drop(client.lock("first").acquire().await.unwrap());
@@ -22,14 +22,14 @@ async fn held_lock() -> (Cluster, Client) {
     (nodes, client)
 }
 
-fn store(nodes: &Cluster, key: &str, value: &str) {
+pub fn store(nodes: &Cluster, key: &str, value: &str) {
     for node in nodes.iter() {
         node.probe()
             .set_raw(key, value, Some(Duration::from_secs(60)));
     }
 }
 
-fn line(details: &str) -> String {
+pub fn line(details: &str) -> String {
     let now = UNIX_EPOCH.elapsed().unwrap().as_millis() - 1;
     let expiry = now + 60_000;
     format!("00000000000000ab {now} {now} {expiry} 1\tweb-3\tshop\t7978\t{details}")

@@ -46,3 +46,8 @@ mod v0_1_4 {
 mod v0_1_5 {
     include!("2ac959c.rs");
 }
+
+/// What this release added.
+mod v0_1_6 {
+    include!("2d4f44d.rs");
+}
