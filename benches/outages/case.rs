@@ -95,9 +95,24 @@ pub enum Fault {
     Switchover,
     /// The replica is promoted, and the old primary stays writable. The address follows at the end.
     LateAddress,
+    /// The servers' clocks step forward together by 100 ms, as when their virtual machine was paused.
+    SmallStep,
+    /// They step by 2 s, which is the most that a lease must survive.
+    LargeStep,
+    /// One clock after the other steps forward by 400 ms, as when each server has a time daemon of its own.
+    StepsInTurn,
+    /// The servers' clocks run 5 % fast.
+    Drift,
 }
 
 impl Fault {
+    pub fn moves_clocks(self) -> bool {
+        matches!(
+            self,
+            Self::SmallStep | Self::LargeStep | Self::StepsInTurn | Self::Drift
+        )
+    }
+
     pub fn needs_replica(self) -> bool {
         matches!(self, Self::Failover | Self::Switchover | Self::LateAddress)
     }
@@ -198,8 +213,9 @@ impl Case {
         }
     }
 
-    pub fn hits_majority(&self) -> bool {
-        self.faulty > self.nodes / 2
+    /// Whether a majority stops serving. A server whose clock moves goes on serving.
+    pub fn stops_majority(&self) -> bool {
+        self.faulty > self.nodes / 2 && !self.fault.moves_clocks()
     }
 
     /// Whether a single address is all that a client knows, so that the restart guard does not apply.
@@ -212,7 +228,7 @@ impl Case {
     pub fn wait_for_votes(&self) -> f64 {
         let is_replaced = self.fault.restarts() || self.fault.needs_replica();
         match self.setting {
-            _ if !is_replaced || !self.hits_majority() || self.is_unguarded() => 0.0,
+            _ if !is_replaced || !self.stops_majority() || self.is_unguarded() => 0.0,
             Setting::Off => 0.0,
             Setting::TrustAof if self.fault.needs_aof() => 0.0,
             Setting::MaxTtl => 13.0,
@@ -301,13 +317,25 @@ pub fn all(seed: u64) -> Vec<Case> {
         ),
         ((Wipe, 2, 3, Direct, Plain, Blip), TrustAof, Scene::CutOff),
     ];
+    let clocks = [
+        ((SmallStep, 5, 5, Direct, Plain, Instant), Scene::Jobs),
+        ((LargeStep, 3, 3, Direct, Plain, Instant), Scene::Jobs),
+        ((LargeStep, 1, 1, Direct, Plain, Instant), Scene::Default),
+        ((StepsInTurn, 5, 5, Direct, Plain, Long), Scene::Default),
+        ((Drift, 3, 3, Direct, Plain, Long), Scene::Jobs),
+    ];
+    // The last extension of a job that has ended arrives after the repair, and must not renew its lock.
+    let late_extension = ((LostRequests, 3, 3, Direct, Plain, Readme), Scene::Jobs);
+    let untuned = |(outline, scene)| (outline, Setting::Default, scene);
     let mut rng = StdRng::seed_from_u64(seed);
     table
         .into_iter()
         .map(|outline| (outline, Scene::Default))
         .chain(scenes)
-        .map(|(outline, scene)| (outline, Setting::Default, scene))
+        .map(untuned)
         .chain(tuned)
+        .chain(clocks.map(untuned))
+        .chain([untuned(late_extension)])
         .map(|(outline, setting, scene)| Case::new(outline, setting, scene, seed, &mut rng))
         .collect()
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::thread;
+use std::time::Duration;
 
 use support::{Server, ShardedCluster};
 
@@ -9,6 +10,13 @@ use crate::case::{Case, Fault, Scene};
 use crate::haproxy::{Haproxy, OLD_HOST};
 use crate::history::{now, time_until};
 use crate::site::{Deployment, Site, follow, order};
+
+const SMALL_STEP: Duration = Duration::from_millis(100);
+const LARGE_STEP: Duration = Duration::from_secs(2);
+const STEP_IN_TURN: Duration = Duration::from_millis(400);
+const DRIFT: f64 = 0.05;
+/// A drifting clock is moved this often. It then gains 0.5 ms, which is below the resolution of a key's expiry.
+const DRIFT_TICK: Duration = Duration::from_millis(10);
 
 /// Returns the time from before the fault's first step until after the repair's last.
 pub fn inject(site: &Site, case: &Case) -> Range<f64> {
@@ -26,6 +34,11 @@ pub fn inject(site: &Site, case: &Case) -> Range<f64> {
         site.network.drop_packets(packets);
         wait();
         site.network.heal();
+    };
+    let set_clocks_ahead = |offset| {
+        for clock in &site.clocks {
+            clock.set_ahead(offset);
+        }
     };
     if case.scene == Scene::CutOff {
         site.network.cut_off_holders();
@@ -92,6 +105,21 @@ pub fn inject(site: &Site, case: &Case) -> Range<f64> {
         Fault::LateAddress => {
             promote();
             wait();
+        }
+        Fault::SmallStep => set_clocks_ahead(SMALL_STEP),
+        Fault::LargeStep => set_clocks_ahead(LARGE_STEP),
+        Fault::StepsInTurn => {
+            let pause = case.seconds / (case.faulty - 1) as f64;
+            for (turn, clock) in site.clocks.iter().enumerate() {
+                thread::sleep(time_until(start + pause * turn as f64));
+                clock.set_ahead(STEP_IN_TURN);
+            }
+        }
+        Fault::Drift => {
+            while now() < start + case.seconds {
+                thread::sleep(DRIFT_TICK);
+                set_clocks_ahead(Duration::from_secs_f64((now() - start) * DRIFT));
+            }
         }
     }
     if case.fault.needs_replica() && !case.route.has_witnesses() {

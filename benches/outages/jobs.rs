@@ -1,20 +1,25 @@
-//! Jobs under this checkout's `quorumlock run`. Some end just after the fault has begun, and the others work through it.
+//! Jobs under this checkout's `quorumlock run`, with default settings. Some end at random times during the fault, and
+//! the others work through it.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use crate::history::time_until;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::case::Case;
+use crate::history::{now, time_until};
 use crate::library::Endpoints;
-use crate::rules::Timeline;
+use crate::rules::{Timeline, rule_for_callers, rule_for_holders};
 
 /// How many jobs of each kind there are.
-const COUNT: usize = 4;
+const COUNT: usize = 5;
 /// The time between two starts, so that the fault meets the jobs at different points between their extensions.
-const STAGGER: Duration = Duration::from_millis(800);
-/// How far into the fault the early jobs end.
-const EARLY_END: Duration = Duration::from_millis(300);
+const STAGGER: Duration = Duration::from_millis(600);
+/// The seconds between two extensions by `run`.
+const EXTEND_EVERY: f64 = 1.0;
 
 pub struct Jobs {
     endpoints: Endpoints,
@@ -27,8 +32,7 @@ impl Jobs {
     pub fn start(endpoints: Endpoints) -> Self {
         let (mut early, mut lasting) = (Vec::new(), Vec::new());
         for index in 0..COUNT {
-            // This TTL outlasts the case, so only a release frees the lock.
-            early.push(start(&endpoints, &["--ttl=60s", &format!("early{index}")]));
+            early.push(start(&endpoints, &[&format!("early{index}")]));
             lasting.push(start(&endpoints, &[&format!("lasting{index}")]));
             thread::sleep(STAGGER);
         }
@@ -39,31 +43,44 @@ impl Jobs {
         }
     }
 
-    pub fn on_fault(&mut self) {
-        thread::sleep(EARLY_END);
-        for job in &mut self.early {
+    pub fn on_fault(&mut self, case: &Case) {
+        let start = now();
+        for (job, end) in self.early.iter_mut().zip(early_ends(case)) {
+            thread::sleep(time_until(start + end));
             drop(job.stdin.take());
         }
     }
 
     /// Returns each broken rule with its evidence.
-    pub fn judge(self, timeline: &Timeline) -> Vec<(&'static str, String)> {
-        // The kernel delivers the release of a process that has exited, and doubles its pauses. So it gets more time
-        // than a recovery.
-        thread::sleep(time_until(timeline.end));
-        let jobs = self.early.into_iter().chain(self.lasting);
-        let mut breaches = Vec::from_iter(
-            jobs.filter_map(failure)
-                .map(|why| ("rule 2, a failed job", why)),
+    pub fn judge(self, case: &Case, timeline: &Timeline) -> Vec<(String, String)> {
+        // After an outage that a job survives, its lease outlasts the recovery. So only a release has freed the lock by then.
+        thread::sleep(time_until(timeline.due));
+        let successors = Vec::from_iter(
+            (0..COUNT).map(|index| run(&self.endpoints, &["--nonblock", &format!("early{index}")])),
         );
-        for index in 0..COUNT {
-            let next = run(&self.endpoints, &["--wait=1s", &format!("early{index}")]);
-            breaches.extend(
-                failure(next).map(|why| ("rule 3, an ended job's lock stays blocked", why)),
-            );
-        }
+        let blocked = format!(
+            "{}, an ended job's lock stays blocked",
+            rule_for_callers(case)
+        );
+        let refusals = successors.into_iter().filter_map(failure);
+        let mut breaches = Vec::from_iter(refusals.map(|why| (blocked.clone(), why)));
+
+        thread::sleep(time_until(timeline.end));
+        let failed = format!("{}, a failed job", rule_for_holders(case));
+        let jobs = self.early.into_iter().chain(self.lasting);
+        breaches.extend(jobs.filter_map(failure).map(|why| (failed.clone(), why)));
         breaches
     }
+}
+
+/// The seconds from the fault's start to the end of each early job, in ascending order.
+///
+/// Each job ends in its own fifth of the fault, so that with any seed some release follows an unanswered extension. A
+/// clock step has no length, but each job learns of it only at its next extension.
+fn early_ends(case: &Case) -> [f64; COUNT] {
+    let mut rng = StdRng::seed_from_u64(case.seed);
+    let share = case.seconds.max(EXTEND_EVERY) / COUNT as f64;
+    std::array::from_fn(|index| share * (index as f64 + rng.random_range(0.0..1.0)))
 }
 
 /// Runs a job that prints a line, and ends when its input is closed.
@@ -97,4 +114,38 @@ fn failure(job: Child) -> Option<String> {
     let output = job.wait_with_output().expect("a child process");
     let messages = String::from_utf8_lossy(&output.stderr).replace('\n', " ");
     (!output.status.success()).then(|| format!("{}: {messages}", output.status))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::case::{Scene, all};
+    use crate::library::TTL;
+
+    fn outages_with_jobs() -> Vec<Case> {
+        let mut cases = Vec::from_iter((0..100).flat_map(all));
+        cases.retain(|case| case.scene == Scene::Jobs && case.stops_majority());
+        assert!(!cases.is_empty());
+        cases
+    }
+
+    #[test]
+    fn some_job_ends_behind_an_unanswered_extension() {
+        for case in outages_with_jobs() {
+            let ends = early_ends(&case);
+            assert!(ends.is_sorted() && ends[0] < EXTEND_EVERY, "{ends:?}");
+            assert!(
+                (EXTEND_EVERY..case.seconds).contains(&ends[COUNT - 1]),
+                "{ends:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn expiry_cannot_pass_for_a_release() {
+        for case in outages_with_jobs() {
+            let due = Timeline::new(&case, 0.0..case.seconds).due;
+            assert!(due < TTL.as_secs_f64() - EXTEND_EVERY, "{}", case.name);
+        }
+    }
 }

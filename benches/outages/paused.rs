@@ -82,11 +82,11 @@ impl Paused {
     }
 
     /// Returns each broken rule with its evidence.
-    pub fn judge(mut self, timeline: &Timeline) -> Vec<(&'static str, String)> {
+    pub fn judge(mut self, timeline: &Timeline) -> Vec<(String, String)> {
         let mut successor = Holder::start(&self.endpoints);
         let Some(newer) = successor.next_write() else {
             return vec![(
-                "rule 3, a paused holder's lock stays blocked",
+                "rule 3, a paused holder's lock stays blocked".to_owned(),
                 "its successor gave up".to_owned(),
             )];
         };
@@ -99,14 +99,14 @@ impl Paused {
         let mut breaches = Vec::new();
         if stale.is_held {
             breaches.push((
-                "rule 0, a second holder",
+                "rule 0, a second holder".to_owned(),
                 "the paused holder's guard was still held".to_owned(),
             ));
         }
         // A fenced resource refuses only tokens below the highest that it has seen.
         if stale.token >= newer.token {
             let evidence = format!("token {} was accepted after {}", stale.token, newer.token);
-            breaches.push(("rule 0, a stale write", evidence));
+            breaches.push(("rule 0, a stale write".to_owned(), evidence));
         }
         breaches
     }

@@ -67,6 +67,26 @@ impl Timeline {
     }
 }
 
+/// The rule that a lost lock or a failed job breaks, unless the case excuses it.
+pub fn rule_for_holders(case: &Case) -> &'static str {
+    if case.stops_majority() {
+        "rule 2"
+    } else {
+        rule_for_callers(case)
+    }
+}
+
+/// The rule that a failed call or a blocked lock breaks, unless the case excuses it.
+pub fn rule_for_callers(case: &Case) -> &'static str {
+    if case.fault.moves_clocks() {
+        "rule 6"
+    } else if case.stops_majority() {
+        "rule 3"
+    } else {
+        "rule 1"
+    }
+}
+
 pub fn judge(case: &Case, timeline: &Timeline, history: &History) -> Breaches {
     let mut judge = Judge {
         case,
@@ -105,20 +125,17 @@ impl Judge<'_> {
             && !self.case.fault.loses_data()
             && self.case.scene != Scene::CutOff;
         for hold in self.history.losses() {
-            if !self.case.hits_majority() || hold.end < self.timeline.fault.start - PROMPT {
+            if hold.end < self.timeline.fault.start - PROMPT {
                 self.report_hold("rule 1, a lost lock", hold, hold.end);
-            } else if is_survivable {
-                self.report_hold("rule 2, a lost lock", hold, hold.end);
+            } else if is_survivable || !self.case.stops_majority() {
+                let rule = rule_for_holders(self.case);
+                self.report_hold(&format!("{rule}, a lost lock"), hold, hold.end);
             }
         }
     }
 
     fn calls(&mut self) {
-        let rule = if self.case.hits_majority() {
-            "rule 3"
-        } else {
-            "rule 1"
-        };
+        let rule = rule_for_callers(self.case);
         let history = self.history;
         let other_errors = history.calls.iter().filter(|call| {
             !matches!(call.kind, Kind::Try | Kind::Wait)
@@ -150,7 +167,7 @@ impl Judge<'_> {
             let is_slow = call.kind == Kind::Challenge
                 && call.is_contended()
                 && call.end - call.start > PROMPT;
-            let met_outage = self.case.hits_majority() && self.timeline.is_troubled(call.start);
+            let met_outage = self.case.stops_majority() && self.timeline.is_troubled(call.start);
             if is_slow
                 && !met_outage
                 && !self.is_excused(call)
@@ -166,13 +183,13 @@ impl Judge<'_> {
         // A server that only closes its connections is never away, so that excuses only the calls in flight.
         let came_later =
             self.case.fault == Fault::Disconnect && call.start > self.timeline.fault.end;
-        self.case.hits_majority() && self.timeline.is_troubled(call.end) && !came_later
+        self.case.stops_majority() && self.timeline.is_troubled(call.end) && !came_later
     }
 
     /// Whether the call took longer than a recovery may. A waiter also has to let the others take their turns.
     fn is_blocked(&self, call: &Call) -> bool {
         let turns = if call.kind == Kind::Wait { TURNS } else { 0.0 };
-        let met_outage = self.case.hits_majority() && call.end > self.timeline.fault.start;
+        let met_outage = self.case.stops_majority() && call.end > self.timeline.fault.start;
         let due = if met_outage { self.timeline.due } else { 0.0 };
         call.end > due.max(call.start + RECOVERY) + turns
     }
@@ -307,6 +324,36 @@ mod tests {
         assert_eq!(loses("restart-2of3"), ["rule 2, a lost lock"]);
         assert_eq!(loses("wipe-2of5"), ["rule 1, a lost lock"]);
         assert!(loses("wipe-2of3").is_empty());
+    }
+
+    /// These faults hit every node, and two of them last longer than any outage that a holder must survive.
+    #[test]
+    fn moved_clocks_excuse_nothing() {
+        for name in [
+            "smallstep",
+            "largestep-3of3",
+            "largestep-1of1",
+            "stepsinturn",
+            "drift",
+        ] {
+            let tried = |outcome| vec![call(Kind::Try, 11.0..11.1, outcome)];
+            let kept = vec![hold(1.0..29.0, None)];
+            assert!(
+                broken(name, tried(Outcome::Done), kept).is_empty(),
+                "{name}"
+            );
+
+            let lost = vec![hold(1.0..12.0, Some("expired")), hold(11.0..11.5, None)];
+            assert_eq!(
+                broken(name, tried(Outcome::Failed(String::new())), lost),
+                [
+                    "rule 0, a second holder",
+                    "rule 6, a failed call",
+                    "rule 6, a lost lock"
+                ],
+                "{name}"
+            );
+        }
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Score {
     ) -> Self {
         let fault = &timeline.fault;
         let met_outage =
-            |call: &Call| case.hits_majority() && call.start < fault.end && call.end > fault.start;
+            |call: &Call| case.stops_majority() && call.start < fault.end && call.end > fault.start;
         let slow = history.calls.iter().filter(|call| {
             matches!(call.kind, Kind::Try | Kind::Race | Kind::Wait) && call.end - call.start > SLOW
         });

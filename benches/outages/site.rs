@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use support::{Probe, Proxy, SentinelService, Server, ShardedCluster};
+use support::{Probe, Proxy, SentinelService, Server, ServerClock, ShardedCluster};
 use tempfile::TempDir;
 
 use crate::case::{Case, Fault, Route, Scene, Security};
@@ -28,7 +28,7 @@ pub enum Deployment {
 }
 
 impl Deployment {
-    fn start(case: &Case, directory: &Path) -> Self {
+    fn start(case: &Case, clocks: &[ServerClock], directory: &Path) -> Self {
         match case.route {
             Route::Sentinel => {
                 let service = SentinelService::start(&Server::builder(), DOWN_AFTER);
@@ -42,8 +42,9 @@ impl Deployment {
             )),
             Route::Direct | Route::Proxy | Route::Uneven => {
                 let count = case.nodes + usize::from(case.fault.needs_replica());
-                let servers =
-                    Vec::from_iter((0..count).map(|node| start_server(case, node, directory)));
+                let servers = Vec::from_iter(
+                    (0..count).map(|node| start_server(case, node, clocks.get(node), directory)),
+                );
                 if let Some(replica) = servers.get(case.nodes) {
                     follow(replica, &servers[0]);
                     // The primary streams its writes only after the replica's first acknowledgement.
@@ -89,6 +90,8 @@ pub struct Site<'a> {
     pub network: Network,
     pub deployment: Deployment,
     pub proxy: Option<Haproxy>,
+    /// The clocks of the faulty nodes, if the fault moves them.
+    pub clocks: Vec<ServerClock>,
     detours: Vec<Proxy>,
     case: &'a Case,
     /// Settings for this checkout alone.
@@ -103,7 +106,11 @@ impl<'a> Site<'a> {
         if case.security != Security::Plain {
             make_certificate(path);
         }
-        let deployment = Deployment::start(case, path);
+        let mut clocks = Vec::new();
+        if case.fault.moves_clocks() {
+            clocks.resize_with(case.faulty, ServerClock::default);
+        }
+        let deployment = Deployment::start(case, &clocks, path);
         let ports = || deployment.ports(case.nodes).into_iter();
         let proxy = (case.route == Route::Proxy).then(|| Haproxy::start(path, ports()));
         let distant = if case.route == Route::Uneven {
@@ -119,6 +126,7 @@ impl<'a> Site<'a> {
             network,
             deployment,
             proxy,
+            clocks,
             detours,
             case,
             overrides,
@@ -194,11 +202,14 @@ pub fn follow(replica: &Server, primary: &Server) {
     );
 }
 
-fn start_server(case: &Case, node: usize, directory: &Path) -> Server {
+fn start_server(case: &Case, node: usize, clock: Option<&ServerClock>, directory: &Path) -> Server {
     let mut builder = Server::builder()
         .port(7101 + node as u16)
         .aof(case.fault.needs_aof())
         .args("--bind 0.0.0.0 --appendfsync no --repl-diskless-sync-delay 0".split(' '));
+    if let Some(clock) = clock {
+        builder = clock.of(builder);
+    }
     if case.security != Security::Plain {
         builder = builder.tls();
         for (option, file) in [

@@ -84,6 +84,7 @@ enum Row {
     Wipe,
     Failover,
     LateAddress,
+    Clocks,
     Witnessed,
     Tuned,
 }
@@ -92,9 +93,10 @@ impl Row {
     fn of(case: &Case) -> Self {
         match case.fault {
             Fault::Healthy => Self::Healthy,
+            fault if fault.moves_clocks() => Self::Clocks,
             _ if case.route.has_witnesses() => Self::Witnessed,
             _ if case.setting != Setting::Default => Self::Tuned,
-            _ if !case.hits_majority() => Self::Minority,
+            _ if !case.stops_majority() => Self::Minority,
             _ if case.scene == Scene::CutOff => Self::CutOff,
             _ if case.wait_for_votes() > 0.0 => Self::Restart,
             Fault::Wipe => Self::Wipe,
@@ -116,6 +118,7 @@ impl Row {
             Self::Wipe => "the only node restarts empty",
             Self::Failover => "a failover behind one address",
             Self::LateAddress => "the address follows a failover late",
+            Self::Clocks => "the nodes' clocks step or drift",
             Self::Witnessed => "on Sentinel and Cluster",
             Self::Tuned => "restarts with other settings",
         }
@@ -177,7 +180,7 @@ pub fn print_outages(runs: &[Run]) {
     });
 }
 
-/// Prints the guide's table, from the cases of [`crate::case::restarts`].
+/// Prints the price of a restart, from the cases of [`crate::case::restarts`].
 pub fn print_restarts(runs: &[Run]) {
     let pause = |title| {
         Column::new(

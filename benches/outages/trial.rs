@@ -72,7 +72,7 @@ struct Record {
     /// In the order of the case's libraries.
     histories: Vec<History>,
     /// The rules that the jobs or the paused holder have broken, with the evidence.
-    breaches: Vec<(&'static str, String)>,
+    breaches: Vec<(String, String)>,
     load: Load,
     /// The most seconds for which a server waited for a CPU within one second.
     starved: f64,
@@ -107,7 +107,7 @@ pub fn run(case: &Case, overrides: &[(String, String)]) -> Verdict {
         }
     }
     for (rule, evidence) in record.breaches {
-        verdict.report(rule, evidence);
+        verdict.report(&rule, evidence);
     }
     if let [Some(today), Some(released), _] = verdict.scores {
         let connections = today.excess_connections(&released, case);
@@ -155,14 +155,14 @@ fn observe(site: &Site, case: &Case) -> Record {
         }
         let fault = thread::scope(|scope| {
             if let Some(jobs) = &mut jobs {
-                scope.spawn(|| jobs.on_fault());
+                scope.spawn(|| jobs.on_fault(case));
             }
             inject(site, case)
         });
         let load = meter.map(Meter::stop).unwrap_or_default();
         let timeline = cues.timeline.get_or_init(|| Timeline::new(case, fault));
         let breaches = [
-            jobs.map(|jobs| jobs.judge(timeline)),
+            jobs.map(|jobs| jobs.judge(case, timeline)),
             paused.map(|paused| paused.judge(timeline)),
         ];
         Record {

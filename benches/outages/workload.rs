@@ -96,6 +96,13 @@ impl Workload<'_> {
         let challenger = connect::<C>(1, &[near]).await;
         self.cues.connected.wait();
 
+        // A client watches the nodes' clocks most closely while it holds a lock, and may then distrust a node. So where
+        // clocks move, one holder also takes other locks, as the leader of a service does.
+        let leader = async {
+            if !site.clocks.is_empty() {
+                self.try_alone(&holders[0], TRIERS).await;
+            }
+        };
         let callers = async {
             tokio::join!(
                 spread(&triers, PAUSE, async |client, index| self
@@ -104,6 +111,7 @@ impl Workload<'_> {
                 spread(&waiters, PAUSE, async |client, _| self
                     .take_turns(client)
                     .await),
+                leader,
                 self.race(&rivals),
                 self.challenge(&challenger[0]),
                 self.arrive_late::<C>(near),
