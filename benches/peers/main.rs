@@ -6,6 +6,7 @@
 //! figures.rs     handovers and waits from the workers' measurements
 //! process.rs     a worker as a child process with lines of JSON on its pipes
 //! report.rs      the tables
+//! retry.rs       a part of its own: calls with rslock's retry settings on a half-used lock
 //! worker/        the worker of the Rust libraries; pottery's is in python/
 //! ```
 
@@ -13,6 +14,7 @@ mod contenders;
 mod figures;
 mod process;
 mod report;
+mod retry;
 mod scenario;
 mod worker;
 
@@ -20,7 +22,13 @@ use harness::rounds::interleave;
 use support::Cluster;
 
 use report::Report;
-use scenario::{SCENARIOS, version};
+use scenario::{SCENARIOS, Scenario, version};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Workers(Scenario),
+    Retry,
+}
 
 fn main() -> Result<(), String> {
     if let [_, role, name] = &Vec::from_iter(std::env::args())[..]
@@ -28,7 +36,23 @@ fn main() -> Result<(), String> {
     {
         return worker::serve(name);
     }
-    let scenarios = harness::chosen(&SCENARIOS);
+    let mut parts = Vec::from(SCENARIOS.map(|(name, scenario)| (name, Part::Workers(scenario))));
+    parts.push(("retry", Part::Retry));
+    let parts = harness::chosen(&parts);
+    let scenarios = Vec::from_iter(parts.iter().filter_map(|part| match part {
+        Part::Workers(scenario) => Some(*scenario),
+        Part::Retry => None,
+    }));
+    if !scenarios.is_empty() {
+        compare_workers(scenarios)?;
+    }
+    if parts.contains(&Part::Retry) {
+        retry::run();
+    }
+    Ok(())
+}
+
+fn compare_workers(scenarios: Vec<Scenario>) -> Result<(), String> {
     let (servers, mut present) = (Cluster::start(5), Vec::new());
     for contender in contenders::ALL {
         match version(&contender, &servers) {
