@@ -206,7 +206,11 @@ impl Settings {
             "leaves no time for an extension: extend_every ({every}) and node_timeout \
              ({node_timeout}) together must be less than the validity of {validity}"
         );
-        let remedy = "lower one of them, raise ttl, or set auto_extend to false";
+        let remedy = match self.given.origin("auto_extend") {
+            // `quorumlock run` always extends its lock.
+            Origin::Flag(_) => "lower one of them, or raise ttl",
+            _ => "lower one of them, raise ttl, or set auto_extend to false",
+        };
         let error = ConfigError::new(problem, remedy);
         let names = match own {
             Some(_) => "node_timeout ttl",

@@ -314,9 +314,11 @@ fn settings_are_validated_with_the_overrides_of_run() {
         ("auto_extend = false", &["--ttl=5m"][..], 0),
         ("min_validity = '1m'", &["--ttl=5m", "--long-leases"], 0),
         ("min_validity = '1m'", &["--ttl=5m"], 64),
+        ("auto_extend = false\nextend_every = '1m'", &[], 64),
     ] {
         fs::write(site.path("quorumlock.toml"), format!("{line}\n{file}")).expect("a file");
         let done = site.run(&[&["run"], flags, &["job", "true"]].concat());
         assert_eq!(done.code(), code, "{line}: {done:?}");
+        assert!(!done.err.contains("auto_extend to false"), "{done:?}");
     }
 }
