@@ -181,7 +181,7 @@ impl Attempt {
         }
         self.failures().write_groups("", f)?;
         if self.headline == Headline::Unavailable && granted >= needed {
-            f.write_str("; the nodes' clocks are too far apart for a fencing token")?;
+            f.write_str("; the nodes' clocks are too far apart for a fencing token, or were at an earlier request")?;
         }
         Ok(())
     }

@@ -175,7 +175,7 @@ pub enum Loss {
         "another owner holds the lock's key: ours was deleted, lost with a server's data, or expired early (drift.factor)"
     )]
     Taken,
-    /// The nodes' clocks have gained more on this machine's clock than the lease had left, so its keys may have expired.
+    /// The nodes' clocks have gained on this machine's, by so much that the lease's keys may have expired.
     /// This machine was paused without its clock noticing, as happens to a suspended virtual machine; or the nodes'
     /// clocks were set forward; or they run faster than `drift.factor` allows. A smaller gain only shortens the lease.
     #[error(

@@ -19,6 +19,9 @@ use std::time::Duration;
 use super::clock_rate::Reading;
 use super::timing::Drift;
 
+/// The part of `drift.margin` that each reading may use, because servers round and cache their time.
+const ROUNDING: Duration = Duration::from_millis(2);
+
 /// How much further a node's clock has advanced than the client's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gain {
@@ -35,13 +38,15 @@ pub(crate) struct Gain {
 #[derive(Clone, Debug)]
 pub(crate) struct ClockMonitor {
     drift: Drift,
+    ttl: Duration,
     baselines: Vec<Option<Reading>>,
 }
 
 impl ClockMonitor {
-    pub(crate) fn new(nodes: usize, drift: Drift) -> Self {
+    pub(crate) fn new(nodes: usize, drift: Drift, ttl: Duration) -> Self {
         ClockMonitor {
             drift,
+            ttl,
             baselines: vec![None; nodes],
         }
     }
@@ -64,7 +69,7 @@ impl ClockMonitor {
         // A slow reply cannot reveal a pause that is shorter than the reply's own delay. If that reply became the
         // baseline, later replies could not reveal the pause either. So the old baseline is kept until the drift
         // allowance since then covers the uncertainty of the new reply.
-        if has_gained || moved <= self.at_most(between) {
+        if has_gained || moved <= self.forgivable(between) {
             self.baselines[node] = Some(reading);
         }
         has_gained.then(|| Gain {
@@ -72,6 +77,16 @@ impl ClockMonitor {
             unexplained,
             within,
         })
+    }
+
+    /// The advance in `span` up to which a reading replaces the baseline, so that its gain is forgotten. A lease sets
+    /// the margin aside only once, so gains within the margin add up for a TTL.
+    fn forgivable(&self, span: Duration) -> Duration {
+        if span >= self.ttl {
+            return self.at_most(span);
+        }
+        let margin = self.drift.allowance(Duration::ZERO);
+        self.at_most(span) - margin.saturating_sub(ROUNDING)
     }
 
     /// The most that a node's clock may advance in `span`. A baseline may be old, so 0.1 % of drift is allowed on top
@@ -91,7 +106,7 @@ mod tests {
 
     /// A monitor with a fixed drift allowance of 5 ms.
     fn clock_monitor() -> ClockMonitor {
-        ClockMonitor::new(3, Drift::new(0.0, ms(5)).unwrap())
+        ClockMonitor::new(3, Drift::new(0.0, ms(5)).unwrap(), ms(10_000))
     }
 
     fn reading(time: Duration, sent: Instant, received: Instant) -> Reading {
@@ -169,7 +184,7 @@ mod tests {
     #[test]
     fn clock_drift_within_the_factor_is_not_a_jump() {
         let drift = Drift::new(0.01, ms(0)).unwrap();
-        let mut clock_monitor = ClockMonitor::new(3, drift);
+        let mut clock_monitor = ClockMonitor::new(3, drift, ms(10_000));
         clock_monitor.is_ahead(0, ms(5000), at(1000), at(1000));
         assert!(!clock_monitor.is_ahead(0, ms(15_100), at(11_000), at(11_000)));
         assert!(clock_monitor.is_ahead(0, ms(25_211), at(21_000), at(21_000)));
@@ -210,7 +225,7 @@ mod tests {
             rate in -10_000i64..=10_000,
         ) {
             let drift = Drift::new(0.01, ms(1)).unwrap();
-            let mut clock_monitor = ClockMonitor::new(1, drift);
+            let mut clock_monitor = ClockMonitor::new(1, drift, ms(10_000));
             let mut now = 1_000;
             let mut answers = Vec::new();
             for (index, (pause, there, back)) in asks.into_iter().enumerate() {

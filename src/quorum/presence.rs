@@ -130,7 +130,7 @@ impl Presence {
         counts
     }
 
-    /// Must precede [`Presence::stands`] for a reply to an extension that has no quorum yet.
+    /// Must precede [`Presence::stands`] if the key may have been restored, and its extension has no quorum yet.
     pub(crate) fn note_gap(&mut self, node: usize, now: Instant) {
         if !self.relies_on(node, now) {
             self.lapsed.insert(node);

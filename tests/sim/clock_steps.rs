@@ -191,6 +191,41 @@ fn step_before_the_grant_cuts_nothing() {
     assert_eq!((guard.loss(), votes(&world, &me)), (None, 5));
 }
 
+/// A lease sets `drift.margin` aside once, so it covers one step and not one for each reading.
+#[test]
+fn margin_covers_one_step_in_a_ttl() {
+    let world = world(3);
+    let me = connected(&world, world.cluster().config().drift_margin(ms(510)));
+    keep_busy(&world, &me);
+    run(&world, NOTICED);
+    step_all(&world, ms(500));
+    run(&world, TTL);
+    let guard = hold(&world, &me, false);
+    let promised = guard.remaining();
+    for step in 0..6 {
+        run(&world, NOTICED);
+        step_all(&world, ms(500));
+        run(&world, NOTICED);
+        assert!(step > 0 || guard.remaining() == promised - NOTICED * 2);
+        assert!(guard.remaining() <= quorum_left(&world, 3), "step {step}");
+    }
+    world.end();
+}
+
+/// The upper bound of the gain includes the whole stall, but the nodes' replies prove that the keys have lasted.
+#[test]
+fn guard_survives_a_step_during_a_stall() {
+    let world = world(3);
+    let guard = acquire(&world, &client(&world));
+    run(&world, ms(3_000));
+    (0..3).for_each(|node| world.server(node).hang());
+    step_all(&world, ms(300));
+    run(&world, ms(5_000));
+    (0..3).for_each(|node| world.server(node).resume());
+    run(&world, TTL);
+    assert_eq!(guard.loss(), None);
+}
+
 #[test]
 fn cut_wakes_expiring() {
     let world = world(3);

@@ -67,7 +67,9 @@ impl PendingExtension {
         let has_vote = parts.nodes.voters(now).contains(node);
         let renewal = match reply {
             Reply::Renewed | Reply::Restored => {
-                if !parts.quorum.reached_by(self.votes.renewed()) {
+                // An earlier extension, whose reply was lost, may have restored a key that is not known.
+                let may_be_restored = *reply == Reply::Restored || !presence.is_known(node);
+                if may_be_restored && !parts.quorum.reached_by(self.votes.renewed()) {
                     presence.note_gap(node, now);
                 }
                 let was_missing = presence.is_missing(node);

@@ -23,7 +23,7 @@ pub(super) struct Clocks {
 impl Clocks {
     pub(super) fn new(config: &EngineConfig, quorum: Quorum) -> Self {
         Clocks {
-            monitor: ClockMonitor::new(quorum.nodes(), config.drift),
+            monitor: ClockMonitor::new(quorum.nodes(), config.drift, config.ttl),
             jumps: ClockJumps::new(quorum, config.node_timeout, config.restart_delay),
             rates: ClockRates::new(config),
             next_warning: vec![Instant::default(); quorum.nodes()],

@@ -141,11 +141,14 @@ impl State {
         Ok(())
     }
 
-    fn hear(&mut self, node: usize, rule: Rule) -> Result<(), String> {
+    fn hear(&mut self, node: usize, scenario: &Scenario) -> Result<(), String> {
         let (now, reply) = (at(self.now), self.nodes[node].reply.take().unwrap());
         let extension = self.extension.as_mut().unwrap();
         if reply == Renewal::Renewed {
-            if !quorum().reached_by(extension.renewed()) && rule != Rule::RestoredKeyCountsAtOnce {
+            if !quorum().reached_by(extension.renewed())
+                && scenario.restores
+                && scenario.rule != Rule::RestoredKeyCountsAtOnce
+            {
                 self.presence.note_gap(node, now);
             }
             self.presence
@@ -237,7 +240,7 @@ impl World for State {
                 }
             }
             Step::Serve(node) => next.serve(node, scenario)?,
-            Step::Hear(node) => next.hear(node, scenario.rule)?,
+            Step::Hear(node) => next.hear(node, scenario)?,
         }
         next.is_knowable &= next.nodes.iter().all(|node| next.now < node.expires);
         next.is_knowable &= (0..NODES).all(|node| next.presence.relies_on(node, at(next.now)));

@@ -118,7 +118,7 @@ fn remedy(absence: &Absence) -> String {
         Absence::AwaitsVote { .. } => return "wait for the vote".to_owned(),
         Absence::FastClock => {
             "run `quorumlock check --drift` on the client's host, and correct the clock or raise drift.factor. \
-             The vote returns restart_delay after the last gain"
+             The vote returns restart_delay after the last jump"
         }
         Absence::Excluded(_) => {
             "correct the client's credentials or address for the node, or stop the client"
