@@ -8,10 +8,9 @@ use std::time::Duration;
 use tracing::level_filters::LevelFilter;
 use tracing::{debug, debug_span, info, warn};
 
-use crate::engine::LogEvent;
+use crate::engine::{Gain, LogEvent};
 use crate::error::Printable;
 use crate::proto::Notice;
-use crate::quorum::Gain;
 
 /// The capacity of the queue. Further lines are dropped, and the next queued line reports how many.
 const MAX_QUEUED: usize = 1024;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::Loss;
 use crate::proto::shared_settings::Disagreement;
 use crate::proto::{Fault, Notice};
-use crate::quorum::Gain;
+pub(crate) use crate::quorum::Gain;
 
 /// An event that is worth a log line. Nodes are identified by their index in the node list.
 #[derive(Clone, Debug)]

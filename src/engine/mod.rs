@@ -79,7 +79,7 @@ pub(crate) use hold::Hold;
 use id::LockId;
 pub(crate) use id::WaiterId;
 use lock::{FollowUp, LockContext};
-pub(crate) use log_event::LogEvent;
+pub(crate) use log_event::{Gain, LogEvent};
 #[cfg(feature = "metrics")]
 pub(crate) use meters::Meters;
 pub(crate) use meters::{Ended, Meter};
