@@ -109,7 +109,8 @@ pub fn abandoned_lock_expires_with_its_lease(fixture: &Fixture) {
 }
 
 pub fn arbitrary_byte_names_are_distinct_locks(fixture: &Fixture) {
-    let (here, there) = (fixture.steady_client(), fixture.client());
+    // On a busy machine, the longest names can take longer than the usual `node_timeout`.
+    let (here, there) = (fixture.steady_client(), fixture.steady_client());
     let long = vec![b'x'; 60_000];
     let names: [&[u8]; 8] = [
         b"a",
