@@ -14,11 +14,11 @@ jobs:
   build:
     strategy:
       matrix:
+        # Each target is built on a machine that can run it, because scripts/release tries the command on real nodes.
         include:
           - {os: ubuntu-24.04, target: x86_64-unknown-linux-musl}
           - {os: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl}
           - {os: macos-15, target: aarch64-apple-darwin}
-          # Runs there, too, which makes the manual page.
           - {os: macos-15-intel, target: x86_64-apple-darwin}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30

@@ -38,9 +38,13 @@ text_checks() {
     # Cargo cannot read the benchmarks' manifest before the last release is unpacked.
     step_with rustfmt "format of the separate crates" find "${SEPARATE[@]}" -name target -prune -o -name '*.rs' \
         -exec rustfmt --check --edition 2024 {} +
-    for name in ruff mypy; do command -v "$name" >/dev/null || find_python_package "$name" || true; done
-    step_with ruff "Python lints" lint_python ruff check --no-cache
-    step_with mypy "Python types" lint_python mypy --strict --ignore-missing-imports --cache-dir=target/mypy
+    # The versions are pinned, because a newer linter or an older Python would judge the same files differently.
+    if find_python_package ruff==0.14.0 && find_python_package mypy==1.18.2; then
+        step "Python lints" lint_python ruff check --no-cache --target-version py311
+        step "Python types" lint_python mypy --strict --python-version 3.11 --ignore-missing-imports --cache-dir=target/mypy
+    else
+        without "the Python lints (pip could not install ruff and mypy)"
+    fi
     find_program shellcheck shellcheck || brew_install shellcheck || true
     step_with shellcheck "scripts" shellcheck -x "${scripts[@]}"
     step "functions of scripts" redefine_nothing "${scripts[@]}"
@@ -65,6 +69,6 @@ separate_lints() {
 # Advisories are left to the hosted CI, since they need the network.
 dependency_checks() {
     PATH=$PATH:$TOOLS/conda/cargo-deny/bin
-    command -v cargo-deny >/dev/null || conda_install cargo-deny || true
+    command -v cargo-deny >/dev/null || find_conda cargo-deny >/dev/null || true
     step_with cargo-deny "dependencies" cargo-deny check --hide-inclusion-graph licenses bans sources
 }
