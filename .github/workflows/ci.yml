@@ -1,4 +1,4 @@
-# What a change is held to: `.ci/run`, and jobs for what one Linux machine cannot show.
+# A change must pass `.ci/run`, and the jobs for what one Linux machine cannot show.
 #
 # Actions are pinned to a major version; toolchains come from rustup, which the runners have.
 name: CI
@@ -20,8 +20,8 @@ env:
   CARGO_INCREMENTAL: "0"
 
 jobs:
-  # On real servers of all stores, which scripts/test finds or installs and each test starts for
-  # itself, on free ports of the loopback address.
+  # This runs `scripts/test --complete` on real servers of all stores, and then the demo and the short
+  # `scripts/test` on a minimal Debian 13.
   suite:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -37,7 +37,7 @@ jobs:
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
 
-  # Plain `cargo test` in an archive, with no server installed.
+  # Plain `cargo test` must pass in an archive, with no server installed.
   plain:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -47,17 +47,16 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: rm -rf .git && cargo +stable test --locked
 
-  # The two commands of the README. scripts/test leaves out what needs Linux, and says so.
+  # This runs the README's two commands. scripts/test leaves out what needs Linux, and says so.
   macos:
     runs-on: macos-15
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
-      - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update
+      - run: rustup toolchain install stable --profile minimal --no-self-update
       - run: rustup default stable
       - uses: Swatinem/rust-cache@v2
       - run: scripts/demo --real
-      - uses: taiki-e/install-action@nextest
       - run: scripts/test
 
   # The command and the tests need process groups and signals, and are not built for Windows.
@@ -70,7 +69,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: cargo +stable build --locked -p quorumlock --lib --examples --all-features
 
-  # Each feature alone, none, and all together, without a warning.
+  # The crates must build without a warning with each feature alone, with none and with all.
   features:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
@@ -81,7 +80,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: scripts/features
 
-  # The lowest versions of the dependencies that the manifest names.
+  # The tests must pass with the lowest versions of the dependencies that the manifest names.
   lowest:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

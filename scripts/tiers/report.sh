@@ -5,8 +5,17 @@ FAILED=
 LEFT_OUT=
 # The step that is running. It is empty once the run has got to its end.
 CURRENT=preparation
+TICKER=
 
-now_at() { CURRENT=$1; }
+# now_at STEP: outside a terminal, where cargo and nextest show no progress bar, it names the step twice a minute.
+now_at() {
+    [ -z "$TICKER" ] || kill -KILL "$TICKER" 2>/dev/null || true
+    CURRENT=$1 TICKER=
+    [ -n "$1" ] && [ ! -t 2 ] || return 0
+    while { sleep 30 && kill -0 $$; } 2>/dev/null; do say " ($SECONDS s, still running: $1)"; done >/dev/null &
+    TICKER=$!
+    disown
+}
 
 # without WHAT: names something in the last line as left out.
 without() { LEFT_OUT="${LEFT_OUT:+$LEFT_OUT, }$1"; }
@@ -16,6 +25,7 @@ report() {
     local ending="$SECONDS s${LEFT_OUT:+, WITHOUT $LEFT_OUT}"
     # A signal leaves no status behind, so CURRENT tells whether the run got to its end.
     [ -z "$CURRENT" ] || FAILED+=$'\n'"  $CURRENT: the run ended here"
+    now_at ""
     [ -z "${COMPLETE:-}" ] || [ -z "$LEFT_OUT" ] || FAILED+=$'\n'"  --complete allows nothing to be left out"
     [ -z "${TABLE:-}" ] || print_table || true
     [ -n "$FAILED" ] || { say "passed ($1) in $ending" && exit 0; }

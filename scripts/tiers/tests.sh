@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Builds the tests, finds what they need, and runs them with cargo-nextest.
+# Builds the tests, finds what they need, and runs them.
 
 # Cargo's profile, its other options, and the targets of the last build.
 PROFILE=dev
@@ -20,8 +20,9 @@ leave_out() {
 # Finds or installs the servers and tools of the tests.
 find_requirements() {
     command -v git >/dev/null || leave_out "the test that needs git" patches_still_apply 'binary(repo)'
-    if ! QUORUMLOCK_SERVER=$(find_server); then
-        leave_out "all tests on servers ($(server_install_command))" . "$ON_SERVERS | binary(docker) | $UNIT_ON_SERVERS"
+    # Most tests on servers need Linux: its /proc, its namespaces, and its way to reserve a port.
+    if ! QUORUMLOCK_SERVER=$([ "$SYSTEM" = Linux ] && find_server); then
+        leave_out "all tests on servers (they need Linux and Redis)" . "$ON_SERVERS | binary(docker) | $UNIT_ON_SERVERS"
         return
     fi
     QUORUMLOCK_POSTGRES_BIN=$(find_postgres) ||
@@ -56,7 +57,8 @@ compile() {
 
 # build TARGET_OPTION...: builds the test programs for run_tests. A failure ends the run.
 build() {
-    now_at build
+    now_at "the build"
+    say "Building the tests; the first time takes a few minutes."
     TARGETS=("$@")
     compile test --no-run --profile "$PROFILE" "${BUILD[@]}" "$@"
 }
@@ -74,6 +76,22 @@ run_tests() {
         --test-threads "$threads" --filterset "($2) - ($MISSING)" "${@:3}"
 }
 
-doc_tests() {
-    step "examples in the documentation" "$CARGO" test --doc --quiet --profile "$PROFILE" "${BUILD[@]}"
+# cargo_test ARGUMENT...
+cargo_test() { "$CARGO" test --quiet --no-fail-fast --profile "$PROFILE" "${BUILD[@]}" "$@" | tee -a "$OUTPUT"; }
+
+# run_in_process THREADS TARGET_OPTIONS PATTERN...: runs the tests whose names match a pattern and not $EXCEPT, without
+# nextest, in one process for each program. Fails if a test fails, or if a pattern selects none.
+# shellcheck disable=SC2086 # The options and the names are lists of words.
+run_in_process() {
+    local all ignored pattern names='' limit="target.'cfg(unix)'.runner = 'timeout --foreground 15m'"
+    ignored=$(cargo_test $2 -- --list --ignored) || return
+    all=$(cargo_test $2 -- --list | grep -vxF "${ignored:-none}" | sed -n 's/: test$//p') || return
+    for pattern in "${@:3}"; do
+        names+=" $(grep -E "$pattern" <<<"$all" | grep -vE "${EXCEPT:-^$}")" || { say "No test matches $pattern" && return 1; }
+    done
+    # Rust's own test runner has no time limit, and not every system has GNU's timeout.
+    timeout --foreground 10 true 2>/dev/null || limit=
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-$1} cargo_test ${limit:+"--config=$limit"} $2 -- --exact $names
 }
+
+doc_tests() { step "examples in the documentation" cargo_test --doc; }

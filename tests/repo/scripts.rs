@@ -1,4 +1,4 @@
-//! The scripts' installer, with shell functions in place of the system's package tools.
+//! The scripts' installer and their selection of tests, with shell functions in place of package tools and Cargo.
 
 use std::process::Command;
 
@@ -47,6 +47,26 @@ fn simultaneous_scripts_install_their_tools_once() {
 fn root_is_found_despite_cdpath() {
     let script = r#"export CDPATH=. && . scripts/lib.sh && [ "$ROOT" -ef . ] && echo found"#;
     assert_prints(script, "found\n");
+}
+
+/// A module that was renamed, or whose tests are all ignored, must not leave the short run unnoticed.
+#[test]
+fn each_pattern_must_select_a_test_that_runs() {
+    let script = r#"
+        . scripts/lib.sh && . scripts/tiers/tests.sh
+        cargo_test() {
+            local arguments=$*
+            case $arguments in
+                *--ignored) echo 'slow::one: test' ;;
+                *--list) printf '%s: test\n' fast::one fast::two slow::one ;;
+                *) echo "ran ${arguments#*--exact }" ;;
+            esac
+        }
+        EXCEPT=two run_in_process 1 --lib ^fast::
+        run_in_process 1 --lib ^fast:: ^renamed:: || echo refused
+        run_in_process 1 --lib ^slow:: ^fast:: || echo refused
+    "#;
+    assert_prints(script, "ran fast::one\nrefused\nrefused\n");
 }
 
 fn assert_prints(script: &str, expected: &str) {

@@ -77,6 +77,7 @@ pub fn etcd(members: usize, options: &[&str]) -> EtcdService {
 }
 
 /// A real ZooKeeper ensemble. It takes seconds to start, so tests reuse idle ensembles, each with its own key prefix.
+/// That works only within a process, which is why `scripts/test --complete` runs these tests without cargo-nextest.
 #[cfg(feature = "zookeeper")]
 pub struct Ensemble {
     members: Option<Zookeeper>,
@@ -113,9 +114,15 @@ impl std::ops::Deref for Ensemble {
 #[cfg(feature = "zookeeper")]
 impl Drop for Ensemble {
     fn drop(&mut self) {
-        // Under cargo-nextest no other test runs in this process, and an idle ensemble would leave its files behind.
-        let is_reusable = !std::thread::panicking() && std::env::var_os("NEXTEST").is_none();
-        let members = self.members.take().filter(|_| is_reusable);
+        // A static is never dropped, so the idle ensembles would leave their files behind.
+        extern "C" fn remove_idle() {
+            IDLE.lock().expect("no panic").clear();
+        }
+        static AT_EXIT: std::sync::Once = std::sync::Once::new();
+        // SAFETY: the function only ends child processes and removes files, and does not call `exit`.
+        AT_EXIT.call_once(|| assert_eq!(unsafe { libc::atexit(remove_idle) }, 0));
+
+        let members = self.members.take().filter(|_| !std::thread::panicking());
         IDLE.lock().expect("no panic").extend(members);
     }
 }

@@ -11,8 +11,8 @@ use support::{Cluster, Postgres, eventually, send_signal, spawn_tied};
 /// Returns the path of an example's binary. Cargo may have built only this test, so the example is built first, with
 /// this test's features and profile.
 ///
-/// `scripts/test` builds all examples in advance and sets `QUORUMLOCK_EXAMPLES_BUILT` to skip this build, which would
-/// take the cores from the tests beside it.
+/// `scripts/test --complete` builds all examples in advance and sets `QUORUMLOCK_EXAMPLES_BUILT` to skip this build,
+/// which would take the cores from the tests beside it.
 pub(super) fn program(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("this program");
     let directory = test

@@ -75,6 +75,6 @@ fn program() -> PathBuf {
         .map(|dir| dir.join("pgbouncer"))
         .find(|it| it.is_file());
     found.unwrap_or_else(|| {
-        panic!("these tests need PgBouncer: run scripts/test, or set {PROGRAM_ENV} to the program")
+        panic!("these tests need PgBouncer: run scripts/test --complete, or set {PROGRAM_ENV} to the program")
     })
 }

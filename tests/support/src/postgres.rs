@@ -421,7 +421,7 @@ fn programs() -> PathBuf {
     places.into_iter().find(complete).unwrap_or_else(|| {
         panic!(
             "these tests need PostgreSQL: neither PATH nor the usual places hold initdb and \
-             postgres. Run scripts/test, or set {BIN_ENV} to their directory"
+             postgres. Run scripts/test --complete, or set {BIN_ENV} to their directory"
         )
     })
 }
