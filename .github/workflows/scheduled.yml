@@ -30,7 +30,7 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    # With the build.
+    # The limit includes the build.
     timeout-minutes: 45
     steps:
       # The tests build the released commands from the history.
@@ -41,9 +41,9 @@ jobs:
       - run: rustup default stable
       - if: matrix.part == 'platforms'
         run: |
-          rustup toolchain install 1.88 --profile minimal --no-self-update
+          rustup toolchain install 1.88 --profile minimal --target aarch64-unknown-linux-gnu,x86_64-pc-windows-msvc --no-self-update
           rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
-      # For Valkey, cargo-deny, and the oldest and newest servers.
+      # It installs Valkey, cargo-deny, and the oldest and newest servers.
       - uses: mamba-org/setup-micromamba@v2
       # The tests of name lookups need user namespaces.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0

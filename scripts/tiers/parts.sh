@@ -4,7 +4,7 @@
 # Those that can fail within minutes come first.
 PARTS='lints             lints of the crates outside the workspace, and licences
 features          the build with each feature alone, with none and with all
-platforms         the tests and examples compile on the oldest Rust, and for macOS and Windows
+platforms         the tests compile on the oldest Rust and for macOS; a program runs under Wine and on emulated aarch64
 lowest            the build and tests with the lowest versions of the dependencies
 release           the steps of a release that need no account
 unit              unit tests, the public API, logs and metrics
@@ -35,7 +35,6 @@ network           networks of containers'
 
 # Each line has a part, the number of its tests that run at once, and a filterset. A test belongs to the first line that
 # selects it, and the last line selects all, so every test is in one part.
-WAITING=$((2 * CORES))
 BATCHES="load 1        binary(servers) & test(/wait::bursts|matrix::grid|stopped::thousands/)
 events      1        binary(servers) & test(/^redis::events::/)
 failovers   6        binary(servers) & test(/^soak::failover/)
@@ -165,13 +164,19 @@ run_part() {
         released) prepare full --test released ;;
         *) prepare full --test servers ;;
     esac
+    [ "$1" != redis ] || find_redis_py
+    [ "$1" != process ] || build_examples
     case $1 in
         lints)
             separate_lints
             dependency_checks
             ;;
         features | lowest | release) step "$1" "scripts/$1" ;;
-        platforms) step "$1" scripts/cross-check tests ;;
+        platforms)
+            step "$1" scripts/cross-check tests
+            step "Windows, under Wine" scripts/cross-run windows
+            step "aarch64, under qemu" scripts/cross-run aarch64
+            ;;
         simulation)
             step "$1" run_batches "$1"
             if [ "$PROFILE" = full ]; then
@@ -179,14 +184,6 @@ run_part() {
             else
                 without "the timelines of the release build"
             fi
-            ;;
-        redis)
-            find_redis_py
-            step "$1" run_batches "$1"
-            ;;
-        process)
-            build_examples
-            step "$1" run_batches "$1"
             ;;
         valkey-*)
             if valkey=$(find_valkey); then
