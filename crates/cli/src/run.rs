@@ -111,11 +111,7 @@ async fn under_lock(
     let end = supervise::supervise(plan, &guard, child, &mut signals, out).await;
     run_label.stop();
     signals.interrupted = false;
-    let mut loss = end.loss.or(guard.loss());
-    if let (Some(run), None, exit::OK) = (job_run, loss, end.code) {
-        loss = finish::record(*run, &guard, out).await;
-    }
-    if let Some(loss) = loss {
+    if let Some(loss) = end.loss.or(guard.loss()) {
         let text = if loss == quorumlock::Loss::Expired && guard.is_held() {
             format!(
                 "lock {resource} was lost: it was not extended before the child's --grace began"
@@ -131,7 +127,8 @@ async fn under_lock(
         finish::close(plan, guard, &run_label, &mut signals, out).await;
         return Ok(exit::LOST);
     }
-    match finish::release_or_leave(plan, guard, &run_label, &mut signals, out).await {
+    let job_run = job_run.filter(|_| end.code == exit::OK);
+    match finish::record_and_release(plan, job_run, guard, &run_label, &mut signals, out).await {
         Some(loss) => {
             out.report("lost", format!("lock {resource} was lost: {loss}"));
             Ok(exit::LOST)

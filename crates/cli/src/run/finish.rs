@@ -67,22 +67,48 @@ impl RunLabel {
     }
 }
 
-/// Records a successful run of a scheduled job. Returns the loss if the lock was lost before the run was recorded.
-pub(super) async fn record(run: JobRun, guard: &Guard, out: Out) -> Option<Loss> {
-    match run.finish(guard).await {
-        Ok(()) => None,
-        Err(JobError::Lost(loss)) => Some(loss),
-        // The child has succeeded, so a failure to record the run is only reported, and the exit status stays 0.
-        Err(error) => {
-            out.report("unconfirmed", error);
-            None
+/// Records the successful `run` of a scheduled job, if there is one, and then ends the hold. Returns the cause if the
+/// lock turns out to be lost.
+///
+/// The job has ended under its lock. So if the lease runs out or a signal arrives before the mark is stored, that is
+/// only reported, and the nodes are not waited for again.
+pub(super) async fn record_and_release(
+    plan: &Plan<'_>,
+    run: Option<Box<JobRun>>,
+    guard: Guard,
+    run_label: &RunLabel,
+    signals: &mut Signals,
+    out: Out,
+) -> Option<Loss> {
+    if let Some(run) = run {
+        // A signal that was meant for the job must not cost its mark on healthy nodes.
+        let signal = async {
+            tokio::time::sleep(plan.node_timeout).await;
+            signals.next_ending(plan.args.signal_main).await
+        };
+        let recorded = tokio::select! {
+            recorded = run.finish(&guard) => recorded,
+            _ = signal => Err(JobError::Unrecorded),
+        };
+        if let Err(error) = recorded {
+            let text = explained(JobError::Unrecorded, &plan.client).await;
+            out.report("unconfirmed", text);
+            drop(guard);
+            clean_up(&plan.client, run_label).await;
+            return match error {
+                JobError::Lost(loss) if !matches!(loss, Loss::Expired | Loss::MaxHold) => {
+                    Some(loss)
+                }
+                _ => None,
+            };
         }
     }
+    release_or_leave(plan, guard, run_label, signals, out).await
 }
 
 /// Releases the lock, or leaves it to expire if `--at-least` has time left. Returns the cause if the lock turns out to
 /// be lost.
-pub(super) async fn release_or_leave(
+async fn release_or_leave(
     plan: &Plan<'_>,
     guard: Guard,
     run_label: &RunLabel,

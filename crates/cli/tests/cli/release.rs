@@ -78,3 +78,38 @@ fn forbidden_release_is_not_waited_for() {
     assert_eq!(run.finish_within(5_000 * MS).code(), 3);
     assert!(site.read("errors").contains("may stay taken"));
 }
+
+/// The wait for the mark ends with the lease or with a signal. The job has run under its lock in both cases.
+#[test]
+fn unstored_mark_keeps_the_status() {
+    for (ttl, is_signalled) in [("5s", false), ("60s", true)] {
+        let site = Site::start(1);
+        let script = "trap '' TERM; touch up; until [ -e end ]; do sleep 0.05; done";
+        let mut command = site.command(&[
+            "run",
+            "--once-per",
+            "1h",
+            "--ttl",
+            ttl,
+            "job",
+            "sh",
+            "-c",
+            script,
+        ]);
+        command.stderr(File::create(site.path("errors")).expect("a file"));
+        let mut run = Running::start(command);
+        site.await_file("up");
+        site.cluster[0].kill();
+        fs::write(site.path("end"), "").expect("a file");
+        // A signal that comes before the job's end goes to the job, which ignores it.
+        let has_ended = (0..15).any(|_| {
+            if is_signalled {
+                run.signal(libc::SIGTERM);
+            }
+            eventually(1_000 * MS, || run.has_ended())
+        });
+        assert!(has_ended, "{}", site.read("errors"));
+        assert_eq!(run.finish().code(), 0, "{}", site.read("errors"));
+        assert!(site.read("errors").contains("may run again"));
+    }
+}
