@@ -43,7 +43,7 @@ fn unguarded(nodes: &[&NodeReport]) -> Finding {
         "restart_guard is off: restarted nodes vote at once, so a held lock can be granted again if they come back \
          without {lacking}"
     );
-    let remedy = "none if you accept that; otherwise set restart_guard to auto";
+    let remedy = "none if you accept that; otherwise set restart_guard to trust-aof or auto";
     Finding::note(measured, remedy)
 }
 
@@ -63,6 +63,7 @@ fn misplaced_trust(settings: &Settings, node: &NodeReport) -> Option<Finding> {
         }
         Some("no") => "appendfsync is no: after a power failure, the trusted file lacks many locks",
         Some("everysec") | None if node.delayed_fsyncs > 0 => {
+            remedy += "; if the disk was slow only once, CONFIG RESETSTAT clears the count";
             "its disk is slow (aof_delayed_fsync): if the server is killed, the trusted file may lack locks"
         }
         _ => return None,
