@@ -96,6 +96,11 @@ const GENERATIONS: usize = 8;
 /// The lower bound of the connect timeout, however short `node_timeout` is.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a call may take whose wait is shorter than `node_timeout`. It includes the time to connect.
+pub(super) fn try_limit(node_timeout: Duration) -> Duration {
+    MIN_CONNECT_TIMEOUT.max(node_timeout * 2)
+}
+
 /// After an outage, etcd and ZooKeeper restart the TTL of each lock, so a lock can outlive its expected expiry. On the
 /// stores other than Redis, an unconfirmed release is therefore retried for this long after the lease has ended.
 const MAX_STORE_OUTAGE: Duration = Duration::from_secs(600);
@@ -251,7 +256,7 @@ impl Core {
                 ttl: settings.ttl,
                 max_ttl: settings.max_ttl,
                 node_timeout,
-                patience: MIN_CONNECT_TIMEOUT.max(node_timeout * 2),
+                patience: try_limit(node_timeout),
             },
             nodes: source.peers.iter().map(node).collect(),
             random: random(),

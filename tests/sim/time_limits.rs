@@ -73,3 +73,36 @@ fn try_acquire_returns_within_its_timeout_while_servers_hang() {
         assert_limit(hang, Duration::ZERO, CONNECT_LIMIT);
     }
 }
+
+/// The second caller arrives while the read for the first one hangs, and the third while the client reconnects.
+#[test]
+fn wait_until_free_keeps_its_limit_while_a_majority_hangs() {
+    for (wait, limit) in [(ms(0), CONNECT_LIMIT), (ms(600), ms(600) + NODE_TIMEOUT)] {
+        for is_connected in [false, true] {
+            let world = world(3);
+            let (process, client) = if is_connected {
+                process(&world, TTL)
+            } else {
+                world.client(settings(&world, TTL)).unwrap()
+            };
+            run(&world, ms(2_000));
+            (0..2).for_each(|node| world.server(node).hang());
+            let calls = [0, 100, 900].map(|arrival| {
+                let (lock, clock) = (client.lock("job").wait(wait), world.clone());
+                world.spawn(process, async move {
+                    clock.sleep(ms(arrival)).await;
+                    let began = clock.elapsed();
+                    (lock.wait_until_free().await, clock.elapsed() - began)
+                })
+            });
+            for call in calls {
+                let (result, took) = finish(&world, &call, 6 * TTL);
+                assert!(
+                    matches!(result, Err(AcquireError::Unavailable(_))),
+                    "{result:?}"
+                );
+                assert!(wait <= took && took <= limit, "wait {wait:?}: {took:?}");
+            }
+        }
+    }
+}

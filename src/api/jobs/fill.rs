@@ -11,6 +11,7 @@ use super::observer::{Interest, Observation, Observer, not_awaited};
 use crate::api::admin::LockState;
 use crate::api::background;
 use crate::api::broadcast::Broadcaster;
+use crate::api::core::try_limit;
 use crate::api::guard::Held;
 use crate::api::lock::{Lock, Resource};
 use crate::api::retries::Retries;
@@ -156,10 +157,20 @@ async fn wait_until_free(resource: &Resource, limit: Duration) -> Result<(), Acq
     let (waiter, mut observations) = mpsc::unbounded_channel();
     let group = join_group(resource)?;
     let _ = group.send(waiter);
-    let mut timeout = pin!(nodes.sleep(limit));
-    // The first observation is awaited without the timeout, so that a caller with a zero wait still reads the lock
-    // once.
-    let mut next = observations.recv().await;
+    // The first read may outlast the wait by as much as a round of `acquire`, so that a zero wait still reads the lock.
+    let first_limit = if limit < nodes.node_timeout {
+        try_limit(nodes.node_timeout)
+    } else {
+        limit.saturating_add(nodes.node_timeout)
+    };
+    let mut next = match select(pin!(observations.recv()), pin!(nodes.sleep(first_limit))).await {
+        Either::Left((received, _)) => received,
+        Either::Right((slept, _)) => {
+            slept?;
+            Some(Arc::new(Observation::unanswered(&nodes).await))
+        }
+    };
+    let mut timeout = pin!(nodes.sleep(limit.saturating_sub(nodes.now().since(started))));
     loop {
         let observation = next.filter(|_| !resource.core.is_closed());
         let observation = observation.ok_or(AcquireError::Closed)?;

@@ -19,7 +19,7 @@ use crate::api::lock::Resource;
 use crate::engine::{Command, Handle, Signal};
 use crate::error::AcquireError;
 use crate::proto::record::leader_key;
-use crate::proto::{AdminOp, Fault, FaultKind, KeyState};
+use crate::proto::{AdminOp, Fault, FaultKind, KeyState, NodeState};
 
 /// The interval between reads while notifications cannot be relied on.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -155,6 +155,24 @@ impl Drop for Observer {
 }
 
 impl Observation {
+    /// What a caller knows whose time ends before its first read does: which nodes are missing.
+    pub(super) async fn unanswered(nodes: &Broadcaster) -> Self {
+        let mut keys = vec![KeyState::Failed(not_awaited()); nodes.names.len()];
+        for (key, status) in keys.iter_mut().zip(nodes.statuses().await) {
+            match status.state {
+                NodeState::Down { why }
+                | NodeState::Suspect { why }
+                | NodeState::Excluded { why }
+                | NodeState::Connecting { why: Some(why) } => *key = KeyState::Failed(why),
+                NodeState::Connecting { why: None } => {
+                    *key = KeyState::Failed(FaultKind::Timeout.into())
+                }
+                _ => {}
+            }
+        }
+        Observation::new(keys, &[])
+    }
+
     fn new(keys: Vec<KeyState>, announcements: &[Announcement]) -> Self {
         let state = verdict::judge(&keys);
         let of_holder = announcements.iter();
