@@ -15,7 +15,7 @@ pub(crate) struct Demand {
     /// The number of locks that the group asks for.
     choices: u32,
     /// See [`Demand::may_miss_a_lock`].
-    backed_off_until: AtomicU64,
+    paused_until: AtomicU64,
 }
 
 impl Demand {
@@ -23,7 +23,7 @@ impl Demand {
         Demand {
             missing: AtomicIsize::new(missing),
             choices: u32::try_from(choices).unwrap_or(u32::MAX),
-            backed_off_until: AtomicU64::new(0),
+            paused_until: AtomicU64::new(0),
         }
     }
 
@@ -31,15 +31,15 @@ impl Demand {
         self.choices
     }
 
-    /// Records that a request's round has timed out, and that its next round may not end before `until`.
-    pub(super) fn on_timeout(&self, until: Instant) {
-        self.backed_off_until
+    /// Records that a request would not notice a release before `until`.
+    pub(super) fn on_pause(&self, until: Instant) {
+        self.paused_until
             .fetch_max(until.as_nanos(), Ordering::SeqCst);
     }
 
-    /// Whether a request is backing off from slow nodes, and so would not notice that its lock is free.
+    /// Whether a request polls or backs off from slow nodes, and so would not notice that its lock is free.
     pub(crate) fn may_miss_a_lock(&self, now: Instant) -> bool {
-        now.as_nanos() < self.backed_off_until.load(Ordering::SeqCst)
+        now.as_nanos() < self.paused_until.load(Ordering::SeqCst)
     }
 
     pub(crate) fn add(&self) {

@@ -86,6 +86,11 @@ impl Waiter {
         now < self.deadline && self.spec.terms.retry.attempts.is_none()
     }
 
+    /// Whether the caller's wait is over, and there is time left for a last try.
+    pub(super) fn is_due_last_try(&self, now: Instant) -> bool {
+        !self.can_queue_later && (self.deadline..self.answer_by).contains(&now)
+    }
+
     pub(super) fn standby(&self, config: &EngineConfig, now: Instant) -> Standby {
         Standby {
             choices: match &self.kind {
@@ -136,6 +141,10 @@ impl Waiter {
 
     pub(super) fn is_attempt_due(&self, now: Instant) -> bool {
         self.next_attempt().is_some_and(|at| at <= now) && now < self.deadline
+    }
+
+    pub(super) fn is_between_attempts(&self, now: Instant) -> bool {
+        now < self.acquisition.next_attempt().min(self.deadline)
     }
 
     /// Returns the time for the timer of the next attempt, once for each attempt.

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 
 use super::ContenderId;
 use super::reports::Stamp;
+use crate::quorum::contest::READERS;
 
 /// 20 bytes, written as 40 hexadecimal digits. Every round has a fresh token (P1), so that a late message from
 /// an old round can never be mistaken for one from the current round.
@@ -35,7 +36,7 @@ impl Owner {
     pub(crate) fn contender(self) -> ContenderId {
         match self {
             Owner::Holder(id) => id,
-            Owner::Readers => 0,
+            Owner::Readers => READERS,
             Owner::WriterIntent | Owner::Reservation => ContenderId::MAX,
         }
     }

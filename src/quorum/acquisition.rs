@@ -4,7 +4,8 @@
 //!   begin ─► round ─► granted ───────────────────────────► done
 //!              ▲  └──► failed ─► GiveUp (attempts, hopeless)
 //!              │                ├─► Await: held, and a quorum of nodes will notify its release
-//!              └──── RetryAt ◄──┘   split, unavailable, or no notifications
+//!              ├──── RetryAt ◄──┤   split, or just released
+//!              └──── PollAt ◄───┘   unavailable, no notifications, or limited attempts
 //! ```
 //!
 //! The caller's deadline plays no part here, because other callers of the same client may keep waiting.
@@ -49,8 +50,10 @@ pub(crate) struct Failed {
 /// What to do after a failed round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Start another round at this time.
+    /// Start another round at this time, after a delay that keeps the contenders for a free lock apart.
     RetryAt(Instant),
+    /// Start another round at this time, after a pause from the settings `retry.*`.
+    PollAt(Instant),
     /// Subscribe to the lock's notifications, and start another round at once.
     Listen,
     /// Wait for a release notification, but start another round at this time at the latest.
@@ -80,6 +83,10 @@ const POLL: Duration = Duration::from_secs(2);
 /// The longest delay after a split vote, in round trips.
 const MAX_DELAY_RTTS: u32 = 64;
 
+/// After this many split votes in a row, the delays have reached `MAX_DELAY_RTTS` and have separated any contenders. The
+/// keys in the way are then those of a holder whose quorum includes a failed node, or of a dead client.
+const MAX_SPLITS: u32 = 5;
+
 impl Acquisition {
     /// How many rounds have ended.
     pub(crate) fn rounds(&self) -> u32 {
@@ -108,7 +115,7 @@ impl Acquisition {
         if self.is_spent(retry) {
             return Next::GiveUp;
         }
-        Next::RetryAt(self.next_attempt)
+        Next::PollAt(self.next_attempt)
     }
 
     /// Decides the next step after a failed round. `random` is one uniform draw over all of `u64`.
@@ -134,13 +141,18 @@ impl Acquisition {
             .contest
             .filter(|_| failed.why == Shortfall::Contended);
         let after_timeout = self.timeouts.delay(failed.timeout, random);
+        if let Some(Contested::Held { .. }) = contest {
+            self.splits = 0;
+        }
         match contest {
             Some(Contested::Split { rivals, .. }) => {
                 let delay = self.after_split(rivals, failed.rtt, random);
-                Next::RetryAt(now.after(delay))
+                if self.splits <= MAX_SPLITS {
+                    return Next::RetryAt(now.after(delay));
+                }
+                self.poll(now, retry, delay, random)
             }
             Some(Contested::Held { free }) if failed.listening => {
-                self.splits = 0;
                 if failed.freed {
                     let delay = fraction(failed.rtt * 2, random);
                     return Next::RetryAt(now.after(delay));
@@ -148,12 +160,15 @@ impl Acquisition {
                 Next::Await(next_check(now, free, ttl, failed.rtt, random))
             }
             Some(Contested::Held { .. }) if !failed.subscribed => Next::Listen,
-            _ => {
-                let delay = retry.backoff(self.delays, random);
-                self.delays = self.delays.saturating_add(1);
-                Next::RetryAt(now.after(delay.max(after_timeout)))
-            }
+            _ => self.poll(now, retry, after_timeout, random),
         }
+    }
+
+    /// Pauses for the next backoff delay, or for `least` if that is longer.
+    fn poll(&mut self, now: Instant, retry: &Retry, least: Duration, random: u64) -> Next {
+        let delay = retry.backoff(self.delays, random);
+        self.delays = self.delays.saturating_add(1);
+        Next::PollAt(now.after(delay.max(least)))
     }
 
     /// Returns the random delay after a split vote. The delay is drawn from a window of two round trips per contender
@@ -229,7 +244,9 @@ mod tests {
     /// The moment of the next round, in whole milliseconds rounded up.
     fn next_at(next: Next) -> u64 {
         match next {
-            Next::RetryAt(moment) | Next::Await(moment) => moment.as_nanos().div_ceil(1_000_000),
+            Next::RetryAt(moment) | Next::PollAt(moment) | Next::Await(moment) => {
+                moment.as_nanos().div_ceil(1_000_000)
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -266,7 +283,7 @@ mod tests {
         // The round at 30 ms belongs to another caller, and does not count.
         for (now, expected) in [(0, 20), (20, 60), (30, 60), (60, 140)] {
             let next = after(at(now), &failed(Shortfall::Contended));
-            assert_eq!(next, Next::RetryAt(at(expected)));
+            assert_eq!(next, Next::PollAt(at(expected)));
         }
         let next = after(at(140), &failed(Shortfall::Contended));
         assert_eq!(next, Next::GiveUp);
@@ -291,7 +308,7 @@ mod tests {
             ..held
         };
         let polled = after(at(0), &unconfirmed);
-        assert!(matches!(polled, Next::RetryAt(_)), "{polled:?}");
+        assert!(matches!(polled, Next::PollAt(_)), "{polled:?}");
     }
 
     #[test]
@@ -347,18 +364,18 @@ mod tests {
         };
         for expected in [20, 40] {
             let next = after(at(0), &unconfirmed);
-            assert_eq!(next, Next::RetryAt(at(expected)));
+            assert_eq!(next, Next::PollAt(at(expected)));
         }
     }
 
     #[test]
-    fn delay_after_split_vote_doubles_up_to_a_limit() {
+    fn lasting_split_vote_falls_back_to_polling() {
         let mut after = acquisition(retry(0));
         let split = Contested::Split {
             rivals: 2,
             first: false,
         };
-        for expected in [6, 12, 24, 48, 64, 64] {
+        for expected in [6, 12, 24, 48, 64, 64, 64, 80, 160, 320, 500] {
             let next = after(at(0), &contended(split, false));
             assert_eq!(next_at(next), expected);
         }
@@ -372,8 +389,8 @@ mod tests {
             rivals: 1,
             first: false,
         };
-        assert_eq!(after(at(0), &held), Next::RetryAt(at(20)));
+        assert_eq!(after(at(0), &held), Next::PollAt(at(20)));
         let next = after(at(20), &contended(split, true));
-        assert_eq!(next, Next::RetryAt(at(60)));
+        assert_eq!(next, Next::PollAt(at(60)));
     }
 }

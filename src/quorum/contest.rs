@@ -19,6 +19,9 @@ use crate::clock::Instant;
 /// Identifies a contender by the first four bytes of its owner token.
 pub(crate) type ContenderId = u32;
 
+/// The id that all readers of a lock share.
+pub(crate) const READERS: ContenderId = 0;
+
 /// How many times the contender with the most grants repeats its request to the nodes that refused it.
 pub(super) const MAX_RETRIES: u32 = 4;
 
@@ -147,6 +150,16 @@ impl Contest {
             .min()
     }
 
+    /// The time until the first key of `rival` expires.
+    pub(super) fn expiry_of(&self, rival: ContenderId) -> Option<Duration> {
+        let keys = self
+            .refusals
+            .iter()
+            .flatten()
+            .filter(|key| key.contender == rival);
+        keys.filter_map(|key| key.left).min()
+    }
+
     /// The rivals that each leave `round` no quorum, given the nodes that have failed.
     pub(super) fn blockers(&self, round: &Round) -> SmallVec<[ContenderId; 5]> {
         let failed = round
@@ -167,12 +180,14 @@ impl Contest {
     /// Decides how `round` goes on, after its verdict was [`Shortfall::Contended`].
     pub(crate) fn next_move(&mut self, round: &Round, now: Instant) -> Move {
         let granted = round.granted();
+        if self.awaits_quorum(round, now) {
+            return Move::Wait(round.expires());
+        }
         if now >= round.expires() || !self.persists(granted) || self.concedes(round, now) {
             return Move::Yield;
         }
         // A minority cannot grant the lock, so it is not polled while the round waits for another node's first reply.
-        let responsive = granted.or(round.refused()).or(round.retrying());
-        if self.retries >= MAX_RETRIES && !self.quorum.reached_by(responsive) {
+        if self.retries >= MAX_RETRIES && !self.has_heard_quorum(round) {
             return Move::Wait(round.expires());
         }
         if self.retries >= MAX_RETRIES && self.begins_lap(round.refused()) && now < self.next_lap {
@@ -180,6 +195,17 @@ impl Contest {
             return Move::Wait(self.next_lap);
         }
         Move::Ask
+    }
+
+    /// Beside failed nodes, or with an even number of nodes, fewer refusals than a quorum decide a round. Only the next
+    /// replies tell a holder from a split vote, and a round without grants blocks nobody by waiting for them.
+    pub(super) fn awaits_quorum(&self, round: &Round, now: Instant) -> bool {
+        round.granted().is_empty() && !self.has_heard_quorum(round) && now < round.expires()
+    }
+
+    fn has_heard_quorum(&self, round: &Round) -> bool {
+        let heard = round.granted().or(round.refused()).or(round.retrying());
+        self.quorum.reached_by(heard)
     }
 
     /// Records that the request was repeated to `nodes`.
@@ -200,6 +226,10 @@ impl Contest {
 
     fn begins_lap(&self, nodes: NodeSet) -> bool {
         !nodes.minus(self.unasked).is_empty()
+    }
+
+    pub(crate) fn is_try(&self) -> bool {
+        self.is_try
     }
 
     pub(crate) fn has_retried(&self) -> bool {

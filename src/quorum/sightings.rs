@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use super::contest::{ContenderId, Contest};
+use super::contest::{ContenderId, Contest, READERS};
 use super::round::Round;
 use crate::clock::Instant;
 
@@ -20,8 +20,8 @@ pub(crate) struct Sightings(HashMap<(u16, ContenderId), Sighting>);
 struct Sighting {
     /// When the rival's round must have ended.
     settled: Instant,
-    /// One TTL after it was last seen. All readers share an id, so a later key with that id may be another client's.
-    expires: Instant,
+    /// When its key was to expire, as of the first sighting.
+    key_expires: Instant,
 }
 
 impl Sightings {
@@ -33,19 +33,29 @@ impl Sightings {
         round: &Round,
         now: Instant,
     ) -> bool {
+        if contest.awaits_quorum(round, now) {
+            return false;
+        }
         if self.0.len() >= MAX_SIGHTINGS {
             self.0.clear();
         }
         let mut is_found = false;
         for rival in contest.blockers(round) {
-            let settled = match self.0.get(&(register, rival)) {
-                Some(earlier) if now < earlier.expires => earlier.settled,
-                _ => now.after(round.timing().node_timeout()),
+            let timeout = round.timing().node_timeout();
+            let new = Sighting {
+                settled: now.after(timeout),
+                key_expires: now.after(contest.expiry_of(rival).unwrap_or_default()),
             };
-            let expires = now.after(round.timing().ttl());
-            self.0
-                .insert((register, rival), Sighting { settled, expires });
-            is_found |= settled <= round.started();
+            let first = self.0.entry((register, rival)).or_insert(new);
+            // All readers share an id, so only its expiry tells a new reader's key from the one that was seen before.
+            let shift = new
+                .key_expires
+                .since(first.key_expires)
+                .max(first.key_expires.since(new.key_expires));
+            if rival == READERS && shift > timeout / 2 {
+                *first = new;
+            }
+            is_found |= first.settled <= round.started();
         }
         is_found
     }

@@ -1,7 +1,8 @@
 //! Deterministic simulation of the real client code: one thread, virtual time, and servers and networks that fail.
 //! `invariants/` has one invariant per file. `swarm.rs` draws a random world and its workers, and `swarm/nemesis.rs` the
 //! faults. `single_client.rs` draws worlds with one client, which must never be refused. `availability/` draws operations over hours,
-//! and demands a cause for each failure. The other files test specific scenarios.
+//! and demands a cause for each failure. `refusals/` draws programs and retry settings, and demands a holder for each refusal.
+//! The other files test specific scenarios.
 //!
 //! A failing seed is printed with the command that replays it and with the world's timeline.
 //!
@@ -62,8 +63,10 @@ mod new_client;
 mod new_set;
 mod outages;
 mod plots;
+mod polling;
 mod queue;
 mod random_calls;
+mod refusals;
 mod release;
 mod replay;
 mod restarts;

@@ -105,8 +105,8 @@ async fn gather(
         behind.for_each(|member| member.claim = None);
         limit.start_retrying();
         match member.acquire(limit, set).await {
-            // The next iteration is the last attempt. A client that polls may have missed a release until now.
-            Err(AcquireError::Contended(_)) if limit.is_last_attempt() => {}
+            // The next iteration is that try.
+            Err(AcquireError::Contended(_)) if limit.ends_with_try() => {}
             outcome => outcome?,
         }
     }

@@ -160,8 +160,8 @@ impl Search {
             Either::Left((outcome, _)) => return outcome,
             Either::Right((_, waiting)) => waiting,
         };
-        if limit.is_last_attempt() {
-            // A client that polls may have missed a release. The caller leaves the queue, so that its try asks the nodes.
+        if limit.ends_with_try() {
+            // The caller leaves the queue, so that its try asks the nodes.
             if let Some(outcome) = waiting.now_or_never() {
                 return outcome;
             }

@@ -120,6 +120,7 @@ pub(super) struct Deadline {
     clock: Clock,
     started: Instant,
     until: Instant,
+    node_timeout: Duration,
     /// The setting that `until` comes from.
     limit: Option<WaitLimit>,
     /// The limit on attempts and the sum of their delays, until the first refusal.
@@ -140,10 +141,12 @@ impl Deadline {
             let (limit, mut random) = (WaitLimit::Attempts(most.get()), first.core.rng());
             Some((limit, retry.total_delay(|| random.next_u64())?))
         });
+        let terms = first.core.terms.as_ref();
         let mut deadline = Deadline {
             clock,
             started,
             until: wait.map_or(Instant::FAR, |wait| started.after(wait)),
+            node_timeout: terms.map_or(Duration::ZERO, |terms| terms.timing.node_timeout()),
             limit: wait.filter(|wait| !wait.is_zero()).map(WaitLimit::Time),
             attempts,
         };
@@ -164,9 +167,11 @@ impl Deadline {
         }
     }
 
-    /// Whether the deadline is the time of the last attempt, and not the end of `wait`.
-    pub(super) fn is_last_attempt(&self) -> bool {
+    /// Whether the call must end with all that a single try does (P34). That holds for the last of `retry.attempts`, and
+    /// for a wait too short to outlast the callers that arrived with it.
+    pub(super) fn ends_with_try(&self) -> bool {
         matches!(self.limit, Some(WaitLimit::Attempts(_)))
+            || self.until.since(self.started) < self.node_timeout
     }
 
     /// Makes the error of one request describe the whole call.

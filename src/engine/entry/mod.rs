@@ -96,6 +96,13 @@ impl LockEntry {
         matches!(self.state, State::Free) && self.releases.is_empty() && self.waiting.is_none()
     }
 
+    pub(super) fn sleep(&self) -> Option<Sleep> {
+        match self.state {
+            State::Waiting(sleep) => Some(sleep),
+            _ => None,
+        }
+    }
+
     pub(super) fn round(&self) -> Option<&PendingRound> {
         match &self.state {
             State::Acquiring(round) => Some(round),

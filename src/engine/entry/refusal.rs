@@ -79,8 +79,11 @@ impl Refusal {
 
     /// Whether only the queue or other contenders were in the way.
     pub(crate) fn shows_no_holder(&self) -> bool {
-        let is_split = matches!(self.contest, Some(Contested::Split { .. }));
-        self.why == Shortfall::Contended && (self.is_by_queue() || is_split)
+        self.is_split() || self.why == Shortfall::Contended && self.is_by_queue()
+    }
+
+    pub(crate) fn is_split(&self) -> bool {
+        matches!(self.contest, Some(Contested::Split { .. }))
     }
 
     pub(crate) fn why(&self) -> Shortfall {

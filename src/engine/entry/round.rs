@@ -512,6 +512,11 @@ impl PendingRound {
         self.bid()?.place
     }
 
+    /// Whether the round has to resolve a split vote, because a caller will not wait for another round (P34).
+    pub(crate) fn is_try(&self) -> bool {
+        self.bid().is_some_and(|bid| bid.contest.is_try())
+    }
+
     /// Whether clients in the nodes' queue can be a reason to refuse the round.
     pub(crate) fn respects_queue(&self) -> bool {
         self.bid()

@@ -58,6 +58,11 @@ impl LockContext<'_> {
             State::Free => self.serve_next(now),
             State::Waiting(_) if skips_wait || self.is_backed_off(now) => self.schedule_round(now),
             _ if now >= deadline => self.on_deadline(id, now),
+            // The lock may have been released during another caller's pause.
+            State::Waiting(sleep) if sleep.polls() => {
+                self.schedule_round(now);
+                self.attempt_if_due(id, now);
+            }
             _ => self.attempt_if_due(id, now),
         }
     }
@@ -138,7 +143,7 @@ impl LockContext<'_> {
         let request = (
             first.spec.clone(),
             first.kind.clone(),
-            !first.is_patient(now),
+            !first.is_patient(now) || self.has_last_try(now),
         );
         let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
             self.parts.scheduler.skipped(JobClass::Calls);
@@ -223,6 +228,7 @@ impl LockContext<'_> {
             self.parts.rtt.record(sample);
         }
         self.parts.outbox.count(Meter::Round(Ended::Granted));
+        self.pass_pausing_caller(&round, now);
         self.dismiss_served(now);
         let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {
             // The caller that started the round has left, and the next caller, if any, wants the lock on other terms.

@@ -2,15 +2,15 @@
 //!
 //! Only the first caller of a wait queue asks the nodes, and none does while this client holds the lock. If only rounds
 //! counted as attempts, callers would use theirs up one after another, or never. So each caller has a timer for its next
-//! attempt, and an attempt that finds another caller of this client ahead fails without a round. The caller keeps its
-//! place in the queue, and can be handed the lock between two attempts.
+//! attempt, and behind another caller of this client only its first and its last attempt can start a round. The caller
+//! keeps its place in the queue, and can be handed the lock between two attempts.
 
 use super::LockContext;
 use crate::clock::Instant;
-use crate::engine::entry::State;
+use crate::engine::entry::{PendingRound, State};
 use crate::engine::id::WaiterId;
 use crate::engine::parts::Due;
-use crate::engine::waiters::Waiter;
+use crate::engine::waiters::{Position, Waiter};
 use crate::quorum::Next;
 
 impl LockContext<'_> {
@@ -39,16 +39,31 @@ impl LockContext<'_> {
         if waiter.fail_attempt(jitter, now) != Next::GiveUp {
             return self.set_attempt_timer(id);
         }
-        // The last attempt decides the call. A client that polls does not know whether the lock has been released
-        // since its last round, so it asks again: a reader can get the lock together with the callers ahead of it.
+        // The last attempt decides the call, as the end of `wait` does.
         waiter.become_single_try(&self.parts.config, now);
         self.parts.timers.set(waiter.answer_by, Due::Waiter(id));
-        if let State::Waiting(sleep) = &mut self.entry.state
-            && !sleep.listens
-        {
-            sleep.until = now;
-        }
         self.on_deadline(id, now);
+    }
+
+    /// If `round` was granted while the first caller pauses between two attempts, moves the caller for which it was made
+    /// to the front. That caller is new, or makes its last try. The one that pauses is next, and has lost no attempt.
+    pub(super) fn pass_pausing_caller(&mut self, round: &PendingRound, now: Instant) {
+        let Some(refused) = self.entry.refusal.as_ref().map(|refusal| refusal.at()) else {
+            return;
+        };
+        if !self.first_is(|first| first.is_between_attempts(now)) {
+            return;
+        }
+        let (queue, waiters) = (&mut self.entry.queue, &mut self.parts.waiters);
+        let has_asked = |waiter: &Waiter| {
+            (refused < waiter.entered || waiter.deadline <= now) && round.suits(waiter)
+        };
+        let asker = queue
+            .iter(waiters)
+            .find(|&id| waiters.get(id).is_some_and(has_asked));
+        if let Some(asker) = asker.and_then(|id| queue.remove(id, waiters)) {
+            self.enqueue(asker, Position::Front);
+        }
     }
 
     /// Sets the timer for the caller's next attempt, after one has failed.

@@ -24,7 +24,6 @@ use crate::engine::command::ExtendReply;
 use crate::engine::entry::{Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::waiters::{Position, Unqueued};
-use crate::engine::waiting::Sleep;
 use crate::proto::{Op, OwnerToken};
 use crate::quorum::{Failed, Next};
 
@@ -82,7 +81,7 @@ impl LockContext<'_> {
         // consumed the client's place in the nodes' queue, since no turn would be announced.
         let lost_place = self.waiting().is_some_and(|it| it.has_lost_place());
         let state = self.main_entry().map(|main| &main.state);
-        if !matches!(state, Some(State::Waiting(sleep)) if !sleep.listens || lost_place) {
+        if !matches!(state, Some(State::Waiting(sleep)) if !sleep.listens() || lost_place) {
             return;
         }
         if self.entry.is_reader {
@@ -115,7 +114,9 @@ impl LockContext<'_> {
         refusal: Refusal,
         now: Instant,
     ) {
-        if let State::Free | State::Waiting(Sleep { listens: false, .. }) = self.entry.state {
+        if matches!(self.entry.state, State::Free)
+            || self.entry.sleep().is_some_and(|sleep| !sleep.listens())
+        {
             self.enqueue(reader, Position::Front);
             return self.on_refused(refusal, now);
         }

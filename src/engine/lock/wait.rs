@@ -16,7 +16,7 @@ use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, Refused, Sleep, Step, Waiting};
 use crate::engine::{AcquireKind, broken};
 use crate::error::Vote;
-use crate::quorum::{Failed, Shortfall};
+use crate::quorum::{Contested, Failed, Shortfall};
 
 /// From a failed round to the next one.
 impl LockContext<'_> {
@@ -56,18 +56,31 @@ impl LockContext<'_> {
             self.set_overdue_timers();
             return self.sleep_until(rematch.start);
         }
-        // A caller does not time out on a lock without a holder, so it gets the last try that `on_deadline` would have
-        // given it between two rounds. That try bypasses the queue, and so is not repeated.
-        let has_last_try = |first: &Waiter| {
-            !first.can_queue_later && (first.deadline..first.answer_by).contains(&now)
-        };
-        if round.respects_queue() && refusal.shows_no_holder() && self.first_is(has_last_try) {
-            self.with_waiting(now, |waiting, _| waiting.on_no_holder());
+        // A caller that has waited does no worse than a single try, which passes the nodes' queue and resolves a split
+        // vote. So if its time has ended during a round that did less and found no holder, it still gets that try.
+        // The split comes first, because some nodes may have reserved the lock for this client's place in the queue.
+        let resolves_split = refusal.is_split() && !round.is_try() && self.has_last_try(now);
+        let passes_queue = round.respects_queue()
+            && refusal.shows_no_holder()
+            && self.first_is(|first| first.is_due_last_try(now));
+        if resolves_split || passes_queue {
+            if !resolves_split {
+                self.with_waiting(now, |waiting, _| waiting.on_no_holder());
+            }
             self.entry.refusal = Some(Box::new(refusal));
             self.set_overdue_timers();
             return self.schedule_round(now);
         }
         self.on_refused(refusal, now);
+    }
+
+    /// Whether the next round decides the call of a caller whose wait is over.
+    pub(super) fn has_last_try(&self, now: Instant) -> bool {
+        let (first, overdue) = (self.entry.queue.first(), &self.entry.overdue);
+        let callers = first.iter().chain(overdue);
+        callers
+            .filter_map(|&id| self.parts.waiters.get(id))
+            .any(|waiter| waiter.is_due_last_try(now))
     }
 
     /// Called while no quorum is available. Refuses, without a round, the callers that cannot wait for the nodes to
@@ -118,8 +131,8 @@ impl LockContext<'_> {
     /// Lets the lock's [`Waiting`] decide what the first caller does after a refusal. Returns `None` if the caller
     /// gives up.
     fn next_step(&mut self, first: WaiterId, refused: Refused, now: Instant) -> Option<Step> {
-        let is_patient = self.parts.waiters.get(first)?.is_patient(now);
-        let access = self.queue_access(is_patient && refused.contest.is_some(), now);
+        let may_queue = self.may_queue(refused, now);
+        let access = self.queue_access(may_queue, now);
         let (parts, slot) = (&mut *self.parts, &mut self.entry.waiting);
         let waiter = parts.waiters.get_mut(first)?;
         let is_new = slot.is_none();
@@ -129,9 +142,9 @@ impl LockContext<'_> {
         let decide = |failed: &Failed, jitter| waiter.on_round_failed(failed, jitter, now);
         let step = waiting.on_refused(refused, access, standby, decide, &mut env);
         if let (AcquireKind::Any(demand), Some(Step::Sleep(sleep))) = (&waiter.kind, step)
-            && !refused.timeout.is_zero()
+            && (sleep.polls() || !refused.timeout.is_zero())
         {
-            demand.on_timeout(sleep.until.after(refused.timeout));
+            demand.on_pause(sleep.until.after(waiter.spec.terms.timing.node_timeout()));
         }
         // If the waiting state was created only for a refused single try, it is not worth keeping.
         if is_new && !waiting.is_needed() {
@@ -140,6 +153,20 @@ impl LockContext<'_> {
         let requests = env.requests;
         self.send_requests(&requests, now);
         step
+    }
+
+    /// Whether the first caller has a reason and the time to wait in the nodes' queue.
+    fn may_queue(&mut self, refused: Refused, now: Instant) -> bool {
+        let has_queue = refused.by_queue || self.waiting().is_some_and(|state| state.uses_queue());
+        let needs_until = match refused.contest {
+            None => return false,
+            // Contenders for a free lock start no queue just before their last tries, which its reservations would block.
+            Some(Contested::Split { .. }) if !has_queue => {
+                now.after(self.parts.config.node_timeout)
+            }
+            Some(_) => now,
+        };
+        self.first_is(|first| first.is_patient(needs_until))
     }
 
     pub(super) fn take_step(&mut self, step: Step, now: Instant) {
@@ -195,6 +222,8 @@ impl LockContext<'_> {
         let is_stale = self.entry.refusal.is_none()
             || self.is_backed_off(now)
             || may_be_free && self.entry.queue.first() == Some(id);
+        let has_timed_out =
+            matches!(&self.entry.refusal, Some(refusal) if !refusal.timeout.is_zero());
         match self.entry.state {
             State::Acquiring(ref round) if round.expires() <= limit.max(now) => {
                 self.entry.overdue.push(id);
@@ -209,6 +238,12 @@ impl LockContext<'_> {
             State::Waiting(sleep) if is_stale || sleep.until <= now => {
                 self.entry.overdue.push(id);
                 let limit = limit.max(now.after(config.node_timeout));
+                self.parts.timers.set(limit, Due::Waiter(id));
+                self.schedule_round(now);
+            }
+            // Only a client that listens knows that the lock is still held.
+            State::Waiting(sleep) if !sleep.listens() && !has_timed_out && now < limit => {
+                self.entry.overdue.push(id);
                 self.parts.timers.set(limit, Due::Waiter(id));
                 self.schedule_round(now);
             }

@@ -72,8 +72,17 @@ pub(crate) enum Step {
 pub(crate) struct Sleep {
     /// When the next round starts at the latest.
     pub(crate) until: Instant,
-    /// Whether a release of the lock ends the sleep early. If `false`, the sleep is a plain delay.
-    pub(crate) listens: bool,
+    pub(crate) kind: SleepKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum SleepKind {
+    /// The lock is held, and its release ends the sleep.
+    Listening,
+    /// The lock was held, and the client may miss its release. The settings `retry.*` give the length of the pause.
+    Polling,
+    /// The lock may be free, and the client leaves time to other contenders or to nodes that fail.
+    Delay,
 }
 
 /// A request about the lock that the engine must send. It goes to all nodes unless the variant lists the nodes.
@@ -186,6 +195,10 @@ impl Waiting {
     /// Whether the client uses the nodes' queue for this lock, but currently has no place in it.
     pub(crate) fn has_lost_place(&self) -> bool {
         self.queue.is_used() && !self.has_place()
+    }
+
+    pub(crate) fn uses_queue(&self) -> bool {
+        self.queue.is_used()
     }
 
     pub(crate) fn is_queue_denied(&self) -> bool {
@@ -388,13 +401,24 @@ impl Waiting {
             Next::Listen => None,
             Next::Await(until) => Some(self.await_release(next_round(until))),
             Next::RetryAt(until) => Some(Sleep::delay(until)),
+            // Nodes that fail must be spared, so new callers do not end that pause.
+            Next::PollAt(until) if refused.contest.is_none() => Some(Sleep::delay(until)),
+            Next::PollAt(until) => Some(Sleep {
+                until,
+                kind: SleepKind::Polling,
+            }),
         };
         if let Some(sleep) = sleep.filter(|_| refused.by_readers) {
             self.keep();
             self.has_intent = true;
             env.requests.push(Request::SetIntent(sleep.until));
         }
-        let is_held = matches!(refused.contest, Some(Contested::Held { .. }));
+        let is_held = match refused.contest {
+            Some(Contested::Held { .. }) => true,
+            // A vote that stays split may hide a holder.
+            Some(Contested::Split { .. }) => sleep.is_some_and(Sleep::polls),
+            None => false,
+        };
         let mut peeks = None;
         if let (Way::InQueue { ahead }, Some(sleep)) = (way, &mut sleep)
             && (ahead > 0 || is_postponed)
@@ -440,8 +464,8 @@ impl Waiting {
 
     fn await_release(&mut self, until: Instant) -> Sleep {
         self.rivals.on_race_lost();
-        let listens = true;
-        Sleep { until, listens }
+        let kind = SleepKind::Listening;
+        Sleep { until, kind }
     }
 }
 
@@ -558,16 +582,16 @@ impl Waiting {
     ) -> Option<Step> {
         let (now, rtt, jitter) = (env.now, env.rtt, (env.jitter)());
         let Sleeper { sleep, patient_ttl } = sleeper?;
-        match (hint?, sleep.listens, self.has_place()) {
+        match hint? {
             // A queued client is subscribed to the lock only if it is first in the queue. It starts its round without a
             // delay: the last holder was a client outside the queue, so the next turn belongs to the queue (P33).
-            (Hint::Freed, true, true) => Some(Step::Ask),
-            (Hint::Freed, true, false) => {
+            Hint::Freed if sleep.listens() && self.has_place() => Some(Step::Ask),
+            Hint::Freed if sleep.listens() => {
                 let until = now.after(self.rivals.delay(rtt, jitter));
                 Some(Step::Sleep(Sleep::delay(until)))
             }
             // Another client took the lock, so skip the retry and wait for its release.
-            (Hint::Taken { left }, false, false) => {
+            Hint::Taken { left } if !sleep.listens() && !self.has_place() => {
                 self.rivals.on_rival_holds();
                 let ttl = patient_ttl.filter(|_| !self.queue.is_used())?;
                 self.subscribe(env);
@@ -697,7 +721,15 @@ impl Waiting {
 impl Sleep {
     /// A sleep that a release does not end.
     pub(crate) fn delay(until: Instant) -> Self {
-        let listens = false;
-        Sleep { until, listens }
+        let kind = SleepKind::Delay;
+        Sleep { until, kind }
+    }
+
+    pub(crate) fn listens(self) -> bool {
+        self.kind == SleepKind::Listening
+    }
+
+    pub(crate) fn polls(self) -> bool {
+        self.kind == SleepKind::Polling
     }
 }

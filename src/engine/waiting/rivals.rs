@@ -57,7 +57,8 @@ impl Rivals {
         fraction(contention_window(self.count, self.losses, rtt), jitter)
     }
 
-    /// How long a caller yields to the rivals before it tries a lock that has been free for `free_for`.
+    /// How long a caller yields to the rivals before it tries a lock that has been free for `free_for`. The rivals
+    /// have had that time already.
     ///
     /// Rivals learn of a release later than the client that released, so a distant rival would always lose the race.
     /// This client therefore periodically waits for a longer gap. The gap doubles each time, up to `longest`, until
@@ -73,7 +74,7 @@ impl Rivals {
         let usual = rtt + self.delay(rtt, jitter);
         let gap = (self.gap * 2).min(longest).max(usual);
         if free_for >= gap || now.since(self.gap_end) < gap * 4 {
-            return usual;
+            return usual.saturating_sub(free_for);
         }
         (self.gap, self.gap_end) = (gap, now.after(gap));
         usual.max(gap - free_for)

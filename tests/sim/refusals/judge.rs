@@ -1,0 +1,239 @@
+//! Judges each call of a program by what the callers saw, without a look at the nodes.
+//!
+//! Every margin and excuse here is a statement of the manual, in the section on waiting of `docs/settings.md` unless a
+//! comment names another place.
+
+use std::ptr;
+
+use super::program::{Kind, Millis, Program, Record};
+use super::settings::Limits;
+
+/// The first and the last moment of a period.
+pub type Period = (Millis, Millis);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Violation {
+    /// A guard lost its lock before `max_hold`.
+    Lost,
+    /// A call failed with another error than `Contended`, although a majority was healthy.
+    Unavailable,
+    FreeButRefused,
+    /// A call for a free lock did not begin with a try.
+    NoFirstTry,
+    FreeButWaiting,
+    /// A call outlasted its `wait`.
+    Late,
+    /// A call gave up with time and attempts left.
+    Early,
+    TooManyAttempts,
+    /// A call did not keep the configured pauses.
+    TooManyRounds,
+}
+
+pub struct Judge<'a> {
+    records: &'a [Record],
+    limits: Limits,
+    round_trip: Millis,
+    /// The periods in which a node hangs.
+    hangs: Vec<Period>,
+}
+
+impl<'a> Judge<'a> {
+    pub fn new(program: &Program, records: &'a [Record], hangs: Vec<Period>) -> Self {
+        Judge {
+            records,
+            limits: program.settings.limits(),
+            round_trip: program.round_trip,
+            hangs,
+        }
+    }
+
+    /// The first violation, with a description of the call that shows it.
+    pub fn verdict(&self) -> Option<(Violation, String)> {
+        self.records
+            .iter()
+            .find_map(|me| Some((self.violation(me)?, me.to_string())))
+    }
+
+    fn violation(&self, me: &Record) -> Option<Violation> {
+        let (at, took, margin) = (me.call.at, me.end - me.call.at, self.margin(me));
+        let is_refused = me.error.is_some();
+        let (least, most) = self.limits.pauses;
+        let attempts = self.limits.attempts;
+        let patience = attempts.map_or(me.call.wait, |_| least.min(me.call.wait));
+        let rules = [
+            (Violation::Lost, self.is_lost_early(me)),
+            (
+                Violation::Unavailable,
+                me.error.as_ref().is_some_and(|error| !error.is_contended()),
+            ),
+            (
+                Violation::FreeButRefused,
+                is_refused && self.is_free(me, (me.end - margin, me.end + margin)),
+            ),
+            (
+                Violation::NoFirstTry,
+                took > 2 * margin
+                    && !self.is_race(me)
+                    && !self.joins_pollers(me)
+                    && self.is_free(me, (at - margin, at + 2 * margin)),
+            ),
+            (Violation::FreeButWaiting, self.misses_a_chance(me)),
+            (Violation::Late, took > me.call.wait + self.overtime(me)),
+            (Violation::Early, is_refused && took < patience - 1),
+            (
+                Violation::TooManyAttempts,
+                attempts
+                    .is_some_and(|attempts| took > most + attempts * margin + self.overtime(me)),
+            ),
+            (Violation::TooManyRounds, self.has_too_many_rounds(me)),
+        ];
+        rules
+            .into_iter()
+            .find_map(|(violation, applies)| applies.then_some(violation))
+    }
+
+    fn meets_a_hang(&self, me: &Record) -> bool {
+        self.hangs
+            .iter()
+            .any(|&hang| overlap(hang, (me.call.at, me.end)))
+    }
+
+    /// The few round trips by which a client's knowledge may lag. Beside a node that hangs, a split vote is known only
+    /// after `node_timeout` (P34).
+    fn margin(&self, me: &Record) -> Millis {
+        let timeouts = if self.meets_a_hang(me) { 2 } else { 0 };
+        6 * self.round_trip + 4 + timeouts * self.limits.node_timeout
+    }
+
+    /// How long after the end of its wait a call may return.
+    fn overtime(&self, me: &Record) -> Millis {
+        let last_try = if self.meets_a_hang(me) {
+            2_000
+        } else {
+            self.limits.node_timeout
+        };
+        // A set or a semaphore makes several requests in turn.
+        let further_locks = me.call.kind.names().len() as i64 - 1;
+        last_try + further_locks * self.margin(me) + 1
+    }
+
+    fn others(&self, me: &Record) -> impl Iterator<Item = &Record> {
+        self.records
+            .iter()
+            .filter(move |other| !ptr::eq(*other, me))
+    }
+
+    fn is_race(&self, me: &Record) -> bool {
+        self.others(me)
+            .any(|other| (other.call.at - me.call.at).abs() <= self.margin(me))
+    }
+
+    /// A caller of a semaphore lines up behind the waiting callers of its client, instead of trying every permit.
+    fn joins_pollers(&self, me: &Record) -> bool {
+        let waits = |other: &Record| {
+            other.call.client == me.call.client && (other.call.at..=other.end).contains(&me.call.at)
+        };
+        me.call.kind == Kind::Permit && self.limits.polls && self.others(me).any(waits)
+    }
+
+    fn is_lost_early(&self, me: &Record) -> bool {
+        // `max_hold` counts from the start of the round.
+        let round = self.limits.node_timeout.max(self.margin(me));
+        let is_early = |limit| me.until - me.end < limit - round;
+        me.loss.is_some() && self.limits.max_hold.is_none_or(is_early)
+    }
+
+    /// Whether the lock stayed free during the call for longer than a waiter needs to notice.
+    fn misses_a_chance(&self, me: &Record) -> bool {
+        // A waiter that does not poll may still leave the lock to another client for one turn (P32).
+        let pause = if self.limits.polls {
+            self.limits.max_delay
+        } else {
+            100
+        };
+        let idle = pause + 2 * self.margin(me);
+        // The duration of the last try is judged by `overtime`.
+        let last_try = me.end.min(me.call.at + me.call.wait);
+        if last_try - me.call.at <= idle {
+            return false;
+        }
+        let obstacles = me
+            .call
+            .kind
+            .names()
+            .iter()
+            .flat_map(|name| self.obstacles(me, name));
+        let mut chances = obstacles.map(|(_, end)| end + 1).chain([me.call.at]);
+        chances
+            .any(|at| me.call.at <= at && at + idle < last_try && self.is_free(me, (at, at + idle)))
+    }
+
+    /// The pauses double up to `retry.max_delay`. This allows twice the mean rate of full jitter, and a few rounds for
+    /// each other call, which may race with this one or share its rounds.
+    fn has_too_many_rounds(&self, me: &Record) -> bool {
+        let Some(attempt) = me.error.as_ref().and_then(|error| error.attempt()) else {
+            return false;
+        };
+        let meets = |other: &&Record| overlap((other.call.at, other.until), (me.call.at, me.end));
+        let rivals = self.others(me).filter(meets).count() as i64;
+        let polls = 4 * (me.end - me.call.at) / self.limits.max_delay;
+        i64::from(attempt.rounds()) > 13 + 3 * rivals + polls
+    }
+
+    /// Whether nothing kept `me` from its lock at any moment of `period`.
+    fn is_free(&self, me: &Record, period: Period) -> bool {
+        let is_free = |name: &&str| {
+            !self
+                .obstacles(me, name)
+                .into_iter()
+                .any(|obstacle| overlap(obstacle, period))
+        };
+        let mut names = me.call.kind.names().iter();
+        if me.call.kind == Kind::Permit {
+            names.any(is_free)
+        } else {
+            names.all(is_free)
+        }
+    }
+
+    /// The periods in which other calls may keep `me` from the lock `name`.
+    fn obstacles(&self, me: &Record, name: &str) -> Vec<Period> {
+        let mut periods = Vec::new();
+        let i_read = me.call.kind == Kind::Reader;
+        for rival in self.others(me) {
+            let (call, end) = (rival.call, rival.end);
+            if !call.kind.names().contains(&name) || i_read && call.kind == Kind::Reader {
+                continue;
+            }
+            if rival.holds(name) {
+                // The winner of a split vote may need up to `node_timeout` to complete its last round (P34).
+                let last_round = (call.at + call.wait).clamp(end - self.limits.node_timeout, end);
+                periods.push((last_round, rival.until));
+            }
+            // A waiting set holds the locks whose names sort earlier (P15), and a waiting writer blocks new readers (P20).
+            let is_set = call.kind == Kind::Set;
+            if is_set && name == "a" && self.meets_holder(rival, "b")
+                || i_read && self.meets_holder(rival, "a")
+            {
+                periods.push((call.at, end));
+            }
+            // A set briefly takes its later locks too, and a call that is dropped may just have won.
+            if call.cancels || is_set && self.meets_holder(rival, "a") {
+                periods.extend([(call.at, call.at), (end, end)]);
+            }
+        }
+        periods
+    }
+
+    fn meets_holder(&self, me: &Record, name: &str) -> bool {
+        let call = (me.call.at - self.margin(me), me.end + self.margin(me));
+        self.records
+            .iter()
+            .any(|holder| overlap((holder.end, holder.until), call) && holder.holds(name))
+    }
+}
+
+fn overlap(one: Period, other: Period) -> bool {
+    one.0 <= other.1 && other.0 <= one.1
+}

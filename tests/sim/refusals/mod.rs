@@ -1,0 +1,70 @@
+//! Every retry setting does what it says, and a free lock is not refused (P12, P34).
+//!
+//! Random programs run under random settings while a minority of the nodes fails, and are judged to within a few round
+//! trips. A seed that is replayed is first reduced to the calls that its violation needs. `tests/servers/refusals.rs`
+//! runs the same programs on real servers.
+
+use std::collections::BTreeSet;
+
+use quorumlock::Config;
+use quorumlock::testing::world::World;
+
+use crate::seeds::{self, Tally};
+use case::Case;
+
+mod case;
+mod judge;
+mod program;
+mod scenes;
+mod settings;
+
+/// The settings that the programs leave alone, each with the reason.
+const IRRELEVANT: &[(&str, &str)] = &[
+    ("nodes", "each case draws their number"),
+    ("wait", "each call draws its own"),
+    ("prefix", "it only renames keys"),
+    ("client_name", "only operators see it"),
+    (
+        "max_ttl",
+        "it only limits `ttl`, and gives `restart_delay` its default",
+    ),
+    ("long_leases", "it only lifts the limit on `ttl`"),
+    ("restart_delay", "a majority keeps its votes throughout"),
+    (
+        "auto_extend",
+        "it only decides when a hold ends, as `max_hold` does",
+    ),
+];
+
+fn check(dice: &World) -> Result<Tally, String> {
+    let case = Case::draw(dice);
+    let Some((violation, call)) = case.verdict() else {
+        return Ok(Tally::default());
+    };
+    if seeds::is_replay() {
+        let small = case.shrink(violation);
+        for record in small.run(true) {
+            println!("{record}");
+        }
+        println!("{small:?}");
+    }
+    Err(format!("{violation:?}: {call}"))
+}
+
+#[test]
+fn random_programs_keep_the_rules() {
+    let dice = |seed, _| World::new(seed, 1, false);
+    seeds::all_pass("refusals::random", seeds::count(40, 20_000), dice, check);
+}
+
+#[test]
+fn every_setting_is_drawn_or_irrelevant() {
+    let rows = Config::new(["redis://a"]).effective().unwrap();
+    let all: BTreeSet<_> = rows
+        .iter()
+        .filter_map(|row| row.name().split('[').next())
+        .collect();
+    let drawn = settings::DRAWN.iter().map(|(name, _)| *name);
+    let irrelevant = IRRELEVANT.iter().map(|(name, _)| *name);
+    assert_eq!(all, drawn.chain(irrelevant).collect());
+}

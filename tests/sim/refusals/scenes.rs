@@ -1,0 +1,143 @@
+//! Programs that the generator draws too rarely for a short sample, or not at all.
+
+use super::case::{Case, LEAD, NEVER, Outage};
+use super::program::{Call, Kind, Millis, Program};
+use super::settings::Settings;
+
+type Setting = (&'static str, &'static str);
+
+const PLAIN: Setting = ("plain_keys", "true");
+const ATTEMPTS: Setting = ("retry.attempts", "3");
+const KINDS: [Kind; 4] = [Kind::Writer, Kind::Reader, Kind::Set, Kind::Permit];
+
+/// The numbers of nodes, and of those that are down, at which fewer refusals than a quorum decide a round.
+const NARROW: [(usize, usize); 5] = [(2, 0), (3, 1), (4, 0), (5, 1), (5, 2)];
+
+fn call(client: usize, kind: Kind, at: Millis, wait: Millis, hold: Millis) -> Call {
+    Call {
+        client,
+        kind,
+        at,
+        wait,
+        hold,
+        cancels: false,
+    }
+}
+
+/// A case whose pauses last exactly one second.
+fn case((nodes, down): (usize, usize), settings: &[Setting], calls: Vec<Call>) -> Case {
+    let pauses = [("retry.delay", "1s"), ("retry.jitter", "none")];
+    let outage = Outage {
+        from: -LEAD,
+        until: NEVER,
+        hangs: false,
+    };
+    Case {
+        program: Program {
+            settings: Settings([&pauses, settings].concat()),
+            round_trip: 4,
+            calls,
+        },
+        seed: 0,
+        nodes,
+        outages: vec![outage; down],
+        step: None,
+    }
+}
+
+/// The calls with which the first client keeps a caller of `kind` waiting until about `until`.
+fn blocked(kind: Kind, until: Millis) -> Vec<Call> {
+    match kind {
+        Kind::Permit => vec![call(0, kind, 0, 0, until), call(0, kind, 20, 0, 3_000)],
+        _ => vec![call(0, Kind::Writer, 0, 0, until)],
+    }
+}
+
+fn assert_passes(mut case: Case, seeds: u64) {
+    for seed in 0..seeds {
+        case.seed = seed;
+        if let Some(violation) = case.verdict() {
+            case.run(false)
+                .iter()
+                .for_each(|record| println!("{record}"));
+            panic!("seed {seed}, {:?}: {violation:?}", case.program.settings);
+        }
+    }
+}
+
+#[test]
+fn poller_gets_a_last_try() {
+    for kind in KINDS {
+        for polling in [PLAIN, ATTEMPTS] {
+            let mut calls = blocked(kind, 300);
+            calls.push(call(1, kind, 100, 500, 0));
+            assert_passes(case((3, 0), &[polling], calls), 4);
+        }
+    }
+}
+
+#[test]
+fn new_caller_ends_a_pause() {
+    for kind in KINDS {
+        for (polling, wait) in [(PLAIN, 0), (PLAIN, 5_000), (ATTEMPTS, 0), (ATTEMPTS, 5_000)] {
+            let mut calls = blocked(kind, 300);
+            calls.extend([call(1, kind, 100, 5_000, 0), call(1, kind, 500, wait, 0)]);
+            assert_passes(case((3, 0), &[polling], calls), 2);
+        }
+    }
+}
+
+#[test]
+fn missing_nodes_keep_the_pauses() {
+    let rounds = |nodes| {
+        let mut calls = blocked(Kind::Writer, 6_000);
+        calls.push(call(1, Kind::Writer, 100, 5_000, 0));
+        let error = case(nodes, &[PLAIN], calls).run(false).remove(1).error;
+        error.unwrap().attempt().unwrap().rounds()
+    };
+    assert_eq!(NARROW.map(rounds), [rounds((5, 0)); 5]);
+}
+
+/// The holder misses a node, which returns after another has failed. No round then finds its keys on a quorum.
+#[test]
+fn hidden_holder_keeps_the_pauses() {
+    let mut calls = blocked(Kind::Writer, 8_000);
+    calls.push(call(1, Kind::Writer, 2_000, 5_000, 0));
+    let settings = [PLAIN, ("ttl", "30s"), ("restart_guard", "off")];
+    let mut case = case((3, 2), &settings, calls);
+    (case.outages[0].until, case.outages[1].from) = (100, 1_900);
+    assert_passes(case, 2);
+}
+
+/// The tasks of one client keep the lock busy for 7 s.
+#[test]
+fn missing_nodes_starve_no_unqueued_waiter() {
+    for nodes in NARROW {
+        let mut calls = vec![call(1, Kind::Writer, 50, 2_000, 0)];
+        calls.extend([call(0, Kind::Writer, 0, 20_000, 100); 70]);
+        let waiter = &case(nodes, &[("queue", "false")], calls).run(false)[0];
+        assert!(waiter.holds("a"), "{nodes:?}: {waiter}");
+    }
+}
+
+/// Ten races between one client for each of `kinds`.
+fn races(nodes: (usize, usize), kinds: &[Kind], wait: Millis) -> Case {
+    let race = |number: i64| {
+        (0..kinds.len()).map(move |client| call(client, kinds[client], number * 700, wait, 50))
+    };
+    case(nodes, &[], (0..10).flat_map(race).collect())
+}
+
+#[test]
+fn reader_and_writer_have_a_winner() {
+    assert_passes(races((3, 1), &[Kind::Reader, Kind::Writer], 0), 8);
+}
+
+#[test]
+fn short_waits_have_a_winner() {
+    for kind in [Kind::Writer, Kind::Set] {
+        for wait in [1, 5] {
+            assert_passes(races((5, 2), &[kind; 4], wait), 4);
+        }
+    }
+}
