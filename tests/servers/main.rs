@@ -14,6 +14,7 @@ mod order;
 mod postgres;
 mod process;
 mod redis;
+mod refusals;
 mod soak;
 #[cfg(all(
     feature = "tls",

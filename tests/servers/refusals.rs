@@ -1,0 +1,113 @@
+//! The random programs of `tests/sim/refusals`, with the same judge, on real servers.
+
+use std::time::Instant;
+
+use futures::future::join_all;
+use quorumlock::testing::world::World;
+use quorumlock::{Client, Config};
+use support::helpers::block_on;
+use tokio::time::sleep;
+
+use crate::contract::fixture::Fixture;
+use judge::Judge;
+use program::{Kind, Millis, Program, duration};
+
+#[path = "../sim/refusals/judge.rs"]
+mod judge;
+#[path = "../sim/refusals/program.rs"]
+mod program;
+#[path = "../sim/refusals/settings.rs"]
+mod settings;
+
+/// A program mostly sleeps, so this many run at once.
+const AT_ONCE: u64 = 8;
+
+fn draw(seed: u64, fixture: &Fixture) -> Program {
+    let mut program = Program::draw(&World::new(seed, 1, false));
+    // A busy machine needs long timeouts, and a lease with room for them.
+    let settings = &mut program.settings.0;
+    settings.retain(|(name, _)| !["ttl", "node_timeout", "max_hold"].contains(name));
+    settings.push(("node_timeout", "2s"));
+    if !matches!(fixture, Fixture::Redis(_)) {
+        // Only Redis has these settings, and shared locks.
+        settings.retain(|(name, _)| !["plain_keys", "restart_guard"].contains(name));
+        let readers = program
+            .calls
+            .iter_mut()
+            .filter(|call| call.kind == Kind::Reader);
+        readers.for_each(|call| call.kind = Kind::Writer);
+    }
+    program
+}
+
+/// Takes a lock of its own in each client, and returns how long that took.
+async fn round_trip(clients: &[Client]) -> Millis {
+    let began = Instant::now();
+    let calls = clients.iter().enumerate().map(|(index, client)| {
+        client
+            .lock(format!("probe/{index}"))
+            .unlimited_attempts()
+            .acquire()
+    });
+    for outcome in join_all(calls).await {
+        drop(outcome.unwrap());
+    }
+    began.elapsed().as_millis() as Millis
+}
+
+async fn play(seed: u64, fixture: &Fixture) {
+    let mut program = draw(seed, fixture);
+    let config = Config::new(fixture.urls()).prefix(format!("program{seed}:"));
+    let open = |_| Client::with_config(program.settings.apply(config.clone())).unwrap();
+    let clients = Vec::from_iter((0..program.clients()).map(open));
+    round_trip(&clients).await;
+    let start = Instant::now();
+    let now = || start.elapsed().as_millis() as Millis;
+    let calls = program
+        .calls
+        .iter()
+        .map(|call| call.perform(clients[call.client].clone(), now, sleep));
+    // The judge's margins follow the slowest round trip, so that a stall of the machine is not taken for a fault.
+    let mut slowest = 10;
+    let probe = async {
+        loop {
+            let due = now() + 50;
+            sleep(duration(50)).await;
+            slowest = slowest.max(now() - due + round_trip(&clients).await);
+        }
+    };
+    let records = tokio::select! {
+        records = join_all(calls) => records,
+        records = probe => records,
+    };
+    program.round_trip = slowest;
+    println!("seed {seed}: round trips of up to {slowest} ms");
+    if let Some(violation) = Judge::new(&program, &records, Vec::new()).verdict() {
+        records.iter().for_each(|record| println!("{record}"));
+        panic!("seed {seed}, {:?}: {violation:?}", program.settings);
+    }
+    join_all(clients.iter().map(Client::close)).await;
+}
+
+/// Plays the programs in batches, each of which has every fixture once.
+fn play_all(fixtures: &[&Fixture]) {
+    for batch in 0..support::pick(1, 5) {
+        let programs = (batch * AT_ONCE..).zip(fixtures);
+        block_on(join_all(
+            programs.map(|(seed, fixture)| play(seed, fixture)),
+        ));
+    }
+}
+
+/// Plain keys have no prefix, so programs cannot share their servers.
+#[test]
+fn random_programs_keep_the_rules_on_redis() {
+    let fixtures = Vec::from_iter((0..AT_ONCE as usize).map(|index| Fixture::redis(1 + index % 4)));
+    play_all(&Vec::from_iter(&fixtures));
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn random_programs_keep_the_rules_on_postgres() {
+    play_all(&[&Fixture::postgres(); AT_ONCE as usize]);
+}
