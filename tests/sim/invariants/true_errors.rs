@@ -1,5 +1,8 @@
 //! Errors are truthful. `Contended` requires a recent holder, either in this process or reported by a server.
 //! `Rejected`, `Invalid` and `Closed` never occur, since no injected fault justifies them.
+//!
+//! The swarm's faults can hold back any reply or notification, so "recent" means a whole TTL here. `refusals/` demands
+//! a holder within a few round trips of the refusal.
 
 use std::time::Duration;
 

@@ -77,7 +77,7 @@ impl Judge<'_> {
 
     fn failure(&self, call: &Call) -> Result<Cause, String> {
         let Period { start, end } = call.period;
-        let mut last_round = end.saturating_sub(self.reaction()).max(start)..end;
+        let mut last_round = end.saturating_sub(self.lag(call)).max(start)..end;
         // protocol.md: "A caller that times out is answered from what the client already knows"
         if cause(&self.pauses(call.process), &last_round).is_some() {
             last_round.start = start;
@@ -96,6 +96,20 @@ impl Judge<'_> {
             require(has_broken, "no rollback")?;
         }
         Ok(excuse)
+    }
+
+    /// How old the knowledge may be on which `call` fails. Without faults, that is a few round trips.
+    fn lag(&self, call: &Call) -> Duration {
+        let lately = call.period.end.saturating_sub(self.reaction())..call.period.end;
+        let has_outage = |node| cause(&self.outages(call, node), &lately).is_some();
+        let blocks_queue = |other: &Call| {
+            other.lock == call.lock && other.period.start <= lately.end && self.may_miss_turn(other)
+        };
+        if (0..self.settings.nodes).any(has_outage) || self.history.calls.iter().any(blocks_queue) {
+            self.reaction()
+        } else {
+            self.settings.round_trip * 4
+        }
     }
 
     /// Whether the error names what was in the way during `period`.

@@ -38,7 +38,7 @@ impl Judge<'_> {
     }
 
     /// Whether `call` may have had a place in the queue while its process was dead, paused or cut off.
-    fn may_miss_turn(&self, call: &Call) -> bool {
+    pub(super) fn may_miss_turn(&self, call: &Call) -> bool {
         let is_hindered =
             |node| cause(&self.link(call.process, node, ms(0)), &call.period).is_some();
         // The call of a killed process ends just before its freeze begins.
