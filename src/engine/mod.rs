@@ -661,10 +661,18 @@ impl Engine {
 
     fn on_connected(&mut self, node: usize, identity: NodeIdentity, now: Instant) {
         let received = self.parts.latest(now);
+        // Only Redis keeps shared settings. The other stores keep their locks across a restart.
+        let has_its_keys = self.parts.config.shared.is_none()
+            || identity.reload.is_some_and(|reload| reload.from_aof);
         let Parts { nodes, outbox, .. } = &mut self.parts;
         if nodes.on_connected(node, identity, outbox, now, received) {
             (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.parts));
             self.parts.proposals.clocks.forget(node);
+            if self.parts.quorum.nodes() == 1 && !has_its_keys {
+                for id in self.table.ids_where(|entry| entry.waiting.is_some()) {
+                    self.with_lock(id, now, |lock| lock.on_only_node_restarted(now));
+                }
+            }
         }
         self.evaluate_rounds(now);
     }

@@ -79,6 +79,7 @@ mod simultaneous_tries;
 mod single_client;
 mod slow_servers;
 mod stale_grant;
+mod standby;
 mod swarm;
 mod tickets;
 mod ticks;

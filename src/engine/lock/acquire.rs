@@ -137,6 +137,11 @@ impl LockContext<'_> {
             // The caller has left while the round was waiting in the scheduler.
             return self.parts.scheduler.skipped(JobClass::Calls);
         };
+        if let Some(until) = self.left_to_holder(now) {
+            self.parts.scheduler.skipped(JobClass::Calls);
+            self.answer_overdue(now);
+            return self.sleep_until(until);
+        }
         if first.spec.shared && !self.entry.is_reader {
             return self.start_reader(now);
         }

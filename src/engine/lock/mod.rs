@@ -18,8 +18,8 @@
 //! | [`hold`] | the grant | extensions, or a loss |
 //! | [`release`] | the end of a hold | a handover, or the deletion of the keys |
 //!
-//! [`shared`] and [`ticket`] add the special cases of readers and of leases that move between guards, and
-//! [`attempts`] that of callers with a limited number of attempts.
+//! [`shared`] and [`ticket`] add the special cases of readers and of leases that move between guards,
+//! [`attempts`] that of callers with a limited number of attempts, and [`restart`] that of a single node that lost its keys.
 
 use super::broken;
 use super::command::HoldId;
@@ -38,6 +38,7 @@ mod attempts;
 mod hold;
 mod queue;
 mod release;
+mod restart;
 mod shared;
 mod ticket;
 mod wait;

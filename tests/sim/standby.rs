@@ -1,0 +1,85 @@
+//! When the only node restarts empty, a waiter leaves the holder time to restore its key (P12).
+
+use std::time::Duration;
+
+use quorumlock::testing::world::{ProcessId, Task, World};
+use quorumlock::{AcquireError, Client, Guard};
+
+use crate::common::{JOB, acquire, connected, finish, ms, run, settings};
+
+const TTL: Duration = ms(10_000);
+
+/// The time between the start of the standby's wait and the node's crash.
+const BEFORE: Duration = ms(3_000);
+
+struct Scene {
+    world: World,
+    guard: Guard,
+    standby: (ProcessId, Client),
+    call: Task<Result<Guard, AcquireError>>,
+}
+
+/// Kills the node under a holder and a standby, which queues, subscribes or polls, depending on the seed.
+fn crash(seed: u64, wait: Duration) -> Scene {
+    let world = World::new(seed, 1, false);
+    let config = settings(&world, TTL)
+        .queue(seed % 3 != 1)
+        .plain_keys(seed % 3 == 2);
+    let [holder, standby] = [(); 2].map(|()| connected(&world, config.clone()));
+    let guard = acquire(&world, &holder);
+    let call = world.spawn(standby.0, standby.1.lock(JOB).wait(wait).acquire());
+    run(&world, BEFORE);
+    world.server(0).kill();
+    Scene {
+        world,
+        guard,
+        standby,
+        call,
+    }
+}
+
+fn restart_after(world: &World, outage: Duration) {
+    run(world, outage);
+    world.server(0).restart_empty();
+}
+
+#[test]
+fn holder_keeps_its_lock() {
+    for seed in 0..30 {
+        let Scene {
+            world, guard, call, ..
+        } = crash(seed, 6 * TTL);
+        restart_after(&world, world.span(ms(0), ms(4_000)));
+        run(&world, TTL);
+        assert!(guard.is_held() && !call.has_ended(), "seed {seed}");
+        drop(guard);
+        drop(finish(&world, &call, ms(600)).unwrap());
+    }
+}
+
+/// Reconnecting takes up to half a second. No lease can have survived the longer outage.
+#[test]
+fn standby_succeeds_a_dead_holder() {
+    for (outage, limit) in [(ms(1_000), ms(3_500)), (2 * TTL, ms(600))] {
+        let scene = crash(0, 6 * TTL);
+        scene.world.link(0, 0).swallow();
+        restart_after(&scene.world, outage);
+        drop(finish(&scene.world, &scene.call, limit).unwrap());
+    }
+}
+
+#[test]
+fn other_locks_and_the_last_try_are_not_delayed() {
+    let Scene {
+        world,
+        standby,
+        call,
+        guard: _guard,
+    } = crash(0, BEFORE + ms(2_000));
+    world.link(0, 0).swallow();
+    restart_after(&world, ms(1_000));
+    let other = world.spawn(standby.0, standby.1.lock("other").acquire());
+    run(&world, ms(600));
+    assert!(other.take().unwrap().is_ok() && !call.has_ended());
+    drop(finish(&world, &call, ms(410)).unwrap());
+}
