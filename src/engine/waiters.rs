@@ -31,6 +31,8 @@ pub(crate) struct Waiter {
     acquisition: Acquisition,
     /// The nodes that the caller's next round leaves out, because their silence has kept a split vote open (P34).
     pub(super) leaves_out: NodeSet,
+    /// Whether the caller has returned to the nodes' queue after its last try, which it does only once.
+    pub(super) has_had_last_turn: bool,
     /// Whether a timer is set for the caller's next attempt.
     has_attempt_timer: bool,
     pub(super) handle: WeakHandle,
@@ -65,6 +67,7 @@ impl Waiter {
             answer_by: now.after(answer_within),
             acquisition: Acquisition::default(),
             leaves_out: NodeSet::EMPTY,
+            has_had_last_turn: false,
             has_attempt_timer: false,
             handle: acquire.handle,
             reply: acquire.reply,

@@ -82,7 +82,7 @@ async fn play(seed: u64, fixture: &Fixture) {
     };
     program.round_trip = slowest;
     println!("seed {seed}: round trips of up to {slowest} ms");
-    if let Some(violation) = Judge::new(&program, &records, Vec::new()).verdict() {
+    if let Some(violation) = Judge::new(&program, &records, &[]).verdict() {
         records.iter().for_each(|record| println!("{record}"));
         panic!("seed {seed}, {:?}: {violation:?}", program.settings);
     }

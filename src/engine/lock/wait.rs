@@ -8,7 +8,7 @@
 
 use super::LockContext;
 use crate::clock::Instant;
-use crate::engine::entry::{Refusal, State};
+use crate::engine::entry::{PendingRound, Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
@@ -56,22 +56,35 @@ impl LockContext<'_> {
             self.set_overdue_timers();
             return self.sleep_until(rematch.start);
         }
-        // A caller that has waited does no worse than a single try, which passes the nodes' queue and resolves a split
-        // vote. So if its time has ended during a round that did less and found no holder, it still gets that try.
-        // The split comes first, because some nodes may have reserved the lock for this client's place in the queue.
-        let resolves_split = refusal.is_split() && !round.is_try() && self.has_last_try(now);
-        let passes_queue = round.respects_queue()
-            && refusal.shows_no_holder()
-            && self.first_is(|first| first.is_due_last_try(now));
-        if resolves_split || passes_queue {
-            if !resolves_split {
-                self.with_waiting(now, |waiting, _| waiting.on_no_holder());
-            }
+        if self.plan_last_try(&round, &refusal, now) {
             self.entry.refusal = Some(Box::new(refusal));
             self.set_overdue_timers();
             return self.schedule_round(now);
         }
         self.on_refused(refusal, now);
+    }
+
+    /// Decides whether a caller whose wait is over gets another round, because `round` has found no holder. Such a caller
+    /// does no worse than a single try, which resolves a split vote and does not wait for the nodes' queue.
+    fn plan_last_try(&mut self, round: &PendingRound, refusal: &Refusal, now: Instant) -> bool {
+        if refusal.is_split() && !round.is_try() && self.has_last_try(now) {
+            return true;
+        }
+        let is_due = |first: &Waiter| first.is_due_last_try(now) && !first.has_had_last_turn;
+        if !refusal.shows_no_holder() || !self.first_is(is_due) {
+            return false;
+        }
+        if round.respects_queue() {
+            self.with_waiting(now, |waiting, _| waiting.on_no_holder());
+            return true;
+        }
+        // The try has passed the queue, but the nodes may just have reserved the lock for this very client.
+        let has_turn = self.waiting().is_some_and(Waiting::return_for_turn);
+        let first = self.entry.queue.first();
+        if let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) {
+            first.has_had_last_turn = has_turn;
+        }
+        has_turn
     }
 
     /// Whether the next round decides the call of a caller whose wait is over.

@@ -228,6 +228,15 @@ impl Waiting {
         self.queue.on_refused(true, None);
     }
 
+    /// Returns whether a node has announced the client's turn. If so, the next round goes through the queue again.
+    pub(crate) fn return_for_turn(&mut self) -> bool {
+        let has_turn = self.queue.has_turn();
+        if has_turn {
+            self.queue.on_refused(false, None);
+        }
+        has_turn
+    }
+
     pub(crate) fn has_intent(&self) -> bool {
         self.has_intent
     }

@@ -127,6 +127,10 @@ impl QueuePlace {
         matches!(self.state, State::Entered(entry) if entry.saw_no_holder)
     }
 
+    pub(super) fn has_turn(&self) -> bool {
+        matches!(self.state, State::Entered(entry) if !entry.turns.is_empty())
+    }
+
     pub(super) fn next_peek(&self) -> Option<Instant> {
         match self.state {
             State::Entered(entry) => entry.peeks?.due(),

@@ -2,7 +2,7 @@
 
 use quorumlock::testing::world::World;
 
-use super::judge::{Judge, Violation};
+use super::judge::{Judge, Outage, Violation};
 use super::program::{Millis, Program, Record, duration, one_in, pick, up_to};
 use crate::common::{finish, ms, run};
 
@@ -11,14 +11,6 @@ pub const LEAD: Millis = 1_000;
 
 /// A time after the end of every program.
 pub const NEVER: Millis = 1_000_000;
-
-/// A node is down or hangs, and then returns with its data.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Outage {
-    pub from: Millis,
-    pub until: Millis,
-    pub hangs: bool,
-}
 
 /// The clocks of all nodes step forward.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -78,9 +70,7 @@ impl Case {
 
     /// Runs the case, and returns its first violation.
     pub fn verdict(&self) -> Option<(Violation, String)> {
-        let hangs = self.outages.iter().filter(|outage| outage.hangs);
-        let hangs = hangs.map(|outage| (outage.from, outage.until)).collect();
-        Judge::new(&self.program, &self.run(false), hangs).verdict()
+        Judge::new(&self.program, &self.run(false), &self.outages).verdict()
     }
 
     /// Runs the case. With `logged`, it prints the world's timeline.

@@ -11,6 +11,14 @@ use super::settings::Limits;
 /// The first and the last moment of a period.
 pub type Period = (Millis, Millis);
 
+/// A node is down or hangs, and then returns with its data.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Outage {
+    pub from: Millis,
+    pub until: Millis,
+    pub hangs: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Violation {
     /// A guard lost its lock before `max_hold`.
@@ -18,6 +26,8 @@ pub enum Violation {
     /// A call failed with another error than `Contended`, although a majority was healthy.
     Unavailable,
     FreeButRefused,
+    /// Several clients contended for a free lock, and none got it.
+    NoWinner,
     /// A call for a free lock did not begin with a try.
     NoFirstTry,
     FreeButWaiting,
@@ -34,25 +44,26 @@ pub struct Judge<'a> {
     records: &'a [Record],
     limits: Limits,
     round_trip: Millis,
-    /// The periods in which a node hangs.
-    hangs: Vec<Period>,
+    outages: &'a [Outage],
 }
 
 impl<'a> Judge<'a> {
-    pub fn new(program: &Program, records: &'a [Record], hangs: Vec<Period>) -> Self {
+    pub fn new(program: &Program, records: &'a [Record], outages: &'a [Outage]) -> Self {
         Judge {
             records,
             limits: program.settings.limits(),
             round_trip: program.round_trip,
-            hangs,
+            outages,
         }
     }
 
-    /// The first violation, with a description of the call that shows it.
+    /// The first violation, with a description of the call that shows it. `NoWinner` hides no other violation.
     pub fn verdict(&self) -> Option<(Violation, String)> {
-        self.records
+        let found = self
+            .records
             .iter()
-            .find_map(|me| Some((self.violation(me)?, me.to_string())))
+            .filter_map(|me| Some((self.violation(me)?, me.to_string())));
+        found.min_by_key(|(violation, _)| *violation == Violation::NoWinner)
     }
 
     fn violation(&self, me: &Record) -> Option<Violation> {
@@ -61,21 +72,19 @@ impl<'a> Judge<'a> {
         let (least, most) = self.limits.pauses;
         let attempts = self.limits.attempts;
         let patience = attempts.map_or(me.call.wait, |_| least.min(me.call.wait));
+        let refused_until =
+            |end| is_refused && self.is_free(me, (me.last_try() - margin, end + margin));
         let rules = [
             (Violation::Lost, self.is_lost_early(me)),
-            (
-                Violation::Unavailable,
-                me.error.as_ref().is_some_and(|error| !error.is_contended()),
-            ),
+            (Violation::Unavailable, self.has_wrong_error(me)),
             (
                 Violation::FreeButRefused,
-                is_refused && self.is_free(me, (me.end - margin, me.end + margin)),
+                refused_until(me.end) && !self.is_contest(me),
             ),
             (
                 Violation::NoFirstTry,
                 took > 2 * margin
-                    && !self.is_race(me)
-                    && !self.joins_pollers(me)
+                    && self.must_try_at_once(me)
                     && self.is_free(me, (at - margin, at + 2 * margin)),
             ),
             (Violation::FreeButWaiting, self.misses_a_chance(me)),
@@ -87,6 +96,10 @@ impl<'a> Judge<'a> {
                     .is_some_and(|attempts| took > most + attempts * margin + self.overtime(me)),
             ),
             (Violation::TooManyRounds, self.has_too_many_rounds(me)),
+            (
+                Violation::NoWinner,
+                refused_until(me.end) && !self.has_winner(me),
+            ),
         ];
         rules
             .into_iter()
@@ -94,9 +107,18 @@ impl<'a> Judge<'a> {
     }
 
     fn meets_a_hang(&self, me: &Record) -> bool {
-        self.hangs
+        let mut hangs = self.outages.iter().filter(|outage| outage.hangs);
+        hangs.any(|hang| overlap((hang.from, hang.until), me.period()))
+    }
+
+    /// A round can fail as unavailable if a node fails between its grant and the agreement on the fencing token (P9).
+    fn has_wrong_error(&self, me: &Record) -> bool {
+        let last_round = me.end - self.margin(me)..=me.end;
+        let is_excused = self
+            .outages
             .iter()
-            .any(|&hang| overlap(hang, (me.call.at, me.end)))
+            .any(|outage| last_round.contains(&outage.from));
+        !is_excused && me.error.as_ref().is_some_and(|error| !error.is_contended())
     }
 
     /// The few round trips by which a client's knowledge may lag. Beside a node that hangs, a split vote is known only
@@ -108,7 +130,11 @@ impl<'a> Judge<'a> {
 
     /// How long after the end of its wait a call may return.
     fn overtime(&self, me: &Record) -> Millis {
-        let last_try = if self.meets_a_hang(me) {
+        // Beside failed or distant nodes, a try or a very short wait may need several rounds against a rival (P34).
+        let is_hindered = self.outages.iter().any(|outage| outage.from <= me.end)
+            || self.margin(me) > self.limits.node_timeout / 3;
+        let is_short = me.call.wait < self.limits.node_timeout;
+        let last_try = if self.meets_a_hang(me) || is_hindered && is_short {
             2_000
         } else {
             self.limits.node_timeout
@@ -129,12 +155,56 @@ impl<'a> Judge<'a> {
             .any(|other| (other.call.at - me.call.at).abs() <= self.margin(me))
     }
 
-    /// A caller of a semaphore lines up behind the waiting callers of its client, instead of trying every permit.
-    fn joins_pollers(&self, me: &Record) -> bool {
-        let waits = |other: &Record| {
+    /// Whether another client asked at the same time as `me`, in their first rounds or in their last tries.
+    fn is_contest(&self, me: &Record) -> bool {
+        let margin = self.margin(me);
+        let mut rivals = self
+            .others(me)
+            .filter(|other| other.call.client != me.call.client);
+        rivals.any(|rival| {
+            (rival.call.at - me.call.at).abs() <= margin
+                || rival.error.is_some()
+                    && overlap(
+                        (rival.last_try(), rival.end),
+                        (me.last_try() - margin, me.end),
+                    )
+        })
+    }
+
+    /// The time that contenders may need to find a winner: a round that stays split, and another one (P34).
+    fn contest_time(&self) -> Millis {
+        2 * self.limits.node_timeout
+    }
+
+    /// Whether a call that was under way when `me` was refused has got the lock soon afterwards.
+    fn has_winner(&self, me: &Record) -> bool {
+        let soon = me.end..=me.end + self.contest_time();
+        let mut rivals = self
+            .others(me)
+            .filter(|rival| rival.call.at <= me.end && soon.contains(&rival.end));
+        rivals.any(|rival| me.call.kind.names().iter().any(|name| rival.holds(name)))
+    }
+
+    /// The calls of the same client that were waiting when `me` began.
+    fn ahead_of(&self, me: &Record) -> impl Iterator<Item = &Record> {
+        self.others(me).filter(|other| {
             other.call.client == me.call.client && (other.call.at..=other.end).contains(&me.call.at)
+        })
+    }
+
+    fn must_try_at_once(&self, me: &Record) -> bool {
+        // A caller of a semaphore lines up behind the waiting callers of its client, instead of trying every permit.
+        let lines_up =
+            me.call.kind == Kind::Permit && self.limits.polls && self.ahead_of(me).count() > 0;
+        // A client that has just released a lock leaves it to the waiters outside the queue for a moment (P33).
+        let lately = me.call.at - 250..=me.call.at;
+        let has_released = |other: &Record| {
+            other.call.client == me.call.client
+                && !other.held.is_empty()
+                && lately.contains(&other.until)
         };
-        me.call.kind == Kind::Permit && self.limits.polls && self.others(me).any(waits)
+        let yields = !self.limits.queues && self.others(me).any(has_released);
+        !self.is_race(me) && !lines_up && !yields
     }
 
     fn is_lost_early(&self, me: &Record) -> bool {
@@ -152,9 +222,14 @@ impl<'a> Judge<'a> {
         } else {
             100
         };
-        let idle = pause + 2 * self.margin(me);
+        let contest = if self.is_contest(me) {
+            self.contest_time()
+        } else {
+            0
+        };
+        let idle = pause + contest + 2 * self.margin(me);
         // The duration of the last try is judged by `overtime`.
-        let last_try = me.end.min(me.call.at + me.call.wait);
+        let last_try = me.last_try();
         if last_try - me.call.at <= idle {
             return false;
         }
@@ -175,7 +250,7 @@ impl<'a> Judge<'a> {
         let Some(attempt) = me.error.as_ref().and_then(|error| error.attempt()) else {
             return false;
         };
-        let meets = |other: &&Record| overlap((other.call.at, other.until), (me.call.at, me.end));
+        let meets = |other: &&Record| overlap((other.call.at, other.until), me.period());
         let rivals = self.others(me).filter(meets).count() as i64;
         let polls = 4 * (me.end - me.call.at) / self.limits.max_delay;
         i64::from(attempt.rounds()) > 13 + 3 * rivals + polls
@@ -201,6 +276,12 @@ impl<'a> Judge<'a> {
     fn obstacles(&self, me: &Record, name: &str) -> Vec<Period> {
         let mut periods = Vec::new();
         let i_read = me.call.kind == Kind::Reader;
+        // The callers of a client wait in order, so whatever blocks a reader also blocks the callers behind it.
+        let waits_as_reader = i_read
+            || name == "a"
+                && self
+                    .ahead_of(me)
+                    .any(|other| other.call.kind == Kind::Reader);
         for rival in self.others(me) {
             let (call, end) = (rival.call, rival.end);
             if !call.kind.names().contains(&name) || i_read && call.kind == Kind::Reader {
@@ -214,7 +295,7 @@ impl<'a> Judge<'a> {
             // A waiting set holds the locks whose names sort earlier (P15), and a waiting writer blocks new readers (P20).
             let is_set = call.kind == Kind::Set;
             if is_set && name == "a" && self.meets_holder(rival, "b")
-                || i_read && self.meets_holder(rival, "a")
+                || waits_as_reader && call.kind != Kind::Reader && self.meets_holder(rival, "a")
             {
                 periods.push((call.at, end));
             }

@@ -5,12 +5,14 @@
 //! runs the same programs on real servers.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use quorumlock::Config;
 use quorumlock::testing::world::World;
 
 use crate::seeds::{self, Tally};
 use case::Case;
+use judge::Violation;
 
 mod case;
 mod judge;
@@ -36,11 +38,20 @@ const IRRELEVANT: &[(&str, &str)] = &[
     ),
 ];
 
-fn check(dice: &World) -> Result<Tally, String> {
+/// P34 lists the rare ways in which a contest can end without a winner. At most one program in this many may show one.
+const PROGRAMS_PER_STALEMATE: u64 = 1_000;
+
+/// Runs one program, and counts it in `stalemates` if a contest has no winner.
+fn check(dice: &World, stalemates: &AtomicU64) -> Result<Tally, String> {
     let case = Case::draw(dice);
     let Some((violation, call)) = case.verdict() else {
         return Ok(Tally::default());
     };
+    if violation == Violation::NoWinner && !seeds::is_replay() {
+        println!("no winner: {call}");
+        stalemates.fetch_add(1, Relaxed);
+        return Ok(Tally::default());
+    }
     if seeds::is_replay() {
         let small = case.shrink(violation);
         for record in small.run(true) {
@@ -54,7 +65,11 @@ fn check(dice: &World) -> Result<Tally, String> {
 #[test]
 fn random_programs_keep_the_rules() {
     let dice = |seed, _| World::new(seed, 1, false);
-    seeds::all_pass("refusals::random", seeds::count(40, 20_000), dice, check);
+    let (count, stalemates) = (seeds::count(40, 20_000), AtomicU64::new(0));
+    seeds::all_pass("refusals::random", count, dice, |dice| {
+        check(dice, &stalemates)
+    });
+    assert!(stalemates.into_inner() <= count.div_ceil(PROGRAMS_PER_STALEMATE));
 }
 
 #[test]

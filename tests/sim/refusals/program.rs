@@ -133,6 +133,16 @@ impl Call {
 }
 
 impl Record {
+    /// From the call's start to its end.
+    pub fn period(&self) -> (Millis, Millis) {
+        (self.call.at, self.end)
+    }
+
+    /// When the wait ended, or the call if that was earlier.
+    pub fn last_try(&self) -> Millis {
+        self.end.min(self.call.at + self.call.wait)
+    }
+
     pub fn holds(&self, name: &str) -> bool {
         self.held.iter().any(|held| held == name)
     }

@@ -1,6 +1,7 @@
 //! Programs that the generator draws too rarely for a short sample, or not at all.
 
-use super::case::{Case, LEAD, NEVER, Outage};
+use super::case::{Case, LEAD, NEVER};
+use super::judge::Outage;
 use super::program::{Call, Kind, Millis, Program};
 use super::settings::Settings;
 
@@ -140,4 +141,15 @@ fn short_waits_have_a_winner() {
             assert_passes(races((5, 2), &[kind; 4], wait), 4);
         }
     }
+}
+
+/// The clients have just taken turns, so their race goes through the nodes' queue.
+#[test]
+fn short_waits_in_the_queue_have_a_winner() {
+    let mut calls = blocked(Kind::Writer, 50);
+    for client in 1..3 {
+        calls.push(call(client, Kind::Writer, 10, 5_000, 0));
+        calls.push(call(client, Kind::Writer, 200, 2, 50));
+    }
+    assert_passes(case((2, 0), &[], calls), 40);
 }

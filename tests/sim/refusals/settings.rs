@@ -40,6 +40,8 @@ pub struct Limits {
     pub pauses: (Millis, Millis),
     /// Whether waiters poll, instead of being woken by a release.
     pub polls: bool,
+    /// Whether waiters take turns in the nodes' queue.
+    pub queues: bool,
 }
 
 impl Settings {
@@ -74,13 +76,15 @@ impl Settings {
             "equal" => most / 2,
             _ => 0,
         };
+        let polls = attempts.is_some() || text("plain_keys") == "true";
         Limits {
             node_timeout: millis("node_timeout").unwrap(),
             max_hold: millis("max_hold"),
             attempts,
             max_delay,
             pauses: (least, most),
-            polls: attempts.is_some() || text("plain_keys") == "true",
+            polls,
+            queues: !polls && text("queue") == "true",
         }
     }
 }
