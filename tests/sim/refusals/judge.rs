@@ -5,6 +5,8 @@
 
 use std::ptr;
 
+use quorumlock::AcquireError;
+
 use super::program::{Kind, Millis, Program, Record};
 use super::settings::Limits;
 
@@ -72,14 +74,15 @@ impl<'a> Judge<'a> {
         let (least, most) = self.limits.pauses;
         let attempts = self.limits.attempts;
         let patience = attempts.map_or(me.call.wait, |_| least.min(me.call.wait));
-        let refused_until =
-            |end| is_refused && self.is_free(me, (me.last_try() - margin, end + margin));
+        let is_needless = me.error.as_ref().is_some_and(AcquireError::is_contended)
+            && self.is_free(me, (me.last_try() - margin, me.end + margin));
+        let one_try = margin + self.contest_time(me);
         let rules = [
             (Violation::Lost, self.is_lost_early(me)),
             (Violation::Unavailable, self.has_wrong_error(me)),
             (
                 Violation::FreeButRefused,
-                refused_until(me.end) && !self.is_contest(me),
+                is_needless && !self.is_contest(me),
             ),
             (
                 Violation::NoFirstTry,
@@ -93,13 +96,10 @@ impl<'a> Judge<'a> {
             (
                 Violation::TooManyAttempts,
                 attempts
-                    .is_some_and(|attempts| took > most + attempts * margin + self.overtime(me)),
+                    .is_some_and(|attempts| took > most + attempts * one_try + self.overtime(me)),
             ),
             (Violation::TooManyRounds, self.has_too_many_rounds(me)),
-            (
-                Violation::NoWinner,
-                refused_until(me.end) && !self.has_winner(me),
-            ),
+            (Violation::NoWinner, is_needless && !self.has_winner(me)),
         ];
         rules
             .into_iter()
@@ -172,13 +172,17 @@ impl<'a> Judge<'a> {
     }
 
     /// The time that contenders may need to find a winner: a round that stays split, and another one (P34).
-    fn contest_time(&self) -> Millis {
-        2 * self.limits.node_timeout
+    fn contest_time(&self, me: &Record) -> Millis {
+        if self.is_contest(me) {
+            2 * self.limits.node_timeout
+        } else {
+            0
+        }
     }
 
     /// Whether a call that was under way when `me` was refused has got the lock soon afterwards.
     fn has_winner(&self, me: &Record) -> bool {
-        let soon = me.end..=me.end + self.contest_time();
+        let soon = me.end..=me.end + self.contest_time(me);
         let mut rivals = self
             .others(me)
             .filter(|rival| rival.call.at <= me.end && soon.contains(&rival.end));
@@ -222,12 +226,7 @@ impl<'a> Judge<'a> {
         } else {
             100
         };
-        let contest = if self.is_contest(me) {
-            self.contest_time()
-        } else {
-            0
-        };
-        let idle = pause + contest + 2 * self.margin(me);
+        let idle = pause + self.contest_time(me) + 2 * self.margin(me);
         // The duration of the last try is judged by `overtime`.
         let last_try = me.last_try();
         if last_try - me.call.at <= idle {

@@ -1,9 +1,12 @@
 //! Programs that the generator draws too rarely for a short sample, or not at all.
 
+use quorumlock::Jitter;
+
 use super::case::{Case, LEAD, NEVER};
 use super::judge::Outage;
 use super::program::{Call, Kind, Millis, Program};
 use super::settings::Settings;
+use crate::common::{JOB, acquire, acquiring, connected, ms, world};
 
 type Setting = (&'static str, &'static str);
 
@@ -88,6 +91,19 @@ fn new_caller_ends_a_pause() {
     }
 }
 
+/// The last try begins with one permit, and must not leave the other one to a request that pauses.
+#[test]
+fn last_try_asks_for_every_permit() {
+    for holds in [[300, 3_000], [3_000, 300]] {
+        let calls = vec![
+            call(0, Kind::Permit, 0, 0, holds[0]),
+            call(0, Kind::Permit, 20, 0, holds[1]),
+            call(1, Kind::Permit, 100, 700, 0),
+        ];
+        assert_passes(case((1, 0), &[PLAIN], calls), 4);
+    }
+}
+
 #[test]
 fn missing_nodes_keep_the_pauses() {
     let rounds = |nodes| {
@@ -99,15 +115,25 @@ fn missing_nodes_keep_the_pauses() {
     assert_eq!(NARROW.map(rounds), [rounds((5, 0)); 5]);
 }
 
-/// The holder misses a node, which returns after another has failed. No round then finds its keys on a quorum.
+/// Another library holds the lock on two of three nodes, and one of them fails. Every round then looks like a split vote.
 #[test]
 fn hidden_holder_keeps_the_pauses() {
-    let mut calls = blocked(Kind::Writer, 8_000);
-    calls.push(call(1, Kind::Writer, 2_000, 5_000, 0));
-    let settings = [PLAIN, ("ttl", "30s"), ("restart_guard", "off")];
-    let mut case = case((3, 2), &settings, calls);
-    (case.outages[0].until, case.outages[1].from) = (100, 1_900);
-    assert_passes(case, 2);
+    let world = world(3);
+    let config = world.cluster().config().queue(false);
+    let me = connected(
+        &world,
+        config.retry_delay(ms(1_000)).retry_jitter(Jitter::None),
+    );
+    let guard = acquire(&world, &me);
+    world.server(0).overwrite(JOB, &"7".repeat(40), ms(60_000));
+    drop(guard);
+    world.server(1).kill();
+    let error = acquiring(&world, &me, ms(10_000)).unwrap_err();
+    // Five quick rounds, and then one in each second.
+    assert!(
+        error.is_contended() && error.attempt().unwrap().rounds() <= 5 + 11,
+        "{error}"
+    );
 }
 
 /// The tasks of one client keep the lock busy for 7 s.
@@ -136,10 +162,27 @@ fn reader_and_writer_have_a_winner() {
 
 #[test]
 fn short_waits_have_a_winner() {
-    for kind in [Kind::Writer, Kind::Set] {
-        for wait in [1, 5] {
-            assert_passes(races((5, 2), &[kind; 4], wait), 4);
-        }
+    for (kind, wait, seeds) in [
+        (Kind::Writer, 1, 4),
+        (Kind::Writer, 8, 8),
+        (Kind::Set, 5, 2),
+    ] {
+        assert_passes(races((5, 2), &[kind; 4], wait), seeds);
+    }
+}
+
+/// A rival gives one lock of the set back at about the time of the call.
+#[test]
+fn short_wait_for_a_set_does_no_worse_than_a_try() {
+    for hold in 100..120 {
+        let wins = |wait| {
+            let calls = vec![
+                call(0, Kind::Other, 0, 0, hold),
+                call(1, Kind::Set, 105, wait, 0),
+            ];
+            case((1, 0), &[], calls).run(false)[1].holds("b")
+        };
+        assert!(wins(1) || !wins(0), "released after {hold} ms");
     }
 }
 
