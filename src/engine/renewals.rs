@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::broken;
 use super::command::{AcquireKind, Renew};
-use super::entry::{Decision, PendingRound};
+use super::entry::{Contention, Decision, PendingRound, RoundRequest};
 use super::id::LockId;
 use super::nodes::{Availability, Capability};
 use super::parts::Parts;
@@ -59,15 +59,15 @@ impl Renewals {
     fn send(&mut self, mut call: Renew, parts: &mut Parts, now: Instant) {
         // No holder gets the fencing token, so the round need not check it against the registers.
         call.secret.is_verified = true;
-        let request = (
-            call.spec.clone(),
-            AcquireKind::Adopt(Arc::new(call.secret)),
-            true,
-        );
+        let request = RoundRequest {
+            spec: call.spec.clone(),
+            kind: AcquireKind::Adopt(Arc::new(call.secret)),
+            is_try: true,
+        };
         let Some(mut round) = PendingRound::new(LockId::NONE, request, parts, now) else {
             return broken("a ticket brings its owner token");
         };
-        round.send((false, false), None, parts, now);
+        round.send(Contention::default(), parts, now);
         let id = round.id();
         self.timeouts.insert((round.expires(), id));
         self.rounds.insert(id, (call, round));

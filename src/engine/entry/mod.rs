@@ -25,7 +25,7 @@ pub(super) use join::JoinStep;
 pub(super) use lease::{Lease, LeaseRequest};
 pub(super) use refusal::Refusal;
 pub(super) use release::ReleaseRound;
-pub(super) use round::{Decision, PendingRound};
+pub(super) use round::{Contention, Decision, PendingRound, RoundRequest};
 
 /// What a client knows about one lock that it wants or holds.
 ///

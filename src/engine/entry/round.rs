@@ -52,6 +52,25 @@ enum Goal {
     Attach(Option<TicketCheck>),
 }
 
+/// What a caller wants from a round.
+pub(crate) struct RoundRequest {
+    pub(crate) spec: Spec,
+    pub(crate) kind: AcquireKind,
+    /// Whether a caller will not wait for another round, so that this one has to resolve a split vote (P34).
+    pub(crate) is_try: bool,
+}
+
+/// How a round treats other clients. By default it expects none.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Contention {
+    /// Whether other clients are known to want the lock.
+    pub(crate) is_expected: bool,
+    /// Whether the store should refuse a round without a `place` while other clients wait in its queue.
+    pub(crate) yields: bool,
+    /// The place that the round requests in the nodes' queue.
+    pub(crate) place: Option<Place>,
+}
+
 /// The result of a round so far.
 pub(crate) enum Decision {
     Pending,
@@ -68,7 +87,7 @@ impl PendingRound {
     /// Prepares a round for a caller. Returns `None` if there is no randomness for an owner token.
     pub(crate) fn new(
         lock: LockId,
-        (spec, kind, is_try): (Spec, AcquireKind, bool),
+        RoundRequest { spec, kind, is_try }: RoundRequest,
         parts: &mut Parts,
         now: Instant,
     ) -> Option<Box<Self>> {
@@ -134,23 +153,17 @@ impl PendingRound {
         Fault::new(FaultKind::Timeout, format!("no answer within {limit} ms"))
     }
 
-    /// Sends the request to every usable node. `contended` says that other clients may want the lock.
-    pub(crate) fn send(
-        &mut self,
-        (contended, yields): (bool, bool),
-        place: Option<Place>,
-        parts: &mut Parts,
-        now: Instant,
-    ) {
+    /// Sends the request to every usable node.
+    pub(crate) fn send(&mut self, contention: Contention, parts: &mut Parts, now: Instant) {
         if let Goal::Grant(bid) = &mut self.goal {
-            (bid.place, bid.yields) = (place, yields);
+            (bid.place, bid.yields) = (contention.place, contention.yields);
         }
         for node in parts.quorum.all().minus(self.tally.answered()).iter() {
             if let Some(fault) = parts.nodes.skip_reason(node, now) {
                 self.count(node, Reply::NotSent(fault), parts);
             } else {
                 self.tally.sent(node);
-                self.request(node, contended, parts, now);
+                self.request(node, contention.is_expected, parts, now);
                 self.read_register(node, parts);
             }
         }

@@ -13,12 +13,15 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{Acquire, Acquired};
-use crate::engine::entry::{Decision, Lease, PendingRound, Refusal, State};
+use crate::engine::entry::{
+    Contention, Decision, Lease, PendingRound, Refusal, RoundRequest, State,
+};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
 use crate::engine::parts::Due;
 use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::waiters::{Position, Unqueued, Waiter};
+use crate::engine::waiting::Granted;
 use crate::engine::wake::answer;
 use crate::error::Vote;
 use crate::proto::FaultKind;
@@ -145,11 +148,11 @@ impl LockContext<'_> {
         if first.spec.shared && !self.entry.is_reader {
             return self.start_reader(now);
         }
-        let request = (
-            first.spec.clone(),
-            first.kind.clone(),
-            !first.is_patient(now) || self.has_last_try(now),
-        );
+        let request = RoundRequest {
+            spec: first.spec.clone(),
+            kind: first.kind.clone(),
+            is_try: !first.is_patient(now) || self.has_last_try(now),
+        };
         let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
             self.parts.scheduler.skipped(JobClass::Calls);
             let vote = |_| Vote::Failed(FaultKind::Randomness.into());
@@ -161,7 +164,11 @@ impl LockContext<'_> {
         if is_duplicate {
             round.refuse(self.parts.quorum);
         } else {
-            let yields = self.yields_to_queue(now);
+            let contention = Contention {
+                is_expected: contended,
+                yields: self.yields_to_queue(now),
+                place,
+            };
             let first = self.entry.queue.first();
             if let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) {
                 round.leave_out(
@@ -169,7 +176,7 @@ impl LockContext<'_> {
                     self.parts,
                 );
             }
-            round.send((contended, yields), place, self.parts, now);
+            round.send(contention, self.parts, now);
         }
         if let (Some(_), Some(waiting)) = (round.place(), self.waiting()) {
             waiting.on_round_sent(round.id(), round.tally().rollback_nodes());
@@ -247,11 +254,12 @@ impl LockContext<'_> {
         }
         self.entry.state = State::Held(lease);
         self.entry.refusal = None;
-        let is_reader = self.entry.is_reader;
-        let queued_on = round.place().map(|_| round.queued_on());
-        self.with_waiting(now, |waiting, env| {
-            waiting.on_granted(queued_on, (had_to_wait, is_reader), env);
-        });
+        let granted = Granted {
+            queued_on: round.place().map(|_| round.queued_on()),
+            had_to_wait,
+            is_reader: self.entry.is_reader,
+        };
+        self.with_waiting(now, |waiting, env| waiting.on_granted(granted, env));
         self.deliver(round.tally().granted().len(), now);
         self.answer_overdue(now);
         self.resume_queue(now);

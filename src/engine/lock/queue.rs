@@ -15,7 +15,7 @@ use crate::clock::Instant;
 use crate::engine::entry::{PendingRound, State};
 use crate::engine::parts::Parts;
 use crate::engine::waiters::Waiter;
-use crate::engine::waiting::{Env, QueueAccess, Request, Sleeper, Step, Waiting};
+use crate::engine::waiting::{Caller, Env, QueueAccess, Request, Sleeper, Step, Waiting};
 use crate::proto::queue::{MIN_WAIT_TO_YIELD, Place, QueueMessage, QueueOp};
 use crate::proto::{Notification, Op, Reply, RequestId};
 use crate::quorum::{NodeSet, Shortfall, check_interval};
@@ -106,7 +106,11 @@ impl LockContext<'_> {
         let waiting = main.waiting.as_deref_mut()?;
         let first = parts.waiters.get(first).filter(|it| !it.has_ticket())?;
         let client = parts.inbox.as_ref()?.client()?;
-        let kind = (first.is_patient(now), first.spec.shared);
+        let caller = Caller {
+            entered: first.entered,
+            is_patient: first.is_patient(now),
+            is_reader: first.spec.shared,
+        };
         let standby = first.standby(&parts.config, now);
         let longest_check = standby.check_interval(u32::MAX);
         let keep = check_interval(first.spec.terms.timing.ttl()).max(longest_check) * 2
@@ -116,7 +120,7 @@ impl LockContext<'_> {
         Some(Place {
             client,
             saw_no_holder,
-            rank: waiting.rank_for_round(first.entered, kind, rtt, |at| rank_time(parts, at))?,
+            rank: waiting.rank_for_round(caller, rtt, |at| rank_time(parts, at))?,
             keep_millis: keep.as_millis() as u64,
         })
     }
@@ -172,7 +176,7 @@ impl LockContext<'_> {
         let is_held = self.entry.lease().is_some();
         if self.entry.waiting.is_some() {
             self.deliver_message(now, |waiting, sleeper, env| {
-                waiting.on_queue_message(node, message, (sleeper, is_held), env)
+                waiting.on_queue_message(node, message, sleeper, is_held, env)
             });
         } else if message.is_turn() && !is_held {
             // This client no longer waits for the lock, but the node still had it in the queue. Leaving the queue

@@ -124,6 +124,27 @@ impl<'a> Env<'a> {
     }
 }
 
+/// The caller for which a round starts.
+#[derive(Clone, Copy)]
+pub(crate) struct Caller {
+    /// When the caller began to wait.
+    pub(crate) entered: Instant,
+    /// Whether the caller may wait for a notification after this round.
+    pub(crate) is_patient: bool,
+    pub(crate) is_reader: bool,
+}
+
+/// A round that was granted.
+#[derive(Clone, Copy)]
+pub(crate) struct Granted {
+    /// The nodes that refused the round and so still have the client in their queue, or `None` if the round bypassed
+    /// the queue.
+    pub(crate) queued_on: Option<NodeSet>,
+    /// Whether an earlier round of the same caller has failed.
+    pub(crate) had_to_wait: bool,
+    pub(crate) is_reader: bool,
+}
+
 /// A failed round.
 #[derive(Clone, Copy)]
 pub(crate) struct Refused {
@@ -271,23 +292,23 @@ impl Waiting {
         self.is_subscribed || self.has_rivals() || self.queue.is_used()
     }
 
-    /// Returns the rank, which is the sort key in the nodes' queue, for the round of a caller that has waited since
-    /// `entered`. Returns `None` if the round bypasses the queue. A single try does not enter the queue, but a caller
+    /// Returns the rank, which is the sort key in the nodes' queue, for the round of `caller`.
+    /// Returns `None` if the round bypasses the queue. A single try does not enter the queue, but a caller
     /// that is already queued keeps its place for the last round at its deadline. If it has seen the lock without a
     /// holder, that round is a single try, so that the caller does not time out behind clients that have stopped.
     pub(crate) fn rank_for_round(
         &mut self,
-        entered: Instant,
-        (is_patient, is_reader): (bool, bool),
+        caller: Caller,
         rtt: Duration,
         node_micros: impl FnOnce(Instant) -> Option<u64>,
     ) -> Option<u64> {
         let keeps_place = self.has_place() && !self.saw_no_holder();
-        if !self.queue.is_used() || !(is_patient || keeps_place) {
+        if !self.queue.is_used() || !(caller.is_patient || keeps_place) {
             return None;
         }
         self.keep();
-        self.queue.rank(entered, is_reader, rtt, node_micros)
+        self.queue
+            .rank(caller.entered, caller.is_reader, rtt, node_micros)
     }
 
     /// Records that a round that goes through the nodes' queue was sent to the nodes in `asked`.
@@ -319,16 +340,10 @@ impl Waiting {
         self.notifications.refused(node);
     }
 
-    /// Records that a round was granted. `queued_on` is `None` if the round bypassed the nodes' queue. Otherwise it has
-    /// the nodes that refused the round and so still have the client in their queue.
-    pub(crate) fn on_granted(
-        &mut self,
-        queued_on: Option<NodeSet>,
-        (had_to_wait, is_reader): (bool, bool),
-        env: &mut Env<'_>,
-    ) {
+    /// Records that a round was granted.
+    pub(crate) fn on_granted(&mut self, granted: Granted, env: &mut Env<'_>) {
         self.rivals.on_race_won();
-        if is_reader {
+        if granted.is_reader {
             self.reader_admitted = env.now;
         } else {
             // The client's other callers wait for a holder in this client from here on, so they need no notifications
@@ -336,12 +351,13 @@ impl Waiting {
             self.idle_since = env.now;
             self.clear_intent(false, env);
         }
-        let Some(queued_on) = queued_on else {
+        let Some(queued_on) = granted.queued_on else {
             return self.leave_queue(env);
         };
         // While a reader holds the lock, other callers of this client may still need the nodes' queue, so it stays in
         // use.
-        self.queue.on_granted(had_to_wait || is_reader);
+        self.queue
+            .on_granted(granted.had_to_wait || granted.is_reader);
         env.requests.push(Request::Leave(queued_on));
         self.unsubscribe(env);
     }
@@ -496,7 +512,8 @@ impl Waiting {
         &mut self,
         node: usize,
         message: QueueMessage,
-        (sleeper, is_held): (Option<Sleeper>, bool),
+        sleeper: Option<Sleeper>,
+        is_held: bool,
         env: &mut Env<'_>,
     ) -> Option<Step> {
         if self.queue.is_stale(node) {

@@ -272,8 +272,14 @@ impl Client {
 
     fn ask(&mut self, now: Instant) {
         self.waiting.on_round_start(ContenderId::MAX);
-        let rank =
-            (self.waiting).rank_for_round(now, (true, false), RTT, |_| Some(self.arrival << 8));
+        let caller = Caller {
+            entered: now,
+            is_patient: true,
+            is_reader: false,
+        };
+        let rank = self
+            .waiting
+            .rank_for_round(caller, RTT, |_| Some(self.arrival << 8));
         if rank.is_some() {
             self.waiting.on_round_sent(1, NodeSet::first(1));
         }
@@ -287,7 +293,7 @@ impl Client {
         let is_held = self.phase == Phase::Holding;
         let queue_message = |client: &mut Client, message| {
             client.run(now, |waiting, sleeper, env| {
-                waiting.on_queue_message(0, message, (sleeper, is_held), env)
+                waiting.on_queue_message(0, message, sleeper, is_held, env)
             });
         };
         let notification = |client: &mut Client, it| {
@@ -300,7 +306,12 @@ impl Client {
                 self.phase = Phase::Holding;
                 self.run(now, |waiting, _, env| {
                     waiting.on_reply(0, 1, false, env);
-                    waiting.on_granted(is_ranked.then_some(NodeSet::EMPTY), (true, false), env);
+                    let granted = Granted {
+                        queued_on: is_ranked.then_some(NodeSet::EMPTY),
+                        had_to_wait: true,
+                        is_reader: false,
+                    };
+                    waiting.on_granted(granted, env);
                     None
                 });
             }
