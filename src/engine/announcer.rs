@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::common::CommonState;
 use super::id::LockId;
 use super::log_event::LogEvent;
-use super::parts::Parts;
 use crate::clock::Instant;
 use crate::proto::shared_settings::{NodeView, SharedSettings};
 use crate::proto::{AdminOp, AdminReply, Event, Op, Reply, RequestId};
@@ -51,18 +51,24 @@ impl Announcer {
         }
     }
 
-    pub(super) fn send_if_due(&mut self, parts: &mut Parts) {
+    pub(super) fn send_if_due(&mut self, common: &mut CommonState) {
         if !std::mem::take(&mut self.is_due) {
             return;
         }
         let announcement = Arc::new(self.settings.announcement());
         let op = Op::Admin(AdminOp::Settings(Some(announcement)));
         let nodes = (0..self.connected.len()).filter(|&node| self.connected[node].is_some());
-        self.request = Some(parts.outbox.request(nodes.collect(), LockId::NONE, &op));
+        self.request = Some(common.outbox.request(nodes.collect(), LockId::NONE, &op));
         self.views.fill(NodeView::default());
     }
 
-    pub(super) fn on_event(&mut self, node: usize, event: &Event, parts: &mut Parts, now: Instant) {
+    pub(super) fn on_event(
+        &mut self,
+        node: usize,
+        event: &Event,
+        common: &mut CommonState,
+        now: Instant,
+    ) {
         match event {
             Event::Ready(identity) => {
                 self.connected[node] = Some((now, identity.data_age));
@@ -88,20 +94,20 @@ impl Announcer {
                     self.views[node] = NodeView {
                         entries: Some(entries.clone()),
                         data_age: age.saturating_add(now.since(at)),
-                        has_vote: parts.nodes.voters(now).contains(node),
+                        has_vote: common.nodes.voters(now).contains(node),
                     };
-                    self.warn(parts);
+                    self.warn(common);
                 }
             }
             _ => {}
         }
     }
 
-    fn warn(&mut self, parts: &mut Parts) {
+    fn warn(&mut self, common: &mut CommonState) {
         for found in self.settings.disagreements(&self.views) {
             if found.is_dangerous && !self.reported.contains(&found.setting) {
                 self.reported.push(found.setting);
-                parts.outbox.log(LogEvent::Disagreement(Box::new(found)));
+                common.outbox.log(LogEvent::Disagreement(Box::new(found)));
             }
         }
     }

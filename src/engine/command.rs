@@ -168,7 +168,7 @@ pub(crate) struct Renew {
 pub(crate) enum AcquireKind {
     Single,
     /// The caller has a ticket, and attaches the existing lease that the ticket names.
-    Adopt(Arc<Secret>),
+    Attach(Arc<Secret>),
     /// The caller acquires one lock of a set. The owner tokens of a set share a prefix, which ranks the contenders in a
     /// split vote, so the same contender wins in each lock of the set.
     All(Arc<Head>),
@@ -178,9 +178,9 @@ pub(crate) enum AcquireKind {
 }
 
 impl AcquireKind {
-    pub(super) fn adopts(&self) -> Option<&Secret> {
+    pub(super) fn ticket(&self) -> Option<&Secret> {
         match self {
-            AcquireKind::Adopt(secret) => Some(secret),
+            AcquireKind::Attach(secret) => Some(secret),
             _ => None,
         }
     }

@@ -44,6 +44,7 @@ use crate::quorum::clock_rate::Reading;
 mod alarms;
 mod announcer;
 mod command;
+mod common;
 mod entry;
 mod hold;
 mod id;
@@ -54,7 +55,6 @@ mod log_event;
 mod meters;
 mod nodes;
 mod outbox;
-mod parts;
 mod pools;
 mod renewals;
 mod reporter;
@@ -74,6 +74,8 @@ pub(crate) use command::{
     Acquire, AcquireKind, Acquired, Claim, Command, Handle, Renew, Secret, WeakClaim, WeakHandle,
 };
 use command::{ExtendReply, HoldId};
+pub(crate) use common::Random;
+use common::{CommonState, Due};
 use entry::{LockEntry, State};
 pub(crate) use hold::Hold;
 use id::LockId;
@@ -85,8 +87,6 @@ pub(crate) use meters::Meters;
 pub(crate) use meters::{Ended, Meter};
 use nodes::ConnectionState::{Connecting, Down, Ready, Silent};
 use nodes::{Availability, ConnectionState};
-pub(crate) use parts::Random;
-use parts::{Due, Parts};
 pub(crate) use pools::Demand;
 use renewals::Renewals;
 use reporter::Reporter;
@@ -116,7 +116,7 @@ pub(crate) struct Engine {
     /// Whether new rounds wait, because their replies would be held back for probes (P31).
     pub(crate) awaits_probes: bool,
     /// Declared last, so that `close` returns only after everything else has been dropped.
-    parts: Parts,
+    common: CommonState,
 }
 
 impl Engine {
@@ -131,7 +131,7 @@ impl Engine {
             announcer: config.shared.clone().map(Announcer::new),
             reporter: config.reporter.clone().map(Reporter::new),
             awaits_probes: false,
-            parts: Parts::new(config, clock, random),
+            common: CommonState::new(config, clock, random),
         }
     }
 
@@ -190,8 +190,8 @@ impl Engine {
                 lock.on_deleted(|own| own.head() == owner.head, now);
             }),
             Command::Alarm { at, reply } => self.alarms.set(at, reply),
-            Command::Watch(signal) => self.watchers.add(signal, &mut self.parts),
-            Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.parts),
+            Command::Watch(signal) => self.watchers.add(signal, &mut self.common),
+            Command::Unwatch(signal) => self.watchers.remove(&signal, &mut self.common),
             // The hub passes this on to the connections, so the engine has nothing to do.
             Command::Prepare => {}
             Command::Nodes(reply) => answer(reply, self.statuses(now)),
@@ -200,7 +200,7 @@ impl Engine {
                 admin_op,
                 reply,
             } => self.query(node, admin_op, reply, now),
-            Command::AwaitReleases(reply) => self.parts.shutdown.watch(reply),
+            Command::AwaitReleases(reply) => self.common.shutdown.watch(reply),
             Command::Close(reply) => self.close(reply, now),
         }
     }
@@ -209,10 +209,10 @@ impl Engine {
     pub(crate) fn event(&mut self, node: usize, event: Event, now: Instant) {
         self.watchers.on_event(node, &event);
         if let Some(reporter) = &mut self.reporter {
-            reporter.on_event(node, &event, &mut self.table, &self.parts, now);
+            reporter.on_event(node, &event, &mut self.table, &self.common, now);
         }
         if let Some(announcer) = &mut self.announcer {
-            announcer.on_event(node, &event, &mut self.parts, now);
+            announcer.on_event(node, &event, &mut self.common, now);
         }
         match event {
             Event::Reply { id, reply } => self.on_reply(node, id, reply, now),
@@ -225,8 +225,8 @@ impl Engine {
             }
             Event::Time { sent, time } => self.on_node_time(node, time, sent, now),
             Event::Wiped => self.on_data_loss(node, now),
-            Event::Primary(primary) => self.parts.nodes.set_primary(node, primary),
-            Event::Stalled => self.parts.nodes.on_stalled(node),
+            Event::Primary(primary) => self.common.nodes.set_primary(node, primary),
+            Event::Stalled => self.common.nodes.on_stalled(node),
             Event::Ready(identity) => self.change_link(node, Ready, Some(*identity), now),
             Event::Responsive => self.change_link(node, Ready, None, now),
             Event::Silent => self.change_link(node, Silent, None, now),
@@ -239,14 +239,14 @@ impl Engine {
     /// Starts scheduled work, as far as the nodes have capacity. Returns whether there are requests to send.
     pub(crate) fn begin(&mut self, now: Instant) -> bool {
         loop {
-            let mut capability = self.parts.nodes.capability(now);
+            let mut capability = self.common.nodes.capability(now);
             capability.grant &= !self.awaits_probes && !self.awaits_clock(now);
             self.renewals
-                .start(capability, self.awaits_probes, &mut self.parts, now);
-            let Some(job) = self.parts.scheduler.next(capability, now) else {
+                .start(capability, self.awaits_probes, &mut self.common, now);
+            let Some(job) = self.common.scheduler.next(capability, now) else {
                 break;
             };
-            self.parts.nodes.record_founders(&mut self.parts.outbox);
+            self.common.nodes.record_founders(&mut self.common.outbox);
             if let Some(announcer) = &mut self.announcer {
                 announcer.on_lock_used(now);
             }
@@ -256,24 +256,24 @@ impl Engine {
                 Job::Round(id) => self.start_round(id, now),
             };
             if !found {
-                self.parts.scheduler.skipped(job.class());
+                self.common.scheduler.skipped(job.class());
             }
         }
-        if self.parts.waiters.len() > 0 {
-            self.parts.nodes.report_wait(&mut self.parts.outbox, now);
+        if self.common.waiters.len() > 0 {
+            self.common.nodes.report_wait(&mut self.common.outbox, now);
         }
         if let Some(announcer) = &mut self.announcer {
-            announcer.send_if_due(&mut self.parts);
+            announcer.send_if_due(&mut self.common);
         }
-        self.parts.outbox.has_requests()
+        self.common.outbox.has_requests()
     }
 
     /// The nodes' states, with the clocks that are too far behind for fencing.
     fn statuses(&self, now: Instant) -> Vec<NodeStatus> {
-        let mut statuses = self.parts.nodes.statuses(now);
-        if self.parts.config.fencing {
+        let mut statuses = self.common.nodes.statuses(now);
+        if self.common.config.fencing {
             for (node, status) in statuses.iter_mut().enumerate() {
-                status.clock_lag = self.parts.proposals.lag(node, now);
+                status.clock_lag = self.common.proposals.lag(node, now);
             }
         }
         statuses
@@ -284,9 +284,9 @@ impl Engine {
     /// node's clock may break the tie.
     fn awaits_clock(&self, now: Instant) -> bool {
         let is_new = |it: &NodeStatus| it.state == NodeState::Connecting { why: None };
-        self.parts.config.fencing
-            && self.parts.proposals.is_disputed()
-            && self.parts.nodes.statuses(now).iter().any(is_new)
+        self.common.config.fencing
+            && self.common.proposals.is_disputed()
+            && self.common.nodes.statuses(now).iter().any(is_new)
     }
 
     /// Handles expired timers. Every reply that has arrived must have been passed to [`Engine::event`] first.
@@ -300,7 +300,7 @@ impl Engine {
                 self.with_waiter(id, now, |lock| lock.on_deadline(id, now));
                 continue;
             }
-            let Some((at, due)) = self.parts.timers.due(now) else {
+            let Some((at, due)) = self.common.timers.due(now) else {
                 break;
             };
             match due {
@@ -311,16 +311,16 @@ impl Engine {
                 Due::Lock(_) => {}
             }
         }
-        self.renewals.handle_timeout(&mut self.parts, now);
+        self.renewals.handle_timeout(&mut self.common, now);
         self.alarms.fire(now);
-        let Parts { nodes, outbox, .. } = &mut self.parts;
+        let CommonState { nodes, outbox, .. } = &mut self.common;
         nodes.suspend_jumped_clocks(outbox, now);
         if nodes.voters_changed(now) {
-            self.parts.report_node_states(now);
+            self.common.report_node_states(now);
             self.evaluate_rounds(now);
         }
         if let Some(reporter) = &mut self.reporter {
-            reporter.poll(&mut self.table, &mut self.parts, now);
+            reporter.poll(&mut self.table, &mut self.common, now);
         }
         self.prune();
     }
@@ -328,72 +328,72 @@ impl Engine {
     /// When [`Engine::handle_timeout`] must be called next.
     pub(crate) fn next_timeout(&self) -> Option<Instant> {
         let times = [
-            self.parts.timers.next(),
+            self.common.timers.next(),
             self.passed_deadlines.front().map(|(at, _)| *at),
             self.renewals.next_timeout(),
             self.alarms.next(),
             self.reporter.as_ref().and_then(Reporter::next_timeout),
-            self.parts.scheduler.resume_at(),
-            self.parts.nodes.next_change(),
+            self.common.scheduler.resume_at(),
+            self.common.nodes.next_change(),
         ];
         times.into_iter().flatten().min()
     }
 
     /// The next request to send, and the node that it goes to.
     pub(crate) fn poll_request(&mut self) -> Option<(usize, Request)> {
-        self.parts.outbox.poll_request()
+        self.common.outbox.poll_request()
     }
 
     /// The next event to log.
     pub(crate) fn poll_log_event(&mut self) -> Option<LogEvent> {
-        self.parts.outbox.poll_log_event()
+        self.common.outbox.poll_log_event()
     }
 
     #[cfg(feature = "metrics")]
     pub(crate) fn meters(&mut self) -> &mut Meters {
-        &mut self.parts.outbox.meters
+        &mut self.common.outbox.meters
     }
 
     /// Whether every release has been passed to the connections.
     pub(crate) fn releases_sent(&self) -> bool {
-        !self.parts.scheduler.has_releases()
+        !self.common.scheduler.has_releases()
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
-        self.parts.waiters.len() > 0
+        self.common.waiters.len() > 0
     }
 
     pub(crate) fn holds_a_lock(&self) -> bool {
-        self.parts.leases > 0
+        self.common.leases > 0
     }
 
     /// Whether too few nodes answer and have a vote.
     pub(crate) fn lacks_quorum(&mut self, now: Instant) -> bool {
-        let voters = self.parts.nodes.voters(now);
+        let voters = self.common.nodes.voters(now);
         !self
-            .parts
+            .common
             .quorum
-            .reached_by(voters.and(self.parts.nodes.usable(now)))
+            .reached_by(voters.and(self.common.nodes.usable(now)))
     }
 
     /// Whether the missing nodes must be dialled now to save a lease. See [`LastChance::take`](last_chance::LastChance::take).
     pub(crate) fn take_last_chance(&mut self) -> Option<Instant> {
-        self.parts.last_chance.take()
+        self.common.last_chance.take()
     }
 
     /// Whether the client is closed and all of its releases have been answered.
     pub(crate) fn is_over(&self) -> bool {
-        self.parts.shutdown.is_complete()
+        self.common.shutdown.is_complete()
     }
 
     /// The outcome that the callers of `close` will get.
     pub(crate) fn shutdown(&mut self) -> &mut shutdown::Shutdown {
-        &mut self.parts.shutdown
+        &mut self.common.shutdown
     }
 
     /// Called when the requests of a step have been written to the sockets.
     pub(crate) fn on_sent(&mut self) {
-        self.parts.outbox.deliver_errors();
+        self.common.outbox.deliver_errors();
     }
 }
 
@@ -412,7 +412,7 @@ impl Engine {
             drop_reply(transition);
             return false;
         };
-        let mut lock = LockContext::new(id, entries, &mut self.parts);
+        let mut lock = LockContext::new(id, entries, &mut self.common);
         transition(&mut lock);
         let (follow_up, is_idle) = lock.finish();
         if let Some(follow_up) = follow_up {
@@ -445,7 +445,7 @@ impl Engine {
         now: Instant,
         transition: impl FnOnce(&mut LockContext<'_>),
     ) {
-        if let Some(waiter) = self.parts.waiters.get(waiter) {
+        if let Some(waiter) = self.common.waiters.get(waiter) {
             self.with_lock(waiter.lock(), now, transition);
         }
     }
@@ -483,21 +483,21 @@ impl Engine {
 
     /// Drops obsolete timers and scheduled rounds.
     fn prune(&mut self) {
-        let (table, waiters) = (&self.table, &self.parts.waiters);
+        let (table, waiters) = (&self.table, &self.common.waiters);
         let live = table.len() + waiters.len();
-        self.parts.timers.prune(live, |at, due| match *due {
+        self.common.timers.prune(live, |at, due| match *due {
             Due::Waiter(id) => waiters.get(id).is_some(),
             Due::Lock(id) => table.has_timer(id, at),
         });
         let is_ready = |id| matches!(table.get(id).map(|it| &it.state), Some(State::Ready));
-        self.parts.scheduler.prune(table.len(), is_ready);
+        self.common.scheduler.prune(table.len(), is_ready);
     }
 }
 
 /// The commands and replies whose handling needs the lock table, and not just one entry.
 impl Engine {
     fn acquire(&mut self, acquire: Acquire, now: Instant) {
-        if self.parts.shutdown.is_closing() {
+        if self.common.shutdown.is_closing() {
             return answer(acquire.reply, Err(AcquireError::Closed));
         }
         let id = self.table.find_or_insert(&acquire.spec.key);
@@ -507,7 +507,7 @@ impl Engine {
     fn start_round(&mut self, id: LockId, now: Instant) -> bool {
         // A ticket must not attach a lease that this client already holds in another entry.
         let first = self.table.get(id).and_then(|entry| entry.queue.first());
-        let ticket = first.and_then(|first| self.parts.waiters.get(first)?.ticket_owner());
+        let ticket = first.and_then(|first| self.common.waiters.get(first)?.ticket_owner());
         let is_duplicate = ticket.is_some_and(|owner| self.table.has_owner(owner));
         self.with_lock(id, now, |lock| lock.start_round(is_duplicate, now))
     }
@@ -527,7 +527,7 @@ impl Engine {
     /// Turns an exclusive holder into a reader (P19). Its entry becomes a reader's entry, and the waiters
     /// move to a new main entry.
     fn downgrade(&mut self, hold: HoldId, reply: ExtendReply, now: Instant) {
-        let main = self.table.split_off_reader(hold, &mut self.parts.waiters);
+        let main = self.table.split_off_reader(hold, &mut self.common.waiters);
         self.with_hold(hold, now, |lock| lock.downgrade(reply, now));
         if let Some(main) = main {
             self.with_lock(main, now, |lock| lock.serve_next(now));
@@ -538,29 +538,32 @@ impl Engine {
         // Queued releases are sent before the query, so that the query never reports a lock as held after the caller
         // has released it (P2). The exception is a client that already has the largest number of jobs in flight.
         while op.is_about_locks()
-            && let Some(id) = self.parts.scheduler.next_release()
+            && let Some(id) = self.common.scheduler.next_release()
         {
             self.with_lock(id, now, |lock| lock.send_release(now));
         }
-        let id = self.parts.outbox.new_id(LockId::NONE);
+        let id = self.common.outbox.new_id(LockId::NONE);
         self.queries.insert(id, reply);
         let shortened = op.shortened_locks();
-        self.parts.outbox.send(node, id, Op::Admin(op));
+        self.common.outbox.send(node, id, Op::Admin(op));
         // The request may make these locks expire sooner. The first client in each lock's queue sleeps until the expiry
         // that it last saw, so it must be woken (P32).
-        for key in shortened.into_iter().filter(|_| self.parts.inbox.is_some()) {
-            let id = self.parts.outbox.new_id(LockId::NONE);
+        for key in shortened
+            .into_iter()
+            .filter(|_| self.common.inbox.is_some())
+        {
+            let id = self.common.outbox.new_id(LockId::NONE);
             let op = QueueOp::Leave { client: None };
-            self.parts.outbox.send(node, id, Op::Queue { key, op });
+            self.common.outbox.send(node, id, Op::Queue { key, op });
         }
     }
 
     /// Refuses all waiters and releases all locks. The client ends when the nodes have answered.
     fn close(&mut self, reply: oneshot::Sender<usize>, now: Instant) {
-        self.parts.shutdown.begin(reply);
-        for waiter in self.parts.waiters.drain() {
+        self.common.shutdown.begin(reply);
+        for waiter in self.common.waiters.drain() {
             if !waiter.has_ticket() {
-                self.parts.outbox.count(Meter::GaveUp(Ended::Closed));
+                self.common.outbox.count(Meter::GaveUp(Ended::Closed));
             }
             answer(waiter.reply, Err(AcquireError::Closed));
         }
@@ -571,7 +574,7 @@ impl Engine {
     }
 
     fn on_subscribed(&mut self, node: usize, key: &[u8], now: Instant) {
-        let inbox = self.parts.inbox.as_mut();
+        let inbox = self.common.inbox.as_mut();
         if !inbox.is_some_and(|inbox| inbox.on_subscribed(node, key)) {
             return self.with_key(key, now, |lock| lock.on_subscribed(node, now));
         }
@@ -583,23 +586,23 @@ impl Engine {
     fn on_queue_message(&mut self, node: usize, key: &[u8], message: QueueMessage, now: Instant) {
         if let Some(id) = self.table.find(key) {
             self.with_lock(id, now, |lock| lock.on_queue_message(node, message, now));
-        } else if let (QueueMessage::Turn { .. }, Some(inbox)) = (message, &self.parts.inbox) {
+        } else if let (QueueMessage::Turn { .. }, Some(inbox)) = (message, &self.common.inbox) {
             // This client no longer waits for the lock, but the node still had it in the queue. Leaving the queue
             // passes the turn to the next client.
             let (key, client) = (key.into(), inbox.client());
             let op = QueueOp::Leave { client };
-            let id = self.parts.outbox.new_id(LockId::NONE);
-            self.parts.outbox.send(node, id, Op::Queue { key, op });
+            let id = self.common.outbox.new_id(LockId::NONE);
+            self.common.outbox.send(node, id, Op::Queue { key, op });
         }
     }
 
     fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
-        if self.parts.nodes.on_reply(node, &reply, now) {
-            self.parts.report_node_states(now);
+        if self.common.nodes.on_reply(node, &reply, now) {
+            self.common.report_node_states(now);
         }
         if let Reply::Failed(fault) | Reply::NotSent(fault) = &reply {
             let kind = fault.kind();
-            self.parts.outbox.count(Meter::NodeFailed { node, kind });
+            self.common.outbox.count(Meter::NodeFailed { node, kind });
         }
         if LockId::of(id) != LockId::NONE {
             self.with_lock(LockId::of(id), now, |lock| {
@@ -609,7 +612,7 @@ impl Engine {
             answer(query, reply);
         } else {
             self.renewals
-                .on_reply(node, id, reply, &mut self.parts, now);
+                .on_reply(node, id, reply, &mut self.common, now);
         }
     }
 }
@@ -624,8 +627,8 @@ impl Engine {
         identity: Option<NodeIdentity>,
         now: Instant,
     ) {
-        let before = self.parts.nodes.availability(now);
-        let had_quorum = self.parts.nodes.quorum_answers();
+        let before = self.common.nodes.availability(now);
+        let had_quorum = self.common.nodes.quorum_answers();
         match (&link, identity) {
             (Ready, Some(identity)) => self.on_connected(node, identity, now),
             (Ready | Connecting(None), _) => {}
@@ -638,37 +641,37 @@ impl Engine {
                 (self.table.entries_mut()).for_each(|entry| entry.on_disconnect(node));
             }
             (Down(why), _) => {
-                let Parts { nodes, outbox, .. } = &mut self.parts;
+                let CommonState { nodes, outbox, .. } = &mut self.common;
                 if nodes.on_connect_failed(node, why.clone(), outbox, now) {
                     (self.table.entries_mut()).for_each(|entry| entry.on_node_down(node));
                 }
             }
         }
-        if let (Connecting(_) | Down(_), Some(inbox)) = (&link, &mut self.parts.inbox) {
+        if let (Connecting(_) | Down(_), Some(inbox)) = (&link, &mut self.common.inbox) {
             inbox.on_disconnect(node);
         }
-        self.parts.nodes.set_link(node, link, now);
-        self.parts.report_node_states(now);
-        if had_quorum && !self.parts.nodes.quorum_answers() {
+        self.common.nodes.set_link(node, link, now);
+        self.common.report_node_states(now);
+        if had_quorum && !self.common.nodes.quorum_answers() {
             (self.table.leases_mut()).for_each(|lease| lease.on_quorum_lost());
         }
-        if before != Availability::Unavailable && self.parts.nodes.is_unavailable(now) {
-            for id in self.parts.scheduler.rounds().collect::<Vec<_>>() {
+        if before != Availability::Unavailable && self.common.nodes.is_unavailable(now) {
+            for id in self.common.scheduler.rounds().collect::<Vec<_>>() {
                 self.with_lock(id, now, |lock| lock.fail_impatient(now));
             }
         }
     }
 
     fn on_connected(&mut self, node: usize, identity: NodeIdentity, now: Instant) {
-        let received = self.parts.latest(now);
+        let received = self.common.latest(now);
         // Only Redis keeps shared settings. The other stores keep their locks across a restart.
-        let has_its_keys = self.parts.config.shared.is_none()
+        let has_its_keys = self.common.config.shared.is_none()
             || identity.reload.is_some_and(|reload| reload.from_aof);
-        let Parts { nodes, outbox, .. } = &mut self.parts;
+        let CommonState { nodes, outbox, .. } = &mut self.common;
         if nodes.on_connected(node, identity, outbox, now, received) {
-            (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.parts));
-            self.parts.proposals.clocks.forget(node);
-            if self.parts.quorum.nodes() == 1 && !has_its_keys {
+            (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.common));
+            self.common.proposals.clocks.forget(node);
+            if self.common.quorum.nodes() == 1 && !has_its_keys {
                 for id in self.table.ids_where(|entry| entry.waiting.is_some()) {
                     self.with_lock(id, now, |lock| lock.on_only_node_restarted(now));
                 }
@@ -681,27 +684,30 @@ impl Engine {
     fn on_data_loss(&mut self, node: usize, now: Instant) {
         // `availability` is called for its side effect: it may end the start-up wait for slow nodes. That decision must
         // be made before this node loses its vote.
-        self.parts.nodes.availability(now);
-        let received = self.parts.latest(now);
-        self.parts.nodes.suspend(node, received);
-        (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.parts));
-        self.parts.outbox.log(LogEvent::NodeLostData { node });
+        self.common.nodes.availability(now);
+        let received = self.common.latest(now);
+        self.common.nodes.suspend(node, received);
+        (self.table.leases_mut()).for_each(|lease| lease.on_data_loss(node, &mut self.common));
+        self.common.outbox.log(LogEvent::NodeLostData { node });
     }
 
     /// Treats what a node's clock has gained on ours as time that has passed on that node (P5). The gain concerns only
     /// the replies that came before this reading, because the node has set later expiries by its new time.
     fn on_node_time(&mut self, node: usize, time: Duration, sent: Instant, now: Instant) {
-        let received = self.parts.latest(now);
-        self.parts.proposals.clocks.read(node, time, sent, received);
+        let received = self.common.latest(now);
+        self.common
+            .proposals
+            .clocks
+            .read(node, time, sent, received);
         let reading = Reading {
             sent,
             received,
             time,
         };
         let Some(gain) = self
-            .parts
+            .common
             .nodes
-            .read_clock(node, reading, &mut self.parts.outbox)
+            .read_clock(node, reading, &mut self.common.outbox)
         else {
             return;
         };
@@ -715,7 +721,7 @@ impl Engine {
         for id in self.table.ids_where(has_grants) {
             self.with_lock(id, now, |lock| lock.restart_round(now));
         }
-        self.renewals.restart(&mut self.parts, now);
+        self.renewals.restart(&mut self.common, now);
         let (mut had_key, mut cuts) = (false, Vec::new());
         for lease in self.table.leases_mut() {
             had_key |= lease.relies_on(node, received);
@@ -727,7 +733,7 @@ impl Engine {
         for (id, cut) in cuts {
             self.with_lock(id, now, |lock| lock.cut_lease(cut, received));
         }
-        self.parts.nodes.on_gain(node, gain, had_key, now);
+        self.common.nodes.on_gain(node, gain, had_key, now);
     }
 
     /// Evaluates every open round again, because the set of nodes whose grants count has changed.

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use super::broken;
 use super::command::{AcquireKind, Renew};
+use super::common::CommonState;
 use super::entry::{Contention, Decision, PendingRound, RoundRequest};
 use super::id::LockId;
 use super::nodes::{Availability, Capability};
-use super::parts::Parts;
 use super::scheduler::JobClass;
 use super::wake::answer;
 use crate::clock::Instant;
@@ -40,38 +40,38 @@ impl Renewals {
         &mut self,
         can: Capability,
         awaits_probes: bool,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
         while let Some(&(_, starts_by)) = self.queued.front() {
-            let waits = now < starts_by && (awaits_probes || is_connecting(parts, now));
+            let waits = now < starts_by && (awaits_probes || is_connecting(common, now));
             self.starts_by = waits.then_some(starts_by);
-            if waits || !parts.scheduler.start_renewal(can, now) {
+            if waits || !common.scheduler.start_renewal(can, now) {
                 return;
             }
             match self.queued.pop_front() {
-                Some((call, _)) if !call.reply.is_closed() => self.send(call, parts, now),
-                _ => parts.scheduler.skipped(JobClass::Calls),
+                Some((call, _)) if !call.reply.is_closed() => self.send(call, common, now),
+                _ => common.scheduler.skipped(JobClass::Calls),
             }
         }
     }
 
-    fn send(&mut self, mut call: Renew, parts: &mut Parts, now: Instant) {
+    fn send(&mut self, mut call: Renew, common: &mut CommonState, now: Instant) {
         // No holder gets the fencing token, so the round need not check it against the registers.
         call.secret.is_verified = true;
         let request = RoundRequest {
             spec: call.spec.clone(),
-            kind: AcquireKind::Adopt(Arc::new(call.secret)),
+            kind: AcquireKind::Attach(Arc::new(call.secret)),
             is_try: true,
         };
-        let Some(mut round) = PendingRound::new(LockId::NONE, request, parts, now) else {
+        let Some(mut round) = PendingRound::new(LockId::NONE, request, common, now) else {
             return broken("a ticket brings its owner token");
         };
-        round.send(Contention::default(), parts, now);
+        round.send(Contention::default(), common, now);
         let id = round.id();
         self.timeouts.insert((round.expires(), id));
         self.rounds.insert(id, (call, round));
-        self.evaluate(id, parts, now);
+        self.evaluate(id, common, now);
     }
 
     /// Counts a reply if it belongs to a renewal.
@@ -80,14 +80,14 @@ impl Renewals {
         node: usize,
         id: RequestId,
         reply: Reply,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
         if let Some((_, round)) = self.rounds.get_mut(&id) {
-            round.on_vote(node, reply, parts, now);
+            round.on_vote(node, reply, common, now);
             // An expired round is left to its timer, which fires after all replies that have arrived are counted.
             if now < round.expires() {
-                self.evaluate(id, parts, now);
+                self.evaluate(id, common, now);
             }
         }
     }
@@ -97,15 +97,15 @@ impl Renewals {
         expiry.into_iter().chain(self.starts_by).min()
     }
 
-    pub(super) fn handle_timeout(&mut self, parts: &mut Parts, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, common: &mut CommonState, now: Instant) {
         while let Some(&(_, id)) = self.timeouts.first().filter(|(at, _)| *at <= now) {
             self.timeouts.pop_first();
-            self.evaluate(id, parts, now);
+            self.evaluate(id, common, now);
         }
     }
 
     /// Starts again the rounds that have renewed a key, because a clock has gained since (P5).
-    pub(super) fn restart(&mut self, parts: &mut Parts, now: Instant) {
+    pub(super) fn restart(&mut self, common: &mut CommonState, now: Instant) {
         for (at, id) in mem::take(&mut self.timeouts) {
             if self
                 .rounds
@@ -114,29 +114,29 @@ impl Renewals {
             {
                 self.timeouts.insert((at, id));
             } else if let Some((call, _)) = self.rounds.remove(&id) {
-                self.send(call, parts, now);
+                self.send(call, common, now);
             }
         }
     }
 
-    fn evaluate(&mut self, id: RequestId, parts: &mut Parts, now: Instant) {
+    fn evaluate(&mut self, id: RequestId, common: &mut CommonState, now: Instant) {
         let Some((_, round)) = self.rounds.get_mut(&id) else {
             return broken("only a renewal in flight is evaluated");
         };
-        let outcome = match round.decide(parts, now) {
+        let outcome = match round.decide(common, now) {
             Decision::Pending => return,
             Decision::Granted { deadline, .. } => Ok(deadline),
             Decision::Failed(why) => {
-                let refusal = round.refusal(why, parts, now);
-                Err(refusal.into_round_error(round.spec(), round.started(), parts))
+                let refusal = round.refusal(why, common, now);
+                Err(refusal.into_round_error(round.spec(), round.started(), common))
             }
         };
         self.timeouts.remove(&(round.expires(), id));
         let answered = round.tally().granted().or(round.tally().refused());
-        parts.finish_job(
+        common.finish_job(
             JobClass::Calls,
             round.started(),
-            parts.quorum.reached_by(answered),
+            common.quorum.reached_by(answered),
             now,
         );
         if let Some((call, _)) = self.rounds.remove(&id) {
@@ -147,8 +147,8 @@ impl Renewals {
 
 /// Whether a connection is worth waiting for. That includes the first one to any node: if short-lived processes always
 /// left out the most distant node, its key would expire, and no renewal would restore it.
-fn is_connecting(parts: &mut Parts, now: Instant) -> bool {
+fn is_connecting(common: &mut CommonState, now: Instant) -> bool {
     let is_new = |node: &NodeStatus| node.state == NodeState::Connecting { why: None };
-    parts.nodes.availability(now) == Availability::Connecting
-        || parts.nodes.statuses(now).iter().any(is_new)
+    common.nodes.availability(now) == Availability::Connecting
+        || common.nodes.statuses(now).iter().any(is_new)
 }

@@ -109,12 +109,12 @@ impl Waiter {
 
     /// Whether the caller attaches an existing lease with a ticket instead of asking for a new lease.
     pub(super) fn has_ticket(&self) -> bool {
-        self.kind.adopts().is_some()
+        self.kind.ticket().is_some()
     }
 
     /// The owner token of the lease that the caller attaches, if the caller has a ticket.
     pub(super) fn ticket_owner(&self) -> Option<OwnerToken> {
-        let owner = self.kind.adopts()?.owner;
+        let owner = self.kind.ticket()?.owner;
         Some(if self.spec.shared {
             owner.sharing()
         } else {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) use super::command::Signal;
+use super::common::CommonState;
 use super::id::LockId;
-use super::parts::Parts;
 use crate::proto::{Event, Op};
 use crate::quorum::NodeSet;
 
@@ -23,17 +23,17 @@ struct Watched {
 }
 
 impl Watchers {
-    pub(super) fn add(&mut self, signal: Arc<Signal>, parts: &mut Parts) {
+    pub(super) fn add(&mut self, signal: Arc<Signal>, common: &mut CommonState) {
         let key = Arc::clone(&signal.key);
         let watched = self.0.entry(Arc::clone(&key)).or_default();
         signal.set_subscriptions(watched.subscribed.len());
         watched.signals.push(signal);
         if watched.signals.len() == 1 {
-            parts.broadcast(LockId::NONE, &Op::Subscribe { key });
+            common.broadcast(LockId::NONE, &Op::Subscribe { key });
         }
     }
 
-    pub(super) fn remove(&mut self, signal: &Arc<Signal>, parts: &mut Parts) {
+    pub(super) fn remove(&mut self, signal: &Arc<Signal>, common: &mut CommonState) {
         let key = Arc::clone(&signal.key);
         let Some(watched) = self.0.get_mut(&key) else {
             return super::broken("a watcher is removed once, after it was added");
@@ -41,7 +41,7 @@ impl Watchers {
         watched.signals.retain(|it| !Arc::ptr_eq(it, signal));
         if watched.signals.is_empty() {
             self.0.remove(&key);
-            parts.broadcast(LockId::NONE, &Op::Unsubscribe { key });
+            common.broadcast(LockId::NONE, &Op::Unsubscribe { key });
         }
     }
 

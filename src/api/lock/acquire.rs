@@ -8,7 +8,7 @@ use tracing::field::{self, Empty};
 use tracing::{Instrument, Span, debug, debug_span};
 
 use super::call::unfinished;
-use super::{Lock, Names, Part, Target, all, any};
+use super::{Lock, LockPart, Names, Target, all, any};
 use crate::api::RareStep;
 use crate::api::guard::Guard;
 use crate::api::refusal::refused;
@@ -126,7 +126,7 @@ impl Lock {
     pub(super) fn claim(
         &self,
         wait: Wait,
-        adopts: Option<&Secret>,
+        ticket: Option<&Secret>,
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
         async move {
             self.check_options().map_err(refused)?;
@@ -142,9 +142,9 @@ impl Lock {
             let mut on_cancel = CancelRecorder(Some(&span));
             let outcome = 'outcome: {
                 // The rare steps are boxed, so that they take no room in a waiting task.
-                let rest = match self.claim_once(wait, adopts, &span).await {
+                let rest = match self.claim_once(wait, ticket, &span).await {
                     Ok(guard) if self.options.is_none() => break 'outcome Ok(guard),
-                    first => self.complete_boxed(first, wait, adopts, &span),
+                    first => self.complete_boxed(first, wait, ticket, &span),
                 };
                 rest.await
             };
@@ -168,11 +168,11 @@ impl Lock {
     fn claim_once(
         &self,
         wait: Wait,
-        adopts: Option<&Secret>,
+        ticket: Option<&Secret>,
         span: &Span,
     ) -> impl Future<Output = Result<Guard, AcquireError>> {
         let other: RareStep<'_, _> = match &self.target {
-            Target::One(part) => match span.in_scope(|| part.send(&self.overrides, wait, adopts)) {
+            Target::One(part) => match span.in_scope(|| part.send(&self.overrides, wait, ticket)) {
                 Ok(call) => {
                     return Either::Left(call.map_ok(|acquired| part.guard(acquired, span)));
                 }
@@ -194,10 +194,10 @@ impl Lock {
         &'a self,
         first: Result<Guard, AcquireError>,
         wait: Wait,
-        adopts: Option<&'a Secret>,
+        ticket: Option<&'a Secret>,
         span: &'a Span,
     ) -> RareStep<'a, Result<Guard, AcquireError>> {
-        Box::pin(self.complete(first, wait, adopts, span))
+        Box::pin(self.complete(first, wait, ticket, span))
     }
 
     /// Starts again after a failure that a new start can cure, and applies the lock's options to its guard.
@@ -205,7 +205,7 @@ impl Lock {
         &self,
         mut outcome: Result<Guard, AcquireError>,
         wait: Wait,
-        adopts: Option<&Secret>,
+        ticket: Option<&Secret>,
         span: &Span,
     ) -> Result<Guard, AcquireError> {
         let is_single_try = wait == Wait::For(Duration::ZERO);
@@ -225,7 +225,7 @@ impl Lock {
             if !starts_again {
                 break;
             }
-            outcome = self.claim_once(wait, adopts, span).await;
+            outcome = self.claim_once(wait, ticket, span).await;
         }
         match (outcome, &self.options) {
             (Ok(guard), Some(options)) => Ok(Box::pin(options.apply(guard)).await),
@@ -260,7 +260,7 @@ fn still_held(guard: Guard) -> Result<Guard, AcquireError> {
     }
 }
 
-impl Part {
+impl LockPart {
     fn guard(&self, acquired: Acquired, span: &Span) -> Guard {
         if !span.is_disabled() {
             span.record("rounds", acquired.rounds);

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use super::call::{Deadline, send_all, unfinished};
-use super::part::Part;
+use super::part::LockPart;
 use crate::api::guard::Guard;
 use crate::api::overrides::Overrides;
 use crate::engine::{AcquireKind, Claim, Spec, Terms};
@@ -27,7 +27,7 @@ const MAX_TRIES: u32 = 3;
 
 /// One lock of the set.
 struct Member<'a> {
-    part: &'a Part,
+    part: &'a LockPart,
     /// The lock's settings while other locks of the set are still missing: it is extended automatically, and `max_hold`
     /// does not apply.
     gathering: Spec,
@@ -37,7 +37,7 @@ struct Member<'a> {
 }
 
 pub(super) async fn acquire(
-    parts: &[Part],
+    parts: &[LockPart],
     overrides: &Overrides,
     wait: Wait,
 ) -> Result<Guard, AcquireError> {
@@ -158,7 +158,7 @@ async fn join(members: &mut [Member<'_>]) {
 }
 
 impl<'a> Member<'a> {
-    fn new(part: &'a Part, overrides: &Overrides) -> Result<Self, ConfigError> {
+    fn new(part: &'a LockPart, overrides: &Overrides) -> Result<Self, ConfigError> {
         let held = part.spec(overrides)?;
         let gathering = match (held.terms.extend_every, held.terms.max_hold) {
             (Some(_), None) => held.clone(),

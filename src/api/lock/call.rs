@@ -10,7 +10,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::sync::oneshot;
 
-use super::part::Part;
+use super::part::LockPart;
 use crate::api::guard::HeldPart;
 use crate::api::overrides::Overrides;
 use crate::clock::{Clock, Instant};
@@ -21,7 +21,7 @@ use crate::error::{AcquireError, Attempt, Headline, Printable, WaitLimit};
 use crate::proto::queue::MIN_WAIT_TO_YIELD;
 use crate::quorum::Wait;
 
-impl Part {
+impl LockPart {
     pub(super) fn held(&self, claim: Claim) -> HeldPart {
         let (core, terms) = (Arc::clone(&self.core), &claim.hold.spec().terms);
         if let Some(ttl) = terms.shortened_from
@@ -37,10 +37,10 @@ impl Part {
         &self,
         overrides: &Overrides,
         wait: Wait,
-        adopts: Option<&Secret>,
+        ticket: Option<&Secret>,
     ) -> Result<Call, AcquireError> {
-        let kind = adopts.map_or(AcquireKind::Single, |secret| {
-            AcquireKind::Adopt(Arc::new(*secret))
+        let kind = ticket.map_or(AcquireKind::Single, |secret| {
+            AcquireKind::Attach(Arc::new(*secret))
         });
         let (acquire, call) = self.call(self.spec(overrides)?, wait, kind)?;
         call.handle.send(Command::Acquire(acquire));
@@ -80,7 +80,7 @@ impl Part {
 /// Starts several acquisitions with one command, so that the requests to a node go out in one
 /// write.
 pub(super) fn send_all(
-    wanted: Vec<(&Part, Spec)>,
+    wanted: Vec<(&LockPart, Spec)>,
     wait: Wait,
     limit: Option<&Deadline>,
     kind: &AcquireKind,
@@ -129,7 +129,7 @@ pub(super) struct Deadline {
 
 impl Deadline {
     /// Starts the wait, on the clock and with the retry settings of the `first` lock's client.
-    pub(super) fn new(first: &Part, overrides: &Overrides, wait: Wait) -> Self {
+    pub(super) fn new(first: &LockPart, overrides: &Overrides, wait: Wait) -> Self {
         let clock = first.core.source().clock.clone();
         let started = clock.now();
         let wait = match wait {

@@ -35,7 +35,7 @@ mod votes;
 use any::Pool;
 use options::HoldOptions;
 pub(crate) use options::Resource;
-use part::Part;
+use part::LockPart;
 
 /// Describes what to lock, and with which settings. **It holds nothing:** keeping a `Lock` in a
 /// variable excludes no one. [`Lock::acquire`] returns the [`Guard`] that holds the lock, and `lock.await` is short for
@@ -89,9 +89,9 @@ pub struct Lock {
 
 #[derive(Clone)]
 enum Target {
-    One(Part),
+    One(LockPart),
     /// A set of locks that are all required, sorted by key.
-    All(Arc<[Part]>),
+    All(Arc<[LockPart]>),
     Any(Arc<Pool>),
     /// An invalid set. The error is reported by the first acquisition.
     Invalid(ConfigError),
@@ -99,7 +99,7 @@ enum Target {
 
 impl Lock {
     pub(crate) fn new(core: Arc<Core>, resource: &[u8]) -> Self {
-        Lock::of(Target::One(Part {
+        Lock::of(Target::One(LockPart {
             core,
             resource: resource.into(),
             overrides: None,
@@ -161,7 +161,7 @@ impl Lock {
         Names(self.parts())
     }
 
-    fn parts(&self) -> &[Part] {
+    fn parts(&self) -> &[LockPart] {
         match &self.target {
             Target::One(part) => std::slice::from_ref(part),
             Target::All(parts) => parts,
@@ -195,7 +195,7 @@ impl IntoFuture for Lock {
 }
 
 /// Displays the first few resources of a lock.
-struct Names<'a>(&'a [Part]);
+struct Names<'a>(&'a [LockPart]);
 
 impl fmt::Display for Names<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,14 +13,14 @@ use crate::quorum::Retry;
 
 /// One resource of one client.
 #[derive(Clone)]
-pub(super) struct Part {
+pub(super) struct LockPart {
     pub(super) core: Arc<Core>,
     pub(super) resource: Arc<[u8]>,
     /// The overrides that the lock had before it joined a set.
     pub(super) overrides: Option<Box<Overrides>>,
 }
 
-impl Part {
+impl LockPart {
     /// Merges the part's overrides with those of its set. The part's take precedence.
     pub(super) fn overrides_or(&self, set: &Overrides) -> Overrides {
         let Some(overrides) = &self.overrides else {
@@ -39,7 +39,7 @@ impl Part {
     }
 
     /// Whether both parts belong to the same client and have the same overrides.
-    pub(super) fn has_same_terms(&self, other: &Part) -> bool {
+    pub(super) fn has_same_terms(&self, other: &LockPart) -> bool {
         Arc::ptr_eq(&self.core, &other.core) && self.overrides == other.overrides
     }
 

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use super::any::Pool;
-use super::part::Part;
+use super::part::LockPart;
 use super::{Lock, Target};
 use crate::api::core::Core;
 use crate::config::check_resource;
@@ -86,7 +86,7 @@ impl Lock {
     }
 }
 
-pub(super) fn is_shared(part: &Part) -> bool {
+pub(super) fn is_shared(part: &LockPart) -> bool {
     part.overrides
         .as_ref()
         .is_some_and(|overrides| overrides.shared)
@@ -102,7 +102,7 @@ pub(super) fn shared_choice() -> ConfigError {
 
 /// Validates a set. Returns its locks sorted by key, so that all clients use the same order, and a hash that identifies
 /// the set.
-fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), ConfigError> {
+fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<LockPart>, u64), ConfigError> {
     let wrong = |value: &str, problem, remedy| {
         Err(ConfigError::new(problem, remedy).of("locks", value, &Origin::Code))
     };
@@ -124,7 +124,7 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), Conf
                 let key = key::lock_key(&part.core.settings().prefix, &part.resource);
                 let set = part.core.source().set.clone();
                 let overrides = Some(overrides.into());
-                parts.push(((key, set), Part { overrides, ..part }));
+                parts.push(((key, set), LockPart { overrides, ..part }));
             }
             Target::Invalid(error) => return Err(error),
             Target::All(_) | Target::Any(_) => {
@@ -148,7 +148,8 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), Conf
             return wrong(&name, problem, "name each lock once");
         }
     }
-    let alike = |what: fn(&Part) -> bool| parts.iter().all(|(_, it)| what(it) == what(&parts[0].1));
+    let alike =
+        |what: fn(&LockPart) -> bool| parts.iter().all(|(_, it)| what(it) == what(&parts[0].1));
     if !alike(is_shared) {
         let remedy = "share all of them or none: they have one fencing token";
         return wrong(
@@ -167,6 +168,6 @@ fn parts(locks: impl IntoIterator<Item = Lock>) -> Result<(Vec<Part>, u64), Conf
     }
     let mut hasher = DefaultHasher::new();
     parts.iter().for_each(|(id, _)| id.hash(&mut hasher));
-    let parts: Vec<Part> = parts.into_iter().map(|(_, part)| part).collect();
+    let parts: Vec<LockPart> = parts.into_iter().map(|(_, part)| part).collect();
     Ok((parts, hasher.finish()))
 }

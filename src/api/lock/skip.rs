@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
-use super::{Lock, Part, Target};
+use super::{Lock, LockPart, Target};
 use crate::api::admin::verdict;
 use crate::api::broadcast::{Broadcaster, key_state};
 use crate::api::guard::Guard;
@@ -115,7 +115,7 @@ impl Lock {
 }
 
 /// Waits while slow name lookups stand in the way of a quorum. Returns whether there were any.
-async fn await_lookups(part: &Part) -> Result<bool, AcquireError> {
+async fn await_lookups(part: &LockPart) -> Result<bool, AcquireError> {
     let nodes = Broadcaster::start(&part.core)?;
     let (until, mut has_waited) = (nodes.now().after(LOOKUP_WAIT), false);
     while nodes.now() < until {
@@ -131,7 +131,7 @@ async fn await_lookups(part: &Part) -> Result<bool, AcquireError> {
     Ok(has_waited)
 }
 
-async fn is_held(part: &Part) -> Result<bool, AcquireError> {
+async fn is_held(part: &LockPart) -> Result<bool, AcquireError> {
     let key = key::lock_key(&part.core.settings().prefix, &part.resource);
     let nodes = Broadcaster::start(&part.core)?;
     let replies = nodes.read(&AdminOp::Read(vec![key])).await;

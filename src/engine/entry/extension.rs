@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::clock::Instant;
 use crate::engine::command::ExtendReply;
+use crate::engine::common::CommonState;
 use crate::engine::meters::Meter;
-use crate::engine::parts::Parts;
 use crate::proto::{Reply, RequestId};
 use crate::quorum::{Extension, NodeSet, Outcome, Presence, Quorum, Renewal, Timing};
 
@@ -61,15 +61,15 @@ impl PendingExtension {
         node: usize,
         reply: &Reply,
         presence: &mut Presence,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
-        let has_vote = parts.nodes.voters(now).contains(node);
+        let has_vote = common.nodes.voters(now).contains(node);
         let renewal = match reply {
             Reply::Renewed | Reply::Restored => {
                 // An earlier extension, whose reply was lost, may have restored a key that is not known.
                 let may_be_restored = *reply == Reply::Restored || !presence.is_known(node);
-                if may_be_restored && !parts.quorum.reached_by(self.votes.renewed()) {
+                if may_be_restored && !common.quorum.reached_by(self.votes.renewed()) {
                     presence.note_gap(node, now);
                 }
                 let was_missing = presence.is_missing(node);
@@ -102,7 +102,7 @@ impl PendingExtension {
             Renewal::TakenWithoutVote | Renewal::Failed => {}
         }
         let after = now.since(self.started());
-        parts.outbox.count(Meter::NodeAnswered { node, after });
+        common.outbox.count(Meter::NodeAnswered { node, after });
     }
 
     /// Stops waiting for a node that hangs, so that the extension can end and be retried. If the node replies later,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::clock::Instant;
 use crate::engine::command::Join;
-use crate::engine::parts::Parts;
+use crate::engine::common::CommonState;
 use crate::proto::{Op, OwnerToken, Reply, RequestId};
 use crate::quorum::{NodeSet, Quorum};
 
@@ -35,16 +35,16 @@ impl PendingJoin {
         join: Join,
         owner: OwnerToken,
         target: u64,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Box<Self> {
         // A node's register is not raised to a token far ahead of the node's clock, because tokens could then go
         // backwards if the node lost its data. There are two exceptions. If some register already stores such a token,
         // the raise adds no risk. A store that reports no clock does not lose data, and has no limit.
-        let voters = parts.nodes.voters(now);
+        let voters = common.nodes.voters(now);
         let is_safe = |&node: &usize| {
-            let limit = parts.proposals.limit(node, now);
-            parts.proposals.has_seen(target) || limit.is_none_or(|limit| target <= limit)
+            let limit = common.proposals.limit(node, now);
+            common.proposals.has_seen(target) || limit.is_none_or(|limit| target <= limit)
         };
         let nodes = voters.iter().filter(is_safe).collect();
         let raise = Op::Raise {
@@ -53,7 +53,7 @@ impl PendingJoin {
             to: target,
             past: false,
         };
-        parts.outbox.send_all(nodes, id, &raise);
+        common.outbox.send_all(nodes, id, &raise);
         Box::new(PendingJoin {
             id,
             target,
@@ -67,13 +67,13 @@ impl PendingJoin {
         self.id
     }
 
-    pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, parts: &mut Parts) {
+    pub(super) fn on_reply(&mut self, node: usize, reply: &Reply, common: &mut CommonState) {
         self.silent.remove(node);
         if let Reply::Raised(Some(number)) = *reply {
             if number >= self.target {
                 self.stored.insert(node);
             }
-            parts.proposals.saw(self.join.spec.register, number);
+            common.proposals.saw(self.join.spec.register, number);
         }
     }
 

@@ -23,11 +23,11 @@ use super::join::{JoinStep, PendingJoin};
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{Claim, ExtendReply, Handle, HoldId, Join, Secret};
+use crate::engine::common::CommonState;
 use crate::engine::hold::Hold;
 use crate::engine::id::LockId;
 use crate::engine::log_event::LogEvent;
 use crate::engine::meters::Meter;
-use crate::engine::parts::Parts;
 use crate::engine::scheduler::JobClass;
 use crate::engine::spec::Spec;
 use crate::engine::wake::answer;
@@ -118,19 +118,19 @@ impl Lease {
         spec: Spec,
         deadline: Instant,
         token: u64,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Box<Self> {
-        let (quorum, tally, started) = (parts.quorum, round.tally(), round.started());
+        let (quorum, tally, started) = (common.quorum, round.tally(), round.started());
         let terms = &spec.terms;
         let mut schedule = Schedule::granted(started, deadline, terms.extend_every, terms.max_hold);
-        if let Some(every) = terms.extend_every.filter(|_| parts.leases >= SPREAD_STEP) {
-            let span = every / 8 * (parts.leases / SPREAD_STEP).min(7) as u32;
+        if let Some(every) = terms.extend_every.filter(|_| common.leases >= SPREAD_STEP) {
+            let span = every / 8 * (common.leases / SPREAD_STEP).min(7) as u32;
             // The round's id serves as a random number. Leases that were acquired together have consecutive ids, so the
             // bytes are swapped to spread the values.
             schedule.bring_forward(fraction(span, round.id().swap_bytes()), every);
         }
-        let voters = parts.nodes.voters_since(started, now);
+        let voters = common.nodes.voters_since(started, now);
         let mut presence = Presence::granted(quorum, tally.granted(), voters, deadline);
         let (token, keys_expire) = if round.attaches() {
             // The previous holder may have reached other nodes.
@@ -138,21 +138,21 @@ impl Lease {
             if !quorum.reached_by(tally.granted().and(voters)) {
                 presence.inherit(quorum);
             }
-            let lifetime = parts.config.ticket_lifetime(terms.timing.ttl());
+            let lifetime = common.config.ticket_lifetime(terms.timing.ttl());
             (token, now.after(lifetime))
         } else {
             presence.may_be_on(tally.rollback_nodes());
             ((token + 1).saturating_sub(BLOCK), terms.timing.gone(now))
         };
-        let outage = OutageTimers::new(terms, parts.rtt.mean(), started);
-        parts.leases += 1;
-        parts.scheduler.change_demand(None, terms.extend_every);
-        parts.outbox.count(Meter::Held);
+        let outage = OutageTimers::new(terms, common.rtt.mean(), started);
+        common.leases += 1;
+        common.scheduler.change_demand(None, terms.extend_every);
+        common.outbox.count(Meter::Held);
         let lease = Box::new(Lease {
             grant: round.id(),
             owner: round.owner(),
             token,
-            hold: Arc::new(Hold::new(spec, parts.clock.clone(), &schedule)),
+            hold: Arc::new(Hold::new(spec, common.clock.clone(), &schedule)),
             holder: 0,
             held_since: now,
             schedule,
@@ -170,7 +170,7 @@ impl Lease {
             join: None,
             reporting: Reporting::new(started),
         });
-        lease.report_margin(parts, now);
+        lease.report_margin(common, now);
         lease
     }
 
@@ -192,10 +192,10 @@ impl Lease {
         &mut self,
         node: usize,
         reply: &Reply,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
-        let has_vote = parts.nodes.voters(now).contains(node);
+        let has_vote = common.nodes.voters(now).contains(node);
         self.silent.remove(node);
         if let Reply::Granted { .. } | Reply::Renewed = reply {
             let until = self.hold.spec().terms.timing.deadline(self.started);
@@ -203,20 +203,20 @@ impl Lease {
             self.presence.stands(node, until, has_vote, now);
         }
         let after = now.since(self.started);
-        parts.outbox.count(Meter::NodeAnswered { node, after });
-        self.report_margin(parts, now);
+        common.outbox.count(Meter::NodeAnswered { node, after });
+        self.report_margin(common, now);
     }
 
     /// Once all nodes have answered the round, reports how many healthy nodes there are beyond the quorum. Nothing is
     /// reported for one or two configured nodes, where the quorum needs every node.
-    fn report_margin(&self, parts: &mut Parts, now: Instant) {
-        if parts.quorum.spare() > 0 && self.silent.is_empty() {
-            let margin = parts
+    fn report_margin(&self, common: &mut CommonState, now: Instant) {
+        if common.quorum.spare() > 0 && self.silent.is_empty() {
+            let margin = common
                 .nodes
                 .healthy(now)
                 .len()
-                .saturating_sub(parts.quorum.needed());
-            parts.outbox.count(Meter::Margin(margin));
+                .saturating_sub(common.quorum.needed());
+            common.outbox.count(Meter::Margin(margin));
         }
     }
 
@@ -310,50 +310,50 @@ impl Lease {
     /// Wakes the callers whose expiry warning threshold has been reached, and schedules an extension if it is time for
     /// one. If the lease has run out, this returns the loss and schedules nothing, so an expired lease is never
     /// extended (P5).
-    pub(crate) fn poll(&mut self, parts: &mut Parts, now: Instant) -> Option<Loss> {
+    pub(crate) fn poll(&mut self, common: &mut CommonState, now: Instant) -> Option<Loss> {
         self.calls.warn(self.deadline().since(now));
         match self.schedule.step(now) {
             Step::Lost(Cause::Expired) => return Some(Loss::Expired),
             Step::Lost(Cause::MaxHold) => return Some(Loss::MaxHold),
             Step::Extend => {
                 let late = now.since(self.schedule.due());
-                parts.outbox.count(Meter::Extending { late });
-                self.schedule_extension(parts, now);
+                common.outbox.count(Meter::Extending { late });
+                self.schedule_extension(common, now);
             }
             Step::Sleep(_) => {}
         }
-        self.poll_spread(parts, now);
-        self.extend_without_quorum(parts, now);
-        if self.outage.take_last_chance(&self.schedule, now) && !parts.nodes.quorum_answers() {
-            parts.last_chance.request(&self.hold.spec().terms, now);
+        self.poll_spread(common, now);
+        self.extend_without_quorum(common, now);
+        if self.outage.take_last_chance(&self.schedule, now) && !common.nodes.quorum_answers() {
+            common.last_chance.request(&self.hold.spec().terms, now);
         }
         None
     }
 
     /// The scheduler holds extensions back while no quorum answers. Busy nodes that stall in turns may never answer at
     /// the same moment, so meanwhile they all get extensions that only late replies can complete.
-    fn extend_without_quorum(&mut self, parts: &mut Parts, now: Instant) {
+    fn extend_without_quorum(&mut self, common: &mut CommonState, now: Instant) {
         let terms = &self.hold.spec().terms;
         let lacks_quorum = self.schedule.extending()
             && terms.extend_every.is_some()
-            && !parts.nodes.quorum_answers();
+            && !common.nodes.quorum_answers();
         self.outage.set_lacks_quorum(lacks_quorum);
         if !lacks_quorum || !self.outage.may_ask_silent(now) {
             return;
         }
         // The lease may have run out since the turn began (P5).
-        let (timing, now) = (terms.timing, parts.latest(now));
-        let open = parts.nodes.usable(now).or(parts.nodes.lagging(now));
-        if parts.quorum.reached_by(open) && now < self.deadline() {
-            let extension = self.send_extension(timing, None, parts, now);
+        let (timing, now) = (terms.timing, common.latest(now));
+        let open = common.nodes.usable(now).or(common.nodes.lagging(now));
+        if common.quorum.reached_by(open) && now < self.deadline() {
+            let extension = self.send_extension(timing, None, common, now);
             self.overdue.push(*extension);
         }
         self.outage.on_silent_asked(timing.ttl(), now);
     }
 
     /// Queues the extension that is, or would have been, due at `due`.
-    fn schedule_extension(&mut self, parts: &mut Parts, due: Instant) {
-        parts
+    fn schedule_extension(&mut self, common: &mut CommonState, due: Instant) {
+        common
             .scheduler
             .push_extension(LockId::of(self.grant), self.deadline(), due);
         self.schedule.begin();
@@ -361,18 +361,18 @@ impl Lease {
 
     /// Schedules the next requested extension, unless one is under way. While no quorum answers, the requests
     /// fail at once.
-    pub(crate) fn schedule_requested(&mut self, parts: &mut Parts, now: Instant) {
-        if !parts.nodes.capability(now).extend {
+    pub(crate) fn schedule_requested(&mut self, common: &mut CommonState, now: Instant) {
+        if !common.nodes.capability(now).extend {
             self.calls.fail_requested(ExtendError::Unconfirmed);
         } else if self.calls.has_requested() && !self.schedule.extending() {
-            self.schedule_extension(parts, now);
+            self.schedule_extension(common, now);
         }
-        self.schedule_repair(parts);
+        self.schedule_repair(common);
     }
 
-    fn schedule_repair(&mut self, parts: &mut Parts) {
+    fn schedule_repair(&mut self, common: &mut CommonState) {
         if self.repair == Repair::Due && !self.schedule.extending() {
-            self.schedule_extension(parts, self.schedule.due());
+            self.schedule_extension(common, self.schedule.due());
         }
     }
 
@@ -383,7 +383,7 @@ impl Lease {
 
     /// Sends the scheduled extension to all usable nodes. Returns `false` if this lease has no extension scheduled,
     /// which means that the scheduler's job was queued for an earlier lease with the same lock id.
-    pub(crate) fn start_extension(&mut self, parts: &mut Parts, now: Instant) -> bool {
+    pub(crate) fn start_extension(&mut self, common: &mut CommonState, now: Instant) -> bool {
         if !self.schedule.extending() || self.is_extending() {
             return false;
         }
@@ -398,10 +398,10 @@ impl Lease {
             // A restored key must last until the deadline, but must not lengthen a lease that only its holder extends.
             let left = self.schedule.deadline().since(now);
             if reply.is_none() && (terms.extend_every.is_none() || left > timing.whole()) {
-                timing = timing.with_validity(left, parts.config.drift);
+                timing = timing.with_validity(left, common.config.drift);
             }
         }
-        self.extension = Some(self.send_extension(timing, reply, parts, now));
+        self.extension = Some(self.send_extension(timing, reply, common, now));
         true
     }
 
@@ -409,20 +409,20 @@ impl Lease {
         &mut self,
         timing: Timing,
         reply: Option<ExtendReply>,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Box<PendingExtension> {
         let mut lagging = NodeSet::EMPTY;
         if self.outage.may_ask_silent(now) {
             let ttl = self.hold.spec().terms.timing.ttl();
             self.outage.on_silent_asked(ttl, now);
-            lagging = parts.nodes.lagging(now);
+            lagging = common.nodes.lagging(now);
         }
         let deadline = self.deadline();
         self.overdue
             .retain(|extension| extension.until() > deadline);
-        let (id, quorum) = (parts.outbox.new_id(LockId::of(self.grant)), parts.quorum);
-        let (usable, confirmed) = (parts.nodes.usable(now), self.presence.known(quorum));
+        let (id, quorum) = (common.outbox.new_id(LockId::of(self.grant)), common.quorum);
+        let (usable, confirmed) = (common.nodes.usable(now), self.presence.known(quorum));
         usable.iter().for_each(|node| self.presence.asked(node));
         self.presence.may_be_on(lagging);
         let asked = usable.or(lagging);
@@ -436,7 +436,7 @@ impl Lease {
                 restore: !confirmed.contains(node),
                 token: self.block_end(),
             };
-            parts.outbox.send(node, id, extend);
+            common.outbox.send(node, id, extend);
         }
         self.keys_expire = self.keys_expire.max(timing.gone(now));
         let mut extension = PendingExtension::new(id, (quorum, asked), timing, reply, now);
@@ -450,13 +450,13 @@ impl Lease {
         &mut self,
         node: usize,
         reply: &Reply,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
         let Some(extension) = &mut self.extension else {
             return broken("an extension's reply is routed to it");
         };
-        extension.on_reply(node, reply, &mut self.presence, parts, now);
+        extension.on_reply(node, reply, &mut self.presence, common, now);
         self.drop_complete_extension();
     }
 
@@ -468,7 +468,7 @@ impl Lease {
         node: usize,
         id: RequestId,
         reply: &Reply,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
         let Some(index) = self
@@ -478,9 +478,9 @@ impl Lease {
         else {
             return;
         };
-        let now = parts.latest(now);
+        let now = common.latest(now);
         let mut extension = self.overdue.remove(index);
-        extension.on_reply(node, reply, &mut self.presence, parts, now);
+        extension.on_reply(node, reply, &mut self.presence, common, now);
         match extension.late_outcome(self.deadline(), now) {
             Outcome::Open => self.overdue.push(extension),
             Outcome::Renewed { deadline } => {
@@ -494,7 +494,7 @@ impl Lease {
                     every,
                 ) && self.hold.extend(self.deadline())
                 {
-                    parts.outbox.count(Meter::Renewed { left });
+                    common.outbox.count(Meter::Renewed { left });
                 }
                 if is_retrying {
                     self.schedule.begin();
@@ -511,9 +511,13 @@ impl Lease {
 
     /// Evaluates the extension in flight, and moves the deadline if it has succeeded. Returns `None` while it
     /// is undecided.
-    pub(crate) fn decide_extension(&mut self, parts: &mut Parts, now: Instant) -> Option<Extended> {
+    pub(crate) fn decide_extension(
+        &mut self,
+        common: &mut CommonState,
+        now: Instant,
+    ) -> Option<Extended> {
         let extension = self.extension.as_mut().filter(|it| !it.is_decided())?;
-        let jitter = parts.jitter();
+        let jitter = common.jitter();
         let (left, started) = (self.schedule.deadline().since(now), extension.started());
         let outcome = extension.decide(self.schedule.deadline(), now);
         let terms = &self.hold.spec().terms;
@@ -548,9 +552,9 @@ impl Lease {
             Outcome::Unknown | Outcome::Open => (Meter::Unconfirmed, None),
         };
         let took = now.since(started);
-        parts.finish_job(JobClass::Extensions, started, renewed, now);
-        parts.outbox.count(meter);
-        parts.outbox.log(LogEvent::Extended {
+        common.finish_job(JobClass::Extensions, started, renewed, now);
+        common.outbox.count(meter);
+        common.outbox.log(LogEvent::Extended {
             resource: self.hold.spec().resource().into(),
             renewed,
             votes: extension.renewed_nodes(),
@@ -584,13 +588,13 @@ impl Lease {
 
     /// Forgets that `node` has confirmed the key, because the node has lost its data or has restarted. The key is
     /// restored at once: until then, only the restart guard of the other clients protects the lease on that node.
-    pub(crate) fn on_data_loss(&mut self, node: usize, parts: &mut Parts) {
+    pub(crate) fn on_data_loss(&mut self, node: usize, common: &mut CommonState) {
         self.presence.forget(node);
         for extension in self.overdue.iter_mut().chain(self.extension.as_deref_mut()) {
             extension.on_data_loss(node);
         }
         self.repair = Repair::Due;
-        self.schedule_repair(parts);
+        self.schedule_repair(common);
     }
 
     /// Fails the requested extensions, which cannot start while no quorum answers. If an extension is in flight, they
@@ -611,43 +615,48 @@ impl Lease {
 
     /// Gives the lease the fencing token of its lock set. If that token lies beyond the lease's own block of tokens,
     /// the lock's registers must first be raised to it (P16).
-    pub(crate) fn start_join(&mut self, join: Join, parts: &mut Parts, now: Instant) -> JoinStep {
+    pub(crate) fn start_join(
+        &mut self,
+        join: Join,
+        common: &mut CommonState,
+        now: Instant,
+    ) -> JoinStep {
         let (id, before) = (
-            parts.outbox.new_id(LockId::of(self.grant)),
+            common.outbox.new_id(LockId::of(self.grant)),
             self.block_end(),
         );
         // From now on an extension that restores a key also raises its register to this token.
         self.token = self.token.max(join.token.into());
         let target = block_end(self.token);
         if before.is_none_or(|before| before == target) {
-            self.finish_join(join, parts, now);
+            self.finish_join(join, common, now);
             return JoinStep::Joined;
         }
-        self.join = Some(PendingJoin::send(id, join, self.owner, target, parts, now));
-        self.decide_join(parts, now)
+        self.join = Some(PendingJoin::send(id, join, self.owner, target, common, now));
+        self.decide_join(common, now)
     }
 
     pub(crate) fn on_join_reply(
         &mut self,
         node: usize,
         reply: &Reply,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> JoinStep {
         if let Some(join) = &mut self.join {
-            join.on_reply(node, reply, parts);
+            join.on_reply(node, reply, common);
         }
-        self.decide_join(parts, now)
+        self.decide_join(common, now)
     }
 
-    fn decide_join(&mut self, parts: &mut Parts, now: Instant) -> JoinStep {
+    fn decide_join(&mut self, common: &mut CommonState, now: Instant) -> JoinStep {
         let Some(join) = self.join.take() else {
             broken("a join is decided once");
             return JoinStep::Pending;
         };
-        let step = join.step(parts.quorum, parts.nodes.voters(now));
+        let step = join.step(common.quorum, common.nodes.voters(now));
         match step {
-            JoinStep::Joined => self.finish_join(join.into_join(), parts, now),
+            JoinStep::Joined => self.finish_join(join.into_join(), common, now),
             // A failed join is stored too. Releasing the lease then drops the join's reply channel, which signals the
             // failure to the caller.
             JoinStep::Pending | JoinStep::Failed => self.join = Some(join),
@@ -657,8 +666,8 @@ impl Lease {
 
     /// Makes the lock set the holder of the lease. If the set's caller has stopped waiting, the claim is dropped, which
     /// releases the lock.
-    fn finish_join(&mut self, join: Join, parts: &mut Parts, now: Instant) {
-        self.replace_holder(join.spec, parts, now);
+    fn finish_join(&mut self, join: Join, common: &mut CommonState, now: Instant) {
+        self.replace_holder(join.spec, common, now);
         if let Some(handle) = join.handle.upgrade() {
             answer(join.reply, self.claim(handle));
         }
@@ -683,44 +692,44 @@ impl Lease {
     }
 
     /// Ends the current hold, and begins one for the next caller with the next fencing token.
-    pub(crate) fn hand_over(&mut self, next: Spec, parts: &mut Parts, now: Instant) {
+    pub(crate) fn hand_over(&mut self, next: Spec, common: &mut CommonState, now: Instant) {
         self.hold.end(Loss::Released);
         self.answer_holder(Loss::Released);
         self.token += u64::from(self.token > 0);
         let held = now.since(std::mem::replace(&mut self.held_since, now));
-        self.replace_holder(next, parts, now);
-        parts.outbox.count(Meter::Released { held, lost: None });
-        parts.outbox.count(Meter::HandedOver);
-        parts.outbox.count(Meter::Held);
+        self.replace_holder(next, common, now);
+        common.outbox.count(Meter::Released { held, lost: None });
+        common.outbox.count(Meter::HandedOver);
+        common.outbox.count(Meter::Held);
     }
 
-    fn replace_holder(&mut self, spec: Spec, parts: &mut Parts, now: Instant) {
-        parts
+    fn replace_holder(&mut self, spec: Spec, common: &mut CommonState, now: Instant) {
+        common
             .scheduler
             .change_demand(self.hold.spec().terms.extend_every, spec.terms.extend_every);
         self.holder += 1;
         let (extends, max_hold) = (spec.terms.extend_every.is_some(), spec.terms.max_hold);
         self.schedule.handed_over(now, extends, max_hold);
-        self.hold = Arc::new(Hold::new(spec, parts.clock.clone(), &self.schedule));
+        self.hold = Arc::new(Hold::new(spec, common.clock.clone(), &self.schedule));
     }
 
     /// Ends the lease. The hold ends first, so that a holder who is woken here finds the reason in its guard.
-    pub(crate) fn end(&mut self, why: Loss, parts: &mut Parts, now: Instant) {
+    pub(crate) fn end(&mut self, why: Loss, common: &mut CommonState, now: Instant) {
         self.hold.end(why);
         let why = self.hold.loss().unwrap_or(why);
         self.answer_holder(why);
         if let Some(extension) = self.extension.take().filter(|it| !it.is_decided()) {
-            parts.finish_job(JobClass::Extensions, extension.started(), false, now);
+            common.finish_job(JobClass::Extensions, extension.started(), false, now);
         }
-        parts.leases -= 1;
-        parts
+        common.leases -= 1;
+        common
             .scheduler
             .change_demand(self.hold.spec().terms.extend_every, None);
         let (held, lost) = (
             now.since(self.held_since),
             Some(why).filter(|it| !it.is_own()),
         );
-        parts.outbox.count(Meter::Released { held, lost });
+        common.outbox.count(Meter::Released { held, lost });
     }
 
     /// Answers the holder's pending expiry warnings and extension requests, because its hold has ended.

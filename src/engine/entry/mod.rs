@@ -12,8 +12,8 @@ use super::waiting::{Sleep, Waiting};
 use crate::clock::Instant;
 use crate::proto::OwnerToken;
 
-mod bid;
 mod extension;
+mod grant_state;
 mod join;
 mod lease;
 mod refusal;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::clock::Instant;
+use crate::engine::common::CommonState;
 use crate::engine::nodes::Nodes;
-use crate::engine::parts::Parts;
 use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Queued, Refused};
@@ -100,19 +100,19 @@ impl Refusal {
     }
 
     /// The client's own load that held `waiter` back, if enough nodes were usable but were not asked in time.
-    fn overload(&self, waiter: &Waiter, parts: &Parts) -> Option<Overload> {
+    fn overload(&self, waiter: &Waiter, common: &CommonState) -> Option<Overload> {
         let unasked = self
             .votes
             .iter()
             .filter(|vote| matches!(vote, Vote::NotWaitedFor | Vote::Granted));
-        let overload = parts.scheduler.overload(waiter.entered, parts.leases);
-        overload.filter(|_| unasked.count() >= parts.quorum.needed())
+        let overload = common.scheduler.overload(waiter.entered, common.leases);
+        overload.filter(|_| unasked.count() >= common.quorum.needed())
     }
 
-    fn headline(&self, overload: Option<Overload>, parts: &Parts) -> Headline {
+    fn headline(&self, overload: Option<Overload>, common: &CommonState) -> Headline {
         match self.why {
             Shortfall::Contended => Headline::Contended,
-            Shortfall::Unavailable if parts.nodes.is_misconfigured() => Headline::Rejected,
+            Shortfall::Unavailable if common.nodes.is_misconfigured() => Headline::Rejected,
             Shortfall::Unavailable => overload.map_or(Headline::Unavailable, Headline::Overloaded),
             Shortfall::Rejected => Headline::Rejected,
             Shortfall::TooSlow => Headline::TooSlow,
@@ -124,13 +124,13 @@ impl Refusal {
         self,
         spec: &Spec,
         started: Instant,
-        parts: &Parts,
+        common: &CommonState,
     ) -> AcquireError {
         Attempt {
-            headline: self.headline(None, parts),
+            headline: self.headline(None, common),
             resource: spec.resource().into(),
-            votes: parts.nodes.with_names(self.votes),
-            needed: parts.quorum.needed(),
+            votes: common.nodes.with_names(self.votes),
+            needed: common.quorum.needed(),
             rounds: 1,
             waited: self.at.since(started),
             held_here: false,
@@ -144,15 +144,15 @@ impl Refusal {
         self,
         waiter: &Waiter,
         held_here: bool,
-        parts: &Parts,
+        common: &CommonState,
         now: Instant,
     ) -> AcquireError {
-        let headline = self.headline(self.overload(waiter, parts), parts);
+        let headline = self.headline(self.overload(waiter, common), common);
         Attempt {
             headline,
             resource: waiter.spec.resource().into(),
-            votes: parts.nodes.with_names(self.votes),
-            needed: parts.quorum.needed(),
+            votes: common.nodes.with_names(self.votes),
+            needed: common.quorum.needed(),
             rounds: waiter.rounds(),
             waited: now.since(waiter.entered),
             held_here,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::PendingRound;
 use crate::clock::Instant;
 use crate::engine::command::ReleaseReply;
+use crate::engine::common::CommonState;
 use crate::engine::id::LockId;
-use crate::engine::parts::Parts;
 use crate::engine::scheduler::JobClass;
 use crate::engine::wake::answer;
 use crate::error::{Loss, ReleaseError};
@@ -78,14 +78,14 @@ impl ReleaseRound {
         lease: &super::Lease,
         loss: Option<Loss>,
         reply: Option<ReleaseReply>,
-        parts: &Parts,
+        common: &CommonState,
         now: Instant,
     ) -> Self {
         // The release goes to every connected node, and to each disconnected node that may have the key.
-        let targets = lease.touched_nodes().or(parts.nodes.connected());
+        let targets = lease.touched_nodes().or(common.nodes.connected());
         let owner = lease.secret().owner;
         ReleaseRound {
-            failed: parts.quorum.all().minus(targets),
+            failed: common.quorum.all().minus(targets),
             subject: if lease.is_attached() {
                 Subject::AttachedLease
             } else {
@@ -103,31 +103,35 @@ impl ReleaseRound {
         owner: OwnerToken,
         ttl: Duration,
         reply: ReleaseReply,
-        parts: &Parts,
+        common: &CommonState,
         now: Instant,
     ) -> Self {
-        let expired_at = now.after(parts.config.ticket_lifetime(ttl));
+        let expired_at = now.after(common.config.ticket_lifetime(ttl));
         ReleaseRound {
             subject: Subject::Ticket,
             job: Some(now),
             reply: Some(reply),
-            ..Self::new(owner, parts.quorum.all(), Instant::FAR, expired_at)
+            ..Self::new(owner, common.quorum.all(), Instant::FAR, expired_at)
         }
     }
 
     /// The rollback of a round, for all nodes that were asked and did not refuse. `None` if there are none.
-    pub(crate) fn of_round(round: &PendingRound, parts: &mut Parts, now: Instant) -> Option<Self> {
+    pub(crate) fn of_round(
+        round: &PendingRound,
+        common: &mut CommonState,
+        now: Instant,
+    ) -> Option<Self> {
         let targets = round.tally().rollback_nodes();
         let expired_at = round.spec().terms.timing.gone(now);
         if round.attaches() || targets.is_empty() {
             return None;
         }
-        let job = parts.quorum.reached_by(targets).then_some(now);
+        let job = common.quorum.reached_by(targets).then_some(now);
         if job.is_some() {
-            parts.scheduler.start_rollback();
+            common.scheduler.start_rollback();
         }
         Some(ReleaseRound {
-            absent: parts.quorum.all().minus(targets),
+            absent: common.quorum.all().minus(targets),
             job,
             ..Self::new(round.owner(), targets, now, expired_at)
         })
@@ -142,23 +146,29 @@ impl ReleaseRound {
         self.id
     }
 
-    pub(crate) fn send(&mut self, lock: LockId, key: Arc<[u8]>, parts: &mut Parts, now: Instant) {
+    pub(crate) fn send(
+        &mut self,
+        lock: LockId,
+        key: Arc<[u8]>,
+        common: &mut CommonState,
+        now: Instant,
+    ) {
         // The time spent in the scheduler must not count as latency of the nodes.
         self.job = self.job.map(|_| now);
         let (owner, until) = (self.owner, self.expired_at);
         // Only Redis, which alone keeps shared settings, has a record for each ticket. Elsewhere there is one for each lock.
         let has_record = matches!(self.subject, Subject::AttachedLease | Subject::Ticket)
-            && parts.config.shared.is_some();
+            && common.config.shared.is_some();
         let release = Op::Release {
             key: Arc::clone(&key),
             owner,
             until,
         };
-        self.id = Some(parts.outbox.request(self.targets, lock, &release));
+        self.id = Some(common.outbox.request(self.targets, lock, &release));
         // The record goes second: while the key exists, a renewal may write it again.
         if has_record {
             let record = ticket_key(&key, Some(&owner));
-            parts.broadcast(LockId::NONE, &Op::Admin(AdminOp::DeleteRecord(record)));
+            common.broadcast(LockId::NONE, &Op::Admin(AdminOp::DeleteRecord(record)));
             // Any client that has attached the lease may have given it a default label.
             let no_label = AdminOp::Label {
                 locks: [(key, owner)].into(),
@@ -166,7 +176,7 @@ impl ReleaseRound {
                 lasts: Duration::ZERO,
                 leave: false,
             };
-            parts.broadcast(LockId::NONE, &Op::Admin(no_label));
+            common.broadcast(LockId::NONE, &Op::Admin(no_label));
         }
     }
 
@@ -177,10 +187,10 @@ impl ReleaseRound {
         node: usize,
         reply: &Reply,
         has_vote: bool,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> bool {
-        let (quorum, is_valid) = (parts.quorum, now < self.valid_until);
+        let (quorum, is_valid) = (common.quorum, now < self.valid_until);
         match reply {
             Reply::Released { deleted: true, .. } => self.deleted.insert(node),
             Reply::Released { .. } | Reply::Superseded => {
@@ -215,11 +225,11 @@ impl ReleaseRound {
             }
             if let Some(started) = self.job.take() {
                 let answered = self.ends_lease() && quorum.reached_by(self.confirmed());
-                parts.finish_job(JobClass::Calls, started, answered, now);
+                common.finish_job(JobClass::Calls, started, answered, now);
             }
         }
         if is_complete {
-            (parts.shutdown).on_release_complete(quorum.reached_by(self.confirmed()));
+            (common.shutdown).on_release_complete(quorum.reached_by(self.confirmed()));
         }
         is_complete
     }

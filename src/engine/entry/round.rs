@@ -7,13 +7,13 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::Refusal;
-use super::bid::Bid;
+use super::grant_state::GrantState;
 use super::ticket_check::TicketCheck;
 use crate::clock::Instant;
 use crate::engine::command::AcquireKind;
+use crate::engine::common::CommonState;
 use crate::engine::id::LockId;
 use crate::engine::meters::Meter;
-use crate::engine::parts::Parts;
 use crate::engine::spec::Spec;
 use crate::engine::waiters::Waiter;
 use crate::error::Vote;
@@ -46,7 +46,7 @@ pub(crate) struct PendingRound {
 )]
 enum Goal {
     /// A new lease.
-    Grant(Bid),
+    Grant(GrantState),
     /// The lease of a ticket, with the check of its fencing token unless that is verified. The lease's keys existed
     /// before the round, so such a round is never rolled back.
     Attach(Option<TicketCheck>),
@@ -88,38 +88,41 @@ impl PendingRound {
     pub(crate) fn new(
         lock: LockId,
         RoundRequest { spec, kind, is_try }: RoundRequest,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Option<Box<Self>> {
-        let (id, quorum) = (parts.outbox.new_id(lock), parts.quorum);
+        let (id, quorum) = (common.outbox.new_id(lock), common.quorum);
         let mut owner = match &kind {
-            AcquireKind::Adopt(secret) => secret.owner,
-            AcquireKind::All(head) => (parts.random.owner)()?.beginning(head),
-            AcquireKind::Single | AcquireKind::Any(_) => (parts.random.owner)()?,
+            AcquireKind::Attach(secret) => secret.owner,
+            AcquireKind::All(head) => (common.random.owner)()?.beginning(head),
+            AcquireKind::Single | AcquireKind::Any(_) => (common.random.owner)()?,
         };
-        if parts.inbox.is_some() && kind.adopts().is_none() {
+        if common.inbox.is_some() && kind.ticket().is_none() {
             owner = owner.waking_queue();
         }
-        if let Some(reporter) = &parts.config.reporter
+        if let Some(reporter) = &common.config.reporter
             && let Some(stamp) = reporter.stamp(now)
-            && kind.adopts().is_none()
+            && kind.ticket().is_none()
         {
             owner = owner.stamped(stamp);
         }
         if spec.shared {
             owner = owner.sharing();
         }
-        let fencing = parts.config.fencing;
-        let (proposal, goal) = if let Some(secret) = kind.adopts() {
+        let fencing = common.config.fencing;
+        let (proposal, goal) = if let Some(secret) = kind.ticket() {
             let token = u64::from(secret.token);
             let needs_check = fencing && token > 0 && !secret.is_verified;
             (token, Goal::Attach(needs_check.then(TicketCheck::default)))
         } else {
-            let proposal = fencing.then(|| parts.proposals.next(spec.register, now));
-            let reach = parts.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
+            let proposal = fencing.then(|| common.proposals.next(spec.register, now));
+            let reach = common.config.max_ttl.as_millis() as u64 * SECOND / 2_000;
             let fence = proposal.map(|proposal| Fence::new(quorum, proposal, reach));
             let contest = Contest::new(quorum, contender_id(owner, &spec), is_try);
-            (proposal.unwrap_or(0), Goal::Grant(Bid::new(contest, fence)))
+            (
+                proposal.unwrap_or(0),
+                Goal::Grant(GrantState::new(contest, fence)),
+            )
         };
         Some(Box::new(PendingRound {
             id,
@@ -134,17 +137,17 @@ impl PendingRound {
         }))
     }
 
-    fn bid(&self) -> Option<&Bid> {
+    fn grant_state(&self) -> Option<&GrantState> {
         match &self.goal {
-            Goal::Grant(bid) => Some(bid),
+            Goal::Grant(grant) => Some(grant),
             Goal::Attach(_) => None,
         }
     }
 
     /// Counts `nodes` as timed out without asking them, because they have left the caller's last round unanswered.
-    pub(crate) fn leave_out(&mut self, nodes: NodeSet, parts: &mut Parts) {
+    pub(crate) fn leave_out(&mut self, nodes: NodeSet, common: &mut CommonState) {
         for node in nodes.iter() {
-            self.count(node, Reply::NotSent(self.no_answer()), parts);
+            self.count(node, Reply::NotSent(self.no_answer()), common);
         }
     }
 
@@ -154,29 +157,29 @@ impl PendingRound {
     }
 
     /// Sends the request to every usable node.
-    pub(crate) fn send(&mut self, contention: Contention, parts: &mut Parts, now: Instant) {
-        if let Goal::Grant(bid) = &mut self.goal {
-            (bid.place, bid.yields) = (contention.place, contention.yields);
+    pub(crate) fn send(&mut self, contention: Contention, common: &mut CommonState, now: Instant) {
+        if let Goal::Grant(grant) = &mut self.goal {
+            (grant.place, grant.yields) = (contention.place, contention.yields);
         }
-        for node in parts.quorum.all().minus(self.tally.answered()).iter() {
-            if let Some(fault) = parts.nodes.skip_reason(node, now) {
-                self.count(node, Reply::NotSent(fault), parts);
+        for node in common.quorum.all().minus(self.tally.answered()).iter() {
+            if let Some(fault) = common.nodes.skip_reason(node, now) {
+                self.count(node, Reply::NotSent(fault), common);
             } else {
                 self.tally.sent(node);
-                self.request(node, contention.is_expected, parts, now);
-                self.read_register(node, parts);
+                self.request(node, contention.is_expected, common, now);
+                self.read_register(node, common);
             }
         }
     }
 
     /// Reads a node's fencing register, if the round has to verify a ticket's token. A raise to zero changes nothing,
     /// and returns the register's value.
-    fn read_register(&mut self, node: usize, parts: &mut Parts) {
+    fn read_register(&mut self, node: usize, common: &mut CommonState) {
         if !matches!(self.goal, Goal::Attach(Some(_))) {
             return;
         }
         if self.raises.is_empty() {
-            self.raises.push(parts.outbox.new_id(LockId::of(self.id)));
+            self.raises.push(common.outbox.new_id(LockId::of(self.id)));
         }
         let read = Op::Raise {
             key: Arc::clone(&self.spec.key),
@@ -184,7 +187,7 @@ impl PendingRound {
             to: 0,
             past: false,
         };
-        parts.outbox.send(node, self.raises[0], read);
+        common.outbox.send(node, self.raises[0], read);
     }
 
     /// Fails the round without sending any request, as if every node had refused.
@@ -194,14 +197,14 @@ impl PendingRound {
         }
     }
 
-    fn request(&self, node: usize, contended: bool, parts: &mut Parts, now: Instant) {
+    fn request(&self, node: usize, contended: bool, common: &mut CommonState, now: Instant) {
         let op = match &self.goal {
-            Goal::Grant(bid) => {
+            Goal::Grant(grant) => {
                 // If the proposed token is too far ahead of this node's clock, send zero, which lets the node choose the
                 // token.
-                let fits = parts.proposals.may_send(node, self.proposal, now);
+                let fits = common.proposals.may_send(node, self.proposal, now);
                 let proposal = if fits { self.proposal } else { 0 };
-                bid.request(&self.spec, self.owner, proposal, contended)
+                grant.request(&self.spec, self.owner, proposal, contended)
             }
             Goal::Attach(_) => Op::Extend {
                 key: Arc::clone(&self.spec.key),
@@ -211,15 +214,15 @@ impl PendingRound {
                 token: None,
             },
         };
-        parts.outbox.send(node, self.id, op);
+        common.outbox.send(node, self.id, op);
     }
 
     /// Sends the request to one node again, marked as contended so that a refusal names the holder. Returns `false` if
     /// the round has expired or the node is unusable.
-    fn request_again(&self, node: usize, parts: &mut Parts, now: Instant) -> bool {
-        let possible = parts.nodes.skip_reason(node, now).is_none() && now < self.expires();
+    fn request_again(&self, node: usize, common: &mut CommonState, now: Instant) -> bool {
+        let possible = common.nodes.skip_reason(node, now).is_none() && now < self.expires();
         if possible {
-            self.request(node, true, parts, now);
+            self.request(node, true, common, now);
         }
         possible
     }
@@ -229,26 +232,26 @@ impl PendingRound {
         &mut self,
         node: usize,
         reply: Reply,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> bool {
         let is_anonymous = matches!(reply, Reply::Held { contender, .. } if contender.is_none());
-        if is_anonymous && !self.attaches() && self.request_again(node, parts, now) {
+        if is_anonymous && !self.attaches() && self.request_again(node, common, now) {
             return false;
         }
-        if let Goal::Grant(bid) = &mut self.goal {
-            bid.on_reply(node, &reply);
+        if let Goal::Grant(grant) = &mut self.goal {
+            grant.on_reply(node, &reply);
         }
-        self.count(node, reply, parts);
+        self.count(node, reply, common);
         let after = now.since(self.started());
-        parts.outbox.count(Meter::NodeAnswered { node, after });
+        common.outbox.count(Meter::NodeAnswered { node, after });
         true
     }
 
     /// Counts a reply as a vote, and keeps it for the caller's error.
-    fn count(&mut self, node: usize, reply: Reply, parts: &mut Parts) {
+    fn count(&mut self, node: usize, reply: Reply, common: &mut CommonState) {
         let failure = |fault: &Fault| match fault.kind() {
-            _ if parts.nodes.rejects_permanently(node, fault) => Ballot::Rejected,
+            _ if common.nodes.rejects_permanently(node, fault) => Ballot::Rejected,
             FaultKind::OutOfMemory | FaultKind::Misconfigured | FaultKind::ReadOnly => {
                 Ballot::Unwritable
             }
@@ -257,7 +260,7 @@ impl PendingRound {
         let (vote, reported) = match reply {
             Reply::Granted { stored } => {
                 if let Some(stored) = stored {
-                    parts.proposals.saw(self.spec.register, stored);
+                    common.proposals.saw(self.spec.register, stored);
                 }
                 (Ballot::Granted, Vote::Granted)
             }
@@ -288,11 +291,11 @@ impl PendingRound {
     }
 
     /// Handles a node's reply to the raise of its fencing register.
-    pub(crate) fn on_raise(&mut self, node: usize, reply: &Reply, parts: &mut Parts) {
+    pub(crate) fn on_raise(&mut self, node: usize, reply: &Reply, common: &mut CommonState) {
         if let Goal::Attach(Some(ticket)) = &mut self.goal {
             return ticket.on_register(node, reply, self.proposal);
         }
-        if let Goal::Grant(Bid {
+        if let Goal::Grant(GrantState {
             fence: Some(fence), ..
         }) = &mut self.goal
         {
@@ -302,7 +305,7 @@ impl PendingRound {
             }
         }
         match reply {
-            Reply::Raised(Some(number)) => parts.proposals.saw(self.spec.register, *number),
+            Reply::Raised(Some(number)) => common.proposals.saw(self.spec.register, *number),
             Reply::Raised(None) => {
                 let detail = "its key was gone when its register was raised";
                 let fault = Fault::new(FaultKind::Register, detail);
@@ -317,27 +320,27 @@ impl PendingRound {
     }
 
     /// Evaluates the votes so far, and sends further requests if the result depends on them.
-    pub(crate) fn decide(&mut self, parts: &mut Parts, now: Instant) -> Decision {
+    pub(crate) fn decide(&mut self, common: &mut CommonState, now: Instant) -> Decision {
         self.resumes = None;
         // A key that is on all nodes is also on the quorum that the previous holder relied on (P7).
-        let is_everywhere = self.attaches() && self.tally.granted() == parts.quorum.all();
-        let voters = if is_everywhere && parts.nodes.all_have_their_data(now) {
-            parts.quorum.all()
+        let is_everywhere = self.attaches() && self.tally.granted() == common.quorum.all();
+        let voters = if is_everywhere && common.nodes.all_have_their_data(now) {
+            common.quorum.all()
         } else {
-            parts.nodes.voters_since(self.started(), now)
+            common.nodes.voters_since(self.started(), now)
         };
         match self.tally.verdict(now, voters) {
             Verdict::Open => Decision::Pending,
-            Verdict::Granted { deadline } => self.agree_on_token(voters, deadline, parts, now),
-            Verdict::Failed(Shortfall::Contended) if self.retry_split(parts, now) => {
+            Verdict::Granted { deadline } => self.agree_on_token(voters, deadline, common, now),
+            Verdict::Failed(Shortfall::Contended) if self.retry_split(common, now) => {
                 Decision::Pending
             }
             // When a lease is attached, refusals prove it lost only if the remaining nodes are no quorum. With fewer
             // refusals the lease may still exist, so the failure counts as an outage once no further reply is due.
             Verdict::Failed(Shortfall::Contended)
-                if self.attaches() && self.tally.refused().len() <= parts.quorum.spare() =>
+                if self.attaches() && self.tally.refused().len() <= common.quorum.spare() =>
             {
-                if self.tally.answered() != parts.quorum.all() && now < self.expires() {
+                if self.tally.answered() != common.quorum.all() && now < self.expires() {
                     return Decision::Pending;
                 }
                 Decision::Failed(Shortfall::Unavailable)
@@ -352,23 +355,23 @@ impl PendingRound {
         &mut self,
         voters: NodeSet,
         deadline: Instant,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Decision {
-        let Goal::Grant(Bid {
+        let Goal::Grant(GrantState {
             fence: Some(fence), ..
         }) = &mut self.goal
         else {
-            return self.accept_proposal(deadline, parts.quorum, now);
+            return self.accept_proposal(deadline, common.quorum, now);
         };
-        let silent = parts.quorum.all().minus(self.tally.answered());
+        let silent = common.quorum.all().minus(self.tally.answered());
         let awaited = silent.or(self.tally.granted().minus(voters));
         loop {
             match fence.decide(voters, awaited) {
                 Agreement::Token(token) => return Decision::Granted { deadline, token },
                 Agreement::Raise { to, past, nodes } => {
-                    parts.outbox.count(Meter::SecondTrip);
-                    let id = parts.outbox.new_id(LockId::of(self.id));
+                    common.outbox.count(Meter::SecondTrip);
+                    let id = common.outbox.new_id(LockId::of(self.id));
                     self.raises.push(id);
                     let raise = Op::Raise {
                         key: Arc::clone(&self.spec.key),
@@ -376,7 +379,7 @@ impl PendingRound {
                         to,
                         past,
                     };
-                    parts.outbox.send_all(nodes, id, &raise);
+                    common.outbox.send_all(nodes, id, &raise);
                 }
                 Agreement::Open if now < self.tally.expires() => return Decision::Pending,
                 Agreement::Open | Agreement::Impossible => {
@@ -419,18 +422,18 @@ impl PendingRound {
 
     /// Tries to resolve a split vote. One contender keeps its grants and repeats its request to the nodes that refused
     /// it, while the other contenders roll back. Returns whether the round goes on.
-    fn retry_split(&mut self, parts: &mut Parts, now: Instant) -> bool {
-        let Goal::Grant(bid) = &mut self.goal else {
+    fn retry_split(&mut self, common: &mut CommonState, now: Instant) -> bool {
+        let Goal::Grant(grant) = &mut self.goal else {
             return false;
         };
         let register = self.spec.register;
-        if parts
+        if common
             .sightings
-            .finds_holder(register, &bid.contest, &self.tally, now)
+            .finds_holder(register, &grant.contest, &self.tally, now)
         {
             return false;
         }
-        match bid.contest.next_move(&self.tally, now) {
+        match grant.contest.next_move(&self.tally, now) {
             Move::Yield => return false,
             Move::Wait(until) => {
                 self.resumes = Some(until);
@@ -440,46 +443,57 @@ impl PendingRound {
         }
         let mut asked = NodeSet::EMPTY;
         for node in self.tally.refused().iter() {
-            if self.request_again(node, parts, now) {
+            if self.request_again(node, common, now) {
                 self.tally.ask_again(node);
                 self.reported[node] = None;
                 asked.insert(node);
             }
         }
-        if let Goal::Grant(bid) = &mut self.goal
+        if let Goal::Grant(grant) = &mut self.goal
             && !asked.is_empty()
         {
-            bid.contest.asked(asked, &self.tally, now);
+            grant.contest.asked(asked, &self.tally, now);
         }
         !asked.is_empty()
     }
 
     /// The next round of a single try, if this one has failed in a split vote that nobody may have won (P34).
-    pub(crate) fn rematch(&self, why: Shortfall, parts: &Parts, now: Instant) -> Option<Rematch> {
-        let bid = self.bid()?;
-        let Contested::Split { .. } = bid.standing(self.tally.granted()) else {
+    pub(crate) fn rematch(
+        &self,
+        why: Shortfall,
+        common: &CommonState,
+        now: Instant,
+    ) -> Option<Rematch> {
+        let grant = self.grant_state()?;
+        let Contested::Split { .. } = grant.standing(self.tally.granted()) else {
             return None;
         };
         let is_silent = |&node: &usize| matches!(&self.reported[node], Some(Vote::Failed(fault)) if fault.is_silence());
-        let timed_out = parts.quorum.all().iter().filter(is_silent).collect();
-        let has_served = |node, since| parts.nodes.has_served_since(node, since);
-        bid.contest
+        let timed_out = common.quorum.all().iter().filter(is_silent).collect();
+        let has_served = |node, since| common.nodes.has_served_since(node, since);
+        grant
+            .contest
             .rematch(&self.tally, why, timed_out, has_served, now)
     }
 
     /// Explains a failed round, node by node.
-    pub(crate) fn refusal(&self, why: Shortfall, parts: &mut Parts, now: Instant) -> Refusal {
-        let voters = parts.nodes.voters_since(self.started(), now);
-        let fence = self.bid().and_then(|bid| bid.fence.as_ref());
+    pub(crate) fn refusal(
+        &self,
+        why: Shortfall,
+        common: &mut CommonState,
+        now: Instant,
+    ) -> Refusal {
+        let voters = common.nodes.voters_since(self.started(), now);
+        let fence = self.grant_state().and_then(|grant| grant.fence.as_ref());
         let raising = fence.map_or(NodeSet::EMPTY, Fence::raising);
         let timeout = |what: &str| Vote::Failed(Fault::new(FaultKind::Timeout, what));
         // A node that is still answering this client's earlier requests is not to blame for a timeout.
         let halfway = now.before(now.since(self.started()) / 2);
-        let is_overloaded = parts.scheduler.overload(self.started(), 0).is_some();
-        let is_busy = |node| is_overloaded && parts.nodes.has_served_since(node, halfway);
+        let is_overloaded = common.scheduler.overload(self.started(), 0).is_some();
+        let is_busy = |node| is_overloaded && common.nodes.has_served_since(node, halfway);
         let vote = |node: usize| match &self.reported[node] {
             Some(Vote::Granted) if !voters.contains(node) => {
-                Vote::Failed(parts.nodes.no_vote_reason(node, now))
+                Vote::Failed(common.nodes.no_vote_reason(node, now))
             }
             Some(Vote::Granted) if raising.contains(node) => {
                 timeout("no answer to the raise of its fencing register")
@@ -489,11 +503,11 @@ impl PendingRound {
             None if now >= self.expires() && !is_busy(node) => Vote::Failed(self.no_answer()),
             None => Vote::NotWaitedFor,
         };
-        let mut refusal = Refusal::new(why, &parts.nodes, now, vote);
-        if let Some(bid) = self.bid() {
-            refusal.queued = bid.queued();
+        let mut refusal = Refusal::new(why, &common.nodes, now, vote);
+        if let Some(grant) = self.grant_state() {
+            refusal.queued = grant.queued();
             refusal.contest =
-                (why == Shortfall::Contended).then(|| bid.standing(self.tally.granted()));
+                (why == Shortfall::Contended).then(|| grant.standing(self.tally.granted()));
         }
         // A connection can time out a little before the round does.
         let limit = self.spec.terms.timing.node_timeout();
@@ -506,7 +520,7 @@ impl PendingRound {
     /// Whether this round's grant can go to `waiter`, which must want the same ticket, sharing mode and terms. The
     /// check is needed because the caller that started the round may have left.
     pub(crate) fn suits(&self, waiter: &Waiter) -> bool {
-        let ticket = waiter.kind.adopts().map(|secret| secret.owner);
+        let ticket = waiter.kind.ticket().map(|secret| secret.owner);
         ticket == self.attaches().then_some(self.owner)
             && waiter.spec.shared == self.spec.shared
             && waiter.spec.terms == self.spec.terms
@@ -517,28 +531,32 @@ impl PendingRound {
     /// network latency.
     pub(crate) fn rtt_sample(&self, now: Instant) -> Option<Duration> {
         let elapsed = now.since(self.started());
-        let is_one_trip = self.bid().is_none_or(|bid| !bid.contest.has_retried());
+        let is_one_trip = self
+            .grant_state()
+            .is_none_or(|grant| !grant.contest.has_retried());
         is_one_trip.then(|| elapsed.min(self.spec.terms.timing.node_timeout()))
     }
 
     pub(crate) fn place(&self) -> Option<Place> {
-        self.bid()?.place
+        self.grant_state()?.place
     }
 
     /// Whether the round has to resolve a split vote, because a caller will not wait for another round (P34).
     pub(crate) fn is_try(&self) -> bool {
-        self.bid().is_some_and(|bid| bid.contest.is_try())
+        self.grant_state()
+            .is_some_and(|grant| grant.contest.is_try())
     }
 
     /// Whether clients in the nodes' queue can be a reason to refuse the round.
     pub(crate) fn respects_queue(&self) -> bool {
-        self.bid()
-            .is_some_and(|bid| bid.place.is_some() || bid.yields)
+        self.grant_state()
+            .is_some_and(|grant| grant.place.is_some() || grant.yields)
     }
 
     /// The nodes that have refused the round and kept the client in their queue.
     pub(crate) fn queued_on(&self) -> NodeSet {
-        self.bid().map_or(NodeSet::EMPTY, |bid| bid.queued_on)
+        self.grant_state()
+            .map_or(NodeSet::EMPTY, |grant| grant.queued_on)
     }
 
     /// The id by which notifications refer to this round's keys.
@@ -563,7 +581,7 @@ impl PendingRound {
     }
 
     pub(crate) fn attaches(&self) -> bool {
-        self.bid().is_none()
+        self.grant_state().is_none()
     }
 
     pub(crate) fn tally(&self) -> &Round {

@@ -13,12 +13,12 @@ use super::LockContext;
 use crate::clock::Instant;
 use crate::engine::broken;
 use crate::engine::command::{Acquire, Acquired};
+use crate::engine::common::Due;
 use crate::engine::entry::{
     Contention, Decision, Lease, PendingRound, Refusal, RoundRequest, State,
 };
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
-use crate::engine::parts::Due;
 use crate::engine::scheduler::{JobClass, Sample};
 use crate::engine::waiters::{Position, Unqueued, Waiter};
 use crate::engine::waiting::Granted;
@@ -34,18 +34,18 @@ impl LockContext<'_> {
         let (id, wait, shared) = (acquire.id, acquire.wait, acquire.spec.shared);
         // All waiters share the entry's copy of the key.
         acquire.spec.key = Arc::clone(&self.entry.key);
-        let waiter = Box::new(Waiter::new(acquire, self.id, &self.parts.config, now));
+        let waiter = Box::new(Waiter::new(acquire, self.id, &self.common.config, now));
         let (deadline, has_ticket) = (waiter.deadline, waiter.has_ticket());
         // The timer ensures that the caller is answered in time, in every state of the lock.
         let answer_by = match now < deadline {
             true => deadline,
             false => waiter.answer_by,
         };
-        self.parts.timers.set(answer_by, Due::Waiter(id));
+        self.common.timers.set(answer_by, Due::Waiter(id));
         if has_ticket {
             self.enqueue_ticket(Unqueued { id, waiter }, now);
         } else {
-            self.parts.outbox.count(Meter::AcquireStarted);
+            self.common.outbox.count(Meter::AcquireStarted);
             self.enqueue(Unqueued { id, waiter }, Position::Back);
         }
 
@@ -53,7 +53,7 @@ impl LockContext<'_> {
         let yields = wait == Wait::InTurn && !shared && self.has_rivals();
         match self.entry.state {
             State::Free | State::Waiting(_) if yields => {
-                let nodes = &self.parts.nodes;
+                let nodes = &self.common.nodes;
                 let refusal =
                     Refusal::new(Shortfall::Contended, nodes, now, |_| Vote::NotWaitedFor);
                 self.refuse(id, refusal, now);
@@ -85,7 +85,7 @@ impl LockContext<'_> {
         if matches!(position, Position::Front) {
             self.on_first_overtaken();
         }
-        (self.entry.queue).insert(waiter, position, self.id, &mut self.parts.waiters);
+        (self.entry.queue).insert(waiter, position, self.id, &mut self.common.waiters);
     }
 
     fn has_rivals(&mut self) -> bool {
@@ -95,7 +95,7 @@ impl LockContext<'_> {
     /// Schedules a round for the first caller, because the lock may be free. If other clients are known to wait for the
     /// lock, the round is delayed by a random time to give them a chance.
     pub(in crate::engine) fn serve_next(&mut self, now: Instant) {
-        let (rtt, jitter) = (self.parts.rtt.mean(), self.parts.jitter());
+        let (rtt, jitter) = (self.common.rtt.mean(), self.common.jitter());
         self.dismiss_served(now);
         let Some(first) = self.first_waiter() else {
             return self.on_queue_empty(now);
@@ -104,7 +104,7 @@ impl LockContext<'_> {
         // while a caller is past its deadline, because that caller is waiting for the next round's result.
         let deadline = first.deadline;
         let can_yield = now < deadline && !first.spec.shared && self.entry.overdue.is_empty();
-        let longest = self.parts.config.node_timeout;
+        let longest = self.common.config.node_timeout;
         let waiting = self.waiting().filter(|_| can_yield);
         match waiting.and_then(|it| it.yield_for(rtt, longest, jitter, now)) {
             Some(delay) => self.sleep_until(now.after(delay).min(deadline)),
@@ -125,9 +125,9 @@ impl LockContext<'_> {
     /// Asks the scheduler for a round, which starts when the nodes have capacity for it.
     pub(super) fn schedule_round(&mut self, now: Instant) {
         self.entry.state = State::Ready;
-        self.parts.scheduler.push_round(self.id);
+        self.common.scheduler.push_round(self.id);
         self.schedule_attachment(now);
-        if self.parts.nodes.is_unavailable(now) {
+        if self.common.nodes.is_unavailable(now) {
             self.fail_impatient(now);
         }
     }
@@ -138,10 +138,10 @@ impl LockContext<'_> {
         let is_ready = matches!(self.entry.state, State::Ready);
         let Some(first) = self.first_waiter().filter(|_| is_ready) else {
             // The caller has left while the round was waiting in the scheduler.
-            return self.parts.scheduler.skipped(JobClass::Calls);
+            return self.common.scheduler.skipped(JobClass::Calls);
         };
         if let Some(until) = self.left_to_holder(now) {
-            self.parts.scheduler.skipped(JobClass::Calls);
+            self.common.scheduler.skipped(JobClass::Calls);
             self.answer_overdue(now);
             return self.sleep_until(until);
         }
@@ -153,16 +153,16 @@ impl LockContext<'_> {
             kind: first.kind.clone(),
             is_try: !first.is_patient(now) || self.has_last_try(now),
         };
-        let Some(mut round) = PendingRound::new(self.id, request, self.parts, now) else {
-            self.parts.scheduler.skipped(JobClass::Calls);
+        let Some(mut round) = PendingRound::new(self.id, request, self.common, now) else {
+            self.common.scheduler.skipped(JobClass::Calls);
             let vote = |_| Vote::Failed(FaultKind::Randomness.into());
-            let refusal = Refusal::new(Shortfall::Rejected, &self.parts.nodes, now, vote);
+            let refusal = Refusal::new(Shortfall::Rejected, &self.common.nodes, now, vote);
             return self.on_refused(refusal, now);
         };
         let contended = (self.waiting()).is_some_and(|it| it.on_round_start(round.contender_id()));
         let place = self.place_for_round(now);
         if is_duplicate {
-            round.refuse(self.parts.quorum);
+            round.refuse(self.common.quorum);
         } else {
             let contention = Contention {
                 is_expected: contended,
@@ -170,13 +170,13 @@ impl LockContext<'_> {
                 place,
             };
             let first = self.entry.queue.first();
-            if let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) {
+            if let Some(first) = first.and_then(|first| self.common.waiters.get_mut(first)) {
                 round.leave_out(
                     mem::replace(&mut first.leaves_out, NodeSet::EMPTY),
-                    self.parts,
+                    self.common,
                 );
             }
-            round.send(contention, self.parts, now);
+            round.send(contention, self.common, now);
         }
         if let (Some(_), Some(waiting)) = (round.place(), self.waiting()) {
             waiting.on_round_sent(round.id(), round.tally().rollback_nodes());
@@ -198,7 +198,7 @@ impl LockContext<'_> {
         let Some(round) = self.entry.round_mut() else {
             return broken("only a round in flight is evaluated");
         };
-        match round.decide(self.parts, now) {
+        match round.decide(self.common, now) {
             Decision::Pending => {}
             Decision::Granted { deadline, token } => self.on_granted(deadline, token, now),
             Decision::Failed(why) => self.on_round_failed(why, now),
@@ -215,11 +215,11 @@ impl LockContext<'_> {
         }
         let sample = Sample {
             started: round.started(),
-            ended: self.parts.latest(now),
+            ended: self.common.latest(now),
             timeout: round.spec().terms.timing.node_timeout(),
-            answered: self.parts.quorum.reached_by(votes),
+            answered: self.common.quorum.reached_by(votes),
         };
-        self.parts.scheduler.finished(JobClass::Calls, sample);
+        self.common.scheduler.finished(JobClass::Calls, sample);
         Some(round)
     }
 
@@ -237,9 +237,9 @@ impl LockContext<'_> {
             return broken("only a round in flight is granted");
         };
         if let Some(sample) = round.rtt_sample(now) {
-            self.parts.rtt.record(sample);
+            self.common.rtt.record(sample);
         }
-        self.parts.outbox.count(Meter::Round(Ended::Granted));
+        self.common.outbox.count(Meter::Round(Ended::Granted));
         self.pass_pausing_caller(&round, now);
         self.dismiss_served(now);
         let Some(first) = self.first_waiter().filter(|first| round.suits(first)) else {
@@ -248,9 +248,16 @@ impl LockContext<'_> {
             return self.serve_next(now);
         };
         let had_to_wait = first.rounds() > 0;
-        let mut lease = Lease::new(&round, first.spec.clone(), deadline, token, self.parts, now);
+        let mut lease = Lease::new(
+            &round,
+            first.spec.clone(),
+            deadline,
+            token,
+            self.common,
+            now,
+        );
         if !round.tally().refused().is_empty() {
-            lease.on_contested(self.parts, now);
+            lease.on_contested(self.common, now);
         }
         self.entry.state = State::Held(lease);
         self.entry.refusal = None;
@@ -293,7 +300,7 @@ impl LockContext<'_> {
             now.since(waiter.entered),
         );
         if !waiter.has_ticket() {
-            self.parts.outbox.count(Meter::Answered {
+            self.common.outbox.count(Meter::Answered {
                 ended: Ended::Granted,
                 rounds,
                 waited,
@@ -314,7 +321,7 @@ impl LockContext<'_> {
             return broken("a pending waiter is in its lock's queue");
         };
         if !waiter.has_ticket() {
-            self.parts.outbox.count(Meter::GaveUp(Ended::Cancelled));
+            self.common.outbox.count(Meter::GaveUp(Ended::Cancelled));
         }
         self.end_unwanted_round(now);
     }

@@ -7,16 +7,16 @@
 
 use super::LockContext;
 use crate::clock::Instant;
+use crate::engine::common::Due;
 use crate::engine::entry::{PendingRound, State};
 use crate::engine::id::WaiterId;
-use crate::engine::parts::Due;
 use crate::engine::waiters::{Position, Waiter};
 use crate::quorum::Next;
 
 impl LockContext<'_> {
     /// Makes the caller's next attempt, if one is due.
     pub(super) fn attempt_if_due(&mut self, id: WaiterId, now: Instant) {
-        let waiter = self.parts.waiters.get(id);
+        let waiter = self.common.waiters.get(id);
         if !waiter.is_some_and(|waiter| waiter.is_attempt_due(now)) {
             return;
         }
@@ -26,22 +26,22 @@ impl LockContext<'_> {
         // The result of the caller's round counts the attempt. The sleep may be that of a caller that has left.
         match self.entry.state {
             State::Waiting(_) => self.end_wait(now),
-            State::Ready if self.parts.nodes.is_unavailable(now) => self.fail_impatient(now),
+            State::Ready if self.common.nodes.is_unavailable(now) => self.fail_impatient(now),
             _ => {}
         }
     }
 
     fn attempt_behind_another(&mut self, id: WaiterId, now: Instant) {
-        let jitter = self.parts.jitter();
-        let Some(waiter) = self.parts.waiters.get_mut(id) else {
+        let jitter = self.common.jitter();
+        let Some(waiter) = self.common.waiters.get_mut(id) else {
             return;
         };
         if waiter.fail_attempt(jitter, now) != Next::GiveUp {
             return self.set_attempt_timer(id);
         }
         // The last attempt decides the call, as the end of `wait` does.
-        waiter.become_single_try(&self.parts.config, now);
-        self.parts.timers.set(waiter.answer_by, Due::Waiter(id));
+        waiter.become_single_try(&self.common.config, now);
+        self.common.timers.set(waiter.answer_by, Due::Waiter(id));
         self.on_deadline(id, now);
     }
 
@@ -54,7 +54,7 @@ impl LockContext<'_> {
         if !self.first_is(|first| first.is_between_attempts(now)) {
             return;
         }
-        let (queue, waiters) = (&mut self.entry.queue, &mut self.parts.waiters);
+        let (queue, waiters) = (&mut self.entry.queue, &mut self.common.waiters);
         let has_asked = |waiter: &Waiter| {
             (refused < waiter.entered || waiter.deadline <= now) && round.suits(waiter)
         };
@@ -68,9 +68,9 @@ impl LockContext<'_> {
 
     /// Sets the timer for the caller's next attempt, after one has failed.
     pub(super) fn set_attempt_timer(&mut self, id: WaiterId) {
-        let waiter = self.parts.waiters.get_mut(id);
+        let waiter = self.common.waiters.get_mut(id);
         if let Some(at) = waiter.and_then(Waiter::take_attempt_timer) {
-            self.parts.timers.set(at, Due::Waiter(id));
+            self.common.timers.set(at, Due::Waiter(id));
         }
     }
 
@@ -79,7 +79,7 @@ impl LockContext<'_> {
     pub(super) fn on_first_overtaken(&mut self) {
         let at = self.first_waiter().and_then(Waiter::next_attempt);
         if let (Some(first), Some(at)) = (self.entry.queue.first(), at) {
-            self.parts.timers.set(at, Due::Waiter(first));
+            self.common.timers.set(at, Due::Waiter(first));
         }
     }
 }

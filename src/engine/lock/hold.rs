@@ -27,7 +27,8 @@ impl LockContext<'_> {
     /// If the lock is held, ends the lease when its deadline has passed, or schedules an extension when it is time for
     /// one.
     pub(super) fn poll_lease(&mut self, now: Instant) {
-        if let Some(loss) = (self.entry.lease_mut()).and_then(|lease| lease.poll(self.parts, now)) {
+        if let Some(loss) = (self.entry.lease_mut()).and_then(|lease| lease.poll(self.common, now))
+        {
             self.lose(loss, now);
         }
     }
@@ -54,19 +55,19 @@ impl LockContext<'_> {
             return broken("only a holder extends");
         };
         lease.calls.request_extension(timing, reply);
-        lease.schedule_requested(self.parts, now);
+        lease.schedule_requested(self.common, now);
         self.poll_lease(now);
     }
 
     /// Sends an extension, once the scheduler has capacity for it.
     pub(in crate::engine) fn start_extension(&mut self, now: Instant) {
         // The lease may have run out while the extension waited for capacity or for a quorum (P5).
-        let now = self.parts.latest(now);
+        let now = self.common.latest(now);
         self.poll_lease(now);
         let lease = self.entry.lease_mut();
-        match lease.is_some_and(|lease| lease.start_extension(self.parts, now)) {
+        match lease.is_some_and(|lease| lease.start_extension(self.common, now)) {
             true => self.evaluate_extension(now),
-            false => self.parts.scheduler.skipped(JobClass::Extensions),
+            false => self.common.scheduler.skipped(JobClass::Extensions),
         }
     }
 
@@ -82,13 +83,13 @@ impl LockContext<'_> {
         let Some(lease) = self.entry.lease_mut() else {
             return broken("only a lease has an extension");
         };
-        let Some(extended) = lease.decide_extension(self.parts, now) else {
+        let Some(extended) = lease.decide_extension(self.common, now) else {
             return;
         };
         match extended.loss {
             Some(loss) => self.lose(loss, now),
             None => {
-                lease.schedule_requested(self.parts, now);
+                lease.schedule_requested(self.common, now);
                 self.poll_lease(now);
             }
         }
@@ -98,7 +99,7 @@ impl LockContext<'_> {
             if self.entry.is_reader
                 && (self.entry.lease()).is_some_and(|it| !it.hold().spec().shared)
             {
-                self.wake_queue(self.parts.quorum.all());
+                self.wake_queue(self.common.quorum.all());
             }
             answer(reply, result);
         }
@@ -123,7 +124,7 @@ impl LockContext<'_> {
         let Some(lease) = self.entry.lease_mut() else {
             return broken("only a held lock joins a set");
         };
-        let step = lease.start_join(join, self.parts, now);
+        let step = lease.start_join(join, self.common, now);
         self.on_join_step(step, now);
     }
 
@@ -160,7 +161,7 @@ impl LockContext<'_> {
         // The guard may have ended the hold first, with another reason. The first reason is the one to report.
         let loss = hold.loss().unwrap_or(loss);
         let resource = hold.spec().resource().into();
-        self.parts.outbox.log(LogEvent::Lost { resource, loss });
+        self.common.outbox.log(LogEvent::Lost { resource, loss });
         self.release_keys(loss, None, now);
     }
 }

@@ -23,10 +23,10 @@
 
 use super::broken;
 use super::command::HoldId;
+use super::common::{CommonState, Due};
 use super::entry::{LeaseRequest, LockEntry, Refusal, State};
 use super::id::LockId;
 use super::meters::Meter;
-use super::parts::{Due, Parts};
 use super::table::Lent;
 use super::waiters::{Unqueued, Waiter};
 use super::waiting::Waiting;
@@ -43,14 +43,14 @@ mod shared;
 mod ticket;
 mod wait;
 
-/// One lock's entry and the engine's parts, borrowed for the handling of one event.
+/// One lock's entry and the state common to all locks, borrowed for the handling of one event.
 pub(super) struct LockContext<'a> {
     id: LockId,
     entry: &'a mut LockEntry,
     /// For a reader's entry, the lock's main entry if there is one. Only the main entry stores the lock's
     /// [`Waiting`].
     main: Option<&'a mut LockEntry>,
-    parts: &'a mut Parts,
+    common: &'a mut CommonState,
     follow_up: Option<FollowUp>,
 }
 
@@ -66,12 +66,12 @@ pub(super) enum FollowUp {
 }
 
 impl<'a> LockContext<'a> {
-    pub(super) fn new(id: LockId, (entry, main): Lent<'a>, parts: &'a mut Parts) -> Self {
+    pub(super) fn new(id: LockId, (entry, main): Lent<'a>, common: &'a mut CommonState) -> Self {
         LockContext {
             id,
             entry,
             main,
-            parts,
+            common,
             follow_up: None,
         }
     }
@@ -81,7 +81,7 @@ impl<'a> LockContext<'a> {
         let due = self.entry.next_due();
         if due < self.entry.timer {
             self.entry.timer = due;
-            self.parts.timers.set(due, Due::Lock(self.id));
+            self.common.timers.set(due, Due::Lock(self.id));
         }
         let is_idle = self.entry.is_idle();
         debug_assert!(!is_idle || self.entry.queue.first().is_none());
@@ -91,37 +91,37 @@ impl<'a> LockContext<'a> {
     /// Routes a node's reply to the request that waits for it.
     pub(super) fn on_reply(&mut self, node: usize, id: RequestId, reply: Reply, now: Instant) {
         if let Some(lease) = self.entry.lease_mut() {
-            lease.on_overdue_reply(node, id, &reply, self.parts, now);
+            lease.on_overdue_reply(node, id, &reply, self.common, now);
         }
         self.track_reply(node, id, &reply, now);
         match &mut self.entry.state {
             State::Acquiring(round) if round.id() == id => {
-                if round.on_vote(node, reply, self.parts, now) {
+                if round.on_vote(node, reply, self.common, now) {
                     self.evaluate_open_round(now);
                 }
                 return;
             }
             State::Acquiring(round) if round.is_raise(id) => {
-                round.on_raise(node, &reply, self.parts);
+                round.on_raise(node, &reply, self.common);
                 return self.evaluate_open_round(now);
             }
             State::Held(lease) => match lease.request(id) {
                 Some(LeaseRequest::Grant) => {
-                    lease.on_late_vote(node, &reply, self.parts, now);
+                    lease.on_late_vote(node, &reply, self.common, now);
                     if let Reply::Held { .. } | Reply::Queued { .. } = reply {
-                        lease.on_contested(self.parts, now);
+                        lease.on_contested(self.common, now);
                     }
-                    return lease.poll_spread(self.parts, now);
+                    return lease.poll_spread(self.common, now);
                 }
                 Some(LeaseRequest::Extension) => {
                     // The reply may have arrived long after the turn began, even after the lease ended.
-                    let now = self.parts.latest(now);
-                    lease.on_extension_reply(node, &reply, self.parts, now);
-                    lease.poll_spread(self.parts, now);
+                    let now = self.common.latest(now);
+                    lease.on_extension_reply(node, &reply, self.common, now);
+                    lease.poll_spread(self.common, now);
                     return self.evaluate_extension(now);
                 }
                 Some(LeaseRequest::Join) => {
-                    let step = lease.on_join_reply(node, &reply, self.parts, now);
+                    let step = lease.on_join_reply(node, &reply, self.common, now);
                     return self.on_join_step(step, now);
                 }
                 None => {}
@@ -130,7 +130,7 @@ impl<'a> LockContext<'a> {
         }
         // The reply belongs to a release, or to a round or lease that has already ended.
         if let Reply::Granted { .. } = reply {
-            self.parts.outbox.count(Meter::LateGrant);
+            self.common.outbox.count(Meter::LateGrant);
         }
         self.on_release_reply(node, id, &reply, now);
     }
@@ -152,7 +152,7 @@ impl<'a> LockContext<'a> {
     }
 
     fn first_waiter(&self) -> Option<&Waiter> {
-        self.parts.waiters.get(self.entry.queue.first()?)
+        self.common.waiters.get(self.entry.queue.first()?)
     }
 
     /// Whether a caller waits, and the first one meets `condition`.

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use super::LockContext;
 use crate::clock::Instant;
+use crate::engine::common::CommonState;
 use crate::engine::entry::{PendingRound, State};
-use crate::engine::parts::Parts;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Caller, Env, QueueAccess, Request, Sleeper, Step, Waiting};
 use crate::proto::queue::{MIN_WAIT_TO_YIELD, Place, QueueMessage, QueueOp};
@@ -31,7 +31,7 @@ impl LockContext<'_> {
     ) -> Option<R> {
         let main = self.main.as_deref_mut().unwrap_or(self.entry);
         let waiting = main.waiting.as_deref_mut()?;
-        let mut env = Env::new(now, self.parts.rtt.mean(), &mut self.parts.random.jitter);
+        let mut env = Env::new(now, self.common.rtt.mean(), &mut self.common.random.jitter);
         let result = transition(waiting, &mut env);
         let requests = env.requests;
         self.send_requests(&requests, now);
@@ -42,15 +42,15 @@ impl LockContext<'_> {
         for &request in requests {
             let key = Arc::clone(&self.entry.key);
             match request {
-                Request::Subscribe => self.parts.broadcast(self.id, &Op::Subscribe { key }),
-                Request::Unsubscribe => self.parts.broadcast(self.id, &Op::Unsubscribe { key }),
+                Request::Subscribe => self.common.broadcast(self.id, &Op::Subscribe { key }),
+                Request::Unsubscribe => self.common.broadcast(self.id, &Op::Unsubscribe { key }),
                 Request::SetIntent(until) => self.send_writer_intent(until, now),
                 Request::ClearIntent { notify } => self.send_intent_removal(notify),
                 Request::Peek(peek) => {
-                    self.send_queue_op(self.parts.quorum.all(), QueueOp::Peek(peek))
+                    self.send_queue_op(self.common.quorum.all(), QueueOp::Peek(peek))
                 }
                 Request::Leave(nodes) => {
-                    let client = self.parts.inbox.as_ref().and_then(|it| it.client());
+                    let client = self.common.inbox.as_ref().and_then(|it| it.client());
                     self.send_queue_op(nodes, QueueOp::Leave { client });
                 }
             }
@@ -59,14 +59,14 @@ impl LockContext<'_> {
 
     /// Wakes waiting clients when the lock has become free or shared without a release that would have notified them.
     pub(super) fn wake_queue(&mut self, nodes: NodeSet) {
-        if self.parts.inbox.is_some() {
+        if self.common.inbox.is_some() {
             self.send_queue_op(nodes, QueueOp::Leave { client: None });
         }
     }
 
     fn send_queue_op(&mut self, nodes: NodeSet, op: QueueOp) {
         let key = Arc::clone(&self.entry.key);
-        (self.parts.outbox).request(nodes, self.id, &Op::Queue { key, op });
+        (self.common.outbox).request(nodes, self.id, &Op::Queue { key, op });
     }
 }
 
@@ -75,13 +75,13 @@ impl LockContext<'_> {
     /// Whether the first caller can wait in the nodes' queue. If `may_wait` is set, this also subscribes to the
     /// client's own channel, on which the nodes announce its turn.
     pub(super) fn queue_access(&mut self, may_wait: bool, now: Instant) -> QueueAccess {
-        let parts = &mut *self.parts;
+        let common = &mut *self.common;
         // The queue is ordered by the nodes' time, so a client cannot enter it without an estimate of that time.
-        let may_wait = may_wait && rank_time(parts, now).is_some();
-        let Some(inbox) = parts.inbox.as_mut().filter(|_| may_wait) else {
+        let may_wait = may_wait && rank_time(common, now).is_some();
+        let Some(inbox) = common.inbox.as_mut().filter(|_| may_wait) else {
             return QueueAccess::None;
         };
-        match inbox.open(&mut parts.random.owner, &mut parts.outbox) {
+        match inbox.open(&mut common.random.owner, &mut common.outbox) {
             false => QueueAccess::None,
             true if inbox.is_live() => QueueAccess::Live,
             true => QueueAccess::Deaf,
@@ -94,33 +94,33 @@ impl LockContext<'_> {
             first.is_patient(now.after(MIN_WAIT_TO_YIELD))
                 || first.can_queue_later && first.spec.terms.retry.attempts.is_none()
         };
-        self.parts.inbox.is_some()
+        self.common.inbox.is_some()
             && self.first_is(can_queue)
             && self.waiting().is_none_or(|it| !it.is_queue_denied())
     }
 
     /// The place in the nodes' queue that the first caller's round requests, or `None` if the round bypasses the queue.
     pub(super) fn place_for_round(&mut self, now: Instant) -> Option<Place> {
-        let (parts, first) = (&*self.parts, self.entry.queue.first()?);
+        let (common, first) = (&*self.common, self.entry.queue.first()?);
         let main = self.main.as_deref_mut().unwrap_or(self.entry);
         let waiting = main.waiting.as_deref_mut()?;
-        let first = parts.waiters.get(first).filter(|it| !it.has_ticket())?;
-        let client = parts.inbox.as_ref()?.client()?;
+        let first = common.waiters.get(first).filter(|it| !it.has_ticket())?;
+        let client = common.inbox.as_ref()?.client()?;
         let caller = Caller {
             entered: first.entered,
             is_patient: first.is_patient(now),
             is_reader: first.spec.shared,
         };
-        let standby = first.standby(&parts.config, now);
+        let standby = first.standby(&common.config, now);
         let longest_check = standby.check_interval(u32::MAX);
         let keep = check_interval(first.spec.terms.timing.ttl()).max(longest_check) * 2
             + standby.max_skip();
-        let rtt = parts.rtt.cautious();
+        let rtt = common.rtt.cautious();
         let saw_no_holder = waiting.saw_no_holder();
         Some(Place {
             client,
             saw_no_holder,
-            rank: waiting.rank_for_round(caller, rtt, |at| rank_time(parts, at))?,
+            rank: waiting.rank_for_round(caller, rtt, |at| rank_time(common, at))?,
             keep_millis: keep.as_millis() as u64,
         })
     }
@@ -160,9 +160,9 @@ impl LockContext<'_> {
 
 /// Converts `at` to the nodes' time, by which the queue is ordered. A single store that does not report its time orders
 /// the queue itself, so the result is 0 for such a store.
-fn rank_time(parts: &Parts, at: Instant) -> Option<u64> {
-    let unordered = (parts.quorum.nodes() == 1).then_some(0);
-    parts.proposals.clocks.median_micros(at).or(unordered)
+fn rank_time(common: &CommonState, at: Instant) -> Option<u64> {
+    let unordered = (common.quorum.nodes() == 1).then_some(0);
+    common.proposals.clocks.median_micros(at).or(unordered)
 }
 
 /// Messages from the nodes, which are always handled in the lock's main entry.

@@ -34,7 +34,7 @@ impl LockContext<'_> {
     /// Hands the lease to the next caller of this client without contacting the nodes (P12). Returns `false` if the
     /// lease must be released instead.
     fn hand_over(&mut self, now: Instant) -> bool {
-        let now = self.parts.latest(now);
+        let now = self.common.latest(now);
         self.dismiss_served(now);
         let next = self
             .first_waiter()
@@ -46,7 +46,7 @@ impl LockContext<'_> {
         if !lease.can_hand_over(&next, now) {
             return false;
         }
-        lease.hand_over(next, self.parts, now);
+        lease.hand_over(next, self.common, now);
         self.deliver(0, now);
         true
     }
@@ -57,25 +57,25 @@ impl LockContext<'_> {
             return broken("only a held lock is released");
         };
         let earlier_loss = lease.hold().loss();
-        lease.end(why, self.parts, now);
+        lease.end(why, self.common, now);
         self.push_release(ReleaseRound::of_lease(
             &lease,
             earlier_loss,
             reply,
-            self.parts,
+            self.common,
             now,
         ));
         if let Some(waiting) = &mut self.entry.waiting {
             waiting.on_lease_ended(now);
         }
-        self.parts.scheduler.push_release(self.id);
+        self.common.scheduler.push_release(self.id);
         self.serve_next(now);
     }
 
     /// Deletes the keys that a round may have set. The rollback waits for no capacity, because those keys block other
     /// clients.
     pub(super) fn roll_back(&mut self, round: &PendingRound, now: Instant) {
-        if let Some(rollback) = ReleaseRound::of_round(round, self.parts, now) {
+        if let Some(rollback) = ReleaseRound::of_round(round, self.common, now) {
             self.push_release(rollback);
             self.send_release(now);
         }
@@ -83,7 +83,7 @@ impl LockContext<'_> {
 
     pub(super) fn push_release(&mut self, release: ReleaseRound) {
         self.entry.releases.push(release);
-        self.parts.shutdown.on_release_queued();
+        self.common.shutdown.on_release_queued();
     }
 
     /// Sends the oldest release that has not been sent.
@@ -91,7 +91,7 @@ impl LockContext<'_> {
         let Some(release) = self.entry.releases.iter_mut().find(|it| it.id().is_none()) else {
             return broken("each release is sent once");
         };
-        release.send(self.id, Arc::clone(&self.entry.key), self.parts, now);
+        release.send(self.id, Arc::clone(&self.entry.key), self.common, now);
     }
 
     /// Handles a reply if it belongs to one of the lock's releases.
@@ -102,8 +102,8 @@ impl LockContext<'_> {
         reply: &Reply,
         now: Instant,
     ) {
-        let has_vote = self.parts.nodes.voters(now).contains(node);
-        let now = self.parts.latest(now);
+        let has_vote = self.common.nodes.voters(now).contains(node);
+        let now = self.common.latest(now);
         let releases = &mut self.entry.releases;
         let Some(index) = releases.iter().position(|it| it.id() == Some(id)) else {
             return;
@@ -113,7 +113,7 @@ impl LockContext<'_> {
                 reply,
                 Reply::Released { deleted: false, .. } | Reply::Superseded
             );
-        if releases[index].on_reply(node, reply, has_vote, self.parts, now) {
+        if releases[index].on_reply(node, reply, has_vote, self.common, now) {
             releases.remove(index);
             if releases.is_empty() {
                 // Free the allocation, since the entry may live for a long time while the lock is awaited or held.
@@ -123,7 +123,7 @@ impl LockContext<'_> {
         if found_no_key {
             self.wake_queue([node].into_iter().collect());
         }
-        let quorum = self.parts.quorum;
+        let quorum = self.common.quorum;
         if let (&Reply::Released { listeners, .. }, Some(main)) = (reply, self.main_entry())
             && (listeners > 0 || main.waiting.is_some())
         {

@@ -22,7 +22,7 @@ impl LockContext<'_> {
         // the outage began at most that long after the node's last reply.
         let longest_silence = check_interval(timing.ttl()) + timing.ttl();
         let may_be_held = self
-            .parts
+            .common
             .nodes
             .has_served_since(0, now.before(longest_silence));
         let delay = (RECONNECT_PAUSE + timing.node_timeout()).min(timing.ttl());

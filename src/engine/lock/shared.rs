@@ -41,7 +41,7 @@ impl LockContext<'_> {
 
     fn pop_first(&mut self) -> Option<Unqueued> {
         let first = self.entry.queue.first()?;
-        self.entry.queue.remove(first, &mut self.parts.waiters)
+        self.entry.queue.remove(first, &mut self.common.waiters)
     }
 
     /// Moves the first caller, a reader, from the main entry to an entry of its own, where its round starts.
@@ -134,8 +134,8 @@ impl LockContext<'_> {
         let id = reader.id;
         self.enqueue(reader, Position::Second);
         self.entry.refusal = Some(Box::new(refusal));
-        let jitter = self.parts.jitter();
-        let reader = self.parts.waiters.get_mut(id);
+        let jitter = self.common.jitter();
+        let reader = self.common.waiters.get_mut(id);
         if reader.is_none_or(|it| it.on_round_failed(&failed, jitter, now) == Next::GiveUp) {
             return self.give_up(id, now);
         }
@@ -156,27 +156,27 @@ impl LockContext<'_> {
 impl LockContext<'_> {
     /// Blocks new readers until the waiting writer's next round, which starts at `until` or earlier.
     pub(super) fn send_writer_intent(&mut self, until: Instant, now: Instant) {
-        let parts = &mut *self.parts;
-        if parts.intent_owner.is_none() {
-            parts.intent_owner = (parts.random.owner)().map(OwnerToken::into_writer_intent);
+        let common = &mut *self.common;
+        if common.intent_owner.is_none() {
+            common.intent_owner = (common.random.owner)().map(OwnerToken::into_writer_intent);
         }
         // Without random bytes for its owner token, no intent is sent. That affects fairness but not safety.
-        let Some(owner) = parts.intent_owner else {
+        let Some(owner) = common.intent_owner else {
             return;
         };
         let intent = Op::SetWriterIntent {
             key: Arc::clone(&self.entry.key),
             owner,
-            ttl_millis: (until.since(now) + parts.config.node_timeout).as_millis() as u64,
+            ttl_millis: (until.since(now) + common.config.node_timeout).as_millis() as u64,
         };
-        parts.broadcast(self.id, &intent);
+        common.broadcast(self.id, &intent);
     }
 
     /// Removes the client's writer intent from the nodes. With `notify`, blocked readers are woken.
     pub(super) fn send_intent_removal(&mut self, notify: bool) {
-        if let Some(owner) = self.parts.intent_owner {
+        if let Some(owner) = self.common.intent_owner {
             let key = Arc::clone(&self.entry.key);
-            (self.parts).broadcast(self.id, &Op::ClearWriterIntent { key, owner, notify });
+            (self.common).broadcast(self.id, &Op::ClearWriterIntent { key, owner, notify });
         }
     }
 

@@ -49,7 +49,7 @@ impl LockContext<'_> {
         let Some(lease) = self.entry.lease_mut() else {
             return broken("only a holder spreads its key");
         };
-        lease.start_spread(reply, self.parts, now);
+        lease.start_spread(reply, self.common, now);
     }
 
     /// Schedules the deletion of a ticket's keys, in whichever state the entry is.
@@ -60,8 +60,8 @@ impl LockContext<'_> {
         reply: ReleaseReply,
         now: Instant,
     ) {
-        self.push_release(ReleaseRound::of_ticket(owner, ttl, reply, self.parts, now));
-        self.parts.scheduler.push_release(self.id);
+        self.push_release(ReleaseRound::of_ticket(owner, ttl, reply, self.common, now));
+        self.common.scheduler.push_release(self.id);
     }
 
     /// Ends the lease without deleting its keys.
@@ -69,7 +69,7 @@ impl LockContext<'_> {
         let Some(mut lease) = self.entry.take_lease() else {
             return broken("only a held lock is detached");
         };
-        lease.end(Loss::Detached, self.parts, now);
+        lease.end(Loss::Detached, self.common, now);
         self.serve_next(now);
     }
 
@@ -95,21 +95,21 @@ impl LockContext<'_> {
 
     /// Whether the first caller has a ticket whose round may succeed although too few nodes have a vote.
     pub(super) fn may_attach(&mut self, now: Instant) -> bool {
-        self.first_is(|first| first.has_ticket()) && self.parts.nodes.may_attach(now)
+        self.first_is(|first| first.has_ticket()) && self.common.nodes.may_attach(now)
     }
 
     /// Lets the scheduled round start without a quorum of votes, if it is for a ticket.
     pub(super) fn schedule_attachment(&mut self, now: Instant) {
         if self.may_attach(now) {
-            self.parts.scheduler.push_attachment(self.id);
+            self.common.scheduler.push_attachment(self.id);
         }
     }
 
     /// Refuses the callers whose ticket names the lease of `owner`, which could not be attached. The other callers keep
     /// waiting.
     pub(super) fn on_ticket_refused(&mut self, owner: OwnerToken, refusal: Refusal, now: Instant) {
-        let waiters = &self.parts.waiters;
-        let ticket = |id| Some(waiters.get(id)?.kind.adopts()?.owner);
+        let waiters = &self.common.waiters;
+        let ticket = |id| Some(waiters.get(id)?.kind.ticket()?.owner);
         let queue = self.entry.queue.iter(waiters);
         let refused: Vec<_> = queue.filter(|&id| ticket(id) == Some(owner)).collect();
         self.entry.refusal = Some(Box::new(refusal));

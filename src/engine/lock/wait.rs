@@ -8,10 +8,10 @@
 
 use super::LockContext;
 use crate::clock::Instant;
+use crate::engine::common::Due;
 use crate::engine::entry::{PendingRound, Refusal, State};
 use crate::engine::id::WaiterId;
 use crate::engine::meters::{Ended, Meter};
-use crate::engine::parts::Due;
 use crate::engine::waiters::Waiter;
 use crate::engine::waiting::{Env, Refused, Sleep, Step, Waiting};
 use crate::engine::{AcquireKind, broken};
@@ -25,11 +25,11 @@ impl LockContext<'_> {
         let Some(round) = self.end_round(now) else {
             return broken("only a round in flight fails");
         };
-        self.parts.outbox.count(Meter::Round(why.into()));
-        let refusal = round.refusal(why, self.parts, now);
+        self.common.outbox.count(Meter::Round(why.into()));
+        let refusal = round.refusal(why, self.common, now);
         let contended = why == Shortfall::Contended;
         if let Some(sample) = round.rtt_sample(now).filter(|_| contended) {
-            self.parts.rtt.record(sample);
+            self.common.rtt.record(sample);
         }
         self.keep_place(&round, why, now);
         self.roll_back(&round, now);
@@ -45,9 +45,9 @@ impl LockContext<'_> {
             self.set_overdue_timers();
             return self.schedule_round(now);
         }
-        if let Some(rematch) = round.rematch(why, self.parts, now)
+        if let Some(rematch) = round.rematch(why, self.common, now)
             && let Some(first) = self.entry.queue.first()
-            && let Some(first) = self.parts.waiters.get_mut(first)
+            && let Some(first) = self.common.waiters.get_mut(first)
             && rematch.needs_until < first.answer_by
         {
             first.leaves_out = rematch.leaves_out;
@@ -81,7 +81,7 @@ impl LockContext<'_> {
         // The try has passed the queue, but the nodes may just have reserved the lock for this very client.
         let has_turn = self.waiting().is_some_and(Waiting::return_for_turn);
         let first = self.entry.queue.first();
-        if let Some(first) = first.and_then(|first| self.parts.waiters.get_mut(first)) {
+        if let Some(first) = first.and_then(|first| self.common.waiters.get_mut(first)) {
             first.has_had_last_turn = has_turn;
         }
         has_turn
@@ -92,7 +92,7 @@ impl LockContext<'_> {
         let (first, overdue) = (self.entry.queue.first(), &self.entry.overdue);
         let callers = first.iter().chain(overdue);
         callers
-            .filter_map(|&id| self.parts.waiters.get(id))
+            .filter_map(|&id| self.common.waiters.get(id))
             .any(|waiter| waiter.is_due_last_try(now))
     }
 
@@ -108,7 +108,7 @@ impl LockContext<'_> {
         {
             return self.answer_overdue(now);
         }
-        let refusal = Refusal::no_quorum(&mut self.parts.nodes, now);
+        let refusal = Refusal::no_quorum(&mut self.common.nodes, now);
         self.on_refused(refusal, now);
     }
 
@@ -146,12 +146,12 @@ impl LockContext<'_> {
     fn next_step(&mut self, first: WaiterId, refused: Refused, now: Instant) -> Option<Step> {
         let may_queue = self.may_queue(refused, now);
         let access = self.queue_access(may_queue, now);
-        let (parts, slot) = (&mut *self.parts, &mut self.entry.waiting);
-        let waiter = parts.waiters.get_mut(first)?;
+        let (common, slot) = (&mut *self.common, &mut self.entry.waiting);
+        let waiter = common.waiters.get_mut(first)?;
         let is_new = slot.is_none();
-        let waiting = slot.get_or_insert_with(|| Waiting::new(parts.quorum, now));
-        let mut env = Env::new(now, parts.rtt.mean(), &mut parts.random.jitter);
-        let standby = waiter.standby(&parts.config, now);
+        let waiting = slot.get_or_insert_with(|| Waiting::new(common.quorum, now));
+        let mut env = Env::new(now, common.rtt.mean(), &mut common.random.jitter);
+        let standby = waiter.standby(&common.config, now);
         let decide = |failed: &Failed, jitter| waiter.on_round_failed(failed, jitter, now);
         let step = waiting.on_refused(refused, access, standby, decide, &mut env);
         if let (AcquireKind::Any(demand), Some(Step::Sleep(sleep))) = (&waiter.kind, step)
@@ -175,7 +175,7 @@ impl LockContext<'_> {
             None => return false,
             // Contenders for a free lock start no queue just before their last tries, which its reservations would block.
             Some(Contested::Split { .. }) if !has_queue => {
-                now.after(self.parts.config.node_timeout)
+                now.after(self.common.config.node_timeout)
             }
             Some(_) => now,
         };
@@ -223,13 +223,13 @@ impl LockContext<'_> {
     /// A caller's timer that fires before the deadline is that of an attempt.
     pub(in crate::engine) fn on_deadline(&mut self, id: WaiterId, now: Instant) {
         let may_attach = self.may_attach(now);
-        let Some(waiter) = self.parts.waiters.get(id) else {
+        let Some(waiter) = self.common.waiters.get(id) else {
             return broken("only a pending waiter has a deadline");
         };
         if now < waiter.deadline {
             return self.attempt_if_due(id, now);
         }
-        let config = &self.parts.config;
+        let config = &self.common.config;
         let limit = waiter.answer_by;
         let may_be_free = matches!(&self.entry.waiting, Some(waiting) if waiting.may_be_free());
         let is_stale = self.entry.refusal.is_none()
@@ -244,28 +244,28 @@ impl LockContext<'_> {
             // The round began late and may end after `limit`, so a timer ensures that the caller is answered by then.
             State::Acquiring(_) if now < limit => {
                 self.entry.overdue.push(id);
-                self.parts.timers.set(limit, Due::Waiter(id));
+                self.common.timers.set(limit, Due::Waiter(id));
             }
             // The caller gets one more round if the last refusal is missing or stale, or if the sleep has already
             // ended. The latter means that the process was paused before it could retry.
             State::Waiting(sleep) if is_stale || sleep.until <= now => {
                 self.entry.overdue.push(id);
                 let limit = limit.max(now.after(config.node_timeout));
-                self.parts.timers.set(limit, Due::Waiter(id));
+                self.common.timers.set(limit, Due::Waiter(id));
                 self.schedule_round(now);
             }
             // Only a client that listens knows that the lock is still held.
             State::Waiting(sleep) if !sleep.listens() && !has_timed_out && now < limit => {
                 self.entry.overdue.push(id);
-                self.parts.timers.set(limit, Due::Waiter(id));
+                self.common.timers.set(limit, Due::Waiter(id));
                 self.schedule_round(now);
             }
             // The round has not started because connections are being made, or the scheduler is busy.
             State::Ready
-                if now < limit && (may_attach || !self.parts.nodes.is_unavailable(now)) =>
+                if now < limit && (may_attach || !self.common.nodes.is_unavailable(now)) =>
             {
                 self.entry.overdue.push(id);
-                self.parts.timers.set(limit, Due::Waiter(id));
+                self.common.timers.set(limit, Due::Waiter(id));
             }
             _ => {
                 self.give_up(id, now);
@@ -277,8 +277,8 @@ impl LockContext<'_> {
     /// Keeps the time limits of overdue callers, if the round that was to answer them is followed by another.
     fn set_overdue_timers(&mut self) {
         for &id in &self.entry.overdue {
-            if let Some(waiter) = self.parts.waiters.get(id) {
-                self.parts.timers.set(waiter.answer_by, Due::Waiter(id));
+            if let Some(waiter) = self.common.waiters.get(id) {
+                self.common.timers.set(waiter.answer_by, Due::Waiter(id));
             }
         }
     }
@@ -287,7 +287,7 @@ impl LockContext<'_> {
     pub(super) fn answer_overdue(&mut self, now: Instant) {
         for id in std::mem::take(&mut self.entry.overdue) {
             // A reader may have moved to an entry of its own, and gets the result of its round there.
-            if self.parts.waiters.get(id).map(Waiter::lock) == Some(self.id) {
+            if self.common.waiters.get(id).map(Waiter::lock) == Some(self.id) {
                 self.give_up(id, now);
             }
         }
@@ -296,14 +296,14 @@ impl LockContext<'_> {
     /// Refuses a caller with the best explanation that the client has. Does nothing if the caller has already been
     /// answered.
     pub(super) fn give_up(&mut self, id: WaiterId, now: Instant) {
-        if let Some(waiter) = self.parts.waiters.get(id) {
+        if let Some(waiter) = self.common.waiters.get(id) {
             let refusal = self.explain(waiter.has_ticket(), now);
             self.refuse(id, refusal, now);
         }
     }
 
     fn explain(&mut self, has_ticket: bool, now: Instant) -> Refusal {
-        let nodes = &mut self.parts.nodes;
+        let nodes = &mut self.common.nodes;
         if let Some(lease) = self.entry.lease() {
             let left = Some(lease.hold().remaining());
             return Refusal::new(Shortfall::Contended, nodes, now, |node| {
@@ -320,7 +320,7 @@ impl LockContext<'_> {
         let is_held_back = |refusal: &Refusal| {
             matches!(self.entry.state, State::Ready)
                 && matches!(refusal.why(), Shortfall::Unavailable)
-                && self.parts.scheduler.was_behind_since(refusal.at())
+                && self.common.scheduler.was_behind_since(refusal.at())
         };
         match self.entry.refusal.as_deref() {
             Some(refusal) if still_applies && !is_held_back(refusal) || refusal.at() == now => {
@@ -336,21 +336,21 @@ impl LockContext<'_> {
         };
         if waiter.kind.is_served() {
             // The caller wanted any one of several locks and was granted another, so no failure is counted.
-            self.parts.outbox.count(Meter::GaveUp(Ended::Cancelled));
+            self.common.outbox.count(Meter::GaveUp(Ended::Cancelled));
         } else if !waiter.has_ticket() {
-            self.parts.outbox.count(Meter::Answered {
+            self.common.outbox.count(Meter::Answered {
                 ended: refusal.why().into(),
                 rounds: waiter.rounds(),
                 waited: now.since(waiter.entered),
             });
         }
-        let error = refusal.into_error(&waiter, self.entry.lease().is_some(), self.parts, now);
-        self.parts.outbox.fail(waiter.reply, error);
+        let error = refusal.into_error(&waiter, self.entry.lease().is_some(), self.common, now);
+        self.common.outbox.fail(waiter.reply, error);
     }
 
     /// Takes a caller out of the queue. If no caller is left, the client stops waiting for the lock.
     pub(super) fn remove_waiter(&mut self, id: WaiterId, now: Instant) -> Option<Box<Waiter>> {
-        let removed = self.entry.queue.remove(id, &mut self.parts.waiters)?;
+        let removed = self.entry.queue.remove(id, &mut self.common.waiters)?;
         if self.entry.queue.first().is_some() {
             self.unblock_next_reader(now);
         } else if let State::Waiting(_) | State::Ready = self.entry.state {

@@ -2,7 +2,7 @@
 
 use super::Writer;
 use crate::clock::Instant;
-use crate::engine::parts::Parts;
+use crate::engine::common::CommonState;
 use crate::engine::table::LockTable;
 use crate::proto::reports::{Stamp, StampRange, Topic};
 
@@ -17,18 +17,19 @@ impl Holds {
         &mut self,
         writer: &mut Writer,
         table: &mut LockTable,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
-        if self.repeat_at > Some(now) || !parts.nodes.quorum_answers() {
+        if self.repeat_at > Some(now) || !common.nodes.quorum_answers() {
             return;
         }
-        let current = Stamp::new(writer.config.client, parts.latest(now));
+        let current = Stamp::new(writer.config.client, common.latest(now));
         let own = table.leases_mut().filter(|lease| !lease.is_attached());
         let reach = own
             .map(|lease| current.since(lease.secret().owner.stamp()))
             .fold(0, u64::max);
         let details = StampRange { current, reach }.encode();
-        self.repeat_at = Some(writer.write(Topic::Holders(current.bucket()), &details, parts, now));
+        self.repeat_at =
+            Some(writer.write(Topic::Holders(current.bucket()), &details, common, now));
     }
 }

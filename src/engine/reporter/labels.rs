@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::{MIN_HOLD, ReporterConfig};
 use crate::clock::Instant;
 use crate::engine::command::HoldId;
+use crate::engine::common::CommonState;
 use crate::engine::entry::Lease;
 use crate::engine::id::LockId;
-use crate::engine::parts::Parts;
 use crate::engine::table::LockTable;
 use crate::proto::{AdminOp, AdminReply, Op, Reply, RequestId};
 
@@ -56,13 +56,13 @@ impl Labels {
         &mut self,
         config: &ReporterConfig,
         table: &mut LockTable,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
         if self.due().is_none_or(|due| due > now) {
             return;
         }
-        let (nodes, wall) = (parts.nodes.usable(now), (parts.config.wall_clock)(now));
+        let (nodes, wall) = (common.nodes.usable(now), (common.config.wall_clock)(now));
         let (mut holds, mut locks, mut terms) = (Vec::new(), Vec::new(), None);
         self.queue.retain(|&hold| {
             if locks.len() == BATCH {
@@ -83,7 +83,7 @@ impl Labels {
                 .terms
                 .timing
                 .ttl()
-                .max(parts.config.max_ttl)
+                .max(common.config.max_ttl)
                 // Only a search renews the label.
                 .max(2 * MIN_HOLD);
             if *terms.get_or_insert((since, longest)) != (since, longest) {
@@ -104,7 +104,7 @@ impl Labels {
                 lasts: 2 * longest,
                 leave: false,
             });
-            let id = parts.outbox.request(nodes, LockId::NONE, &op);
+            let id = common.outbox.request(nodes, LockId::NONE, &op);
             self.in_flight = Some(Batch {
                 id,
                 sent: now,

@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::Writer;
 use crate::clock::Instant;
 use crate::engine::command::{AcquireKind, HoldId};
+use crate::engine::common::CommonState;
 use crate::engine::entry::Lease;
 use crate::engine::id::WaiterId;
-use crate::engine::parts::Parts;
 use crate::engine::table::LockTable;
 use crate::hash::FastMap;
 use crate::proto::OwnerId;
@@ -84,39 +84,39 @@ impl Listed {
         &mut self,
         writer: &mut Writer,
         table: &LockTable,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
-        if parts.waiters.len() == 0 {
+        if common.waiters.len() == 0 {
             self.search_at = None;
         } else if *self.search_at.get_or_insert(now.after(LONG_WAIT)) <= now {
-            self.add_long_waits(parts, now);
+            self.add_long_waits(common, now);
         }
         self.lines.retain_mut(|line| {
             let goes_on = match line.caller {
                 Caller::Holder(hold, _) => table
                     .get(hold.lock())
                     .is_some_and(|entry| entry.is_held_by(hold)),
-                Caller::Waiter(id) => parts.waiters.get(id).is_some(),
+                Caller::Waiter(id) => common.waiters.get(id).is_some(),
             };
             if goes_on && line.due <= now {
                 let mut details = vec![now.since(line.since).as_millis().to_string()];
                 if let Caller::Holder(_, Some(owner)) = line.caller {
                     details.push(owner.to_string());
                 }
-                line.due = writer.write(line.topic.clone(), &details, parts, now);
+                line.due = writer.write(line.topic.clone(), &details, common, now);
             } else if !goes_on {
-                writer.write(line.topic.clone(), &[], parts, now);
+                writer.write(line.topic.clone(), &[], common, now);
             }
             goes_on
         });
     }
 
-    fn add_long_waits(&mut self, parts: &Parts, now: Instant) {
+    fn add_long_waits(&mut self, common: &CommonState, now: Instant) {
         let (mut long, mut next) = (Vec::new(), now.after(LONG_WAIT));
         // A wait for a pool is reported beside one lock only, that with the lowest key.
         let mut pools = FastMap::default();
-        for (id, waiter) in parts.waiters.firsts() {
+        for (id, waiter) in common.waiters.firsts() {
             let wait = (waiter.entered, &waiter.spec.key, id);
             if now.since(waiter.entered) < LONG_WAIT {
                 next = next.min(waiter.entered.after(LONG_WAIT));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::Writer;
 use super::dropouts::Dropouts;
 use crate::clock::Instant;
-use crate::engine::parts::Parts;
+use crate::engine::common::CommonState;
 use crate::proto::reports::{Absence, ClientReport, Topic};
 use crate::proto::{AdminReply, NodeState, Reply, RequestId};
 use crate::quorum::NodeSet;
@@ -91,28 +91,32 @@ impl MissingNodes {
         }
     }
 
-    pub(super) fn poll(&mut self, writer: &mut Writer, parts: &mut Parts, now: Instant) {
+    pub(super) fn poll(&mut self, writer: &mut Writer, common: &mut CommonState, now: Instant) {
         // With fewer than three nodes, none may be restarted anyway.
-        if parts.quorum.spare() == 0 {
+        if common.quorum.spare() == 0 {
             return;
         }
-        if parts.leases > 0 || parts.waiters.len() > 0 {
+        if common.leases > 0 || common.waiters.len() > 0 {
             self.on_lock_used(now);
         }
-        let unsteady = self.dropouts.observe(&mut parts.nodes, now);
-        let mut missing = parts.quorum.all().minus(self.dropouts.counted).or(unsteady);
+        let unsteady = self.dropouts.observe(&mut common.nodes, now);
+        let mut missing = common
+            .quorum
+            .all()
+            .minus(self.dropouts.counted)
+            .or(unsteady);
         if self.active_until <= Some(now) {
             missing = NodeSet::EMPTY;
         }
         self.state = match self.state {
             State::Closed => return,
-            _ if parts.shutdown.is_closing() => {
-                self.write(self.lasting(missing, parts, now), writer, parts, now);
+            _ if common.shutdown.is_closing() => {
+                self.write(self.lasting(missing, common, now), writer, common, now);
                 State::Closed
             }
             State::Quiet | State::Delayed { .. } if missing.is_empty() => State::Quiet,
-            State::Quiet | State::Delayed { .. } if self.is_rejected(missing, parts, now) => {
-                self.write(missing, writer, parts, now)
+            State::Quiet | State::Delayed { .. } if self.is_rejected(missing, common, now) => {
+                self.write(missing, writer, common, now)
             }
             State::Quiet => State::Delayed {
                 due: now.after(writer.jittered(DELAY)),
@@ -120,12 +124,16 @@ impl MissingNodes {
             _ if self.due() > Some(now) => return,
             State::Delayed { .. } | State::Reported { .. } if !missing.is_empty() => {
                 State::Glancing {
-                    id: writer.glance(recipients(missing, parts, now), Topic::MissingNodes, parts),
+                    id: writer.glance(
+                        recipients(missing, common, now),
+                        Topic::MissingNodes,
+                        common,
+                    ),
                     // The check allows for a report that is a second late.
                     due: now.after(DELAY / 2),
                 }
             }
-            _ => self.write(missing, writer, parts, now),
+            _ => self.write(missing, writer, common, now),
         };
     }
 
@@ -134,13 +142,13 @@ impl MissingNodes {
         &mut self,
         missing: NodeSet,
         writer: &mut Writer,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> State {
         if self.stored_until.take() <= Some(now) && missing.is_empty() {
             return State::Quiet;
         }
-        let statuses = parts.nodes.statuses(now);
+        let statuses = common.nodes.statuses(now);
         let describe = |node: usize| {
             let absence = self
                 .dropouts
@@ -150,10 +158,10 @@ impl MissingNodes {
         };
         let details: Vec<_> = missing.iter().flat_map(describe).collect();
         let due = writer.write_to(
-            recipients(missing, parts, now),
+            recipients(missing, common, now),
             Topic::MissingNodes,
             &details,
-            parts,
+            common,
             now,
         );
         if missing.is_empty() {
@@ -165,8 +173,8 @@ impl MissingNodes {
 
     /// The `missing` nodes for the last report, which speaks for the program's next run. That run will not inherit a wait
     /// for a vote, and a node that has only been quiet for a moment may be healthy.
-    fn lasting(&self, missing: NodeSet, parts: &Parts, now: Instant) -> NodeSet {
-        let statuses = parts.nodes.statuses(now);
+    fn lasting(&self, missing: NodeSet, common: &CommonState, now: Instant) -> NodeSet {
+        let statuses = common.nodes.statuses(now);
         let lasts = |node: &usize| match statuses[*node].state {
             NodeState::Restarting { .. } => Absence::of(&statuses[*node]) == Absence::FastClock,
             NodeState::Connecting { .. } | NodeState::Suspect { .. } => {
@@ -179,19 +187,19 @@ impl MissingNodes {
 
     /// Whether a node rejects this client, as for a wrong password, while the others serve it. That does not
     /// pass by itself, and a short-lived process may exit before the usual delay, without closing its client.
-    fn is_rejected(&self, missing: NodeSet, parts: &Parts, now: Instant) -> bool {
+    fn is_rejected(&self, missing: NodeSet, common: &CommonState, now: Instant) -> bool {
         let rejects = |node| {
-            parts
+            common
                 .nodes
                 .skip_reason(node, now)
                 .is_some_and(|why| why.is_permanent())
         };
-        parts.quorum.reached_by(self.dropouts.counted) && missing.iter().any(rejects)
+        common.quorum.reached_by(self.dropouts.counted) && missing.iter().any(rejects)
     }
 }
 
-fn recipients(missing: NodeSet, parts: &Parts, now: Instant) -> NodeSet {
-    let usable = parts.nodes.usable(now);
+fn recipients(missing: NodeSet, common: &CommonState, now: Instant) -> NodeSet {
+    let usable = common.nodes.usable(now);
     let others = usable.minus(missing);
     if others.is_empty() { usable } else { others }
 }

@@ -17,8 +17,8 @@ use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::command::Command;
+use super::common::CommonState;
 use super::id::LockId;
-use super::parts::Parts;
 use super::spec::ReporterConfig;
 use super::table::LockTable;
 use crate::clock::Instant;
@@ -77,7 +77,7 @@ impl Reporter {
         node: usize,
         event: &Event,
         table: &mut LockTable,
-        parts: &Parts,
+        common: &CommonState,
         now: Instant,
     ) {
         match event {
@@ -86,7 +86,7 @@ impl Reporter {
                 self.missing.on_reply(*id, reply, &mut self.writer, now);
             }
             // Clock readings travel with the requests for locks, so they show how long those take.
-            Event::Time { sent, .. } if now.since(*sent) > parts.config.node_timeout => {
+            Event::Time { sent, .. } if now.since(*sent) > common.config.node_timeout => {
                 self.missing.dropouts.on_late_reply(node, *sent, now);
             }
             Event::Time { .. } => self.missing.dropouts.on_timely_reply(node),
@@ -95,7 +95,7 @@ impl Reporter {
     }
 
     /// Publishes the client's name for every lease that has lasted, however it is extended.
-    fn search(&mut self, table: &mut LockTable, parts: &mut Parts, now: Instant) {
+    fn search(&mut self, table: &mut LockTable, common: &mut CommonState, now: Instant) {
         self.search_at = Some(now.after(MIN_HOLD.max(PAUSE_PER_ENTRY * table.len() as u32)));
         let (is_redis, mut has_stamps) = (self.writer.config.is_redis, false);
         for lease in table
@@ -115,22 +115,22 @@ impl Reporter {
             }
         }
         if has_stamps {
-            self.holds.refresh(&mut self.writer, table, parts, now);
+            self.holds.refresh(&mut self.writer, table, common, now);
         }
     }
 
     /// Sends what is due. It runs in every step, so that no change of a node's state can be overlooked.
-    pub(super) fn poll(&mut self, table: &mut LockTable, parts: &mut Parts, now: Instant) {
-        if parts.leases == 0 {
+    pub(super) fn poll(&mut self, table: &mut LockTable, common: &mut CommonState, now: Instant) {
+        if common.leases == 0 {
             self.search_at = None;
         } else if *self.search_at.get_or_insert(now.after(MIN_HOLD)) <= now {
-            self.search(table, parts, now);
+            self.search(table, common, now);
         }
         let writer = &mut self.writer;
-        self.labels.poll(&writer.config, table, parts, now);
+        self.labels.poll(&writer.config, table, common, now);
         if writer.config.is_redis {
-            self.listed.poll(writer, table, parts, now);
-            self.missing.poll(writer, parts, now);
+            self.listed.poll(writer, table, common, now);
+            self.missing.poll(writer, common, now);
         }
     }
 
@@ -156,10 +156,10 @@ impl Writer {
         &mut self,
         topic: Topic,
         details: &[String],
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Instant {
-        self.write_to(parts.nodes.usable(now), topic, details, parts, now)
+        self.write_to(common.nodes.usable(now), topic, details, common, now)
     }
 
     fn write_to(
@@ -167,7 +167,7 @@ impl Writer {
         nodes: NodeSet,
         topic: Topic,
         details: &[String],
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) -> Instant {
         let repeat_at = now.after(self.jittered(topic.interval()));
@@ -177,15 +177,15 @@ impl Writer {
             lifetime: topic.lifetime(),
         }));
         let op = Op::Admin(AdminOp::Reports { topic, access });
-        parts.outbox.request(nodes, LockId::NONE, &op);
+        common.outbox.request(nodes, LockId::NONE, &op);
         repeat_at
     }
 
     /// Asks a random one of `nodes` for its reports.
-    fn glance(&mut self, nodes: NodeSet, topic: Topic, parts: &mut Parts) -> RequestId {
+    fn glance(&mut self, nodes: NodeSet, topic: Topic, common: &mut CommonState) -> RequestId {
         let (node, access) = (nodes.iter().choose(&mut self.jitter), Access::Glance);
         let op = Op::Admin(AdminOp::Reports { topic, access });
-        parts
+        common
             .outbox
             .request(node.into_iter().collect(), LockId::NONE, &op)
     }

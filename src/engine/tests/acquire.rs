@@ -173,7 +173,7 @@ fn failed_tries_leave_no_state() {
         let mut outcome = scene.acquire(Wait::For(ms(0)));
         assert!(outcome.try_recv().unwrap().is_err());
     }
-    assert!(scene.engine.parts.scheduler.rounds().count() < 1000);
+    assert!(scene.engine.common.scheduler.rounds().count() < 1000);
     assert_eq!(scene.engine.table.len(), 0);
 }
 

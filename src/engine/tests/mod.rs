@@ -158,8 +158,8 @@ impl Scene {
     }
 
     /// Queues an `acquire` command without running a turn.
-    fn enter(&mut self, terms: Terms, wait: Wait, adopts: Option<Secret>) -> (WaiterId, Outcome) {
-        self.enter_for("job", false, terms, wait, adopts)
+    fn enter(&mut self, terms: Terms, wait: Wait, ticket: Option<Secret>) -> (WaiterId, Outcome) {
+        self.enter_for("job", false, terms, wait, ticket)
     }
 
     fn enter_for(
@@ -168,7 +168,7 @@ impl Scene {
         shared: bool,
         terms: Terms,
         wait: Wait,
-        adopts: Option<Secret>,
+        ticket: Option<Secret>,
     ) -> (WaiterId, Outcome) {
         let (reply, outcome) = oneshot::channel();
         let id = self.handle.new_waiter();
@@ -178,8 +178,8 @@ impl Scene {
             id,
             spec: Spec::new("", name.as_bytes(), shared, Arc::new(terms)),
             wait,
-            kind: adopts.map_or(AcquireKind::Single, |secret| {
-                AcquireKind::Adopt(secret.into())
+            kind: ticket.map_or(AcquireKind::Single, |secret| {
+                AcquireKind::Attach(secret.into())
             }),
             handle: self.handle.downgrade(),
             reply,
@@ -312,9 +312,9 @@ impl Scene {
 
     /// Turns the restart guard on, and resets all nodes to unconnected.
     fn guard(&mut self) {
-        let mut rules = self.engine.parts.config.clone();
+        let mut rules = self.engine.common.config.clone();
         rules.guard = RestartGuard::Auto;
-        self.engine.parts.nodes = super::nodes::Nodes::new(&rules, Quorum::of(3), self.now());
+        self.engine.common.nodes = super::nodes::Nodes::new(&rules, Quorum::of(3), self.now());
     }
 
     /// Acquires and releases the lock, with replies which report that another client waits for it.

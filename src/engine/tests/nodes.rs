@@ -44,7 +44,7 @@ fn stale_clock_reading_does_not_shorten_the_restart_delay() {
         ..NodeIdentity::default()
     };
     scene.engine.event(1, Event::Ready(identity.into()), turn);
-    let nodes = &mut scene.engine.parts.nodes;
+    let nodes = &mut scene.engine.common.nodes;
     assert!(!nodes.voters(turn.after(ms(1009))).contains(1));
     assert!(nodes.voters(turn.after(ms(1010))).contains(1));
 }
@@ -86,7 +86,7 @@ fn extension_does_not_clear_out_of_memory_state() {
     scene.after(ms(300));
     let extensions = scene.requests();
     scene.answer(&extensions, took);
-    let nodes = scene.engine.parts.nodes.statuses(scene.now());
+    let nodes = scene.engine.common.nodes.statuses(scene.now());
     let why = nodes[0].state().why().map(Fault::kind);
     assert_eq!(why, Some(FaultKind::OutOfMemory), "{nodes:?}");
 }
@@ -101,7 +101,7 @@ fn restored_key_delays_the_vote_of_a_replacement() {
         scene.after(ms(60_000));
         let (sent, time) = (scene.now(), Duration::from_secs(1_060));
         scene.event(0, Event::Time { sent, time });
-        scene.engine.parts.nodes.on_reply(0, &reply, sent);
+        scene.engine.common.nodes.on_reply(0, &reply, sent);
         let replacement = NodeIdentity {
             run_id: Some("replacement".into()),
             since: ms(2),
@@ -110,6 +110,6 @@ fn restored_key_delays_the_vote_of_a_replacement() {
             ..NodeIdentity::default()
         };
         scene.event(0, Event::Ready(replacement.into()));
-        assert_eq!(scene.engine.parts.nodes.voters(sent).contains(0), votes);
+        assert_eq!(scene.engine.common.nodes.voters(sent).contains(0), votes);
     }
 }

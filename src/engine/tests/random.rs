@@ -227,7 +227,7 @@ impl Play {
     fn new(seed: u64) -> Self {
         let mut scene = Scene::new();
         let mut draws = StdRng::seed_from_u64(!seed);
-        scene.engine.parts.random.jitter = Box::new(move || draws.random());
+        scene.engine.common.random.jitter = Box::new(move || draws.random());
         let node = || Node {
             connected: true,
             ..Node::default()
@@ -485,17 +485,17 @@ fn random_faults_leak_no_waiters_keys_or_engine_state() {
             "seed {seed}: keys"
         );
         assert_eq!(engine.table.len(), 0, "seed {seed}: entries");
-        assert_eq!(engine.parts.waiters.len(), 0, "seed {seed}");
+        assert_eq!(engine.common.waiters.len(), 0, "seed {seed}");
         assert_eq!(
             (
-                engine.parts.leases,
-                engine.parts.shutdown.pending_releases()
+                engine.common.leases,
+                engine.common.shutdown.pending_releases()
             ),
             (0, 0),
             "seed {seed}"
         );
         assert_eq!(
-            engine.parts.scheduler.in_flight(),
+            engine.common.scheduler.in_flight(),
             0,
             "seed {seed}: jobs under way"
         );

@@ -28,7 +28,7 @@ fn dropping_a_held_lock_releases_it_and_leaves_no_client_state() {
     assert_eq!(kinds(&releases), "LLL");
     scene.answer(&releases, took);
     assert_eq!(scene.engine.table.len(), 0);
-    assert_eq!(scene.engine.parts.shutdown.pending_releases(), 0);
+    assert_eq!(scene.engine.common.shutdown.pending_releases(), 0);
     scene.after(ms(10_000));
     assert_eq!(scene.engine.next_timeout(), None);
 }

@@ -306,7 +306,7 @@ fn writer_that_gives_up_mid_round_stops_blocking_new_readers() {
             scene.clock.set(scene.now().after(ms(40)));
             let now = scene.now();
             (scene.engine).with_waiter(id, now, |lock| lock.on_deadline(id, now));
-            scene.engine.parts.waiters.get_mut(id).unwrap().deadline = scene.clock.now();
+            scene.engine.common.waiters.get_mut(id).unwrap().deadline = scene.clock.now();
             scene.answer(&look, shared_by_others);
         }
         let next = kinds(&scene.requests());

@@ -56,7 +56,7 @@ fn timeouts_behind_local_holder_send_no_requests() {
 #[test]
 fn caller_stops_yielding_to_other_clients_at_its_deadline() {
     let mut scene = Scene::new();
-    scene.engine.parts.random.jitter = Box::new(|| u64::MAX);
+    scene.engine.common.random.jitter = Box::new(|| u64::MAX);
     scene.crowd();
     let _outcome = scene.acquire(Wait::For(ms(1)));
     assert_eq!(kinds(&scene.requests()), "", "others may be first");
@@ -82,9 +82,9 @@ fn waiter_timing_out_just_after_a_release_gets_a_last_round() {
     let mut scene = Scene::new();
     let mut outcome = scene.acquire(Wait::For(ms(1000)));
     scene.wait_for_the_holder();
-    scene.engine.parts.random.jitter = Box::new(|| u64::MAX);
+    scene.engine.common.random.jitter = Box::new(|| u64::MAX);
     scene.after(ms(895));
-    scene.engine.parts.rtt.record(ms(80));
+    scene.engine.common.rtt.record(ms(80));
     for node in 0..2 {
         let (key, notification) = (Arc::from(&b"{job}"[..]), Notification::Released);
         scene.event(node, Event::Notification { key, notification });
@@ -117,7 +117,7 @@ fn fair_try_is_refused_without_a_request_while_other_clients_wait() {
 fn locally_refused_fair_try_does_not_fail_the_next_caller() {
     let mut scene = Scene::new();
     scene.crowd();
-    scene.engine.parts.rtt.record(ms(80));
+    scene.engine.common.rtt.record(ms(80));
     let _left = scene.acquire(Wait::InTurn);
     let _outcome = scene.acquire(Wait::For(ms(5)));
     scene.after(ms(5));

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, Weak};
 
 use rand::Rng;
 
-use crate::api::lock::part::Part;
+use crate::api::lock::part::LockPart;
 use crate::api::overrides::Overrides;
 use crate::engine::Hold;
 use crate::error::ConfigError;
 
 /// A non-empty list of locks, of which a caller wants any one.
 pub(in crate::api::lock) struct Pool {
-    pub(in crate::api::lock) parts: Vec<Part>,
+    pub(in crate::api::lock) parts: Vec<LockPart>,
     /// A hash of the locks' keys.
     pub(super) id: u64,
     /// The index of the first lock in each group of consecutive locks with the same client and settings.
@@ -28,7 +28,7 @@ pub(in crate::api::lock) struct Pool {
 }
 
 impl Pool {
-    pub(in crate::api::lock) fn new(parts: Vec<Part>, id: u64) -> Self {
+    pub(in crate::api::lock) fn new(parts: Vec<LockPart>, id: u64) -> Self {
         let differs =
             |&index: &usize| index == 0 || !parts[index].has_same_terms(&parts[index - 1]);
         Pool {
@@ -53,7 +53,7 @@ impl Pool {
     }
 
     pub(super) fn has_same_locks(&self, other: &Pool) -> bool {
-        let same = |(a, b): (&Part, &Part)| a.resource == b.resource && a.has_same_terms(b);
+        let same = |(a, b): (&LockPart, &LockPart)| a.resource == b.resource && a.has_same_terms(b);
         std::ptr::eq(self, other)
             || self.parts.len() == other.parts.len()
                 && self.parts.iter().zip(&other.parts).all(same)

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::{Lease, Repair};
 use crate::clock::Instant;
-use crate::engine::parts::Parts;
+use crate::engine::common::CommonState;
 use crate::engine::wake::answer;
 use crate::quorum::NodeSet;
 
@@ -46,31 +46,31 @@ impl Lease {
     pub(crate) fn start_spread(
         &mut self,
         reply: oneshot::Sender<()>,
-        parts: &mut Parts,
+        common: &mut CommonState,
         now: Instant,
     ) {
         let awaited = self
             .spread
             .take()
             .filter(|spread| !spread.replies.is_empty());
-        let mut spread = awaited.unwrap_or_else(|| self.spread_from(now, parts));
+        let mut spread = awaited.unwrap_or_else(|| self.spread_from(now, common));
         spread.replies.push(reply);
         self.spread = Some(spread);
-        self.poll_spread(parts, now);
+        self.poll_spread(common, now);
     }
 
     /// Called when a node has refused the round that won the lease. The repair is delayed, so that a short hold pays
     /// nothing for it.
-    pub(crate) fn on_contested(&mut self, parts: &Parts, now: Instant) {
+    pub(crate) fn on_contested(&mut self, common: &CommonState, now: Instant) {
         if self.spread.is_none() && !self.attached {
             let delay = self.hold.spec().terms.timing.node_timeout() / 2;
-            self.spread = Some(self.spread_from(now.after(delay), parts));
+            self.spread = Some(self.spread_from(now.after(delay), common));
         }
     }
 
-    fn spread_from(&self, start: Instant, parts: &Parts) -> Box<Spread> {
+    fn spread_from(&self, start: Instant, common: &CommonState) -> Box<Spread> {
         let timeout = self.hold.spec().terms.timing.node_timeout();
-        let patience = (parts.rtt.mean() * PATIENCE).clamp(timeout / PATIENCE, timeout);
+        let patience = (common.rtt.mean() * PATIENCE).clamp(timeout / PATIENCE, timeout);
         Box::new(Spread {
             replies: Vec::new(),
             until: start.after(patience.min(self.deadline().since(start) / 2)),
@@ -80,7 +80,7 @@ impl Lease {
     }
 
     /// Ends the spread if it is complete or out of time, and otherwise schedules the next repair when that is due.
-    pub(crate) fn poll_spread(&mut self, parts: &mut Parts, now: Instant) {
+    pub(crate) fn poll_spread(&mut self, common: &mut CommonState, now: Instant) {
         // Unless the holder waits for the result, nothing needs to be looked at during a pause.
         let is_due = |spread: &mut Box<Spread>| {
             !spread.replies.is_empty() || spread.resumes.is_none() || spread.due() <= now
@@ -88,9 +88,9 @@ impl Lease {
         let Some(mut spread) = self.spread.take_if(is_due) else {
             return;
         };
-        let statuses = parts.nodes.statuses(now);
+        let statuses = common.nodes.statuses(now);
         let lacks_key = |node: &usize| !self.is_on(*node) && statuses[*node].state.why().is_none();
-        let lacking: NodeSet = parts.nodes.usable(now).iter().filter(lacks_key).collect();
+        let lacking: NodeSet = common.nodes.usable(now).iter().filter(lacks_key).collect();
         if lacking.is_empty() || now >= spread.until {
             return;
         }
@@ -107,7 +107,7 @@ impl Lease {
             spread.resumes = Some(now.after(spread.pause));
             spread.pause *= 4;
             self.repair = Repair::Due;
-            self.schedule_repair(parts);
+            self.schedule_repair(common);
         }
         self.spread = Some(spread);
     }

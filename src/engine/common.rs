@@ -31,7 +31,7 @@ pub(crate) enum Due {
     Lock(LockId),
 }
 
-pub(crate) struct Parts {
+pub(crate) struct CommonState {
     pub(super) config: EngineConfig,
     pub(super) quorum: Quorum,
     pub(super) clock: Clock,
@@ -57,10 +57,10 @@ pub(crate) struct Parts {
     pub(super) shutdown: Shutdown,
 }
 
-impl Parts {
+impl CommonState {
     pub(super) fn new(config: EngineConfig, clock: Clock, random: Random) -> Self {
         let quorum = Quorum::of(config.names.len());
-        Parts {
+        CommonState {
             nodes: Nodes::new(&config, quorum, clock.now()),
             inbox: (config.queue_prefix.clone()).map(|prefix| Inbox::new(prefix, quorum)),
             proposals: Proposals::new(quorum.nodes(), config.max_ttl, config.wall_clock),

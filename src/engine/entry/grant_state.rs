@@ -9,7 +9,7 @@ use crate::proto::queue::{Place, QueueOp};
 use crate::proto::{Op, OwnerToken, Reply};
 use crate::quorum::{Contest, Contested, Fence, NodeSet};
 
-pub(super) struct Bid {
+pub(super) struct GrantState {
     /// The other contenders that the nodes have named in their refusals.
     pub(super) contest: Contest,
     /// The state of the agreement on a fencing token. `None` without fencing.
@@ -27,9 +27,9 @@ pub(super) struct Bid {
     ahead: u32,
 }
 
-impl Bid {
+impl GrantState {
     pub(super) fn new(contest: Contest, fence: Option<Fence>) -> Self {
-        Bid {
+        GrantState {
             contest,
             fence,
             yields: false,
