@@ -20,7 +20,10 @@ mod program;
 mod settings;
 
 /// A program mostly sleeps, so this many run at once.
-const AT_ONCE: u64 = 8;
+const AT_ONCE: u64 = 4;
+
+/// The pause between two measurements of the round trip.
+const PROBE_EVERY: Millis = 50;
 
 fn draw(seed: u64, fixture: &Fixture) -> Program {
     let mut program = Program::draw(&World::new(seed, 1, false));
@@ -40,9 +43,8 @@ fn draw(seed: u64, fixture: &Fixture) -> Program {
     program
 }
 
-/// Takes a lock of its own in each client, and returns how long that took.
-async fn round_trip(clients: &[Client]) -> Millis {
-    let began = Instant::now();
+/// Takes a lock of its own in each client.
+async fn round_trip(clients: &[Client]) {
     let calls = clients.iter().enumerate().map(|(index, client)| {
         client
             .lock(format!("probe/{index}"))
@@ -52,7 +54,6 @@ async fn round_trip(clients: &[Client]) -> Millis {
     for outcome in join_all(calls).await {
         drop(outcome.unwrap());
     }
-    began.elapsed().as_millis() as Millis
 }
 
 async fn play(seed: u64, fixture: &Fixture) {
@@ -67,31 +68,40 @@ async fn play(seed: u64, fixture: &Fixture) {
         .calls
         .iter()
         .map(|call| call.perform(clients[call.client].clone(), now, sleep));
-    // The judge's margins follow the slowest round trip, so that a stall of the machine is not taken for a fault.
-    let mut slowest = 10;
+    let mut probes = Vec::new();
     let probe = async {
         loop {
-            let due = now() + 50;
-            sleep(duration(50)).await;
-            slowest = slowest.max(now() - due + round_trip(&clients).await);
+            let due = now() + PROBE_EVERY;
+            sleep(duration(PROBE_EVERY)).await;
+            round_trip(&clients).await;
+            probes.push((due, now()));
         }
     };
     let records = tokio::select! {
         records = join_all(calls) => records,
         records = probe => records,
     };
-    program.round_trip = slowest;
-    println!("seed {seed}: round trips of up to {slowest} ms");
-    if let Some(violation) = Judge::new(&program, &records, &[]).verdict() {
-        records.iter().for_each(|record| println!("{record}"));
-        panic!("seed {seed}, {:?}: {violation:?}", program.settings);
+    // A probe that is still under way may be the slowest.
+    probes.extend(probes.last().map(|&(_, end)| (end + PROBE_EVERY, now())));
+    for record in &records {
+        // The margins follow the slowest probe around the call, so that a stall of the machine is not taken for a fault.
+        let around = probes
+            .iter()
+            .filter(|&&(start, end)| start <= record.end + 200 && record.call.at - 200 <= end);
+        program.round_trip = around.map(|(start, end)| end - start).fold(10, Millis::max);
+        println!(
+            "seed {seed}, round trips of {} ms: {record}",
+            program.round_trip
+        );
+        let violation = Judge::new(&program, &records, &[]).violation(record);
+        assert_eq!(violation, None, "seed {seed}, {:?}", program.settings);
     }
     join_all(clients.iter().map(Client::close)).await;
 }
 
 /// Plays the programs in batches, each of which has every fixture once.
 fn play_all(fixtures: &[&Fixture]) {
-    for batch in 0..support::pick(1, 5) {
+    for batch in 0..support::pick(1, 10) {
         let programs = (batch * AT_ONCE..).zip(fixtures);
         block_on(join_all(
             programs.map(|(seed, fixture)| play(seed, fixture)),
@@ -102,7 +112,7 @@ fn play_all(fixtures: &[&Fixture]) {
 /// Plain keys have no prefix, so programs cannot share their servers.
 #[test]
 fn random_programs_keep_the_rules_on_redis() {
-    let fixtures = Vec::from_iter((0..AT_ONCE as usize).map(|index| Fixture::redis(1 + index % 4)));
+    let fixtures = Vec::from_iter((0..AT_ONCE as usize).map(|index| Fixture::redis(1 + index)));
     play_all(&Vec::from_iter(&fixtures));
 }
 

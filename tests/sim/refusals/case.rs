@@ -68,9 +68,14 @@ impl Case {
         }
     }
 
-    /// Runs the case, and returns its first violation.
+    /// Runs the case, and returns its first violation with the call that shows it. `NoWinner` hides no other violation.
     pub fn verdict(&self) -> Option<(Violation, String)> {
-        Judge::new(&self.program, &self.run(false), &self.outages).verdict()
+        let records = self.run(false);
+        let judge = Judge::new(&self.program, &records, &self.outages);
+        let found = records
+            .iter()
+            .filter_map(|me| Some((judge.violation(me)?, me.to_string())));
+        found.min_by_key(|(violation, _)| *violation == Violation::NoWinner)
     }
 
     /// Runs the case. With `logged`, it prints the world's timeline.

@@ -59,16 +59,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The first violation, with a description of the call that shows it. `NoWinner` hides no other violation.
-    pub fn verdict(&self) -> Option<(Violation, String)> {
-        let found = self
-            .records
-            .iter()
-            .filter_map(|me| Some((self.violation(me)?, me.to_string())));
-        found.min_by_key(|(violation, _)| *violation == Violation::NoWinner)
-    }
-
-    fn violation(&self, me: &Record) -> Option<Violation> {
+    /// The first rule that the call `me` breaks. It must be one of the judge's records.
+    pub fn violation(&self, me: &Record) -> Option<Violation> {
         let (at, took, margin) = (me.call.at, me.end - me.call.at, self.margin(me));
         let is_refused = me.error.is_some();
         let (least, most) = self.limits.pauses;
